@@ -323,13 +323,18 @@ impl Quorum {
         self.last_epoch = self.epoch();
         let batch = control_batch(base, self.epoch(), now.wall, &records);
         effects.push(Effect::Append { base, end: self.log_end, batch });
-        self.set_pending(Pending { id, stage: Stage::Written(self.log_end) });
+        self.await_change(id);
         let others: Vec<_> = self.other_voters().collect();
         let look_at = self.look_at(now);
         if let Role::Leader(leader) = &mut self.role {
             leader.look_at = look_at;
             others.into_iter().for_each(|id| leader.begun.again(id, now));
         }
+    }
+
+    /// The log holds a change, which is made when all that is written now is committed.
+    pub(crate) fn await_change(&mut self, id: Option<u64>) {
+        self.set_pending(Pending { id, stage: Stage::Written(self.log_end) });
     }
 
     fn set_pending(&mut self, pending: Pending) {

@@ -225,7 +225,7 @@ impl Quorum {
     /// Does what is due.
     pub fn tick(&mut self, now: Now, effects: &mut Vec<Effect>) {
         self.settle_change(now, effects);
-        let stands = self.is_voter() && !self.is_stopping;
+        let stands = self.may_stand();
         let is_due = |at: MonoTime| at <= now.mono;
         match &self.role {
             Role::Leader(role) if role.look_at.is_some_and(is_due) => self.look_at_voters(now, effects),
@@ -255,7 +255,7 @@ impl Quorum {
 
     /// Who only follows, or is about to stop, does not stand.
     fn role_timeout(&self) -> Option<MonoTime> {
-        let stands = self.is_voter() && !self.is_stopping;
+        let stands = self.may_stand();
         let leads = matches!(self.role, Role::Leader(_) | Role::Resigned(_));
         (stands || leads).then(|| self.role.next_timeout()).flatten()
     }
@@ -438,6 +438,20 @@ impl Quorum {
     /// Whether this replica votes.
     pub fn is_voter(&self) -> bool {
         self.is_controller && self.history.voters().contains(self.local.key)
+    }
+
+    /// Whether this replica asks for votes when nobody leads. A voter that was removed does until it knows that to be committed:
+    /// the others may still need its vote, and it gives none to a log without that record (Ongaro's thesis, section 4.2.2).
+    fn may_stand(&self) -> bool {
+        let open = self.history.voters_offset().filter(|offset| Some(*offset) >= self.high_watermark);
+        let before = open.and_then(|offset| self.history.before(offset).1);
+        let is_leaving = self.is_controller && before.is_some_and(|voters| voters.contains(self.local.key));
+        (self.is_voter() || is_leaving) && !self.is_stopping
+    }
+
+    /// Whether the votes of so many others make this one the leader: its own counts if it is a voter.
+    pub(crate) fn is_elected_by(&self, others: usize) -> bool {
+        self.is_majority(others + usize::from(self.is_voter()))
     }
 
     /// Whether nobody votes but this one.

@@ -1,4 +1,5 @@
-//! Several replicas from seeds: their messages are late or lost, they die, and what they had not synced is gone.
+//! Several replicas from seeds: their messages are late or lost, they die, and what they had not synced is gone. In most
+//! runs voters are added and removed all the while.
 //!
 //! Found would be: two leaders in one epoch; something committed that another replica never had, or that changed; a quorum that
 //! does not come back when nothing goes wrong any more.
@@ -14,10 +15,12 @@ use wire::builder::BatchBuilder;
 use wire::compress::Compression;
 
 use super::{Effect, Loaded, Quorum, Settings, Silence, Timing};
-use crate::batch::LogBatches;
+use crate::batch::{Content, LogBatches};
 use crate::chance::Chance;
+use crate::control::ControlRecord;
 use crate::fetch::{Answer, Asked, Payload, Question};
 use crate::logs::{Holdings, cut_at};
+use crate::membership::Change;
 use crate::state_file::StateFile;
 use crate::voters::{Endpoint, ReplicaKey, Voter, VoterHistory, VoterSet};
 
@@ -45,6 +48,8 @@ struct Machine {
     quorum: Option<Quorum>,
     /// Which of its lives this is: what was sent to another one does not arrive.
     life: u64,
+    /// So many entries were found to be the committed ones.
+    compared: usize,
 }
 
 enum Event {
@@ -53,6 +58,7 @@ enum Event {
     Synced { who: usize, life: u64, entries: usize, end: Offset },
     Write,
     Crash,
+    ChangeVoters,
     Start(usize),
 }
 
@@ -62,7 +68,12 @@ struct World {
     events: BTreeMap<(MonoTime, u64), Event>,
     sequence: u64,
     machines: Vec<Machine>,
-    voters: VoterSet,
+    /// Who votes before any log says so.
+    first_voters: VoterHistory,
+    /// The time between two changes of the voters at most, in ms.
+    change_ms: i64,
+    /// Changes that were committed.
+    changes: u64,
     /// One message of so many is lost; 0 when none is any more.
     loss: i64,
     /// How long a message is under way at most, in ms: perhaps for longer than an election takes.
@@ -96,15 +107,35 @@ fn end_of(log: &[Entry], epoch: LeaderEpoch) -> Option<(LeaderEpoch, Offset)> {
     Some((last.epoch, last.end))
 }
 
+/// Who votes after a log.
+fn history(first: &VoterHistory, log: &[Entry]) -> VoterHistory {
+    let mut history = first.clone();
+    let batches = log.iter().flat_map(|entry| LogBatches::new(entry.bytes.clone()));
+    for (offset, record) in batches.flat_map(|batch| controls(batch.expect("whole").content)) {
+        history.take(offset, &record).expect("voters that can be");
+    }
+    history
+}
+
+fn controls(content: Content) -> Vec<(Offset, ControlRecord)> {
+    match content {
+        Content::Control(records) => records,
+        Content::Data(_) => Vec::new(),
+    }
+}
+
 impl World {
     fn new(seed: u64, count: usize) -> Self {
+        let voters: VoterSet = (0..count).map(voter).collect();
         let mut world = Self {
             chance: Chance::new(seed),
             now: Now { wall: WallTime(0), mono: MonoTime(0) },
             events: BTreeMap::new(),
             sequence: 0,
             machines: (0..count).map(|_| Machine::default()).collect(),
-            voters: (0..count).map(voter).collect(),
+            first_voters: VoterHistory::new(voters.clone()),
+            change_ms: 0,
+            changes: 0,
             loss: 0,
             late_ms: 10,
             sync_ms: 5,
@@ -116,6 +147,12 @@ impl World {
         world.late_ms = [10, 200, 800, 3_000][world.chance.below(4) as usize];
         world.sync_ms = [5, 300][world.chance.below(2) as usize];
         world.crash_ms = [300, 3_000][world.chance.below(2) as usize];
+        world.change_ms = [0, 20, 100, 500][world.chance.below(4) as usize];
+        if world.change_ms > 0 {
+            world.first_voters.set_kraft_version(Offset::NONE, 1);
+            world.first_voters.set_voters(Offset::NONE, voters);
+            world.later(1_000, Event::ChangeVoters);
+        }
         (0..count).for_each(|place| world.later(100, Event::Start(place)));
         world.later(50, Event::Write);
         world.later(2_000, Event::Crash);
@@ -129,7 +166,8 @@ impl World {
         self.events.insert((at, self.sequence), event);
     }
 
-    fn run(&mut self) {
+    /// Gives the number of changes of the voters.
+    fn run(&mut self) -> u64 {
         let trouble = MonoTime(0).plus_ms(TROUBLE_MS);
         while self.now.mono < trouble {
             self.step();
@@ -144,9 +182,20 @@ impl World {
         while self.committed.len() < before + 10
             || self.machines.iter().any(|one| one.log != self.machines[0].log)
         {
-            assert!(self.now.mono < end, "the quorum does not come back");
+            assert!(self.now.mono < end, "the quorum does not come back:\n{}", self.describe());
             self.step();
         }
+        self.changes
+    }
+
+    /// Each replica in a line.
+    fn describe(&self) -> String {
+        let line = |quorum: &Quorum| {
+            let Quorum { local, state, log_end, last_epoch, role, .. } = quorum;
+            let voters: Vec<_> = quorum.history.voters().iter().map(|voter| voter.key.id.0).collect();
+            format!("{}: {log_end} in {last_epoch}, voters {voters:?}, {state:?}, {role:?}\n", local.key.id)
+        };
+        self.machines.iter().filter_map(|machine| machine.quorum.as_ref()).map(line).collect()
     }
 
     fn step(&mut self) {
@@ -181,6 +230,12 @@ impl World {
                     let place = self.chance.below(self.machines.len() as i64) as usize;
                     self.crash(place);
                     self.later(self.crash_ms, Event::Crash);
+                }
+            }
+            Event::ChangeVoters => {
+                if self.loss > 0 {
+                    (0..self.machines.len()).for_each(|place| self.change_voters(place));
+                    self.later(self.change_ms, Event::ChangeVoters);
                 }
             }
             Event::Ask { to, asked, from, life, number } => {
@@ -222,6 +277,7 @@ impl World {
     }
 
     fn start(&mut self, place: usize) {
+        let servers = (0..self.machines.len()).flat_map(|place| voter(place).endpoints).collect();
         let machine = &mut self.machines[place];
         if machine.quorum.is_some() {
             return;
@@ -230,14 +286,13 @@ impl World {
         let state = machine.state.as_ref().map(|text| StateFile::from_json(text.as_bytes()).expect("whole"));
         let loaded = Loaded {
             state,
-            history: VoterHistory::new(self.voters.clone()),
+            history: history(&self.first_voters, &machine.log),
             log_end: log_end(&machine.log),
             last_epoch: last_epoch(&machine.log),
         };
         let seed = self.chance.below(i64::MAX) as u64;
         let (local, timing) = (voter(place), Timing::default());
-        let settings =
-            Settings { local, servers: Vec::new(), is_controller: true, auto_join: false, timing, seed };
+        let settings = Settings { local, servers, is_controller: true, auto_join: false, timing, seed };
         let mut quorum = Quorum::open(settings, loaded).expect("a voter");
         let mut effects = Vec::new();
         quorum.durable(log_end(&machine.log), &mut effects);
@@ -257,7 +312,21 @@ impl World {
         let kept = self.chance.below(unsynced as i64 + 1) as usize;
         machine.log.truncate(machine.synced + kept);
         machine.synced = machine.log.len();
+        machine.compared = 0;
         self.later(self.crash_ms, Event::Start(place));
+    }
+
+    /// Who leads is asked to remove a voter, perhaps itself, or to add one.
+    fn change_voters(&mut self, place: usize) {
+        let voter = voter(self.chance.below(self.machines.len() as i64) as usize);
+        let Some(quorum) = &mut self.machines[place].quorum else { return };
+        let change = match self.chance.below(5) {
+            0 | 1 => Change::Remove(voter.key),
+            _ => Change::Add { voter, timeout_ms: 2_000, waits: true },
+        };
+        let mut effects = Vec::new();
+        quorum.change_voters(self.sequence, change, self.now, &mut effects);
+        self.apply(place, effects);
     }
 
     /// Who leads appends something.
@@ -285,8 +354,11 @@ impl World {
         let machine = &mut self.machines[place];
         let Some(quorum) = &mut machine.quorum else { return Err(Silence::Gone) };
         let mut effects = Vec::new();
-        if let Question::UpdateVoter { .. } = asked.question {
-            return Ok(Answer::refusal(ErrorCode::NONE));
+        let yes = Answer::refusal(ErrorCode::NONE);
+        match asked.question {
+            Question::UpdateVoter { .. } => return Ok(yes),
+            Question::Versions => return Ok(Answer { content: Payload::Versions((0, 1)), ..yes }),
+            _ => {}
         }
         let Question::Fetch { epoch, offset, last_epoch, .. } = asked.question else {
             let answer = quorum.on_question(asked, now, &mut effects);
@@ -338,7 +410,8 @@ impl World {
                     let known = *self.leaders.entry(epoch).or_insert(place);
                     assert_eq!(known, place, "two lead epoch {epoch}");
                 }
-                Effect::Resigned | Effect::Changed(..) => {}
+                Effect::Resigned => {}
+                Effect::Changed(_, outcome) => self.changes += u64::from(outcome.is_ok()),
                 Effect::HighWatermark(offset) => self.commit(place, offset),
                 Effect::Replicate(bytes) => {
                     let mut at = 0;
@@ -348,6 +421,9 @@ impl World {
                         let (base, end, epoch) = (batch.base, batch.end, batch.epoch);
                         machine.log.push(Entry { base, end, epoch, bytes: bytes.slice(at..at + batch.size) });
                         at += batch.size;
+                        for (offset, record) in controls(batch.content) {
+                            quorum.take_control(offset, &record).expect("voters that can be");
+                        }
                     }
                     quorum.followed(log_end(&machine.log), last_epoch(&machine.log));
                     self.sync(place);
@@ -361,6 +437,7 @@ impl World {
                     let to = cut_at(end_of(&machine.log, epoch), epoch, end, Offset::ZERO);
                     machine.log.retain(|entry| entry.end <= to);
                     machine.synced = machine.synced.min(machine.log.len());
+                    assert!(machine.compared <= machine.log.len(), "what was committed is cut at {place}");
                     quorum.followed(log_end(&machine.log), last_epoch(&machine.log));
                     self.sync(place);
                 }
@@ -371,12 +448,13 @@ impl World {
 
     /// Everybody agrees on what is committed.
     fn commit(&mut self, place: usize, offset: Offset) {
-        let log = self.machines[place].log.iter().filter(|entry| entry.end <= offset);
-        for (index, entry) in log.enumerate() {
-            match self.committed.get(index) {
+        let Machine { log, compared, .. } = &mut self.machines[place];
+        for entry in log[*compared..].iter().take_while(|entry| entry.end <= offset) {
+            match self.committed.get(*compared) {
                 Some(known) => assert_eq!(known, entry, "what was committed changed at {place}"),
                 None => self.committed.push(entry.clone()),
             }
+            *compared += 1;
         }
     }
 }
@@ -385,9 +463,12 @@ impl World {
 #[expect(clippy::disallowed_methods, reason = "the environment says how many seeds")]
 fn what_is_committed_stays_and_one_leads_an_epoch() {
     let seeds = std::env::var("SEEDS").ok().and_then(|text| text.parse().ok()).unwrap_or(24);
+    let mut changes = 0;
     for seed in 0..seeds {
         let count = if seed % 3 == 0 { 5 } else { 3 };
         let run = std::panic::catch_unwind(|| World::new(seed, count).run());
-        assert!(run.is_ok(), "seed {seed} with {count} voters");
+        changes += run.unwrap_or_else(|_| panic!("seed {seed} with {count} voters"));
     }
+    println!("{seeds} seeds, {changes} changes of the voters");
+    assert!(changes > seeds, "voters come and go");
 }

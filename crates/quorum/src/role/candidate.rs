@@ -35,7 +35,7 @@ impl Quorum {
     pub(crate) fn on_vote(&mut self, now: Now, effects: &mut Vec<Effect>) {
         let Role::Candidate(role) = &mut self.role else { return };
         let (yes, no) = (role.round.who(true).count(), role.round.who(false).count());
-        if self.is_majority(1 + yes) {
+        if self.is_elected_by(yes) {
             return self.lead(now, effects);
         }
         if !self.is_majority(self.history.voters().len().saturating_sub(no)) {

@@ -101,6 +101,9 @@ impl Quorum {
         };
         self.become_role(Role::Leader(leader), now, effects);
         effects.push(self.append_epoch_start(&granting, now));
+        if !self.is_voter() {
+            self.await_change(None);
+        }
         effects.push(Effect::Elected(self.epoch()));
     }
 
@@ -119,7 +122,7 @@ impl Quorum {
         let level = self.history.kraft_version();
         let in_log = self.history.voters_offset().is_some_and(|offset| offset >= Offset::ZERO);
         let voters = self.history.voters().with(self.local.clone());
-        if level > 0 && (!in_log || voters != *self.history.voters()) {
+        if level > 0 && self.is_voter() && (!in_log || voters != *self.history.voters()) {
             let version = KRaftVersionRecord { version: 0, kraft_version: level, ..Default::default() };
             records.push(ControlRecord::KRaftVersion(version));
             records.push(ControlRecord::Voters(voters.to_record()));

@@ -31,7 +31,7 @@ impl Quorum {
     pub(crate) fn on_pre_vote(&mut self, now: Now, effects: &mut Vec<Effect>) {
         let Role::Prospective(role) = &self.role else { return };
         let (yes, no) = (role.round.who(true).count(), role.round.who(false).count());
-        if self.is_majority(1 + yes) {
+        if self.is_elected_by(yes) {
             return self.stand(now, effects);
         }
         if self.is_majority(self.history.voters().len().saturating_sub(no)) {
