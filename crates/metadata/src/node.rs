@@ -14,6 +14,8 @@ mod apache;
 mod files;
 mod follow;
 mod load;
+#[cfg(test)]
+mod scale;
 mod serve;
 mod snapshots;
 #[cfg(test)]
@@ -405,8 +407,8 @@ impl ControllerNode {
         }
         let image = self.shard.committed().published();
         // After a look at the whole log what is known to be committed may be behind what was published.
-        let is_upgraded = image.kraft_version != self.published.kraft_version;
-        if self.has_published && image.offset() <= self.published.offset() && !is_upgraded {
+        let progress = |image: &Image| (image.offset(), image.kraft_version);
+        if self.has_published && progress(image) <= progress(&self.published) {
             return;
         }
         let image = Arc::new(image.clone());

@@ -17,7 +17,7 @@ pub struct Holdings {
     pub log_start: Offset,
     /// One past the last.
     pub log_end: Offset,
-    /// The oldest snapshot that others may be pointed to, and the newest.
+    /// The oldest snapshot from whose end on the log is there, and the newest.
     pub snapshots: Option<(SnapshotId, SnapshotId)>,
 }
 
@@ -39,8 +39,8 @@ impl Holdings {
                 return Some(Payload::SeeSnapshot(newest));
             }
         }
-        let begins = offset == Offset::ZERO || self.snapshots.is_some_and(|(id, _)| id.end_offset == offset);
-        if begins {
+        let end = SnapshotId { end_offset: offset, epoch: last_epoch };
+        if offset == Offset::ZERO || self.snapshots.is_some_and(|(oldest, _)| oldest == end) {
             return None;
         }
         // Without any record of that epoch or an older one the two have nothing in common.
@@ -61,5 +61,19 @@ pub fn cut_at(
         Some((own_epoch, own_end)) if own_epoch == epoch => own_end.min(end),
         Some((_, own_end)) => own_end,
         None => log_start,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_log_that_ends_where_a_snapshot_does_is_the_same_only_in_its_epoch() {
+        let (end, epoch) = (Offset(5), LeaderEpoch(1));
+        let id = SnapshotId { end_offset: end, epoch };
+        let holdings = Holdings { log_start: Offset::ZERO, log_end: Offset(9), snapshots: Some((id, id)) };
+        let part = |last_epoch| holdings.part(end, LeaderEpoch(last_epoch), |_| Some((epoch, end)));
+        assert_eq!((part(1), part(2)), (None, Some(Payload::Diverges { epoch, end })));
     }
 }

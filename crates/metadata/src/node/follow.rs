@@ -94,13 +94,13 @@ impl ControllerNode {
         let Some(appended) = staged else { return Ok(()) };
         self.log.write_staged(now)?;
         let end = appended.last_offset.next();
-        let (mut last_epoch, mut is_reset) = (LeaderEpoch(0), false);
+        let mut last_epoch = LeaderEpoch(0);
         for (batch, records) in batches.into_iter().take_while(|(batch, _)| batch.end <= end) {
             last_epoch = batch.epoch;
-            is_reset |= self.replay(batch, records)?;
+            self.replay(batch, records)?;
         }
         self.quorum.followed(end, last_epoch);
-        if is_reset { self.reload(now) } else { Ok(()) }
+        Ok(())
     }
 
     /// The records of a batch, each of which is known here.
@@ -117,17 +117,16 @@ impl ControllerNode {
         values.iter().map(read).collect()
     }
 
-    /// True when what the quorum's own records say asks for a look at the whole log.
-    fn replay(&mut self, batch: LogBatch, records: Vec<MetadataRecord>) -> Result<bool, Error> {
+    fn replay(&mut self, batch: LogBatch, records: Vec<MetadataRecord>) -> Result<(), Error> {
         let path = || self.log.dir().to_path_buf();
         if let Content::Control(controls) = &batch.content {
-            let mut is_reset = false;
             for (offset, record) in controls {
                 let taken = self.quorum.take_control(*offset, record);
-                is_reset |= taken.map_err(|error| Error::Quorum { path: path(), error })?;
+                taken.map_err(|error| Error::Quorum { path: path(), error })?;
             }
             self.shard.skip_to(batch.end);
-            return Ok(is_reset);
+            self.note_kraft_version();
+            return Ok(());
         }
         let replayed = self.shard.replicated(Stamp::new(batch.base, batch.epoch), &records);
         replayed.map_err(|error| Error::Replay { path: path(), error })?;
@@ -136,7 +135,7 @@ impl ControllerNode {
         self.appended = self.shard.hard().image().clone();
         let (end, timestamp, size) = (batch.end, batch.timestamp, batch.size as u64);
         self.unpublished.push_back(Appended { end, delta, timestamp, size });
-        Ok(false)
+        Ok(())
     }
 
     /// Cuts off what the leader does not have.

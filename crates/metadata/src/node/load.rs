@@ -81,14 +81,16 @@ pub(super) fn load(
     Ok(loaded)
 }
 
-/// Whether the log lacks something of a snapshot. One that ends in an earlier epoch does, however long it is: it parted from the
-/// leader's, and its records do not follow those of the snapshot.
+/// Whether the log lacks something of a snapshot. One that has another epoch where the snapshot ends does, however long it is: it
+/// parted from the leader's, and its records do not follow those of the snapshot.
 fn is_before(log: &Log, snapshot: SnapshotId) -> bool {
-    let end = log.ends().log_end;
-    match log.reader().latest_epoch() {
-        Some(epoch) => (epoch, end) < (snapshot.epoch, snapshot.end_offset),
-        None => end != snapshot.end_offset,
+    let (reader, ends) = (log.reader(), log.ends());
+    if reader.latest_epoch().is_none() {
+        return ends.log_end != snapshot.end_offset;
     }
+    let last = snapshot.end_offset.plus(-1);
+    let parted = ends.log_start <= last && reader.epoch_of(last).is_some_and(|epoch| epoch != snapshot.epoch);
+    ends.log_end <= last || parted
 }
 
 impl Loaded {

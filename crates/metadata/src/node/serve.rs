@@ -126,7 +126,9 @@ impl ControllerNode {
     ) -> Result<Payload, Error> {
         let ends = self.log.ends();
         let snapshots = self.snapshots.ids();
-        let snapshots = snapshots.first().copied().zip(snapshots.last().copied());
+        // One that was taken from another leader leaves a gap behind the older ones, of whose epochs nothing is known.
+        let oldest = snapshots.iter().find(|id| id.end_offset >= ends.log_start);
+        let snapshots = oldest.copied().zip(snapshots.last().copied());
         let holdings = Holdings { log_start: ends.log_start, log_end: ends.log_end, snapshots };
         let reader = self.log.reader();
         if let Some(parts) = holdings.part(offset, last_epoch, |epoch| reader.end_offset_for_epoch(epoch)) {

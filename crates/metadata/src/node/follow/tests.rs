@@ -184,6 +184,32 @@ fn nothing_is_published_that_the_controller_could_still_lose() {
 }
 
 #[test]
+fn no_topic_seems_deleted_while_the_log_is_cut_or_voters_change() {
+    for moves in [false, true] {
+        let mut leader = Harness::serving();
+        let mut follower = Follower::new(leader.now);
+        leader.submit(create("kept", 1));
+        follower.catch_up(&mut leader);
+        leader.sync = false;
+        leader.submit(create("open", 1));
+        follower.catch_up(&mut leader);
+        if moves {
+            let endpoint = quorum::Endpoint { name: "OTHER".to_owned(), ..endpoints().remove(0) };
+            leader.settings.endpoints.push(endpoint);
+            restart(&mut leader, Crash::KeepAll);
+            follower.hear_nothing(leader.now);
+            follower.catch_up(&mut leader);
+        } else {
+            let end = follower.node.log.ends().log_end;
+            follower.node.cut(LeaderEpoch(1), end, leader.now).expect("the disk is well");
+            follower.publish(leader.now);
+        }
+        assert!(follower.deltas.iter().all(|delta| delta.topics_deleted.is_empty()), "{:?}", follower.deltas);
+        assert_same(&follower, &mut leader);
+    }
+}
+
+#[test]
 fn a_broker_that_comes_back_begins_with_all_that_is_committed() {
     let mut leader = Harness::serving();
     let mut follower = Follower::new(leader.now);
