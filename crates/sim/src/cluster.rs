@@ -4,7 +4,8 @@
 //! ```text
 //!  loop: somebody on some machine is ready ─► one step ─► checks look
 //!        nobody is                         ─► time passes until the first timer of any machine
-//!        now and then                      ─► a machine dies or loses its power, a connection breaks, a way is cut
+//!        now and then                      ─► a machine dies or loses its power, a connection breaks, a way is cut;
+//!                                             replicas move, voters come and go
 //! ```
 //! Invariant: all chance is drawn here or from streams forked here, so a seed is a run.
 
@@ -12,6 +13,7 @@ mod check;
 mod client;
 mod ledger;
 mod machine;
+mod operator;
 mod plan;
 mod reader;
 mod transactor;
@@ -33,6 +35,7 @@ use check::Promises;
 use client::Writer;
 use ledger::Ledger;
 use machine::{Machine, Turn};
+use operator::Operator;
 use plan::Plan;
 use reader::CommittedReader;
 use transactor::Transactor;
@@ -56,6 +59,7 @@ pub struct World {
     /// The step at which another one ends.
     aftershock: Option<u64>,
     ways: Ways,
+    operator: Operator,
     writers: Vec<Writer>,
     transactors: Vec<Transactor>,
     /// Reads what they commit.
@@ -87,6 +91,12 @@ pub struct Counts {
     pub images: u64,
     /// Transactions that their producers were told are committed.
     pub committed: u64,
+    /// Reassignments that were begun or cancelled.
+    pub reassignments: u64,
+    /// Voters that were added or removed.
+    pub voter_changes: u64,
+    /// Snapshots that were compared with the log.
+    pub snapshots: u64,
 }
 
 /// The same with producers of transactions, and a reader of committed records.
@@ -103,16 +113,30 @@ impl AddAssign for Counts {
         self.acked += other.acked;
         self.images += other.images;
         self.committed += other.committed;
+        self.reassignments += other.reassignments;
+        self.voter_changes += other.voter_changes;
+        self.snapshots += other.snapshots;
     }
 }
 
 impl fmt::Display for Counts {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { steps, crashes, breaks, acked, images, committed } = self;
+        let Self {
+            steps,
+            crashes,
+            breaks,
+            acked,
+            images,
+            committed,
+            reassignments,
+            voter_changes,
+            snapshots,
+        } = self;
         write!(
             f,
             "{steps} steps, {crashes} ends of machines, {breaks} breaks of ways and connections, {acked} records acked, \
-             {images} images published, {committed} transactions committed"
+             {images} images published, {committed} transactions committed, {reassignments} reassignments, \
+             {voter_changes} changes of voters, {snapshots} snapshots compared"
         )
     }
 }
@@ -153,7 +177,7 @@ impl Run for World {
             self.machines[CONTROLLER].cluster_id().expect("it has just started")
         };
         for place in places {
-            self.machines[place].format(&cluster_id, &mut self.random);
+            self.machines[place].format(&cluster_id, self.plan.initial_voters(place), &mut self.random);
             self.start(place)?;
         }
         while self.counts.steps < self.steps {
@@ -203,7 +227,8 @@ impl Run for Controllers {
 
     fn new(options: &Options) -> Self {
         let mut random = Random::new(options.seed);
-        let plan = Plan { controllers: *random.pick(&[3, 5]), ..Plan::draw(&mut random) };
+        let (controllers, has_dynamic_voters) = (*random.pick(&[3, 5]), random.chance(3, 4));
+        let plan = Plan { controllers, has_dynamic_voters, brokers: 3, ..Plan::draw(&mut random) };
         Self(World::of(plan, random, options))
     }
 
@@ -232,6 +257,7 @@ impl World {
         Self {
             plan,
             steps: options.steps,
+            operator: Operator::new(random.fork()),
             random,
             clock: Clock::new(),
             machines,
@@ -261,6 +287,10 @@ impl World {
         {
             let place = self.random.below(self.machines.len() as u64) as usize;
             self.crash(place)?;
+        }
+        self.operator.hear(&mut self.machines, &mut self.counts);
+        if let Some(order) = self.operator.ask(&self.plan, &mut self.machines) {
+            self.transcript.line(format_args!("the operator: {order}"));
         }
         if self.random.chance(1, self.plan.break_every) {
             self.counts.breaks += 1;
@@ -299,6 +329,7 @@ impl World {
             return Ok(());
         }
         self.promises.shown(&self.machines[place])?;
+        self.counts.snapshots += self.promises.snapshots(&self.machines[place])?;
         self.shake();
         self.counts.crashes += 1;
         let loses_power = self.random.chance(1, 2) && self.plan.weak.is_none_or(|weak| weak == place);
@@ -316,10 +347,9 @@ impl World {
         self.counts.steps += 1;
         self.clock.pass_ns(1000 + self.random.below(50_000));
         let now = self.clock.now();
-        let mut ready: Vec<(usize, Turn)> = Vec::new();
+        let mut ready: Vec<(usize, Turn)> = Vec::with_capacity(32);
         for place in 0..self.machines.len() {
-            let turns = Machine::ready(&self.machines, place, &self.ways, now);
-            ready.extend(turns.into_iter().map(|turn| (place, turn)));
+            Machine::ready(&mut self.machines, place, &self.ways, now, &mut ready);
         }
         let nodes = ready.len();
         let writers = self.writers.iter().enumerate();
@@ -343,7 +373,7 @@ impl World {
         if turn == Turn::Writer {
             let acked = self.writers[place].step(&mut self.machines, now);
             self.counts.acked += u64::from(acked.is_some());
-            return acked.map_or(Ok(()), |acked| self.promises.acked(acked));
+            return acked.map_or(Ok(()), |acked| self.promises.acked(acked, &self.machines, self.plan.weak));
         }
         if turn == Turn::Transactor {
             let said = self.transactors[place].step(&mut self.machines, &mut self.ledger, now);
@@ -355,7 +385,8 @@ impl World {
         }
         let turned = Machine::turn(&mut self.machines, place, turn, &self.ways, &mut self.random, now);
         turned.map_err(|what| Violation { check: "no node halts", what: format!("m{place}: {what}") })?;
-        if let Some(image) = self.machines[place].image()
+        if turn == Turn::Metadata
+            && let Some(image) = self.machines[place].image()
             && self.promises.published(place, image)?
         {
             self.counts.images += 1;
@@ -366,7 +397,7 @@ impl World {
 
     fn pass_time(&mut self) -> Result<(), Violation> {
         let now = self.clock.now().mono;
-        let machines = self.machines.iter().filter_map(|machine| machine.next_timeout(now));
+        let machines = self.machines.iter().map(|machine| machine.next_timeout(now));
         let writers = self.writers.iter().filter_map(|writer| writer.next_timeout());
         let transactors = self.transactors.iter().filter_map(Transactor::next_timeout);
         let reader = self.reader.iter().filter_map(CommittedReader::next_timeout);
@@ -400,6 +431,9 @@ impl World {
             }
             self.step()?;
         }
+        for machine in &self.machines {
+            self.counts.snapshots += self.promises.snapshots(machine)?;
+        }
         self.ledger.settled()?;
         self.promises.settled(&self.machines)
     }
@@ -418,8 +452,8 @@ impl World {
             return Some(format!("m{place} does not know the newest metadata, or has work to do"));
         }
         let image = self.machines[CONTROLLER].image().expect("it serves");
-        if let Some(name) = Promises::leaderless(&image) {
-            return Some(format!("nobody leads {name}"));
+        if let Some(partition) = Promises::unsettled(&image) {
+            return Some(format!("without a leader, or moving: {partition}"));
         }
         let writer = self.writers.iter().find_map(Writer::waits_for);
         if let Some(who) = writer.or_else(|| Promises::lagging(&self.machines)) {

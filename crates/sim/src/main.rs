@@ -5,9 +5,9 @@
 //! sim --seed 7                             one run, the last lines if it found something
 //! sim --seeds 0..2000 --mode durable       many, and a summary
 //! sim --seeds 0..20000 --world groups      the same of groups and their coordinator
-//! sim --seeds 0..10000 --world cluster     the same of a controller and three brokers
+//! sim --seeds 0..10000 --world cluster     the same of a controller and three to five brokers
 //! sim --seeds 0..10000 --world transactions   the same with transactions
-//! sim --seeds 0..20000 --world controllers    the same with three or five controllers
+//! sim --seeds 0..20000 --world controllers    the same with three or five controllers, which come and go
 //! ```
 
 use std::ops::Range;

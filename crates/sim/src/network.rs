@@ -20,6 +20,7 @@ pub struct ConnectionId(pub u64);
 #[derive(Debug, Default)]
 pub struct Network {
     next: u64,
+    changes: u64,
     /// The node listens.
     pub accepting: bool,
     /// How many lives the node had before this one.
@@ -54,6 +55,7 @@ impl Network {
         }
         let id = ConnectionId(self.next);
         self.next += 1;
+        self.changes += 1;
         let life = self.life;
         self.pipes.insert(id, Pipe { life, client_open: true, server_open: true, ..Pipe::default() });
         Some(id)
@@ -83,6 +85,7 @@ impl Network {
 
     /// The client sends a frame.
     pub fn send(&mut self, id: ConnectionId, frame: Bytes) {
+        self.changes += 1;
         if let Some(pipe) = self.pipes.get_mut(&id).filter(|pipe| pipe.server_open) {
             pipe.to_server.push_back(frame);
         }
@@ -95,6 +98,7 @@ impl Network {
 
     /// The client closes its end.
     pub fn close_by_client(&mut self, id: ConnectionId) {
+        self.changes += 1;
         if let Some(pipe) = self.pipes.get_mut(&id) {
             pipe.client_open = false;
             pipe.arrived.clear();
@@ -122,6 +126,16 @@ impl Network {
         for id in self.ids() {
             self.close_by_server(id);
         }
+    }
+
+    /// How often clients have connected, sent or closed.
+    pub fn changes(&self) -> u64 {
+        self.changes
+    }
+
+    /// All connections, to look at.
+    pub fn pipes(&self) -> impl Iterator<Item = (&ConnectionId, &Pipe)> {
+        self.pipes.iter()
     }
 
     /// All connections.

@@ -203,6 +203,11 @@ impl Node {
         logs
     }
 
+    /// One log as its readers see it, if it is here.
+    pub fn log(&self, topic: TopicId, index: PartitionIndex) -> Option<LogState> {
+        self.broker.hosted(topic, index).map(|handle| state_of(&handle.shared))
+    }
+
     /// Every log as its readers see it, in order.
     pub fn logs(&self) -> Vec<LogState> {
         let mut logs: Vec<LogState> =

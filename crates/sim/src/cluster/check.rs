@@ -4,13 +4,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use base::ids::{LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
+use bytes::Bytes;
+use machine::{Hard, Stamp};
 use metadata::image::{Image, Partition};
+use metadata::state::State;
+use protocol::metadata_record::MetadataRecord;
+use quorum::{Snapshot, SnapshotId};
 
 use super::CONTROLLER;
 use super::client::Acked;
 use super::machine::Machine;
 use crate::check::Violation;
 use crate::content::Seen;
+use crate::event::LogState;
 use crate::record::RecordId;
 
 /// What was promised so far.
@@ -33,6 +39,17 @@ fn broken(check: &'static str, what: String) -> Result<(), Violation> {
     Err(Violation { check, what })
 }
 
+/// Whether a snapshot, read back, is this image.
+fn is_snapshot_of(image: &Image, id: SnapshotId, bytes: Bytes) -> Result<bool, Box<dyn std::error::Error>> {
+    let snapshot = Snapshot::read(bytes)?;
+    let mut state = State::new(Image::empty(image.cluster_id()));
+    for value in snapshot.records {
+        state.replay(Stamp::new(id.end_offset.plus(-1), id.epoch), &MetadataRecord::decode(value)?.0)?;
+    }
+    state.set_kraft_version(snapshot.kraft_version);
+    Ok(state.image() == image)
+}
+
 impl Promises {
     /// A machine begins a new life: it may know less for a while.
     pub(super) fn forget(&mut self, place: usize) {
@@ -43,11 +60,11 @@ impl Promises {
     pub(super) fn published(&mut self, place: usize, image: Arc<Image>) -> Result<bool, Violation> {
         let offset = image.offset();
         let before = self.newest.insert(place, offset);
-        if before == Some(offset) || offset < Offset::ZERO {
-            return Ok(false);
-        }
         if before.is_some_and(|before| offset < before) {
             broken("metadata goes on", format!("m{place} went from {before:?} back to {offset}"))?;
+        }
+        if before == Some(offset) || offset < Offset::ZERO {
+            return Ok(false);
         }
         match self.images.get(&offset) {
             Some(known) if **known != *image => {
@@ -91,10 +108,10 @@ impl Promises {
         for topic in now.topics() {
             for (index, partition) in &topic.partitions {
                 if before.and_then(|before| before.partition(topic.id, *index)) != Some(partition) {
-                    let Partition { leader, leader_epoch, isr, elr, .. } = &**partition;
+                    let Partition { leader, leader_epoch, replicas, isr, elr, .. } = &**partition;
                     let name = &topic.name;
                     news.push(format!(
-                        "{offset}: {name}-{index} led by {leader} in {leader_epoch}, isr {isr:?}, elr {elr:?}"
+                        "{offset}: {name}-{index} led by {leader} in {leader_epoch}, on {replicas:?}, isr {isr:?}, elr {elr:?}"
                     ));
                 }
             }
@@ -102,13 +119,30 @@ impl Promises {
         news
     }
 
-    /// A record is in, as a machine says: that machine must have been its leader.
-    pub(super) fn acked(&mut self, acked: Acked) -> Result<(), Violation> {
+    /// A record is in, as a machine says: that machine must have been its leader, and all in sync must have it. The
+    /// `weak` one may have lost it since.
+    pub(super) fn acked(
+        &mut self,
+        acked: Acked,
+        machines: &[Machine],
+        weak: Option<usize>,
+    ) -> Result<(), Violation> {
         let first = (acked.topic, PartitionIndex(acked.partition), LeaderEpoch(0));
         let last = (acked.topic, PartitionIndex(acked.partition), LeaderEpoch(i32::MAX));
         let mut leaders = self.leaders.range(first..=last);
         if !leaders.any(|(_, leader)| *leader == acked.by as i32) {
             broken("only leaders serve", format!("{acked:?}, but it never led"))?;
+        }
+        let index = PartitionIndex(acked.partition);
+        let newest = self.images.values().next_back().and_then(|image| image.partition(acked.topic, index));
+        let in_sync = newest.iter().flat_map(|partition| &partition.isr).map(|id| id.0 as usize);
+        for place in in_sync.filter(|place| Some(*place) != weak) {
+            let Some(LogState { records: Ok(records), .. }) = machines[place].log(acked.topic, index) else {
+                continue;
+            };
+            if !records.iter().any(|seen| (seen.offset, seen.record) == (acked.offset, acked.record)) {
+                broken("all in sync have it", format!("{acked:?}, but m{place} lacks it"))?;
+            }
         }
         self.acked.push(acked);
         Ok(())
@@ -131,11 +165,28 @@ impl Promises {
         Ok(())
     }
 
-    /// A partition that has no leader.
-    pub(super) fn leaderless(image: &Image) -> Option<String> {
+    /// Each snapshot on a machine says what the log said at its offset. How many it has.
+    pub(super) fn snapshots(&self, machine: &Machine) -> Result<u64, Violation> {
+        let mut count = 0;
+        for (id, bytes) in machine.snapshots() {
+            // Of two images that a node publishes in one step only the second is seen.
+            let Some(image) = self.images.get(&id.end_offset.plus(-1)) else { continue };
+            match is_snapshot_of(image, id, bytes) {
+                Ok(true) => count += 1,
+                Ok(false) => broken("snapshots equal the log", format!("{id:?} does not"))?,
+                Err(error) => broken("snapshots equal the log", format!("{id:?}: {error}"))?,
+            }
+        }
+        Ok(count)
+    }
+
+    /// A partition that has no leader, or still moves.
+    pub(super) fn unsettled(image: &Image) -> Option<String> {
         let all = image.topics().flat_map(|topic| topic.partitions.iter().map(move |one| (topic, one)));
-        let mut without = all.filter(|(_, (_, partition))| partition.leader == NodeId::NONE);
-        without.next().map(|(topic, (index, _))| format!("{}-{index}", topic.name))
+        let mut unsettled = all.filter(|(_, (_, one))| {
+            one.leader == NodeId::NONE || !one.adding_replicas.is_empty() || !one.removing_replicas.is_empty()
+        });
+        unsettled.next().map(|(topic, (index, partition))| format!("{}-{index}: {partition:?}", topic.name))
     }
 
     /// A partition whose replicas do not end in the same place, or do not know yet that all of it is committed.
@@ -181,7 +232,10 @@ impl Promises {
                         }
                         let first = replicas.entry((log.topic_id, index)).or_insert_with(|| records.clone());
                         if *first != records {
-                            broken("replicas are equal", format!("m{place} has another {name}"))?;
+                            broken(
+                                "replicas are equal",
+                                format!("m{place} has another {name}: {records:?}, not {first:?}"),
+                            )?;
                         }
                     }
                     Err(error) => broken("logs are whole", format!("m{place}, {name}: {error}"))?,

@@ -128,7 +128,7 @@ impl Writer {
         let network = &mut machines[asked.to].network;
         let answer = network.receive(asked.connection);
         network.close_by_client(asked.connection);
-        self.not_before = now.mono.plus_ms(self.random.range(0, 20));
+        self.not_before = now.mono.plus_ms(pause_ms(self.left.is_some(), &mut self.random));
         let Some(mut body) = answer.map(Reader::new) else {
             self.leaders.clear();
             return None;
@@ -213,6 +213,11 @@ impl Writer {
         network.send(connection, frame);
         self.asked = Some(Asked { to, connection, what, until: now.mono.plus_ms(PATIENCE_MS) });
     }
+}
+
+/// The pause between two requests. At the end of a run clients mostly wait for sessions to be over, and need not hurry.
+pub(super) fn pause_ms(is_ending: bool, random: &mut Random) -> i64 {
+    random.range(0, if is_ending { 300 } else { 20 })
 }
 
 fn produce(topic: TopicId, index: i32, record: RecordId, acks: i16, now: Now) -> ProduceRequest {

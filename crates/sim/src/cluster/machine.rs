@@ -3,6 +3,7 @@
 //! A connection is held by the machine that accepted it ([`Network`]); the one that dialled has a peer's session at its end.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::sync::Arc;
 
 use base::ids::{NodeId, PartitionIndex, TopicId};
@@ -12,8 +13,10 @@ use metadata::format::{Format, InitialVoters};
 use metadata::image::Image;
 use net::peer::{Peer, PeerSession};
 use net::session::{Frame, Session};
+use quorum::SnapshotId;
 use storage::Ends;
 use storage::disk::memory::{Crash, MemoryDisk};
+use storage::disk::read_file;
 
 use super::Ways;
 use super::plan::{Plan, place};
@@ -63,11 +66,24 @@ pub(super) struct Machine {
     /// The connections that others made to it.
     pub(super) network: Network,
     dialled: Vec<Dialled>,
+    seen: Option<Seen>,
+}
+
+/// What a node has to do. That holds until it has had a turn, its network has more `changes`, or a timer is due.
+struct Seen {
+    turns: Vec<Turn>,
+    changes: u64,
+    until: MonoTime,
 }
 
 /// Another machine as this one asks it.
 struct Dialled {
     peer: Arc<Peer>,
+    to: usize,
+    /// It was woken, or its time has come.
+    is_due: bool,
+    /// What it has to send waits for the way to open.
+    is_held: bool,
     woken: Flag,
     link: Option<(ConnectionId, PeerSession)>,
 }
@@ -85,6 +101,7 @@ impl Machine {
             up_at: MonoTime(0),
             network: Network::default(),
             dialled: Vec::new(),
+            seen: None,
         }
     }
 
@@ -115,7 +132,7 @@ impl Machine {
     }
 
     /// Makes its directory one of the cluster, as `kafka-storage format` does.
-    pub(super) fn format(&self, cluster_id: &str, random: &mut Random) {
+    pub(super) fn format(&self, cluster_id: &str, voters: InitialVoters, random: &mut Random) {
         let format = Format {
             cluster_id: cluster_id.to_owned(),
             node_id: NodeId(self.place as i32),
@@ -123,7 +140,7 @@ impl Machine {
             metadata_dir: "/data".into(),
             features: BTreeMap::new(),
             release_version: None,
-            voters: if self.is_controller { InitialVoters::Configured } else { InitialVoters::Unknown },
+            voters,
             ignore_formatted: false,
         };
         let disk = self.disk.shared();
@@ -165,9 +182,11 @@ impl Machine {
 
     /// The connections that it made are gone, at both ends.
     fn hang_up(machines: &mut [Self], from: usize) {
+        machines[from].seen = None;
         for index in 0..machines[from].dialled.len() {
             let dialled = &mut machines[from].dialled[index];
-            let to = place(dialled.peer.address());
+            let to = dialled.to;
+            dialled.is_held = false;
             if let Some((connection, session)) = dialled.link.take() {
                 drop(session);
                 machines[to].network.close_by_client(connection);
@@ -175,28 +194,55 @@ impl Machine {
         }
     }
 
-    /// Whose turn it may be on a machine.
-    pub(super) fn ready(machines: &[Self], place_of: usize, ways: &Ways, now: Now) -> Vec<Turn> {
-        let machine = &machines[place_of];
-        let Some(node) = &machine.node else { return Vec::new() };
-        let own = machine.clock(now);
-        let mut ready: Vec<Turn> =
-            node.busy_connections(&machine.network, own).into_iter().map(Turn::Connection).collect();
-        ready.extend(node.busy_shards(own).into_iter().map(Turn::Shard));
-        ready.extend((node.pending_syncs() > 0).then_some(Turn::Sync));
-        ready.extend(node.is_metadata_busy(own).then_some(Turn::Metadata));
-        ready.extend(node.has_metadata_sync().then_some(Turn::MetadataSync));
-        ready.extend(node.are_coordinators_busy(own).then_some(Turn::Groups));
-        let peers = machine.dialled.iter().enumerate().filter(|(_, dialled)| {
-            let to = place(dialled.peer.address());
-            let Some((connection, session)) = &dialled.link else {
-                return dialled.peer.next_dial(&dialled.woken.waker()).is_some_and(|at| at <= own.mono);
+    /// Adds whose turn it may be on a machine.
+    pub(super) fn ready(
+        machines: &mut [Self],
+        place: usize,
+        ways: &Ways,
+        now: Now,
+        ready: &mut Vec<(usize, Turn)>,
+    ) {
+        machines[place].look(now);
+        let machine = &machines[place];
+        let Some(seen) = &machine.seen else { return };
+        ready.extend(seen.turns.iter().map(|turn| (place, *turn)));
+        let peers =
+            machine.dialled.iter().enumerate().filter(|(_, Dialled { to, link, is_due, is_held, .. })| {
+                let arrives =
+                    link.as_ref().is_some_and(|(connection, _)| machines[*to].network.readable(*connection));
+                *is_due
+                    || (arrives && ways.is_open(*to, place, now.mono))
+                    || (*is_held && ways.is_open(place, *to, now.mono))
+            });
+        ready.extend(peers.map(|(index, _)| (place, Turn::Peer(index))));
+    }
+
+    /// Asks the node what it has to do, unless that is known.
+    fn look(&mut self, now: Now) {
+        let changes = self.network.changes();
+        let is_known =
+            self.seen.as_ref().is_some_and(|seen| seen.changes == changes && now.mono < seen.until);
+        let Some(node) = self.node.as_ref().filter(|_| !is_known) else { return };
+        let own = self.clock(now);
+        let mut turns: Vec<Turn> =
+            node.busy_connections(&self.network, own).into_iter().map(Turn::Connection).collect();
+        turns.extend(node.busy_shards(own).into_iter().map(Turn::Shard));
+        turns.extend((node.pending_syncs() > 0).then_some(Turn::Sync));
+        turns.extend(node.is_metadata_busy(own).then_some(Turn::Metadata));
+        turns.extend(node.has_metadata_sync().then_some(Turn::MetadataSync));
+        turns.extend(node.are_coordinators_busy(own).then_some(Turn::Groups));
+        // A node that has something to do is looked at again when it has done it.
+        let mut until = turns.is_empty().then(|| node.next_timeout()).flatten().unwrap_or(MonoTime(u64::MAX));
+        for dialled in &mut self.dialled {
+            let at = match &dialled.link {
+                Some(_) if dialled.woken.is_set() => Some(MonoTime(0)),
+                Some((_, session)) => session.next_timeout(),
+                None => dialled.peer.next_dial(&dialled.woken.waker()),
             };
-            let arrives = ways.is_open(to, place_of, now.mono) && machines[to].network.readable(*connection);
-            arrives || dialled.woken.is_set() || session.next_timeout().is_some_and(|at| at <= own.mono)
-        });
-        ready.extend(peers.map(|(index, _)| Turn::Peer(index)));
-        ready
+            dialled.is_due = at.is_some_and(|at| at <= own.mono);
+            until = at.filter(|_| !dialled.is_due).map_or(until, |at| at.min(until));
+        }
+        self.seen = Some(Seen { turns, changes, until: self.true_time(until) });
     }
 
     pub(super) fn turn(
@@ -207,6 +253,7 @@ impl Machine {
         random: &mut Random,
         now: Now,
     ) -> Result<(), String> {
+        machines[place_of].seen = None;
         if let Turn::Peer(index) = turn {
             Self::peer_turn(machines, (place_of, index), ways, now);
             return Ok(());
@@ -228,6 +275,9 @@ impl Machine {
         }
         let new = node.take_peers();
         machine.dialled.extend(new.into_iter().map(|peer| Dialled {
+            to: place(peer.address()),
+            is_due: false,
+            is_held: false,
             peer,
             woken: Flag::default(),
             link: None,
@@ -238,7 +288,7 @@ impl Machine {
     /// What a machine's connection task does for a peer: dial, send, take answers.
     fn peer_turn(machines: &mut [Self], (from, index): (usize, usize), ways: &Ways, now: Now) {
         let own = machines[from].clock(now);
-        let to = place(machines[from].dialled[index].peer.address());
+        let to = machines[from].dialled[index].to;
         let (may_send, may_receive) = (ways.is_open(from, to, now.mono), ways.is_open(to, from, now.mono));
         // Both are needed at once, and a machine does not dial itself.
         assert_ne!(from, to, "a node asks itself without a connection");
@@ -275,29 +325,34 @@ impl Machine {
                 let frame: Bytes = output.to_bytes().expect("a request is in memory");
                 other.network.send(connection, frame.slice(4..));
             }
-        } else if goes_on {
-            // It looks again when the way is open.
-            dialled.woken.set();
         }
+        dialled.is_held = goes_on && !may_send;
         if !goes_on {
             dialled.link = None;
             other.network.close_by_client(connection);
         }
     }
 
-    /// When something is due by itself, by the true clock.
-    pub(super) fn next_timeout(&self, now: MonoTime) -> Option<MonoTime> {
-        let Some(node) = &self.node else { return Some(self.up_at.max(MonoTime(now.0 + 1))) };
-        let peers = self.dialled.iter().filter_map(|dialled| match &dialled.link {
-            Some((_, session)) => session.next_timeout(),
-            None => dialled.peer.next_dial(&dialled.woken.waker()),
-        });
-        Some(self.true_time(peers.chain(node.next_timeout()).min()?))
+    /// When something is due by itself, by the true clock, on a machine where nobody was ready.
+    pub(super) fn next_timeout(&self, now: MonoTime) -> MonoTime {
+        self.seen.as_ref().map_or(self.up_at.max(MonoTime(now.0 + 1)), |seen| seen.until)
     }
 
     /// The metadata that its node knows.
     pub(super) fn image(&self) -> Option<Arc<Image>> {
         Some(self.node.as_ref()?.image())
+    }
+
+    /// The snapshots of the metadata on its disk, but for the one that formatting left.
+    pub(super) fn snapshots(&self) -> Vec<(SnapshotId, Bytes)> {
+        let (disk, dir) = (self.disk.shared(), Path::new("/data/__cluster_metadata-0"));
+        let files = disk.list(dir).expect("the disk is well").into_iter();
+        let ids = files.filter_map(|file| SnapshotId::parse(&file.name));
+        let read = |id: SnapshotId| {
+            let bytes = read_file(&*disk, &dir.join(id.file_name())).expect("the disk is well");
+            (id, bytes.expect("it is listed").into())
+        };
+        ids.filter(|id| *id != SnapshotId::BOOTSTRAP).map(read).collect()
     }
 
     pub(super) fn is_serving(&self) -> bool {
@@ -314,6 +369,11 @@ impl Machine {
     /// Where its logs end, and up to where they are committed.
     pub(super) fn log_ends(&self) -> Vec<(TopicId, PartitionIndex, Ends)> {
         self.node.as_ref().map(Node::log_ends).unwrap_or_default()
+    }
+
+    /// One of its logs.
+    pub(super) fn log(&self, topic: TopicId, index: PartitionIndex) -> Option<LogState> {
+        self.node.as_ref()?.log(topic, index)
     }
 
     /// Its logs, and whether it leads each.

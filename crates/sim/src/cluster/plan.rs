@@ -1,5 +1,10 @@
 //! What a seed decides before a run of several machines begins.
 
+use base::ids::{DirectoryId, NodeId};
+use base::uuid::Uuid;
+use metadata::format::InitialVoters;
+use quorum::{Endpoint, ReplicaKey, Voter};
+
 use crate::random::Random;
 
 /// The decisions.
@@ -24,15 +29,21 @@ pub(super) struct Plan {
     pub(super) weak: Option<usize>,
     /// `metadata.log.max.record.bytes.between.snapshots`: who was away begins with a snapshot if it is small.
     pub(super) snapshot_bytes: i64,
+    /// `broker.session.timeout.ms`: with a short one more leaders are replaced while they still run.
+    pub(super) session_ms: i64,
     /// How many controllers there are.
     pub(super) controllers: usize,
+    /// The log says who votes, not the configuration: voters may come and go.
+    pub(super) has_dynamic_voters: bool,
+    /// An operator asks for a change about every so many steps.
+    pub(super) change_every: Option<u64>,
 }
 
 impl Plan {
     /// The plan of a seed.
     pub(super) fn draw(random: &mut Random) -> Self {
         Self {
-            brokers: 3,
+            brokers: *random.pick(&[3, 3, 4, 5]),
             writers: random.range(1, 3) as usize,
             transactors: 0,
             crash_every: *random.pick(&[150, 400, 2000]),
@@ -41,7 +52,10 @@ impl Plan {
             stall_ms: *random.pick(&[20, 1_000, 15_000]),
             weak: random.chance(1, 2).then(|| random.range(1, 3) as usize),
             snapshot_bytes: *random.pick(&[1_500, 20 << 20]),
+            session_ms: *random.pick(&[600, 600, 2_000, 9_000]),
             controllers: 1,
+            has_dynamic_voters: false,
+            change_every: *random.pick(&[None, Some(100), Some(500)]),
         }
     }
 
@@ -50,16 +64,28 @@ impl Plan {
         place == super::CONTROLLER || place > self.brokers
     }
 
+    /// The machines that are controllers.
+    pub(super) fn controller_places(&self) -> impl Iterator<Item = usize> {
+        (0..self.brokers + self.controllers).filter(|place| self.is_controller(*place))
+    }
+
+    /// Who votes first, as a machine is told when it is formatted.
+    pub(super) fn initial_voters(&self, place: usize) -> InitialVoters {
+        match (self.is_controller(place), self.has_dynamic_voters) {
+            (false, _) => InitialVoters::Unknown,
+            (true, false) => InitialVoters::Configured,
+            (true, true) => InitialVoters::These(self.controller_places().map(voter).collect()),
+        }
+    }
+
     /// The `server.properties` of a machine.
     pub(super) fn properties(&self, place: usize) -> Vec<(String, String)> {
-        let controllers = (0..self.brokers + self.controllers).filter(|place| self.is_controller(*place));
-        let (quorum, controllers) = match self.controllers {
-            1 => ("controller.quorum.bootstrap.servers", format!("127.0.0.1:{}", port(super::CONTROLLER))),
-            _ => {
-                let voters = controllers.map(|place| format!("{place}@127.0.0.1:{}", port(place)));
-                ("controller.quorum.voters", voters.collect::<Vec<_>>().join(","))
-            }
+        let (quorum, name): (_, fn(usize) -> String) = match self.controllers == 1 || self.has_dynamic_voters
+        {
+            true => ("controller.quorum.bootstrap.servers", |place| format!("127.0.0.1:{}", port(place))),
+            false => ("controller.quorum.voters", |place| format!("{place}@127.0.0.1:{}", port(place))),
         };
+        let controllers = self.controller_places().map(name).collect::<Vec<_>>().join(",");
         let own = match self.is_controller(place) {
             true => [
                 ("process.roles", "controller".to_owned()),
@@ -74,6 +100,11 @@ impl Plan {
             ("node.id", place.to_string()),
             ("controller.listener.names", "CONTROLLER".to_owned()),
             (quorum, controllers),
+            // Nobody is there to start a broker again that gives up.
+            ("initial.broker.registration.timeout.ms", i32::MAX.to_string()),
+            ("broker.session.timeout.ms", self.session_ms.to_string()),
+            ("broker.heartbeat.interval.ms", (self.session_ms / 4).to_string()),
+            ("replica.lag.time.max.ms", (self.session_ms * 3).to_string()),
             ("log.dirs", "/data".to_owned()),
             ("log.flush.interval.messages", if self.weak.is_some() { i64::MAX } else { 1 }.to_string()),
             ("min.insync.replicas", if self.weak.is_some() { 2 } else { 1 }.to_string()),
@@ -89,6 +120,17 @@ impl Plan {
             ("metadata.max.retention.bytes", (self.snapshot_bytes * 4).to_string()),
         ];
         own.into_iter().chain(all).map(|(name, value)| (name.to_owned(), value)).collect()
+    }
+}
+
+/// A controller as a voter.
+pub(super) fn voter(place: usize) -> Voter {
+    let endpoint =
+        Endpoint { name: "CONTROLLER".to_owned(), host: "127.0.0.1".to_owned(), port: port(place) };
+    Voter {
+        key: ReplicaKey::new(NodeId(place as i32), DirectoryId(Uuid::from_u128((1 + place as u128) << 64))),
+        endpoints: vec![endpoint],
+        kraft_versions: (0, 1),
     }
 }
 

@@ -32,7 +32,7 @@ use wire::compress::Compression;
 use wire::piece::Piece;
 use wire::reader::Reader;
 
-use super::client::{frame, read};
+use super::client::{frame, pause_ms, read};
 use super::ledger::{Fate, Ledger, TransactionId};
 use super::machine::Machine;
 use crate::network::ConnectionId;
@@ -178,6 +178,7 @@ impl Transactor {
         };
         let said = format!("{:?} is told {:?}: {told:?}", self.producer, asked.what);
         if let Err(code) = told {
+            self.not_before = now.mono.plus_ms(pause_ms(self.left.is_some(), &mut self.random));
             self.refused(code, asked.what, ledger);
         }
         said

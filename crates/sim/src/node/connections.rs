@@ -14,7 +14,7 @@ use broker::session::BrokerSession;
 use net::session::{Frame, Session};
 
 use super::Flag;
-use crate::network::{ConnectionId, Network};
+use crate::network::{ConnectionId, Network, Pipe};
 use crate::random::Random;
 
 /// Replies waiting to be sent beyond which no further request is taken.
@@ -31,8 +31,7 @@ struct Served {
 
 impl Connections {
     pub(super) fn busy(&self, network: &Network, now: Now) -> Vec<ConnectionId> {
-        let is_busy = |id: &ConnectionId| {
-            let pipe = network.get(*id).expect("it is one of the network's");
+        let is_busy = |(id, pipe): &(&ConnectionId, &Pipe)| {
             let Some(served) = self.0.get(id) else { return pipe.server_open };
             let handed_over =
                 !pipe.to_server.is_empty() && served.session.accepts() && pipe.sending.len() < SENDING_LIMIT;
@@ -42,7 +41,7 @@ impl Connections {
                 || !pipe.client_open
                 || served.session.next_timeout().is_some_and(|at| at <= now.mono)
         };
-        network.ids().into_iter().filter(is_busy).collect()
+        network.pipes().filter(is_busy).map(|(id, _)| *id).collect()
     }
 
     pub(super) fn next_timeout(&self) -> Option<MonoTime> {
@@ -79,7 +78,7 @@ impl Served {
     }
 
     /// Err: the connection closes.
-    fn turn(&mut self, pipe: &mut crate::network::Pipe, random: &mut Random, now: Now) -> Result<(), ()> {
+    fn turn(&mut self, pipe: &mut Pipe, random: &mut Random, now: Now) -> Result<(), ()> {
         self.woken.take();
         self.session.advance(now).map_err(drop)?;
         // As many frames as have come; a client's segments end anywhere.
