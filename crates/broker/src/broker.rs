@@ -14,11 +14,13 @@ use base::time::Now;
 use base::uuid::Uuid;
 use groups::request::Surroundings;
 use metadata::controller::{ControllerRequest, ControllerVerb};
+use metadata::delta::Delta;
 use metadata::image::Image;
 use protocol::messages::produce_request::TopicProduceData;
 use replication::fetch_session::{FetchSessions, OpenFetch, Outcome, SessionRequest};
 use storage::log::Checkpoint;
 
+use crate::configs::{Configs, OnConfigured};
 use crate::context::ConnectionContext;
 use crate::controller::{ControllerHandle, auto_create_request};
 use crate::groups::{GroupCoordinators, GroupQueue};
@@ -50,8 +52,7 @@ pub struct CoordinatorQueues {
 /// A node's broker.
 pub struct Broker {
     node: NodeId,
-    configured: RwLock<Configured>,
-    on_configured: Mutex<Vec<OnConfigured>>,
+    configs: Configs,
     loggers: Loggers,
     log_dirs: RwLock<Vec<Arc<LogDirState>>>,
     moves: Arc<Moves>,
@@ -68,16 +69,6 @@ pub struct Broker {
     random: Random,
     metrics: Metrics,
 }
-
-/// What counts of a broker's configs at the moment, as text and as values.
-#[derive(Clone)]
-struct Configured {
-    config: Arc<BrokerConfig>,
-    layers: Arc<Layers>,
-}
-
-/// Told of the configs whenever some were set while the broker runs.
-type OnConfigured = Box<dyn Fn(&BrokerConfig, &Layers) + Send + Sync>;
 
 /// What the operating system says of a log directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -122,8 +113,7 @@ impl Broker {
         let slots = usize::try_from(config.max_incremental_fetch_session_cache_slots).unwrap_or(0);
         Self {
             node,
-            configured: RwLock::new(Configured { config, layers: Arc::new(layers) }),
-            on_configured: Mutex::default(),
+            configs: Configs::new(config, Arc::new(layers)),
             loggers: Loggers::default(),
             log_dirs: RwLock::default(),
             moves: Arc::default(),
@@ -149,31 +139,22 @@ impl Broker {
 
     /// Its configs as of now.
     pub fn config(&self) -> Arc<BrokerConfig> {
-        self.configured().config
+        self.configs.values()
     }
 
     /// What was set, for the configs of topics and for descriptions.
     pub fn layers(&self) -> Arc<Layers> {
-        self.configured().layers
-    }
-
-    fn configured(&self) -> Configured {
-        self.configured.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.configs.layers()
     }
 
     /// `follow` is told of the configs whenever some were set while the broker runs, on the controller's thread.
     pub fn on_configured(&self, follow: OnConfigured) {
-        self.on_configured.lock().unwrap_or_else(PoisonError::into_inner).push(follow);
+        self.configs.on_change(follow);
     }
 
-    /// Other configs count from now on.
-    pub(crate) fn configure(&self, config: BrokerConfig, layers: Layers) {
-        let configured = Configured { config: Arc::new(config), layers: Arc::new(layers) };
-        let Configured { config, layers } = configured.clone();
-        *self.configured.write().unwrap_or_else(PoisonError::into_inner) = configured;
-        for follow in self.on_configured.lock().unwrap_or_else(PoisonError::into_inner).iter() {
-            follow(&config, &layers);
-        }
+    /// Configs that the metadata sets for this node, or for all, count from now on; whether there was any news.
+    pub fn follow_configs(&self, image: &Image, delta: &Delta) -> bool {
+        self.configs.follow(self.node, image, delta)
     }
 
     /// What it sends slowly to its followers.
@@ -232,7 +213,7 @@ impl Broker {
 
     /// What coordinators of groups go by besides their logs.
     pub fn surroundings(&self) -> Surroundings {
-        let Configured { config, layers } = self.configured();
+        let (config, layers) = self.configs.both();
         Surroundings { image: self.image(), config, layers }
     }
 

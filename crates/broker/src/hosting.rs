@@ -11,12 +11,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, channel};
 
-use base::config::{Layers, Properties};
+use base::config::{BrokerConfig, Layers, Properties};
 use base::ids::{DirectoryId, PartitionIndex, TopicId};
 use base::time::{MonoTime, Now};
 use base::uuid::Uuid;
 use metadata::delta::Delta;
-use metadata::image::{ConfigOverrides, Image, Partition, Resource, ResourceType, Topic};
+use metadata::image::{Image, Partition, ResourceType, Topic};
 use storage::config::LogConfig;
 use storage::directory::{DirKind, TopicPartition};
 use storage::disk::{Disk, remove_dir_with_files};
@@ -25,6 +25,7 @@ use storage::log_dir::PartitionDir;
 use storage::read::LogReader;
 
 use crate::broker::{Broker, Random};
+use crate::configs::texts;
 use crate::in_sync::InSync;
 use crate::log_dirs::LogDirState;
 use crate::partition::{PartitionHandle, PartitionShared, Role, Standing};
@@ -177,6 +178,7 @@ impl Hosting {
         let is_new_member = !std::mem::replace(&mut self.is_member, is_member) && is_member;
         self.follow_broker_configs(&image, delta);
         let before = self.broker.image();
+        assert!(before.offset() <= image.offset(), "older metadata would delete the logs of newer topics");
         let deleted = delta.topics_deleted.iter();
         let deleted = deleted.filter_map(|(id, name)| Some((before.topic_by_id(*id)?, name)));
         let (replaced, gone): (Vec<_>, Vec<_>) =
@@ -498,27 +500,13 @@ impl Hosting {
 
     /// Configs of this broker, or of all brokers, were set: they count from now on, for topics too.
     fn follow_broker_configs(&self, image: &Image, delta: &Delta) {
-        let own = Resource::broker(self.broker.node().to_string());
-        let all = Resource::broker("");
-        if !delta.configs_changed.contains(&own) && !delta.configs_changed.contains(&all) {
-            return;
-        }
-        let before = (self.broker.layers(), self.broker.config());
-        let layers = Layers {
-            static_broker: before.0.static_broker.clone(),
-            dynamic_default: texts(&image.config(&all)),
-            dynamic_broker: texts(&image.config(&own)),
+        let of_topics = |layers: Arc<Layers>, config: Arc<BrokerConfig>| {
+            (layers.topic_config(&Properties::new()), config.producer_id_expiration_ms)
         };
-        let config = match layers.broker_config() {
-            Ok(config) => config,
-            // They were checked before they were written, but perhaps by a broker with other static configs.
-            Err(error) => return tracing::error!(%error, "the configs set for this broker are not followed"),
-        };
-        let topics_before = before.0.topic_config(&Properties::new());
-        let topics_change = topics_before != layers.topic_config(&Properties::new())
-            || before.1.producer_id_expiration_ms != config.producer_id_expiration_ms;
-        self.broker.configure(config, layers);
-        if topics_change {
+        let (layers, config) = (self.broker.layers(), self.broker.config());
+        if self.broker.follow_configs(image, delta)
+            && of_topics(layers, config) != of_topics(self.broker.layers(), self.broker.config())
+        {
             image.topics().for_each(|topic| self.configure(image, topic));
         }
     }
@@ -608,10 +596,6 @@ impl Hosting {
         let place = self.removals.partition_point(|(at, _)| *at <= due);
         self.removals.insert(place, (due, path));
     }
-}
-
-fn texts(overrides: &ConfigOverrides) -> Properties {
-    overrides.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect()
 }
 
 #[cfg(test)]

@@ -9,6 +9,7 @@
 
 pub mod apis;
 pub mod broker;
+mod configs;
 pub mod context;
 pub mod controller;
 pub mod coordinator;

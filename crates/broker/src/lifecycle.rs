@@ -46,7 +46,9 @@ pub struct Lifecycle {
     state: State,
     is_asking: bool,
     told: Told,
-    /// Until when a registration is tried that is refused because another process seems to be this broker.
+    /// Another process seems to be this broker.
+    waits_for_the_last: bool,
+    /// Until when it tries to register.
     give_up_at: Option<MonoTime>,
     wants_to_stop: bool,
     may_stop: bool,
@@ -81,6 +83,7 @@ impl Lifecycle {
             state: State::Starting,
             is_asking: false,
             told: Told::default(),
+            waits_for_the_last: false,
             give_up_at: None,
             wants_to_stop: false,
             may_stop: false,
@@ -121,6 +124,27 @@ impl Lifecycle {
         }
         self.registration.features = features::registered(&unbuilt);
         self.state = State::Registering(MonoTime(0));
+    }
+
+    /// Time has passed.
+    ///
+    /// # Errors
+    /// One sentence: no controller was heard in `initial.broker.registration.timeout.ms`.
+    pub fn tick(&mut self, now: Now) -> Result<(), String> {
+        if matches!(self.state, State::Starting) && self.is_late(now) {
+            return Err(format!(
+                "no active controller was found in {} ms (initial.broker.registration.timeout.ms): a majority of the controllers \
+                 must run where controller.quorum.bootstrap.servers or controller.quorum.voters says",
+                self.broker.config().initial_broker_registration_timeout_ms
+            ));
+        }
+        Ok(())
+    }
+
+    /// Whether the time to register is over, counted from the first call.
+    fn is_late(&mut self, now: Now) -> bool {
+        let timeout_ms = i64::from(self.broker.config().initial_broker_registration_timeout_ms);
+        *self.give_up_at.get_or_insert(now.mono.plus_ms(timeout_ms)) <= now.mono
     }
 
     /// What is to be asked of the controller now, if anything.
@@ -170,11 +194,11 @@ impl Lifecycle {
         Ok(())
     }
 
-    /// When there is something to ask by itself; `None` while an answer is awaited, or metadata.
+    /// When there is something to ask by itself; `None` while an answer is awaited.
     pub fn next_timeout(&self) -> Option<MonoTime> {
         match self.state {
             _ if self.is_asking => None,
-            State::Starting => None,
+            State::Starting => self.give_up_at,
             State::Registering(at) => Some(at),
             State::Registered { next_heartbeat, .. } => Some(next_heartbeat),
         }
@@ -206,13 +230,12 @@ impl Lifecycle {
 
     /// A process that was killed counts as alive until its session is over.
     fn wait_for_the_last(&mut self, now: Now) -> Result<(), String> {
-        let timeout_ms = i64::from(self.broker.config().initial_broker_registration_timeout_ms);
         let node = self.broker.node();
-        if self.give_up_at.is_none() {
+        if !std::mem::replace(&mut self.waits_for_the_last, true) {
             tracing::warn!(%node, "another process is registered with this node.id; waiting for its session to end");
+            self.give_up_at = None;
         }
-        let give_up_at = *self.give_up_at.get_or_insert(now.mono.plus_ms(timeout_ms));
-        if give_up_at <= now.mono {
+        if self.is_late(now) {
             return Err(format!(
                 "another broker with node.id={node} is alive: each node of a cluster needs an id of its own"
             ));

@@ -21,6 +21,7 @@ use protocol::request::RequestHeader;
 use wire::output::Output;
 use wire::reader::Reader;
 
+use crate::apis::api_versions::last_version;
 use crate::apis::fetch::ParkedFetch;
 use crate::broker::Broker;
 use crate::context::{ConnectionContext, RequestContext};
@@ -86,7 +87,10 @@ impl BrokerSession {
     fn start(&mut self, header: RequestHeader, body: Reader, frame: Frame, now: Now) -> Result<(), Close> {
         let handler = {
             let is_controller = self.connection.listener.is_controller;
-            dispatch::handler(is_controller, header.api_key, header.api_version)?
+            // An api has one handler, for a version that is not stable too.
+            let api =
+                header.api_key.api().filter(|api| header.api_version == last_version(&self.broker, api));
+            dispatch::handler(is_controller, header.api_key, api.map_or(header.api_version, |api| api.max))?
         };
         self.exclusive = header.api_key != ApiKey::PRODUCE;
         self.broker.metrics().count_request(header.api_key);

@@ -41,6 +41,10 @@ const LATEST: i64 = -1;
 /// The first offset of the log.
 const EARLIEST: i64 = -2;
 
+/// A partition is left out for so long after its first error, and twice as long after each further one, up to
+/// `replica.fetch.backoff.ms`: most often its leader is only a moment behind with the metadata, and producers wait.
+const FIRST_BACKOFF_MS: i64 = 5;
+
 /// What came back from a leader.
 pub(crate) enum Answer {
     /// What it has.
@@ -81,6 +85,10 @@ struct Partition {
     epoch: LeaderEpoch,
     /// `follower.replication.throttled.replicas` names it.
     is_throttled: bool,
+    /// A fetch has named it as it is followed now. Until then answers are meant for an earlier epoch, or an earlier log.
+    is_named: bool,
+    /// Errors in a row.
+    failures: u32,
 }
 
 impl Followers {
@@ -128,7 +136,10 @@ impl Followers {
         }
         let leader = self.leaders.entry(partition.leader).or_default();
         let is_throttled = is_taken_slowly(image, replica, node);
-        leader.partitions.insert(replica, Partition { handle, epoch: partition.leader_epoch, is_throttled });
+        leader.partitions.insert(
+            replica,
+            Partition { handle, epoch: partition.leader_epoch, is_throttled, is_named: false, failures: 0 },
+        );
         leader.session.name(replica);
         self.followed.insert(replica, partition.leader);
     }
@@ -230,6 +241,8 @@ impl Followers {
                 leader.was_cut |= followed == Followed::Cut;
                 if followed == Followed::Refused {
                     leader.delay(replica, backoff);
+                } else if let Some(partition) = leader.partitions.get_mut(&replica) {
+                    partition.failures = 0;
                 }
             }
         }
@@ -265,7 +278,10 @@ impl Followers {
             ErrorCode::OFFSET_OUT_OF_RANGE => self.ask_offset(id, replica, LATEST, peers, now),
             code => {
                 tracing::debug!(%code, leader = %id, "a partition cannot be followed now");
-                leader.delay(replica, backoff);
+                let Some(partition) = leader.partitions.get_mut(&replica) else { return };
+                let soon = now.mono.plus_ms(FIRST_BACKOFF_MS << partition.failures.min(20));
+                partition.failures = partition.failures.saturating_add(1);
+                leader.delay(replica, backoff.min(soon));
             }
         }
     }
@@ -273,7 +289,8 @@ impl Followers {
     /// Has the replica's shard do something.
     fn apply(&mut self, id: NodeId, replica: Replica, follow: Follow) {
         let leader = self.leaders.get_mut(&id).expect("it has just answered");
-        let Some(partition) = leader.partitions.get(&replica) else { return };
+        let meant = leader.partitions.get(&replica).filter(|partition| partition.is_named);
+        let Some(partition) = meant else { return };
         leader.applying += 1;
         let own_start = partition.handle.shared.reader().ends().log_start;
         let changes_nothing = matches!(
@@ -384,7 +401,8 @@ impl Leader {
         let next = self.session.next();
         let mut topics: Vec<FetchTopic> = Vec::new();
         for replica in next.named {
-            let partition = &self.partitions[&replica];
+            let partition = self.partitions.get_mut(&replica).expect("the session names what is followed");
+            partition.is_named = true;
             let reader = partition.handle.shared.reader();
             let ends = reader.ends();
             let (topic, index) = replica;

@@ -295,6 +295,7 @@ impl Metadata {
             self.dirs.write_checkpoints(&self.broker);
         }
         member.hosting.run(now)?;
+        member.lifecycle.tick(now)?;
         if let Some(verb) = member.lifecycle.next_request(now) {
             let events = self.events.clone();
             let on_reply = Box::new(move |answer| events.submit_one(Event::Membership(answer)));
@@ -513,7 +514,10 @@ impl Metadata {
     }
 
     fn publish(&mut self, image: Arc<Image>, delta: &Delta, now: Now) {
-        let Some(member) = &mut self.member else { return self.broker.set_image(image) };
+        let Some(member) = &mut self.member else {
+            self.broker.follow_configs(&image, delta);
+            return self.broker.set_image(image);
+        };
         if self.replica.is_current() {
             member.lifecycle.published(&image);
         }

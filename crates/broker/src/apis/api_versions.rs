@@ -22,7 +22,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     if !known {
         let response = ApiVersionsResponse {
             error_code: ErrorCode::UNSUPPORTED_VERSION,
-            api_keys: ApiKey::API_VERSIONS.api().map(row).into_iter().collect(),
+            api_keys: ApiKey::API_VERSIONS.api().map(|api| row(call.broker, api)).into_iter().collect(),
             ..ApiVersionsResponse::default()
         };
         let output = dispatch::frame_as(&call.context, 0, &response)?;
@@ -48,7 +48,7 @@ fn response(broker: &Broker, is_controller: bool, version: i16) -> ApiVersionsRe
     let supported = supported.filter(|feature| version >= 4 || feature.min > 0);
     let finalized = image.finalized_features();
     ApiVersionsResponse {
-        api_keys: dispatch::built(is_controller).map(row).collect(),
+        api_keys: dispatch::built(is_controller).map(|api| row(broker, api)).collect(),
         supported_features: supported
             .map(|feature| SupportedFeatureKey {
                 name: feature.name.to_owned(),
@@ -69,8 +69,17 @@ fn response(broker: &Broker, is_controller: bool, version: i16) -> ApiVersionsRe
     }
 }
 
-fn row(api: &Api) -> ApiVersion {
-    ApiVersion { api_key: api.key.0, min_version: api.advertised_min(), max_version: api.max }
+fn row(broker: &Broker, api: &Api) -> ApiVersion {
+    ApiVersion {
+        api_key: api.key.0,
+        min_version: api.advertised_min(),
+        max_version: last_version(broker, api),
+    }
+}
+
+/// The last version that is served: one that is not stable only under `unstable.api.versions.enable`.
+pub(crate) fn last_version(broker: &Broker, api: &Api) -> i16 {
+    if api.latest > api.max && broker.config().unstable_api_versions_enable { api.latest } else { api.max }
 }
 
 /// Letters, digits, and between them also `-` and `.` (KIP-511).

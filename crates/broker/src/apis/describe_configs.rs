@@ -16,6 +16,7 @@ use protocol::messages::describe_configs_response::{
 };
 
 use crate::broker::Broker;
+use crate::configs::texts;
 use crate::dispatch::Call;
 use crate::loggers::BROKER_LOGGER;
 
@@ -135,9 +136,7 @@ fn invalid(message: impl Into<String>) -> Refusal {
 }
 
 fn overrides(broker: &Broker, kind: ResourceType, name: &str) -> Properties {
-    let resource = Resource { kind, name: name.into() };
-    let image = broker.image();
-    image.config(&resource).iter().map(|(name, value)| (name.to_string(), value.to_string())).collect()
+    texts(&broker.image().config(&Resource { kind, name: name.into() }))
 }
 
 fn row(config: DescribedConfig, request: &DescribeConfigsRequest) -> DescribeConfigsResourceResult {

@@ -171,7 +171,7 @@ impl Wait {
 }
 
 impl Fetch {
-    /// Who asks for what comes from an offset on has everything below it.
+    /// Who asks for what comes from an offset on has everything below it, unless those are records of an earlier leader.
     /// Its session hears of what changes from here on.
     fn note_follower(&mut self, broker: &Broker, epoch: BrokerEpoch) {
         let (image, node) = (broker.image(), self.fetcher.replica);
@@ -181,7 +181,8 @@ impl Fetch {
         for partition in &self.open.partitions {
             let Ok(handle) = read::handle_of(broker, partition, false) else { continue };
             self.open.news.iter().for_each(|news| handle.shared.watch(news));
-            if partition.current_leader_epoch == handle.shared.leader_epoch() {
+            let is_current = partition.current_leader_epoch == handle.shared.leader_epoch();
+            if is_current && read::is_prefix(&handle, partition) {
                 let (offset, log_start) = (partition.fetch_offset, partition.log_start_offset);
                 let fetched = Fetched { node, epoch, offset, log_start, is_alive };
                 handle.shard.submit_one(Op::Fetched(handle.slot, fetched));

@@ -31,6 +31,13 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     if id.is_empty() {
         return call.answer(&respond(Err(ErrorCode::INVALID_REQUEST)));
     }
+    // Two-phase commit (KIP-939) is refused as Kafka refuses it where it is switched off.
+    if request.enable2_pc {
+        return call.answer(&respond(Err(ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED)));
+    }
+    if request.keep_prepared_txn {
+        return call.answer(&respond(Err(ErrorCode::UNSUPPORTED_VERSION)));
+    }
     let (had, timeout_ms) = (has_id.then_some(had), request.transaction_timeout_ms);
     if !(1..=call.broker.config().transaction_max_timeout_ms).contains(&timeout_ms) {
         return call.answer(&respond(Err(ErrorCode::INVALID_TRANSACTION_TIMEOUT)));

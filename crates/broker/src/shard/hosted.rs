@@ -54,6 +54,8 @@ pub(super) struct Hosted {
     leads_since: MonoTime,
     /// Who is to be in sync beside this node, as the controller was asked and has not said yet.
     asked: Option<Vec<NodeId>>,
+    /// Who was in an ISR that the controller refused, since the last news of a follower.
+    refused: Vec<NodeId>,
     in_sync: Arc<InSync>,
     /// What came of the last fetch from the leader, and who is to hear of it.
     followed: Option<(Followed, OnFollowed)>,
@@ -85,6 +87,7 @@ impl Hosted {
             followers: Followers::new(Offset::ZERO),
             leads_since: now.mono,
             asked: None,
+            refused: Vec::new(),
             in_sync: adopt.in_sync,
             followed: None,
         };

@@ -160,8 +160,8 @@ impl Target {
     }
 
     /// Ends a reassignment once those that stay suffice: all that were added are in sync, and where there are to be fewer
-    /// replicas than before, all of them.
-    fn end_reassignment(&mut self) {
+    /// replicas than before, all of them. Unlike in Kafka, `min_in_sync` of them must be, too: the copies that go are deleted.
+    fn end_reassignment(&mut self, min_in_sync: usize) {
         if !self.is_reassigned() {
             return;
         }
@@ -170,7 +170,8 @@ impl Target {
         let replicas: Vec<_> = self.replicas.iter().filter(stays).copied().collect();
         let shrinks = self.adding.len() < self.removing.len();
         let needed = if shrinks { &replicas } else { &self.adding };
-        if !isr.is_empty() && needed.iter().chain(&self.adding).all(|id| isr.contains(id)) {
+        let are_enough = isr.len() >= min_in_sync.min(replicas.len()).max(1);
+        if are_enough && needed.iter().chain(&self.adding).all(|id| isr.contains(id)) {
             (self.replicas, self.isr) = (replicas, isr);
             (self.adding, self.removing) = Default::default();
         }
@@ -272,9 +273,10 @@ impl<'a> Election<'a> {
         partition: &Partition,
         mut target: Target,
     ) -> Option<PartitionChangeRecord> {
-        target.end_reassignment();
+        target.end_reassignment(self.min_insync_replicas.unwrap_or(1));
         let Target { replicas, adding, removing, isr, recovery, .. } = &target;
         let (mut elr, mut last_known) = self.eligible(partition, isr);
+        elr.retain(|id| replicas.contains(id));
         let mut record =
             PartitionChangeRecord { partition_id: index.0, topic_id: topic.0, ..Default::default() };
         let (id, is_clean) = match self.leader(partition, &target, &elr) {

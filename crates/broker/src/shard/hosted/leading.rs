@@ -32,17 +32,23 @@ impl Hosted {
 
     /// Asks the controller to count in who has caught up.
     pub(super) fn let_join(&mut self) {
-        self.let_join_but(&[]);
+        if self.asked.is_none() {
+            self.refused.clear();
+        }
+        self.let_others_join();
     }
 
-    fn let_join_but(&mut self, refused: &[NodeId]) {
+    /// The same but for those whom it has refused: two of them would be asked for in turn, without a pause.
+    fn let_others_join(&mut self) {
         let Role::Leader { in_sync, replicas } = &self.standing.role else { return };
         if self.asked.is_some() || in_sync.len() == replicas.len() {
             return;
         }
         let committed = self.ends().high_watermark;
         let joins = |node: &&NodeId| {
-            !in_sync.contains(node) && !refused.contains(node) && self.followers.may_join(**node, committed)
+            !in_sync.contains(node)
+                && !self.refused.contains(node)
+                && self.followers.may_join(**node, committed)
         };
         let joining: Vec<NodeId> = replicas.iter().filter(joins).copied().collect();
         if !joining.is_empty() {
@@ -105,7 +111,8 @@ impl Hosted {
         if self.standing.partition_epoch == partition_epoch
             && let Some(refused) = self.asked.take()
         {
-            self.let_join_but(&refused);
+            self.refused.extend(refused);
+            self.let_others_join();
         }
     }
 

@@ -1,0 +1,72 @@
+//! The configs that count on a node: those of its file, and above them those that the metadata sets for it or for all nodes.
+//!
+//! Invariant: values and the layers that they come from change together.
+
+use std::sync::{Arc, Mutex, PoisonError, RwLock};
+
+use base::config::{BrokerConfig, Layers, Properties};
+use base::ids::NodeId;
+use metadata::delta::Delta;
+use metadata::image::{ConfigOverrides, Image, Resource};
+
+/// Told of the configs whenever some were set while the node runs.
+pub(crate) type OnConfigured = Box<dyn Fn(&BrokerConfig, &Layers) + Send + Sync>;
+
+/// A node's configs, and the parts that follow them.
+pub(crate) struct Configs {
+    current: RwLock<(Arc<BrokerConfig>, Arc<Layers>)>,
+    followers: Mutex<Vec<OnConfigured>>,
+}
+
+impl Configs {
+    pub(crate) fn new(config: Arc<BrokerConfig>, layers: Arc<Layers>) -> Self {
+        Self { current: RwLock::new((config, layers)), followers: Mutex::default() }
+    }
+
+    pub(crate) fn values(&self) -> Arc<BrokerConfig> {
+        self.current.read().unwrap_or_else(PoisonError::into_inner).0.clone()
+    }
+
+    pub(crate) fn layers(&self) -> Arc<Layers> {
+        self.current.read().unwrap_or_else(PoisonError::into_inner).1.clone()
+    }
+
+    pub(crate) fn both(&self) -> (Arc<BrokerConfig>, Arc<Layers>) {
+        self.current.read().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    pub(crate) fn on_change(&self, follow: OnConfigured) {
+        self.followers.lock().unwrap_or_else(PoisonError::into_inner).push(follow);
+    }
+
+    /// Takes up what the metadata sets for this node or for all; whether there was any news.
+    pub(crate) fn follow(&self, node: NodeId, image: &Image, delta: &Delta) -> bool {
+        let (own, all) = (Resource::broker(node.to_string()), Resource::broker(""));
+        if !delta.configs_changed.contains(&own) && !delta.configs_changed.contains(&all) {
+            return false;
+        }
+        let layers = Arc::new(Layers {
+            static_broker: self.layers().static_broker.clone(),
+            dynamic_default: texts(&image.config(&all)),
+            dynamic_broker: texts(&image.config(&own)),
+        });
+        let config = match layers.broker_config() {
+            Ok(config) => Arc::new(config),
+            // They were checked before they were written, but perhaps by a node with other static configs.
+            Err(error) => {
+                tracing::error!(%error, "the configs set for this node are not followed");
+                return false;
+            }
+        };
+        *self.current.write().unwrap_or_else(PoisonError::into_inner) = (config.clone(), layers.clone());
+        for follow in self.followers.lock().unwrap_or_else(PoisonError::into_inner).iter() {
+            follow(&config, &layers);
+        }
+        true
+    }
+}
+
+/// What the metadata sets, as a file would say it.
+pub(crate) fn texts(overrides: &ConfigOverrides) -> Properties {
+    overrides.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect()
+}
