@@ -3,7 +3,8 @@
 //! ```text
 //!  published: others lead ─► ask each leader for what comes next ─► its answer ─► shards append or cut ─► all done: ask again
 //! ```
-//! Invariants: a leader is asked again only when every log is as the last answer made it; after a cut the checkpoints are
+//! Invariants: a leader is asked again only when every log is as the last answer made it, and a log is named to its next
+//! leader only when it is as the last one made it; after a cut the checkpoints are
 //! written before anything is appended, because an older one would vouch for what is written anew.
 
 mod session;
@@ -63,6 +64,10 @@ pub(crate) struct Followers {
     throttle: Throttle,
     leaders: BTreeMap<NodeId, Leader>,
     followed: BTreeMap<Replica, NodeId>,
+    /// Those whose shard has not done yet what a leader said.
+    changing: BTreeSet<Replica>,
+    /// A log was cut since the checkpoints were written.
+    was_cut: bool,
 }
 
 /// A broker that leads some.
@@ -75,7 +80,6 @@ struct Leader {
     is_asked: bool,
     /// Shards that have not done yet what the last answer said.
     applying: usize,
-    was_cut: bool,
     /// Not asked before this.
     next_at: MonoTime,
 }
@@ -94,8 +98,8 @@ struct Partition {
 impl Followers {
     /// Follows nobody. Brokers reach each other by `listener`.
     pub(crate) fn new(broker: Arc<Broker>, events: Arc<Queue<Event>>, listener: String) -> Self {
-        let (throttle, leaders, followed) = Default::default();
-        Self { broker, events, listener, throttle, leaders, followed }
+        let (throttle, leaders, followed, changing) = Default::default();
+        Self { broker, events, listener, throttle, leaders, followed, changing, was_cut: false }
     }
 
     /// The metadata changed, and the logs follow it already.
@@ -140,7 +144,9 @@ impl Followers {
             replica,
             Partition { handle, epoch: partition.leader_epoch, is_throttled, is_named: false, failures: 0 },
         );
-        leader.session.name(replica);
+        if !self.changing.contains(&replica) {
+            leader.session.name(replica);
+        }
         self.followed.insert(replica, partition.leader);
     }
 
@@ -180,7 +186,7 @@ impl Followers {
             if !leader.is_idle() || leader.next_at > now.mono {
                 continue;
             }
-            if std::mem::take(&mut leader.was_cut) {
+            if std::mem::take(&mut self.was_cut) {
                 dirs.write_checkpoints(&self.broker);
             }
             let Some(endpoint) = image.broker(*id).and_then(|broker| broker.endpoint(&self.listener)) else {
@@ -238,11 +244,17 @@ impl Followers {
             }
             Answer::Applied(replica, followed) => {
                 leader.applying -= 1;
-                leader.was_cut |= followed == Followed::Cut;
+                self.changing.remove(&replica);
+                self.was_cut |= followed == Followed::Cut;
                 if followed == Followed::Refused {
                     leader.delay(replica, backoff);
                 } else if let Some(partition) = leader.partitions.get_mut(&replica) {
                     partition.failures = 0;
+                }
+                if let Some(next) = self.followed.get(&replica).and_then(|id| self.leaders.get_mut(id))
+                    && !next.partitions[&replica].is_named
+                {
+                    next.session.name(replica);
                 }
             }
         }
@@ -292,6 +304,7 @@ impl Followers {
         let meant = leader.partitions.get(&replica).filter(|partition| partition.is_named);
         let Some(partition) = meant else { return };
         leader.applying += 1;
+        self.changing.insert(replica);
         let own_start = partition.handle.shared.reader().ends().log_start;
         let changes_nothing = matches!(
             &follow,
@@ -347,7 +360,9 @@ impl Followers {
         now: Now,
     ) {
         let leader = self.leaders.get(&id).expect("it has just answered");
-        let Some(partition) = leader.partitions.get(&replica) else { return };
+        let Some(partition) = leader.partitions.get(&replica).filter(|partition| partition.is_named) else {
+            return;
+        };
         let own = partition.handle.shared.reader().ends().log_end;
         match place {
             // Only after an unclean election does a leader have less.
@@ -367,7 +382,7 @@ impl Leader {
 
     /// Leaves the partition out for a while: an error in a session is told again and again.
     fn delay(&mut self, replica: Replica, until: MonoTime) {
-        if self.partitions.contains_key(&replica) {
+        if self.partitions.get(&replica).is_some_and(|partition| partition.is_named) {
             self.session.forget(replica);
             self.delayed.insert((until, replica));
         }
@@ -385,7 +400,8 @@ impl Leader {
         while let Some((at, replica)) = self.delayed.first().copied().filter(|(at, _)| *at <= now.mono) {
             self.delayed.remove(&(at, replica));
             let partition = self.partitions.get(&replica);
-            if partition.is_some_and(|partition| !partition.handle.shared.is_offline()) {
+            if partition.is_some_and(|partition| partition.is_named && !partition.handle.shared.is_offline())
+            {
                 self.session.name(replica);
             }
         }

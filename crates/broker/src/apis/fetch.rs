@@ -73,6 +73,8 @@ struct Fetch {
     ticket: Ticket,
     open: OpenFetch,
     fetcher: Fetcher,
+    /// Which process of a broker fetches.
+    replica_epoch: BrokerEpoch,
     min_bytes: i64,
     max_bytes: usize,
 }
@@ -88,7 +90,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
         Err(code) => return call.answer(&FetchResponse { error_code: code, ..FetchResponse::default() }),
     };
     let max_bytes = request.max_bytes.clamp(0, call.broker.config().fetch_max_bytes);
-    let mut fetch = Fetch {
+    let fetch = Fetch {
         context: call.context.clone(),
         ticket: call.ticket,
         open,
@@ -101,14 +103,13 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
             },
             rack: (replica == -1 && version >= RACK_FROM).then(|| request.rack_id.into()),
         },
+        replica_epoch: BrokerEpoch(request.replica_state.replica_epoch),
         // More never comes.
         min_bytes: request.min_bytes.min(max_bytes).into(),
         max_bytes: max_bytes as usize,
     };
-    if fetch.fetcher.replica.0 >= 0 {
-        fetch.note_follower(call.broker, BrokerEpoch(request.replica_state.replica_epoch));
-    }
     let reads = fetch.read(call.broker, call.now);
+    fetch.note_follower(call.broker, &reads);
     if request.max_wait_ms <= 0 || fetch.is_enough(&reads) {
         fetch.answer(call.broker, call.replies, reads);
         return Ok(());
@@ -140,6 +141,10 @@ impl ParkedFetch {
         }
         broker.look_again(&mut fetch.open);
         let reads = fetch.read(broker, now);
+        if late {
+            // The shard may have begun to lead only after it was told, and a follower without news names nothing again.
+            fetch.note_follower(broker, &reads);
+        }
         if late || fetch.is_enough(&reads) {
             wait.end();
             fetch.answer(broker, replies, reads);
@@ -173,16 +178,19 @@ impl Wait {
 impl Fetch {
     /// Who asks for what comes from an offset on has everything below it, unless those are records of an earlier leader.
     /// Its session hears of what changes from here on.
-    fn note_follower(&mut self, broker: &Broker, epoch: BrokerEpoch) {
-        let (image, node) = (broker.image(), self.fetcher.replica);
+    fn note_follower(&self, broker: &Broker, reads: &Reads) {
+        let (node, epoch) = (self.fetcher.replica, self.replica_epoch);
+        if node.0 < 0 {
+            return;
+        }
+        let image = broker.image();
         let is_alive = image.broker(node).is_some_and(|follower| {
             follower.is_active() && (epoch == BrokerEpoch::NONE || follower.epoch == epoch)
         });
-        for partition in &self.open.partitions {
-            let Ok(handle) = read::handle_of(broker, partition, false) else { continue };
+        for (partition, found) in self.open.partitions.iter().zip(&reads.found) {
+            let Some(handle) = &found.handle else { continue };
             self.open.news.iter().for_each(|news| handle.shared.watch(news));
-            let is_current = partition.current_leader_epoch == handle.shared.leader_epoch();
-            if is_current && read::is_prefix(&handle, partition) {
+            if found.goes_on() && partition.current_leader_epoch == handle.shared.leader_epoch() {
                 let (offset, log_start) = (partition.fetch_offset, partition.log_start_offset);
                 let fetched = Fetched { node, epoch, offset, log_start, is_alive };
                 handle.shard.submit_one(Op::Fetched(handle.slot, fetched));

@@ -68,7 +68,12 @@ impl Found {
 
     /// Whether there is neither a record nor an error in it.
     pub(super) fn is_empty(&self) -> bool {
-        self.bytes() == 0 && self.data.error_code == ErrorCode::NONE && !self.diverges()
+        self.bytes() == 0 && self.goes_on()
+    }
+
+    /// Whether it goes on where the fetcher is: what that has below its offset is what this log has there.
+    pub(super) fn goes_on(&self) -> bool {
+        self.data.error_code == ErrorCode::NONE && !self.diverges()
     }
 
     fn bytes(&self) -> usize {
@@ -163,9 +168,16 @@ fn read_one(
         data.preferred_read_replica = nearest.0;
         return Ok((data, true));
     }
-    if let Some(end) = divergence(handle, request, &ends)? {
-        data.diverging_epoch = end;
-        return Ok((data, true));
+    if request.last_fetched_epoch.0 >= 0 {
+        let end = reader.end_offset_for_epoch(request.last_fetched_epoch);
+        let (epoch, end_offset) = end.ok_or(ErrorCode::OFFSET_OUT_OF_RANGE)?;
+        if request.fetch_offset < ends.log_start {
+            return Err(ErrorCode::OFFSET_OUT_OF_RANGE);
+        }
+        if epoch < request.last_fetched_epoch || end_offset < request.fetch_offset {
+            data.diverging_epoch = EpochEndOffset { epoch: epoch.0, end_offset: end_offset.0 };
+            return Ok((data, true));
+        }
     }
     let up_to = match isolation {
         Isolation::ReadUncommitted => ends.high_watermark,
@@ -188,30 +200,6 @@ fn read_one(
         Err(ReadError::OffsetOutOfRange { .. }) => Err(ErrorCode::OFFSET_OUT_OF_RANGE),
         Err(ReadError::Storage(error)) => Err(handle.shared.read_failed(&error)),
     }
-}
-
-/// Where the fetcher's log parts from this one, if it does before the offset that it asks for.
-fn divergence(
-    handle: &PartitionHandle,
-    request: &FetchPartition,
-    ends: &Ends,
-) -> Result<Option<EpochEndOffset>, ErrorCode> {
-    if request.last_fetched_epoch.0 < 0 {
-        return Ok(None);
-    }
-    let end = handle.shared.reader().end_offset_for_epoch(request.last_fetched_epoch);
-    let (epoch, end_offset) = end.ok_or(ErrorCode::OFFSET_OUT_OF_RANGE)?;
-    if request.fetch_offset < ends.log_start {
-        return Err(ErrorCode::OFFSET_OUT_OF_RANGE);
-    }
-    let parts = epoch < request.last_fetched_epoch || end_offset < request.fetch_offset;
-    Ok(parts.then_some(EpochEndOffset { epoch: epoch.0, end_offset: end_offset.0 }))
-}
-
-/// Whether what a follower has below the offset that it asks for is what this log has there.
-pub(super) fn is_prefix(handle: &PartitionHandle, request: &FetchPartition) -> bool {
-    let ends = handle.shared.reader().ends();
-    request.fetch_offset <= ends.log_end && divergence(handle, request, &ends) == Ok(None)
 }
 
 /// The replica in the consumer's own rack, if this leader is in another one and `replica.selector.class` asks for it (KIP-392).

@@ -81,7 +81,12 @@ impl Hosted {
             }
         };
         match followed {
-            Ok(followed) => self.followed = Some((followed, on_followed)),
+            Ok(followed) => {
+                // A leader that names a partition twice in one answer is not waited for twice.
+                if let Some((followed, earlier)) = self.followed.replace((followed, on_followed)) {
+                    earlier(followed);
+                }
+            }
             Err(error) => {
                 on_followed(Followed::Refused);
                 self.fail(&error, effects);

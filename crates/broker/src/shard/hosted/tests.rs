@@ -87,6 +87,13 @@ fn a_log_is_cut_where_its_epochs_part_from_the_leaders() {
 }
 
 #[test]
+fn what_the_leader_of_an_earlier_epoch_says_is_not_done() {
+    let mut hosted = follower(&[1, 1], 0);
+    hosted.follow(LeaderEpoch(8), Follow::CutAt(Offset(1)), Box::new(|_| {}), NOW, &mut Effects::default());
+    assert_eq!(hosted.ends().log_end, Offset(2));
+}
+
+#[test]
 fn what_a_follower_had_in_an_earlier_epoch_says_nothing_of_the_next() {
     let mut hosted = follower(&[1, 1, 1], 1);
     let lead = || Role::Leader { in_sync: vec![NodeId(2)], replicas: vec![NodeId(2)] };
