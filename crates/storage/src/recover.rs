@@ -287,8 +287,9 @@ impl Loading {
         };
         // The active segment is synced as such.
         self.durability.closed.retain(|segment| segment.base() != active.segment.base());
-        self.epochs_changed |= self.epochs.truncate_from_end(log_end);
+        // First: the only entry may stand at the end of the log.
         self.find_first_epochs(log_start)?;
+        self.epochs_changed |= self.epochs.truncate_from_end(log_end);
         self.epochs_changed |= self.epochs.truncate_from_start(log_start);
         self.drop_snapshots(log_end)?;
         let producers = self.producers(log_start, log_end)?;
