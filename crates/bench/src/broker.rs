@@ -9,6 +9,7 @@ pub mod files;
 mod stop;
 
 use std::fs::{self, File};
+use std::hash::{BuildHasher, RandomState};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -280,15 +281,16 @@ fn command_words(text: &str) -> Vec<String> {
     words
 }
 
-/// A port that is free, and 1,000 above it another, which is the controller's.
+/// A port that is free with those of a cluster's other nodes, and those of their controllers 100 or 1,000 above. It lies below the
+/// ports that the system gives to connections, of which a load leaves thousands behind.
 fn free_port() -> Result<u16> {
-    for _ in 0..100 {
-        let probe =
-            TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).tried(|| "look for a free port".to_owned())?;
-        let port = probe.local_addr().tried(|| "look for a free port".to_owned())?.port();
-        if port
-            .checked_add(1000)
-            .is_some_and(|second| TcpListener::bind((Ipv4Addr::LOCALHOST, second)).is_ok())
+    let is_free = |port| TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok();
+    for attempt in 0..100 {
+        let port = 10_000 + (RandomState::new().hash_one(attempt) % 16_000) as u16;
+        if [port, port + 100, port + 1000]
+            .into_iter()
+            .flat_map(|first| first..first + cluster::NODES)
+            .all(is_free)
         {
             return Ok(port);
         }

@@ -5,6 +5,7 @@
 //! batches to the leader, acks=all ─► CPU of all nodes; the same beside many partitions that nobody writes to
 //! a record every 2 ms ─► the leader is killed, or stopped ─► the longest time without an ack
 //! the leader is killed ─► thousands of clients go to another node at once ─► the slowest of them
+//! the active controller is killed ─► the next topic is made
 //! ```
 
 use std::net::SocketAddr;
@@ -12,7 +13,8 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use client::admin::NewTopic;
+use base::ids::TopicId;
+use client::admin::{NewTopic, TopicName};
 use client::{Admin, ClientOptions, Producer, Record};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -29,6 +31,12 @@ use crate::frames;
 use crate::load::{Produce, Topic};
 
 const TOPIC: &str = "replicated";
+/// Passes of a load that do not count.
+const WARM: u32 = 3;
+/// A pass ends after so many bytes at the latest: three nodes share one disk.
+const PASS_BYTES: u64 = 250_000_000;
+/// Idle partitions are made so many at a time.
+const IDLE_OF_A_TOPIC: i32 = 1_000;
 /// Between two records of a producer whose leader goes.
 const STEP: Duration = Duration::from_millis(2);
 /// How long it writes before, and after the next ack.
@@ -53,6 +61,7 @@ struct Found {
     killed: Series,
     stopped: Series,
     reconnects: Series,
+    controller_killed: Series,
 }
 
 /// Measures all of it.
@@ -89,6 +98,13 @@ fn lines(arguments: &ClusterArguments, a: Found, b: Found) -> Vec<Line> {
             goals::LEADER_STOPPED,
         ),
         line(&reconnects, "ms", a.reconnects, b.reconnects, goals::RECONNECTS),
+        line(
+            "active controller killed, until a topic is made",
+            "ms",
+            a.controller_killed,
+            b.controller_killed,
+            goals::CONTROLLER_KILLED,
+        ),
         line("three empty nodes, start to the first ack", "ms", a.start, b.start, goals::CLUSTER_START),
     ]
 }
@@ -101,20 +117,24 @@ fn measure(
 ) -> Result<()> {
     let dir = arguments.contenders.dir.join(format!("{}-cluster", contender.name));
     for round in 0..arguments.rounds {
-        let (cluster, admin, topic) = start(contender, &dir, runtime, found)?;
+        let (cluster, admin) = start(contender, &dir, runtime, found)?;
         if round == 0 {
-            replicated(contender, &cluster, &admin, &topic, arguments, runtime, found)?;
+            replicated(contender, &cluster, &admin, arguments, runtime, found)?;
         }
         let gap = runtime.block_on(without_leader(&cluster, &admin, End::Stopped))?;
         found.stopped.note(contender, "leader stopped", gap);
         drop(cluster);
-        let (cluster, admin, _) = start(contender, &dir, runtime, found)?;
+        let (cluster, admin) = start(contender, &dir, runtime, found)?;
         let gap = runtime.block_on(without_leader(&cluster, &admin, End::Killed))?;
         found.killed.note(contender, "leader killed", gap);
-        let left = runtime.block_on(leader(&admin))?;
+        let left = runtime.block_on(leader(&admin, TOPIC))?;
         let address = cluster.addresses[usize::from(left - 1)];
         let slowest = runtime.block_on(reconnect(address, arguments.clients))?;
         found.reconnects.note(contender, "the slowest client", slowest);
+        drop(cluster);
+        let (cluster, admin) = start(contender, &dir, runtime, found)?;
+        let gap = runtime.block_on(without_controller(&cluster, &admin))?;
+        found.controller_killed.note(contender, "controller killed", gap);
     }
     // Nobody looks at it.
     let _ = std::fs::remove_dir_all(&dir);
@@ -126,45 +146,61 @@ fn start(
     dir: &Path,
     runtime: &Runtime,
     found: &mut Found,
-) -> Result<(Cluster, Admin, Topic)> {
+) -> Result<(Cluster, Admin)> {
     let cluster = contender.start_cluster(dir)?;
-    let (admin, topic) = runtime.block_on(first_write(&cluster.servers()))?;
-    found.start.note(contender, "first ack of three nodes", cluster.started.elapsed());
-    Ok((cluster, admin, topic))
-}
-
-/// Makes the topic as soon as it can have three replicas, and writes to it.
-async fn first_write(servers: &str) -> Result<(Admin, Topic)> {
-    let begin = Instant::now();
-    let mut options = ClientOptions::new(servers);
+    let mut options = ClientOptions::new(&cluster.servers());
     options.reconnect_backoff = Duration::from_millis(10);
     options.reconnect_backoff_max = Duration::from_millis(50);
-    let admin = Admin::connect(options).await?;
-    let topic = NewTopic::new(TOPIC).partitions(1).replication_factor(NODES as i16);
-    let topic = topic.config("min.insync.replicas", "2");
-    let id = loop {
-        match admin.create_topics(std::slice::from_ref(&topic), false).await?.remove(0) {
-            Ok(made) => break made.id,
+    let admin = runtime.block_on(Admin::connect(options))?;
+    runtime.block_on(first_write(&admin, &cluster.servers(), TOPIC))?;
+    found.start.note(contender, "first ack of three nodes", cluster.started.elapsed());
+    Ok((cluster, admin))
+}
+
+/// Makes a topic as soon as it can have three replicas, and writes to it.
+async fn first_write(admin: &Admin, servers: &str, name: &str) -> Result<Topic> {
+    let topic = NewTopic::new(name).partitions(1).replication_factor(NODES as i16);
+    let id = create(admin, &topic.config("min.insync.replicas", "2")).await?;
+    let producer = Producer::builder(servers).build().await?;
+    producer.send(Record::new(name).value("first")).await?.await?;
+    producer.close().await?;
+    Ok(Topic { name: name.to_owned(), id: id.0, log_end: 1 })
+}
+
+/// Asks for a topic until it is made.
+async fn create(admin: &Admin, topic: &NewTopic) -> Result<TopicId> {
+    let begin = Instant::now();
+    loop {
+        match admin.create_topics(std::slice::from_ref(topic), false).await?.remove(0) {
+            Ok(made) => return Ok(made.id),
             Err(error) if begin.elapsed() > PATIENCE => return Err(error.into()),
             Err(_) => tokio::time::sleep(Duration::from_millis(5)).await,
         }
-    };
-    let producer = Producer::builder(servers).build().await?;
-    producer.send(Record::new(TOPIC).value("first")).await?.await?;
-    producer.close().await?;
-    Ok((admin, Topic { name: TOPIC.to_owned(), id: id.0, log_end: 1 }))
+    }
 }
 
-async fn leader(admin: &Admin) -> Result<u16> {
+/// From the death of the active controller until a topic is made.
+async fn without_controller(cluster: &Cluster, admin: &Admin) -> Result<Duration> {
+    tokio::time::sleep(AROUND).await;
+    let active = admin.describe_quorum().await?.leader;
+    let active = u16::try_from(active.0).map_err(|_| Error::Answer(format!("controller {active}")))?;
+    let process = cluster.process(active)?;
+    let begin = Instant::now();
+    process.kill()?;
+    create(admin, &NewTopic::new("next").partitions(1).replication_factor(2)).await?;
+    Ok(begin.elapsed())
+}
+
+async fn leader(admin: &Admin, name: &str) -> Result<u16> {
     let begin = Instant::now();
     while begin.elapsed() < PATIENCE {
-        let topic = admin.describe_topics(&[TOPIC.into()]).await?.remove(0)?;
+        let topic = admin.describe_topics(&[name.into()]).await?.remove(0)?;
         if let Some(leader) = topic.partitions.first().and_then(|partition| partition.leader) {
             return u16::try_from(leader.0).map_err(|_| Error::Answer(format!("node {leader}")));
         }
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
-    Err(Error::Answer(format!("nobody leads {TOPIC}")))
+    Err(Error::Answer(format!("nobody leads {name}")))
 }
 
 /// CPU for each gigabyte, and what idle partitions take from the rate.
@@ -172,49 +208,51 @@ fn replicated(
     contender: &Contender,
     cluster: &Cluster,
     admin: &Admin,
-    topic: &Topic,
     arguments: &ClusterArguments,
     runtime: &Runtime,
     found: &mut Found,
 ) -> Result<()> {
-    let address = cluster.addresses[usize::from(runtime.block_on(leader(admin))? - 1)];
-    let load = |records| Produce {
-        records,
-        connections: 1,
-        in_flight: 5,
-        partitions: 1,
-        durable: false,
-        duration: arguments.seconds,
-        bytes_max: 4_000_000_000,
-    };
-    let mut rates = Vec::new();
-    for (place, records) in [(0, 128), (1, 16)] {
-        // The first time warms up.
-        for is_counted in [false, true] {
+    let mut names = (0..).map(|number| format!("load-{number}"));
+    // MB/s, and CPU ms/GB. Each pass has a new topic, and a disk that is done with the last one.
+    let mut passes = |records| {
+        let (mut rates, mut costs) = (Series::default(), Series::default());
+        for (pass, name) in (0..WARM + arguments.rounds).zip(&mut names) {
+            let topic = runtime.block_on(first_write(admin, &cluster.servers(), &name))?;
+            let address = cluster.addresses[usize::from(runtime.block_on(leader(admin, &name))? - 1)];
+            let (duration, bytes_max) = (arguments.seconds, PASS_BYTES);
+            let load = Produce {
+                records,
+                connections: 1,
+                in_flight: 5,
+                partitions: 1,
+                durable: false,
+                duration,
+                bytes_max,
+            };
+            rustix::fs::sync();
             let before = cluster.cpu()?;
-            let outcome = load(records).run_replicated(address, topic)?;
-            let cpu = cluster.cpu()?.saturating_sub(before).as_secs_f64() * 1e3;
-            let gigabytes = outcome.bytes as f64 / 1e9;
+            let outcome = load.run_replicated(address, &topic)?;
+            let cost = cluster.cpu()?.saturating_sub(before).as_secs_f64() * 1e12 / outcome.bytes as f64;
             let rate = outcome.bytes as f64 / 1e6 / outcome.elapsed.as_secs_f64();
-            eprintln!(
-                "{} {records} records a batch: {rate:.0} MB/s, {:.0} CPU ms/GB",
-                contender.name,
-                cpu / gigabytes
-            );
-            if is_counted {
-                found.cpu[place].0.push(cpu / gigabytes);
-                rates.push(rate);
+            eprintln!("{} {records} records a batch: {rate:.0} MB/s, {cost:.0} CPU ms/GB", contender.name);
+            if pass >= WARM {
+                rates.0.push(rate);
+                costs.0.push(cost);
             }
+            runtime.block_on(admin.delete_topics(&[TopicName::Id(TopicId(topic.id))]))?.remove(0)?;
         }
-    }
+        Ok::<_, Error>((rates, costs))
+    };
+    let ((_, small), (alone, large)) = (passes(16)?, passes(128)?);
+    found.cpu = [large, small];
     if arguments.partitions > 0 {
-        let idle = NewTopic::new("idle").partitions(arguments.partitions).replication_factor(NODES as i16);
-        runtime.block_on(admin.create_topics(&[idle], false))?.remove(0)?;
-        std::thread::sleep(AROUND * 3);
-        let outcome = load(128).run_replicated(address, topic)?;
-        let rate = outcome.bytes as f64 / 1e6 / outcome.elapsed.as_secs_f64();
-        eprintln!("{} beside idle partitions: {rate:.0} MB/s", contender.name);
-        found.idle_share.0.push(rate / rates[0]);
+        for first in (0..arguments.partitions).step_by(IDLE_OF_A_TOPIC as usize) {
+            let count = IDLE_OF_A_TOPIC.min(arguments.partitions - first);
+            let idle = NewTopic::new(format!("idle-{first}")).partitions(count);
+            runtime.block_on(create(admin, &idle.replication_factor(NODES as i16)))?;
+        }
+        let (beside, _) = passes(128)?;
+        found.idle_share.0.extend(beside.0.iter().zip(&alone.0).map(|(beside, alone)| beside / alone));
     }
     Ok(())
 }
@@ -237,7 +275,7 @@ async fn without_leader(cluster: &Cluster, admin: &Admin, end: End) -> Result<Du
         tokio::time::sleep(STEP).await;
         match ended {
             None if begin.elapsed() > AROUND => {
-                let leader = leader(admin).await?;
+                let leader = leader(admin, TOPIC).await?;
                 match end {
                     End::Killed => cluster.process(leader)?.kill()?,
                     End::Stopped => cluster.stop_node(leader)?,

@@ -215,6 +215,8 @@ pub const LEADER_KILLED: (Bound, Bound) = (Bound::AtMostBOver(2.0), Bound::AtMos
 pub const LEADER_STOPPED: (Bound, Bound) = (Bound::AtMostBOver(1.0), Bound::AtMost(20.0));
 /// The slowest of many clients that connect at once, in milliseconds.
 pub const RECONNECTS: (Bound, Bound) = (Bound::AtMostBOver(1.0), Bound::AtMost(50.0));
+/// The active controller killed, until the next topic is made, in milliseconds.
+pub const CONTROLLER_KILLED: (Bound, Bound) = (Bound::AtMostBOver(2.0), Bound::AtMost(300.0));
 /// Three empty nodes, start to the first ack, in milliseconds.
 pub const CLUSTER_START: (Bound, Bound) = (Bound::AtMost(1500.0), Bound::AtMost(200.0));
 /// Small transactions a second.
