@@ -12,6 +12,10 @@ use crate::failure::{Failure, Result, failed};
 use crate::flags::{Arguments, Flag, value};
 use crate::hints::{client_config, hinted};
 
+/// `--bootstrap-controller`.
+pub(crate) const BOOTSTRAP_CONTROLLER: Flag =
+    value("bootstrap-controller", "String: host:port,…", "Controllers to ask instead of brokers.");
+
 /// `--bootstrap-server`.
 pub(crate) const BOOTSTRAP: Flag = value(
     "bootstrap-server",

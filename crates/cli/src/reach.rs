@@ -7,12 +7,14 @@ use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use client::cluster::Cluster;
 use client::{Admin, ClientOptions};
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::console::Console;
 use crate::failure::{Result, failed};
+use crate::flags::Arguments;
 
 /// Who is asked when nobody is named.
 const DEFAULT: &str = "127.0.0.1:9092";
@@ -30,6 +32,26 @@ const PAUSE: Duration = Duration::from_millis(200);
 pub(crate) async fn connect(mut options: ClientOptions, console: &mut Console) -> Result<Admin> {
     reach(&mut options, console).await?;
     Ok(Admin::connect(options).await?)
+}
+
+/// The same, or that of its controllers where `--bootstrap-controller` names some.
+///
+/// # Errors
+/// Those of [`connect`]; brokers and controllers are named.
+pub(crate) async fn connect_as_told(
+    arguments: &Arguments,
+    mut options: ClientOptions,
+    console: &mut Console,
+) -> Result<Admin> {
+    let Some(controllers) = arguments.get("bootstrap-controller") else {
+        return connect(options, console).await;
+    };
+    if arguments.has("bootstrap-server") {
+        return failed("Only one of --bootstrap-server or --bootstrap-controller can be specified");
+    }
+    options.set("bootstrap.servers", controllers)?;
+    reach(&mut options, console).await?;
+    Ok(Admin::of(Cluster::connect_to_controllers(options).await?))
 }
 
 /// Makes sure that the options name a server, and that one of those does not refuse connections.

@@ -2,6 +2,7 @@
 
 mod broker_api_versions;
 mod client_metrics;
+mod cluster;
 mod configs;
 mod console_consumer;
 mod console_producer;
@@ -55,6 +56,7 @@ pub(crate) struct Tool {
 pub(crate) const ALL: &[Tool] = &[
     broker_api_versions::TOOL,
     client_metrics::TOOL,
+    cluster::TOOL,
     configs::TOOL,
     console_consumer::TOOL,
     console_producer::TOOL,

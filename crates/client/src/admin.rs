@@ -19,7 +19,7 @@ use std::sync::Arc;
 
 use base::ids::NodeId;
 use protocol::api::ApiKey;
-use protocol::messages::describe_cluster_request::DescribeClusterRequest;
+use protocol::messages::describe_cluster_response::DescribeClusterBroker;
 
 pub use configs::{ConfigChange, ConfigEntry, ConfigSource, ConfigSynonym, ResourceType};
 pub use elections::{ElectionType, Reassignment, is_not_needed};
@@ -54,6 +54,20 @@ pub struct ClusterDescription {
     pub controller: Option<NodeId>,
     /// Brokers that are alive, lowest id first.
     pub brokers: Vec<Broker>,
+}
+
+/// One line of [`Admin::list_endpoints`].
+#[derive(Clone, Debug)]
+pub struct Endpoint {
+    /// The node, and where it listens.
+    pub node: Broker,
+    /// It is registered, and does not serve.
+    pub is_fenced: bool,
+}
+
+fn endpoint(row: DescribeClusterBroker) -> Endpoint {
+    let node = Broker { id: NodeId(row.broker_id), host: row.host, port: row.port, rack: row.rack };
+    Endpoint { node, is_fenced: row.is_fenced }
 }
 
 /// One line of [`Admin::api_versions`].
@@ -91,23 +105,23 @@ impl Admin {
     /// # Errors
     /// When no broker answers in time.
     pub async fn describe_cluster(&self) -> Result<ClusterDescription> {
-        let described = self.cluster.retry("describing the cluster", || async {
-            let answer = self.cluster.call_any(&DescribeClusterRequest::default()).await?;
-            Error::check(answer.error_code, answer.error_message.clone())?;
-            Ok(answer)
-        });
+        let described = self.cluster.retry("describing the cluster", || self.cluster.ask_nodes(false));
         let answer = match described.await {
             Err(Error::Unsupported(_)) => return self.cluster_from_metadata().await,
             answer => answer?,
         };
-        let mut brokers: Vec<Broker> = answer
-            .brokers
-            .into_iter()
-            .map(|row| Broker { id: NodeId(row.broker_id), host: row.host, port: row.port, rack: row.rack })
-            .collect();
-        brokers.sort_by_key(|broker| broker.id);
+        let brokers = answer.brokers.into_iter().map(|row| endpoint(row).node).collect();
         let controller = (answer.controller_id >= 0).then_some(NodeId(answer.controller_id));
         Ok(ClusterDescription { cluster_id: answer.cluster_id, controller, brokers })
+    }
+
+    /// Where the brokers listen, lowest id first; the controllers if it is connected to those.
+    ///
+    /// # Errors
+    /// When no node answers in time.
+    pub async fn list_endpoints(&self, with_fenced: bool) -> Result<Vec<Endpoint>> {
+        let answer = self.cluster.retry("listing endpoints", || self.cluster.ask_nodes(with_fenced)).await?;
+        Ok(answer.brokers.into_iter().map(endpoint).collect())
     }
 
     /// For servers without DescribeCluster.

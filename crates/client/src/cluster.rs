@@ -12,8 +12,10 @@ use std::time::Duration;
 
 use base::error_code::ErrorCode;
 use base::ids::{LeaderEpoch, NodeId};
+use protocol::messages::describe_cluster_request::DescribeClusterRequest;
+use protocol::messages::describe_cluster_response::DescribeClusterResponse;
 use protocol::messages::metadata_request::{MetadataRequest, MetadataRequestTopic};
-use protocol::messages::metadata_response::MetadataResponse;
+use protocol::messages::metadata_response::{MetadataResponse, MetadataResponseBroker};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
@@ -33,8 +35,16 @@ pub struct Cluster {
     inner: Arc<Inner>,
 }
 
+/// Which nodes a client speaks with, as DescribeCluster numbers them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum EndpointType {
+    Broker = 1,
+    Controller = 2,
+}
+
 #[derive(Debug)]
 struct Inner {
+    endpoint_type: EndpointType,
     options: ClientOptions,
     pool: Pool,
     metadata: RwLock<Known>,
@@ -58,6 +68,19 @@ impl Cluster {
     /// # Errors
     /// [`Error::Invalid`] for a list without servers, [`Error::TimedOut`] when nobody answered.
     pub async fn connect(options: ClientOptions) -> Result<Self> {
+        Self::open(options, EndpointType::Broker).await
+    }
+
+    /// The same where the bootstrap servers are controllers (KIP-919), which then stand for the brokers. They answer about quorum,
+    /// features and configs while no broker runs, and know no topics.
+    ///
+    /// # Errors
+    /// Those of [`Cluster::connect`]; [`Error::Refused`] by a server that is a broker.
+    pub async fn connect_to_controllers(options: ClientOptions) -> Result<Self> {
+        Self::open(options, EndpointType::Controller).await
+    }
+
+    async fn open(options: ClientOptions, endpoint_type: EndpointType) -> Result<Self> {
         if options.bootstrap_servers.is_empty() {
             return Err(Error::Invalid("No bootstrap servers given (bootstrap.servers).".to_owned()));
         }
@@ -70,6 +93,7 @@ impl Cluster {
         let known = Known { metadata: Arc::default(), at: Instant::now() };
         let cluster = Self {
             inner: Arc::new(Inner {
+                endpoint_type,
                 pool: Pool::new(&options),
                 options,
                 metadata: RwLock::new(known),
@@ -154,7 +178,10 @@ impl Cluster {
             let topics = self.inner.topics.lock().unwrap_or_else(PoisonError::into_inner);
             topics.iter().cloned().collect()
         };
-        let answer = self.ask_metadata(Some(&topics), create).await?;
+        let answer = match self.inner.endpoint_type {
+            EndpointType::Broker => self.ask_metadata(Some(&topics), create).await?,
+            EndpointType::Controller => without_topics(self.ask_nodes(false).await?),
+        };
         let mut known = self.inner.metadata.write().unwrap_or_else(PoisonError::into_inner);
         *known = Known { metadata: Arc::new(known.metadata.with(answer)), at: Instant::now() };
         drop(known);
@@ -182,6 +209,17 @@ impl Cluster {
             MetadataRequest { topics, allow_auto_topic_creation: create, ..MetadataRequest::default() };
         let answer = self.call_any(&request).await?;
         Error::check(answer.error_code, None)?;
+        Ok(answer)
+    }
+
+    /// Asks any node for those of its kind, lowest id first.
+    pub(crate) async fn ask_nodes(&self, include_fenced_brokers: bool) -> Result<DescribeClusterResponse> {
+        let endpoint_type = self.inner.endpoint_type as i8;
+        let request = DescribeClusterRequest { endpoint_type, include_fenced_brokers, ..Default::default() };
+        let mut answer =
+            self.any_connection().await?.call(&request, self.inner.options.request_timeout).await?;
+        Error::check(answer.error_code, answer.error_message.take())?;
+        answer.brokers.sort_by_key(|row| row.broker_id);
         Ok(answer)
     }
 
@@ -259,11 +297,15 @@ impl Cluster {
         self.connection(node).await?.call(request, self.inner.options.request_timeout).await
     }
 
-    /// Asks any broker, once.
+    /// Asks any broker, once. Of controllers the active one is asked: the others pass nothing on.
     ///
     /// # Errors
     /// Those of [`Connection::call`].
     pub async fn call_any<R: Call>(&self, request: &R) -> Result<R::Response> {
+        let is_direct = self.inner.endpoint_type == EndpointType::Controller;
+        if let Some(active) = is_direct.then(|| self.metadata().controller).flatten() {
+            return self.call(active, request).await;
+        }
         self.any_connection().await?.call(request, self.inner.options.request_timeout).await
     }
 
@@ -312,6 +354,22 @@ impl Cluster {
 
     pub(crate) fn backoff(&self) -> Backoff {
         Backoff::new(self.inner.options.retry_backoff, self.inner.options.retry_backoff_max)
+    }
+}
+
+/// What DescribeCluster says, as Metadata would.
+fn without_topics(answer: DescribeClusterResponse) -> MetadataResponse {
+    let brokers = answer.brokers.into_iter().map(|row| MetadataResponseBroker {
+        node_id: row.broker_id,
+        host: row.host,
+        port: row.port,
+        rack: row.rack,
+    });
+    MetadataResponse {
+        brokers: brokers.collect(),
+        cluster_id: Some(answer.cluster_id),
+        controller_id: answer.controller_id,
+        ..MetadataResponse::default()
     }
 }
 

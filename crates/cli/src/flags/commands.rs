@@ -69,7 +69,8 @@ impl Commands {
                 command.flags.iter().any(|flag| flag.name == name && !matches!(flag.takes, Takes::Nothing))
             };
             // Who is asked may stand there although some commands ask nobody.
-            let names_cluster = ["bootstrap-server", "command-config"].contains(&name);
+            let names_cluster =
+                ["bootstrap-server", "bootstrap-controller", "command-config"].contains(&name);
             self.all.iter().all(has) || (names_cluster && self.all.iter().any(has))
         };
         let mut place = 0;

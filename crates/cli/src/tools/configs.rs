@@ -11,12 +11,12 @@ use client::admin::{ConfigChange, ConfigEntry, ConfigSource, ResourceType};
 
 use super::Tool;
 use super::exceptions::printed;
-use crate::configuration::{BOOTSTRAP, COMMAND_CONFIG, block_on, client_options};
+use crate::configuration::{BOOTSTRAP, BOOTSTRAP_CONTROLLER, COMMAND_CONFIG, block_on, client_options};
 use crate::console::Console;
 use crate::failure::{Failure, Result, failed, usage};
 use crate::flags::{Arguments, Flags, switch, value};
 use crate::hints::with_config;
-use crate::reach::connect;
+use crate::reach::connect_as_told;
 use entity::{Entity, plural, singular};
 
 pub(crate) const TOOL: Tool = Tool {
@@ -24,6 +24,7 @@ pub(crate) const TOOL: Tool = Tool {
     about: "Shows and alters configs of topics, brokers, broker loggers, client metrics and groups.",
     flags: Flags::of(&[
         BOOTSTRAP,
+        BOOTSTRAP_CONTROLLER,
         COMMAND_CONFIG,
         switch("alter", "Alter the configs of an entity."),
         switch("describe", "Show the configs of an entity."),
@@ -57,7 +58,7 @@ fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
     let changes = changes::of(arguments)?;
     let options = client_options(arguments, console)?;
     block_on(async {
-        let admin = connect(options, console).await?;
+        let admin = connect_as_told(arguments, options, console).await?;
         if arguments.has("describe") {
             describe(&admin, &entity, arguments.has("all"), console).await
         } else {

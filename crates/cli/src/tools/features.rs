@@ -10,12 +10,12 @@ use metadata::image::METADATA_VERSION;
 use super::Tool;
 use super::exceptions::printed;
 use super::storage::features as known;
-use crate::configuration::{BOOTSTRAP, COMMAND_CONFIG, block_on, client_options};
+use crate::configuration::{BOOTSTRAP, BOOTSTRAP_CONTROLLER, COMMAND_CONFIG, block_on, client_options};
 use crate::console::Console;
 use crate::failure::{Failure, Result, failed};
 use crate::flags::commands::Command;
 use crate::flags::{Arguments, Flag, Flags, switch, value};
-use crate::reach::connect;
+use crate::reach::connect_as_told;
 
 const FEATURE: Flag = value("feature", "FEATURE", "A feature and its level, as NAME=LEVEL; may be repeated.");
 const RELEASE: Flag =
@@ -34,6 +34,7 @@ pub(crate) const TOOL: Tool = Tool {
             about: "Shows the features that are active.",
             flags: &[
                 BOOTSTRAP,
+                BOOTSTRAP_CONTROLLER,
                 COMMAND_CONFIG,
                 value("node-id", "NODE_ID", "The node that is asked; any if it is not said."),
             ],
@@ -42,13 +43,22 @@ pub(crate) const TOOL: Tool = Tool {
         Command {
             name: "upgrade",
             about: "Raises levels.",
-            flags: &[BOOTSTRAP, COMMAND_CONFIG, METADATA, RELEASE, FEATURE, DRY_RUN],
+            flags: &[BOOTSTRAP, BOOTSTRAP_CONTROLLER, COMMAND_CONFIG, METADATA, RELEASE, FEATURE, DRY_RUN],
             exclusive: &[],
         },
         Command {
             name: "downgrade",
             about: "Lowers levels.",
-            flags: &[BOOTSTRAP, COMMAND_CONFIG, METADATA, RELEASE, FEATURE, UNSAFE, DRY_RUN],
+            flags: &[
+                BOOTSTRAP,
+                BOOTSTRAP_CONTROLLER,
+                COMMAND_CONFIG,
+                METADATA,
+                RELEASE,
+                FEATURE,
+                UNSAFE,
+                DRY_RUN,
+            ],
             exclusive: &[],
         },
         Command {
@@ -56,6 +66,7 @@ pub(crate) const TOOL: Tool = Tool {
             about: "Lowers levels to 0.",
             flags: &[
                 BOOTSTRAP,
+                BOOTSTRAP_CONTROLLER,
                 COMMAND_CONFIG,
                 value("feature", "FEATURE", "A feature; may be repeated."),
                 UNSAFE,
@@ -94,8 +105,9 @@ fn describe(arguments: &Arguments, console: &mut Console) -> Result<()> {
         return failed(format!("Invalid node id {node}: must be non-negative."));
     }
     let options = client_options(arguments, console)?;
-    let features =
-        block_on(async { Ok(connect(options, console).await?.describe_features(node.map(NodeId)).await?) })?;
+    let features = block_on(async {
+        Ok(connect_as_told(arguments, options, console).await?.describe_features(node.map(NodeId)).await?)
+    })?;
     rows(&features).iter().for_each(|row| console.line(format_args!("{row}")));
     Ok(())
 }
@@ -133,7 +145,7 @@ fn update(command: &str, arguments: &Arguments, console: &mut Console) -> Result
     let is_dry = arguments.has("dry-run");
     let options = client_options(arguments, console)?;
     let outcome = block_on(async {
-        let admin = connect(options, console).await?;
+        let admin = connect_as_told(arguments, options, console).await?;
         if arguments.has("release-version") {
             // A release has features that some servers do without.
             let supported = admin.describe_features(None).await?.supported;

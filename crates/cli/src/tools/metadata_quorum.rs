@@ -10,12 +10,14 @@ use client::admin::{QuorumDescription, QuorumEndpoint, QuorumReplica};
 
 use super::Tool;
 use super::table::tabbed;
-use crate::configuration::{BOOTSTRAP, COMMAND_CONFIG, block_on, client_options, read_properties};
+use crate::configuration::{
+    BOOTSTRAP, BOOTSTRAP_CONTROLLER, COMMAND_CONFIG, block_on, client_options, read_properties,
+};
 use crate::console::Console;
 use crate::failure::{Failure, Result, failed};
 use crate::flags::commands::Command;
 use crate::flags::{Arguments, Flag, Flags, letter, required, switch, value};
-use crate::reach::connect;
+use crate::reach::connect_as_told;
 use crate::time::now_ms;
 
 const DRY_RUN: Flag = switch("dry-run", "Only say what would be done.");
@@ -29,6 +31,7 @@ pub(crate) const TOOL: Tool = Tool {
             about: "Shows how the quorum stands.",
             flags: &[
                 BOOTSTRAP,
+                BOOTSTRAP_CONTROLLER,
                 COMMAND_CONFIG,
                 switch("status", "A summary."),
                 switch("replication", "How far each replica is."),
@@ -39,7 +42,7 @@ pub(crate) const TOOL: Tool = Tool {
         Command {
             name: "add-controller",
             about: "Makes the controller a voter whose server.properties --command-config names.",
-            flags: &[BOOTSTRAP, COMMAND_CONFIG, DRY_RUN],
+            flags: &[BOOTSTRAP, BOOTSTRAP_CONTROLLER, COMMAND_CONFIG, DRY_RUN],
             exclusive: &[],
         },
         Command {
@@ -47,6 +50,7 @@ pub(crate) const TOOL: Tool = Tool {
             about: "A controller votes no more.",
             flags: &[
                 BOOTSTRAP,
+                BOOTSTRAP_CONTROLLER,
                 COMMAND_CONFIG,
                 letter('i', required(value("controller-id", "CONTROLLER_ID", "Its node.id."))),
                 letter(
@@ -92,7 +96,7 @@ fn describe(arguments: &Arguments, console: &mut Console) -> Result<()> {
     }
     let options = client_options(arguments, console)?;
     let (quorum, cluster_id) = block_on(async {
-        let admin: Admin = connect(options, console).await?;
+        let admin: Admin = connect_as_told(arguments, options, console).await?;
         Ok((admin.describe_quorum().await?, admin.describe_cluster().await?.cluster_id))
     })?;
     if replication {
@@ -264,7 +268,12 @@ fn add(arguments: &Arguments, console: &mut Console) -> Result<()> {
     let is_dry = arguments.has("dry-run");
     if !is_dry {
         let options = client_options(arguments, console)?;
-        block_on(async { Ok(connect(options, console).await?.add_voter(id, directory, &endpoints).await?) })?;
+        block_on(async {
+            Ok(connect_as_told(arguments, options, console)
+                .await?
+                .add_voter(id, directory, &endpoints)
+                .await?)
+        })?;
     }
     let done = if is_dry { "DRY RUN of adding" } else { "Added" };
     let endpoints: Vec<_> = endpoints.iter().map(address).collect();
@@ -288,7 +297,9 @@ fn remove(arguments: &Arguments, console: &mut Console) -> Result<()> {
     if !is_dry {
         let options = client_options(arguments, console)?;
         let (id, directory) = (NodeId(id), DirectoryId(directory));
-        block_on(async { Ok(connect(options, console).await?.remove_voter(id, directory).await?) })?;
+        block_on(async {
+            Ok(connect_as_told(arguments, options, console).await?.remove_voter(id, directory).await?)
+        })?;
     }
     let done = if is_dry { "DRY RUN of removing " } else { "Removed " };
     console.line(format_args!("{done} KRaft controller {id} with directory id {directory}"));

@@ -31,12 +31,12 @@ impl Drop for Nodes {
 }
 
 /// A command of the page, and what it printed.
-fn shell(dir: &Path, line: &str) -> Output {
+pub fn shell(dir: &Path, line: &str) -> Output {
     let line = line.replacen("ottla ", &format!("'{}' ", env!("CARGO_BIN_EXE_ottla")), 1);
     Command::new("bash").args(["-c", &line]).current_dir(dir).output().expect("there is a shell")
 }
 
-fn said(dir: &Path, line: &str) -> String {
+pub fn said(dir: &Path, line: &str) -> String {
     let Output { status, stdout, stderr } = shell(dir, line);
     let (out, errors) = (String::from_utf8_lossy(&stdout), String::from_utf8_lossy(&stderr));
     assert!(status.success(), "{line}\n{out}{errors}");

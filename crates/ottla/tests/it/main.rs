@@ -11,6 +11,7 @@ mod connect;
 #[path = "../../../cli/tests/it/console.rs"]
 #[expect(dead_code, reason = "only tools without a cluster are given whole lines")]
 mod console;
+mod controllers;
 mod crashes;
 mod demos;
 mod first_light;

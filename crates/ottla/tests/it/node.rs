@@ -1,9 +1,10 @@
 //! A running binary on a port of its own.
 
 use std::io::{BufRead, BufReader, Read};
-use std::net::TcpListener;
+use std::net::TcpStream;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::mpsc::{Receiver, channel};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
@@ -48,9 +49,13 @@ impl Cluster {
     }
 }
 
-/// A port that nobody listens on at the moment, kept over restarts.
+/// A port that nobody listens on at the moment, kept over restarts. It lies below those that the system hands out by itself, so
+/// that no connection takes it while its node is down, and far from the next one, because a cluster needs its neighbours.
 pub fn free_port() -> u16 {
-    TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port()
+    static GIVEN: AtomicU32 = AtomicU32::new(0);
+    let next =
+        || 10_000 + ((std::process::id() + 211 * GIVEN.fetch_add(1, Ordering::Relaxed)) % 16_000) as u16;
+    std::iter::repeat_with(next).find(|port| TcpStream::connect(("127.0.0.1", *port)).is_err()).unwrap()
 }
 
 /// The binary with the overrides of a one-node cluster.

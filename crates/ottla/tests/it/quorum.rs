@@ -35,7 +35,7 @@ fn free_ports(count: u16) -> u16 {
     let is_free = |port: u16| std::net::TcpListener::bind(("127.0.0.1", port)).is_ok();
     loop {
         let first = free_port();
-        if first < 60_000 && (0..count).all(|place| is_free(first + place) && is_free(first + 100 + place)) {
+        if (0..count).all(|place| is_free(first + place) && is_free(first + 100 + place)) {
             return first;
         }
     }

@@ -1,0 +1,84 @@
+//! `kafka-cluster`: the id of a cluster, where its nodes listen, and the end of a broker that is gone for good.
+
+use base::ids::NodeId;
+use client::admin::Endpoint;
+
+use super::Tool;
+use crate::configuration::{BOOTSTRAP, BOOTSTRAP_CONTROLLER, COMMAND_CONFIG, block_on, client_options};
+use crate::console::Console;
+use crate::failure::{Result, failed};
+use crate::flags::commands::Command;
+use crate::flags::{Arguments, Flag, Flags, letter, required, switch, value};
+use crate::reach::connect_as_told;
+
+const SERVER: Flag = letter('b', BOOTSTRAP);
+const CONTROLLER: Flag = letter('C', BOOTSTRAP_CONTROLLER);
+const CONFIG: Flag = letter('c', COMMAND_CONFIG);
+const FENCED: Flag = switch("include-fenced-brokers", "Also brokers that are registered and do not serve.");
+
+pub(crate) const TOOL: Tool = Tool {
+    name: "kafka-cluster",
+    about: "Shows the id and the nodes of a cluster, and unregisters brokers.",
+    flags: Flags::by_command(&[
+        Command {
+            name: "cluster-id",
+            about: "Shows the id.",
+            flags: &[SERVER, CONTROLLER, CONFIG],
+            exclusive: &[],
+        },
+        Command {
+            name: "unregister",
+            about: "The cluster forgets a broker.",
+            flags: &[SERVER, CONTROLLER, CONFIG, required(letter('i', value("id", "ID", "The broker.")))],
+            exclusive: &[],
+        },
+        Command {
+            name: "list-endpoints",
+            about: "Shows where the brokers listen, or the controllers.",
+            flags: &[SERVER, CONTROLLER, CONFIG, FENCED],
+            exclusive: &[],
+        },
+    ]),
+    run,
+};
+
+fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
+    let (of_controllers, with_fenced) = (arguments.has(CONTROLLER.name), arguments.has(FENCED.name));
+    if of_controllers && with_fenced {
+        return failed(
+            "The option --include-fenced-brokers is only supported with --bootstrap-server option",
+        );
+    }
+    let unregistered = arguments.parsed("id")?.map(NodeId);
+    let options = client_options(arguments, console)?;
+    let lines = block_on(async {
+        let admin = connect_as_told(arguments, options, console).await?;
+        if let Some(id) = unregistered {
+            admin.unregister_broker(id).await?;
+            return Ok(vec![format!("Broker {id} is no longer registered.")]);
+        }
+        Ok(match arguments.command.as_deref() {
+            Some("cluster-id") => vec![format!("Cluster ID: {}", admin.describe_cluster().await?.cluster_id)],
+            _ => table(&admin.list_endpoints(with_fenced).await?, of_controllers),
+        })
+    })?;
+    lines.iter().for_each(|line| console.line(format_args!("{line}")));
+    Ok(())
+}
+
+/// Controllers have no state.
+fn table(endpoints: &[Endpoint], of_controllers: bool) -> Vec<String> {
+    let hosts = endpoints.iter().map(|one| one.node.host.len()).max().unwrap_or(100);
+    let racks = endpoints.iter().filter_map(|one| Some(one.node.rack.as_ref()?.len())).max().unwrap_or(10);
+    let row = |[id, host, port, rack, state, kind]: [&str; 6]| {
+        let state = if of_controllers { String::new() } else { format!("{state:<10} ") };
+        format!("{id:<10} {host:<hosts$} {port:<10} {rack:<racks$} {state}{kind:<15}")
+    };
+    let kind = if of_controllers { "controller" } else { "broker" };
+    let rows = endpoints.iter().map(|Endpoint { node, is_fenced }| {
+        let (rack, state) =
+            (node.rack.as_deref().unwrap_or("null"), if *is_fenced { "fenced" } else { "unfenced" });
+        row([&node.id.to_string(), &node.host, &node.port.to_string(), rack, state, kind])
+    });
+    [row(["ID", "HOST", "PORT", "RACK", "STATE", "ENDPOINT_TYPE"])].into_iter().chain(rows).collect()
+}

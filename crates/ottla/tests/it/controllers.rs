@@ -1,0 +1,131 @@
+//! Controllers by the commands that an operator types: they come and go while the cluster runs, and are asked directly.
+
+use std::path::Path;
+use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
+
+use crate::cluster_page::{said, shell};
+use crate::node::{Node, free_port, refusal};
+
+const CLUSTER_ID: &str = "AAAAAAAAAAAAAAAAAAAAAg";
+
+/// What starts the node of these properties, which is formatted with these flags unless it is already.
+fn formatted(dir: &Path, file: &str, properties: &str, flags: &str) -> Command {
+    let all = format!("{properties}\ncontroller.listener.names=CONTROLLER\nottla.http.address=127.0.0.1:0\n");
+    std::fs::write(dir.join(file), all).unwrap();
+    said(dir, &format!("ottla storage format -g -t {CLUSTER_ID} -c {file} {flags}"));
+    let mut command = Command::new(env!("CARGO_BIN_EXE_ottla"));
+    command.args(["server", file]).current_dir(dir).stdout(Stdio::null()).stderr(Stdio::piped());
+    command
+}
+
+/// Where nodes 1, 2 and 3 listen: as a broker, and as a controller.
+struct Hosts<'a> {
+    dir: &'a Path,
+    ports: [(u16, u16); 3],
+}
+
+impl Hosts<'_> {
+    fn start(&self, id: usize, quorum: &str, format: &str) -> Node {
+        let (broker, controller) = self.ports[id - 1];
+        let properties = format!(
+            "process.roles=broker,controller\nnode.id={id}\nlog.dirs={id}\n{quorum}\n\
+             listeners=PLAINTEXT://127.0.0.1:{broker},CONTROLLER://127.0.0.1:{controller}"
+        );
+        Node::run(formatted(self.dir, &format!("{id}.properties"), &properties, format), broker)
+    }
+
+    /// Waits until these vote; the id of the directory of each.
+    fn voters(&self, asked: &Node, ids: &[&str]) -> Vec<String> {
+        let line = format!(
+            "ottla kafka-metadata-quorum --bootstrap-server {} describe --replication",
+            asked.address
+        );
+        let begin = Instant::now();
+        loop {
+            let table = String::from_utf8(shell(self.dir, &line).stdout).unwrap();
+            let rows = table.lines().map(|row| row.split_whitespace().collect::<Vec<_>>());
+            let mut voters: Vec<_> =
+                rows.filter(|row| matches!(row.last(), Some(&("Leader" | "Follower")))).collect();
+            voters.sort();
+            if voters.iter().map(|row| &row[0]).eq(ids) && voters.iter().all(|row| row[3] == "0") {
+                return voters.iter().map(|row| row[1].to_owned()).collect();
+            }
+            assert!(begin.elapsed() < Duration::from_secs(60), "{ids:?} should vote:\n{table}");
+        }
+    }
+}
+
+#[test]
+fn a_static_quorum_becomes_dynamic_grows_and_loses_its_first_voter() {
+    let folder = tempfile::tempdir().unwrap();
+    let dir = folder.path();
+    let mut hosts = Hosts { dir, ports: [(); 3].map(|()| (free_port(), free_port())) };
+    let tool = |name: &str, node: &Node, rest: &str| {
+        said(dir, &format!("ottla {name} --bootstrap-server {} {rest}", node.address))
+    };
+    let [a, b, _] = hosts.ports.map(|(_, controller)| format!("127.0.0.1:{controller}"));
+    let servers = format!("controller.quorum.bootstrap.servers={a},{b}");
+    let joins = format!("{servers}\ncontroller.quorum.auto.join.enable=true");
+
+    let first = hosts.start(1, &format!("controller.quorum.voters=1@{a}"), "");
+    tool("kafka-features", &first, "upgrade --feature kraft.version=1");
+    tool("kafka-topics", &first, "--create --topic before");
+    let second = hosts.start(2, &servers, "--no-initial-controllers");
+    hosts.voters(&first, &["1"]);
+    tool("kafka-metadata-quorum", &first, "--command-config 2.properties add-controller");
+    let third = hosts.start(3, &joins, "--no-initial-controllers");
+    hosts.voters(&second, &["1", "2", "3"]);
+
+    // A voter that listens elsewhere says so by itself.
+    assert!(third.stop());
+    hosts.ports[2].1 = free_port();
+    let third = hosts.start(3, &joins, "--no-initial-controllers");
+    let (moved, begin) = (format!(":{}", hosts.ports[2].1), Instant::now());
+    while !tool("kafka-metadata-quorum", &second, "describe --status").contains(&moved) {
+        assert!(begin.elapsed() < Duration::from_secs(60), "nobody knows where node 3 listens");
+    }
+
+    let directory = &hosts.voters(&second, &["1", "2", "3"])[0];
+    let remove = format!("remove-controller --controller-id 1 --controller-directory-id {directory}");
+    tool("kafka-metadata-quorum", &second, &remove);
+    assert!(first.stop());
+    hosts.voters(&third, &["2", "3"]);
+    assert_eq!(tool("kafka-cluster unregister", &third, "--id 1"), "Broker 1 is no longer registered.");
+    assert_eq!(tool("kafka-topics", &third, "--list"), "before");
+    tool("kafka-topics", &third, "--create --topic after --replication-factor 2");
+}
+
+/// A formatted node of one role whose only voter is node 1, listening there.
+fn command(dir: &Path, controller: &str, own: &str) -> Command {
+    let quorum = format!("controller.quorum.voters=1@{controller}");
+    formatted(dir, "server.properties", &format!("{own}\n{quorum}\nlog.dirs=data"), "")
+}
+
+#[test]
+fn a_controller_is_asked_and_configured_without_any_broker() {
+    let (folder, port) = (tempfile::tempdir().unwrap(), free_port());
+    let (dir, address) = (folder.path(), format!("127.0.0.1:{port}"));
+    let own = format!("process.roles=controller\nnode.id=1\nlisteners=CONTROLLER://{address}");
+    let _node = Node::run(command(dir, &address, &own), port);
+    let tool =
+        |name: &str, rest: &str| said(dir, &format!("ottla {name} --bootstrap-controller {address} {rest}"));
+    assert_eq!(tool("kafka-cluster cluster-id", ""), format!("Cluster ID: {CLUSTER_ID}"));
+    assert!(tool("kafka-metadata-quorum", "describe --status").contains("LeaderId:               1"));
+    assert!(tool("kafka-features", "describe").contains("metadata.version"));
+    let listed = tool("kafka-cluster list-endpoints", "");
+    assert!(listed.ends_with(&format!("1          127.0.0.1 {port:<10} null       controller")), "{listed}");
+    tool("kafka-configs", "--alter --broker 1 --add-config max.connections=77");
+    assert!(tool("kafka-configs", "--describe --broker 1").contains("max.connections=77"));
+}
+
+#[test]
+fn a_broker_that_finds_no_controller_gives_up() {
+    let folder = tempfile::tempdir().unwrap();
+    let own = format!(
+        "process.roles=broker\nnode.id=2\nlisteners=PLAINTEXT://127.0.0.1:{}\ninitial.broker.registration.timeout.ms=200",
+        free_port()
+    );
+    let why = refusal(command(folder.path(), &format!("127.0.0.1:{}", free_port()), &own));
+    assert!(why.contains("no active controller was found in 200 ms"), "{why}");
+}
