@@ -44,6 +44,7 @@ pub struct GroupMember {
     coordinator: Coordinator,
     options: MembershipOptions,
     member_id: String,
+    instance_id: Option<String>,
     generation: i32,
     protocol: String,
 }
@@ -76,9 +77,16 @@ impl GroupMember {
             coordinator,
             options,
             member_id: String::new(),
+            instance_id: None,
             generation: -1,
             protocol: String::new(),
         }
+    }
+
+    /// A static member (`group.instance.id`, KIP-345): it takes the place of the one that had this id, and its share.
+    #[must_use]
+    pub fn with_instance_id(self, instance_id: Option<String>) -> Self {
+        Self { instance_id, ..self }
     }
 
     /// Its id; empty before the first join.
@@ -92,7 +100,7 @@ impl GroupMember {
             group_id: self.options.group_id.clone(),
             member_id: self.member_id.clone(),
             generation_id: self.generation,
-            group_instance_id: None,
+            group_instance_id: self.instance_id.clone(),
         }
     }
 
@@ -111,6 +119,7 @@ impl GroupMember {
                 session_timeout_ms: ms(self.options.session_timeout),
                 rebalance_timeout_ms: ms(self.options.rebalance_timeout),
                 member_id: self.member_id.clone(),
+                group_instance_id: self.instance_id.clone(),
                 protocol_type: self.options.protocol_type.clone(),
                 protocols: protocols.iter().map(protocol).collect(),
                 ..Default::default()
