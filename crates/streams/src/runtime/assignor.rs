@@ -32,6 +32,9 @@ pub(crate) struct Share {
     /// Where all members answer questions.
     #[serde(default)]
     pub(crate) servers: BTreeSet<String>,
+    /// How many tasks were shared out.
+    #[serde(default)]
+    pub(crate) tasks: usize,
 }
 
 /// `stateful` are those tasks that are worth a copy; each gets `copies` of them, in other processes.

@@ -69,14 +69,15 @@ impl Drop for Membership {
 }
 
 impl Membership {
-    pub(crate) fn new(shared: &Shared, cluster: Cluster) -> Self {
+    pub(crate) fn new(shared: &Shared, thread: usize, cluster: Cluster) -> Self {
         let options = MembershipOptions {
             group_id: shared.application_id().to_owned(),
             protocol_type: "consumer".to_owned(),
             session_timeout: shared.options.session_timeout,
             rebalance_timeout: Duration::from_secs(60),
         };
-        let member = Arc::new(Mutex::new(GroupMember::new(cluster, options)));
+        let instance_id = shared.options.instance_id.as_ref().map(|id| format!("{id}-{thread}"));
+        let member = Arc::new(Mutex::new(GroupMember::new(cluster, options).with_instance_id(instance_id)));
         let standing = Arc::new(AtomicU8::new(Standing::Rebalancing as u8));
         let polled = Arc::new(std::sync::Mutex::new(Instant::now()));
         let beats = beat(member.clone(), standing.clone(), polled.clone());
@@ -106,8 +107,15 @@ impl Membership {
     pub(crate) async fn join(&self, shared: &Shared, info: &Info) -> Result<(Share, Layout)> {
         let mut member = self.member.lock().await;
         let began = Instant::now();
+        let mut may_inherit = shared.options.instance_id.is_some() && member.id().is_empty();
         loop {
             match self.join_once(&mut member, shared, info).await {
+                // A static member is given what its earlier life had, which may have been another program. As a new one it has all
+                // shared out again.
+                Ok((share, layout)) if may_inherit && !fits(&share, &layout, info) => {
+                    may_inherit = false;
+                    member.leave().await?;
+                }
                 Ok(joined) => {
                     self.standing.store(Standing::Member as u8, Ordering::Relaxed);
                     self.came_back();
@@ -162,6 +170,7 @@ impl Membership {
             let stateful = layout.tasks.iter().filter(|(_, task)| !task.stores.is_empty());
             let stateful = stateful.map(|(id, _)| *id).collect();
             for (id, share) in assign(&members, &tasks, &stateful, shared.options.standbys) {
+                let share = Share { tasks: tasks.len(), ..share };
                 decided.push((id, encode(&assignment_of(&share, &layout))?));
             }
         }
@@ -235,6 +244,13 @@ async fn beat(
         };
         standing.store(now as u8, Ordering::Relaxed);
     }
+}
+
+/// Whether a share was made for these tasks, and for a member at this address.
+fn fits(share: &Share, layout: &Layout, info: &Info) -> bool {
+    share.tasks == layout.tasks.len()
+        && share.active.iter().chain(&share.standby).all(|task| layout.tasks.contains_key(task))
+        && info.server.as_ref().is_none_or(|server| share.servers.contains(server))
 }
 
 fn assignment_of(share: &Share, layout: &Layout) -> ConsumerProtocolAssignment {

@@ -52,6 +52,8 @@ pub struct StreamsOptions {
     pub(crate) buffered_records: usize,
     pub(crate) purge_interval: Duration,
     pub(crate) session_timeout: Duration,
+    /// Of a static member; each thread adds its number.
+    pub(crate) instance_id: Option<String>,
     pub(crate) errors: Errors,
     /// Where it answers questions over HTTP.
     pub(crate) server: Option<String>,
@@ -86,6 +88,7 @@ impl StreamsOptions {
             buffered_records: 1000,
             purge_interval: Duration::from_secs(30),
             session_timeout: Duration::from_secs(45),
+            instance_id: None,
             errors: Errors::default(),
             server: None,
             shown: BTreeMap::new(),
@@ -207,6 +210,9 @@ impl StreamsOptions {
             }
             "buffered.records.per.partition" => self.buffered_records = number()? as usize,
             "repartition.purge.interval.ms" => self.purge_interval = Duration::from_millis(number()?),
+            "group.instance.id" | "consumer.group.instance.id" | "main.consumer.group.instance.id" => {
+                self.instance_id = Some(value.to_owned());
+            }
             "session.timeout.ms" => self.session_timeout = Duration::from_millis(number()?),
             "errors.dead.letter.queue.topic.name" => self.errors.dead_letter_topic = Some(value.into()),
             _ => self.clients.push((name.to_owned(), value.to_owned())),

@@ -79,7 +79,7 @@ impl Worker {
         let cluster = Cluster::connect(shared.options.consumer()?.client).await?;
         Ok(Self {
             number,
-            membership: Membership::new(&shared, cluster),
+            membership: Membership::new(&shared, number, cluster),
             consumer,
             output,
             restorer: Restorer::new(shared.clone()).await?,
@@ -526,7 +526,10 @@ impl Worker {
             tracing::debug!(%error, "the cluster aborts what is open");
         }
         let kept = self.restorer.commit();
-        self.membership.leave().await;
+        // The tasks of a static member wait for it until its session is over.
+        if self.shared.options.instance_id.is_none() {
+            self.membership.leave().await;
+        }
         committed.and(kept)
     }
 }

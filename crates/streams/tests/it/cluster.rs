@@ -256,3 +256,36 @@ async fn records_that_are_repartitioned_are_not_overtaken() {
     }
     streams.close().await.unwrap();
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_static_member_takes_its_own_place() {
+    let Some(node) = Node::start() else { return };
+    node.create(&[("lines", 2), ("counts", 1)]).await;
+    let state = tempfile::tempdir().unwrap();
+    let start = async |topology| {
+        // Nobody could wait for this session to end.
+        let options = options(&node, state.path()).set("session.timeout.ms", "600000").unwrap();
+        let options = options.default_store(DefaultStore::Memory).set("group.instance.id", "here").unwrap();
+        let streams = options.start(topology).await.unwrap();
+        let begun = Instant::now();
+        while streams.state() != StreamsState::Running {
+            assert!(begun.elapsed() < Duration::from_secs(45), "it is {:?}", streams.state());
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+        streams
+    };
+    // An earlier version of the program has fewer tasks.
+    let builder = StreamsBuilder::new();
+    builder.stream::<String, String>("lines").to("counts");
+    start(builder.build().unwrap()).await.close().await.unwrap();
+    let admin = client::Admin::connect(client::ClientOptions::new(&node.address())).await.unwrap();
+    let group = admin.describe_consumer_groups(&["words"]).await.remove("words").unwrap().unwrap();
+    assert_eq!(group.members[0].group_instance_id.as_deref(), Some("here-1"));
+
+    let (first, second) = (start(word_count()).await, start(word_count()).await);
+    let fenced = tokio::time::timeout(Duration::from_secs(45), first.wait()).await.unwrap().unwrap_err();
+    assert!(fenced.to_string().contains("group.instance.id"), "{fenced}");
+    node.write("lines", lines(&["to be", "to"])).await;
+    expect_counts(&node, "counts", &[("to", 2), ("be", 1)]).await;
+    second.close().await.unwrap();
+}
