@@ -129,6 +129,11 @@ pub trait SinkTask: Send {
     /// Other than retriable ones end the task; for a single bad record there is `context.report(…)`.
     async fn put(&mut self, records: &[SinkRecord]) -> Result<()>;
 
+    /// The memory of what it keeps between two calls of `put`; it counts for `task.memory.max.bytes`.
+    fn kept_bytes(&self) -> usize {
+        0
+    }
+
     /// Everything before `offsets` must be safe when this returns.
     ///
     /// # Errors

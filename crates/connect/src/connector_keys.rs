@@ -277,6 +277,15 @@ pub(crate) const OTTLA: &[ConfigKey] = &[
     .default("300000")
     .validator(Validator::AtLeast(0))
     .shown(ERRORS, 11, Width::Medium, "Maximum Task Restart Delay"),
+    ConfigKey::new(
+        "task.memory.max.bytes",
+        Type::Long,
+        Importance::Low,
+        "A task whose records take more memory, on their way or kept for later, fails.",
+    )
+    .default("1073741824")
+    .validator(Validator::AtLeast(1))
+    .shown(ERRORS, 12, Width::Medium, "Task Memory"),
 ];
 
 /// A source's dead letters are one more thing that Kafka Connect has not.

@@ -32,6 +32,12 @@ impl ConnectRecord {
     pub fn new(topic: impl Into<Arc<str>>, value: SchemaAndValue) -> Self {
         Self { topic: topic.into(), value, ..Self::default() }
     }
+
+    /// About how much memory it takes.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        let headers = self.headers.iter().map(|header| &header.value);
+        headers.chain([&self.key, &self.value]).map(|part| part.value.memory_bytes()).sum()
+    }
 }
 
 /// A record that a source read.

@@ -177,6 +177,11 @@ impl SinkTask for ObjectSinkTask {
         Ok(())
     }
 
+    fn kept_bytes(&self) -> usize {
+        let objects = self.partitions.values().flat_map(|partition| &partition.objects);
+        objects.map(|object| object.body.memory_bytes()).sum()
+    }
+
     /// Only where nothing is open.
     async fn pre_commit(&mut self, mut offsets: SinkOffsets) -> Result<SinkOffsets> {
         for (partition, offset) in &mut offsets {

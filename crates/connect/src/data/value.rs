@@ -46,6 +46,19 @@ impl Value {
         Self::Map(Box::new(entries.collect()))
     }
 
+    /// About how much memory it takes, with all that is in it.
+    pub fn memory_bytes(&self) -> usize {
+        let inside = match self {
+            Self::String(text) => text.len(),
+            Self::Bytes(bytes) => bytes.len(),
+            Self::Array(items) => items.iter().map(Self::memory_bytes).sum(),
+            Self::Map(map) => map.iter().map(|(key, value)| key.memory_bytes() + value.memory_bytes()).sum(),
+            Self::Struct(fields) => fields.values().iter().map(Self::memory_bytes).sum(),
+            _ => 0,
+        };
+        size_of::<Self>() + inside
+    }
+
     /// Whether it is null.
     pub fn is_null(&self) -> bool {
         matches!(self, Self::Null)

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
@@ -14,7 +14,7 @@ use crate::connector_keys;
 use crate::error::{Error, ErrorKind, Result};
 use crate::plugin::{Plugin, find_plugin};
 use crate::status::{State, Status, TaskId};
-use crate::store::{Change, RestartRequest, Snapshot, Target};
+use crate::store::{RestartRequest, Snapshot, Target};
 use crate::worker::{
     Listener, RunningConnector, RunningTask, TaskSetup, Wanted, start_connector, start_task,
 };
@@ -27,8 +27,8 @@ pub(super) enum Order {
     ConnectorEnded(String, u64, Result<()>),
     /// A task ended.
     TaskEnded(TaskId, u64, Result<()>),
-    /// Somebody wants a task to start anew.
-    RestartTask(TaskId),
+    /// Somebody wants a task to start anew, and waits until its earlier life is over and its status says so.
+    RestartTask(TaskId, oneshot::Sender<()>),
     /// A task says how it gets on; in this queue, so that the last status written is the last one that held.
     Say(TaskId, u64, Status),
     /// A task used a topic.
@@ -391,7 +391,15 @@ impl Runner {
                     self.say_task(&id, State::Failed, Some(trace));
                 }
             }
-            Order::RestartTask(id) => self.end_tasks(vec![id]).await,
+            Order::RestartTask(id, done) => {
+                if self.tasks.contains_key(&id) {
+                    self.end_tasks(vec![id.clone()]).await;
+                    // It keeps its owner.
+                    self.say_task(&id, State::Restarting, None);
+                    self.tell().await;
+                }
+                let _ = done.send(());
+            }
             Order::Say(id, number, status) => {
                 if self.tasks.get(&id).is_some_and(|entry| entry.number == number) {
                     self.said.tasks.insert(id, status);
@@ -423,7 +431,9 @@ impl Runner {
         }
         let leader = herder.assignment.borrow().leader.clone();
         let written = match leader {
-            None => herder.configs.write([Change::Tasks(name.clone(), tasks)]).await,
+            None => {
+                self.herder.put_tasks(&name, tasks).await.map_err(|refusal| Error::retriable(refusal.message))
+            }
             Some(leader) => (self.forward)(leader, name.clone(), Asked::Tasks(tasks)).await,
         };
         if let Err(error) = written {

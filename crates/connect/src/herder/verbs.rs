@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde_json::{Value as Json, json};
+use tokio::sync::oneshot;
 
 use super::runner::Order;
 use super::{Herder, Share};
@@ -212,13 +213,17 @@ impl Herder {
         Ok(self.shared.configs.write(changes).await?)
     }
 
-    /// The leader's part of splitting a connector's work: another worker runs it and says how.
+    /// The leader's part of splitting a connector's work: the worker that runs it says how. One that was stopped meanwhile
+    /// gets no tasks.
     ///
     /// # Errors
     /// 404.
     pub async fn put_tasks(&self, name: &str, tasks: Vec<Properties>) -> Result<()> {
         let _turn = self.shared.writing.lock().await;
         self.config(name)?;
+        if self.now().target(name) == Target::Stopped {
+            return Ok(());
+        }
         Ok(self.shared.configs.write([Change::Tasks(name.to_owned(), tasks)]).await?)
     }
 
@@ -256,6 +261,11 @@ impl Herder {
     /// # Errors
     /// 404.
     pub fn restart_task(&self, id: &TaskId) -> Result<Option<String>> {
+        self.restart_task_then(id, oneshot::channel().0)
+    }
+
+    /// The same; `done` is told when the task's earlier life here is over.
+    pub(crate) fn restart_task_then(&self, id: &TaskId, done: oneshot::Sender<()>) -> Result<Option<String>> {
         let now = self.now();
         if !now.connectors.contains_key(&id.connector) {
             return Err(Refusal::new(404, format!("Unknown connector: {}", id.connector)));
@@ -269,7 +279,7 @@ impl Herder {
             Share::Of { tasks, .. } => tasks.contains(id),
         };
         if mine {
-            let _ = self.shared.orders.send(Order::RestartTask(id.clone()));
+            let _ = self.shared.orders.send(Order::RestartTask(id.clone(), done));
             return Ok(None);
         }
         let status = self.shared.statuses.task(id);

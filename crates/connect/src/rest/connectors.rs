@@ -165,9 +165,14 @@ pub(super) async fn restart_task(
     Path((name, task)): Path<(String, usize)>,
 ) -> Answer<Response> {
     let path = format!("/connectors/{}/tasks/{task}/restart", forward::escape(&name));
-    match service.herder.restart_task(&TaskId::new(name, task))? {
+    let (done, restarted) = tokio::sync::oneshot::channel();
+    match service.herder.restart_task_then(&TaskId::new(name, task), done)? {
         Some(owner) => forward::pass_on(&owner, "POST", &path, Bytes::new(), None).await,
-        None => Ok(StatusCode::NO_CONTENT.into_response()),
+        None => {
+            // From now on RUNNING is said of the new life.
+            let _ = restarted.await;
+            Ok(StatusCode::NO_CONTENT.into_response())
+        }
     }
 }
 

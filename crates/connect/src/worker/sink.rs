@@ -210,7 +210,8 @@ impl Core {
             }
         }
         self.read.extend(last);
-        Ok(())
+        let batch: usize = self.batch.iter().map(|one| one.record.memory_bytes()).sum();
+        self.task.check_memory(batch + self.sink.kept_bytes())
     }
 
     fn transform(
@@ -250,6 +251,9 @@ impl Core {
                 TaskMetrics::add(&self.task.metrics.records_written, self.batch.len());
                 self.taken.append(&mut self.read);
                 self.batch.clear();
+                if retry.is_some() {
+                    self.task.state(State::Running);
+                }
                 return Ok(None);
             }
             Err(error) => error,
@@ -263,6 +267,11 @@ impl Core {
         let at = wished.or_else(|| self.task.errors.retry_at(since, tries));
         let at = at.unwrap_or_else(|| Instant::now() + TURN * 2);
         tracing::warn!(task = %self.task.setup.id, %error, "put is tried again");
+        if tries == 0 {
+            let place = self.batch.first().map(|first| format!(" at {}@{}", first.origin, first.offset));
+            self.task
+                .say(State::Running, Some(format!("the task waits{}: {error}", place.unwrap_or_default())));
+        }
         TaskMetrics::add(&self.task.metrics.retries, 1);
         Ok(Some((at, since, tries)))
     }

@@ -149,6 +149,7 @@ impl Source {
             _ = wanted.wait_for(|wanted| *wanted == Wanted::End) => return Ok(()),
         };
         if !records.is_empty() {
+            self.task.check_memory(records.iter().map(|one| one.record.memory_bytes()).sum())?;
             TaskMetrics::add(&self.task.metrics.records_read, records.len());
             let pending = self.submitted.add(&records);
             self.is_between_offsets = records.last().is_some_and(|record| record.source_offset.is_none());

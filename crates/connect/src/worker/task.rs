@@ -156,9 +156,25 @@ impl Task {
 
     /// Says how it gets on.
     pub(super) fn state(&self, state: State) {
+        self.say(state, None);
+    }
+
+    /// The same, with what holds it up.
+    pub(super) fn say(&self, state: State, trace: Option<String>) {
         if !self.heart.is_given_up() {
-            self.setup.listener.state(&self.setup.id, state, None);
+            self.setup.listener.state(&self.setup.id, state, trace);
         }
+    }
+
+    /// Ends a task whose records take too much memory. It would again: it waits for another configuration.
+    pub(super) fn check_memory(&self, bytes: usize) -> Result<()> {
+        let most = self.config.size("task.memory.max.bytes");
+        if bytes <= most {
+            return Ok(());
+        }
+        Err(Error::config(format!(
+            "the task's records take {bytes} bytes, more than task.memory.max.bytes={most}: allow more, or make its batches smaller"
+        )))
     }
 
     /// Whether it is to end; then also when nobody is left to say so.

@@ -43,13 +43,13 @@ impl Format {
 
 pub(super) enum Body {
     Json { lines: Vec<u8>, count: usize, gzip: bool },
-    Rows { schema: Option<SchemaRef>, rows: Vec<SchemaAndValue> },
+    Rows { schema: Option<SchemaRef>, rows: Vec<SchemaAndValue>, bytes: usize },
 }
 
 impl Body {
     pub(super) fn new(format: Format) -> Self {
         match format {
-            Format::Parquet => Self::Rows { schema: None, rows: Vec::new() },
+            Format::Parquet => Self::Rows { schema: None, rows: Vec::new(), bytes: 0 },
             format => Self::Json { lines: Vec::new(), count: 0, gzip: format == Format::JsonGzip },
         }
     }
@@ -61,10 +61,17 @@ impl Body {
         }
     }
 
+    pub(super) fn memory_bytes(&self) -> usize {
+        match self {
+            Self::Json { lines, .. } => lines.len(),
+            Self::Rows { bytes, .. } => *bytes,
+        }
+    }
+
     /// Whether a record can stand beside the others: all rows of a Parquet file have one schema.
     pub(super) fn fits(&self, record: &SinkRecord) -> bool {
         match self {
-            Self::Rows { schema, rows } if !rows.is_empty() => *schema == record.record.value.schema,
+            Self::Rows { schema, rows, .. } if !rows.is_empty() => *schema == record.record.value.schema,
             _ => true,
         }
     }
@@ -77,7 +84,8 @@ impl Body {
                 lines.push(b'\n');
                 *count += 1;
             }
-            Self::Rows { schema, rows } => {
+            Self::Rows { schema, rows, bytes } => {
+                *bytes += data.value.memory_bytes();
                 schema.clone_from(&data.schema);
                 rows.push(data.clone());
             }
@@ -93,7 +101,7 @@ impl Body {
                 let written = encoder.write_all(lines).and_then(|()| encoder.finish());
                 written.map_err(|error| Error::fatal(error.to_string()))
             }
-            Self::Rows { schema, rows } => parquet_file::write(schema.as_deref(), rows),
+            Self::Rows { schema, rows, .. } => parquet_file::write(schema.as_deref(), rows),
         }
     }
 }

@@ -4,6 +4,7 @@ use client::{Producer, Record};
 use serde_json::{Value, json};
 
 use super::Worker;
+use super::databases::put;
 use super::lines::wait_for_lines;
 use crate::first_light::read_topic;
 use crate::node::{Node, free_port};
@@ -59,4 +60,47 @@ async fn a_bad_record_is_named_or_kept() {
     let metrics = worker.ask("GET", "/metrics", "").1;
     let skipped = "connect_task_records_skipped_total{connector=\"lenient\",task=\"0\"} 1";
     assert!(metrics.contains(skipped), "{metrics}");
+}
+
+#[test]
+fn a_task_that_lacks_room_ends_alone_and_says_why() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = |name: &str| folder.path().join(name).display().to_string();
+    let node = Node::start(&folder.path().join("data"), free_port(), &[]);
+    let lines: String = (0..500).map(|number| format!("{number:0200}\n")).collect();
+    std::fs::write(path("in"), lines).unwrap();
+    let offsets = path("offsets");
+    let more = [("offset.storage.file.filename", offsets.as_str()), ("consumer.max.poll.records", "10")];
+    let worker = Worker::start(folder.path(), "connect-standalone", &node.address, &more, &[]);
+    let check = |name: &str, config: Value, expect: &str| {
+        put(&worker, name, &config);
+        let status = format!("/connectors/{name}/status");
+        let (_, body) = worker.ask_until("GET", &status, "", |body| body.contains("trace"));
+        assert!(body.contains(expect), "{body}");
+        assert_eq!(worker.ask("GET", &format!("/connectors/{name}/offsets"), "").1, r#"{"offsets":[]}"#);
+    };
+    let mut source = json!({"connector.class": "FileStreamSource", "topic": "lines", "file": path("in")});
+    put(&worker, "in", &source);
+    put(
+        &worker,
+        "out",
+        &json!({"connector.class": "FileStreamSink", "topics": "lines", "file": path("out")}),
+    );
+    source["task.memory.max.bytes"] = "50000".into();
+    check("polls", source, "task.memory.max.bytes=50000");
+    let objects = json!({
+        "connector.class": "S3SinkConnector", "topics": "lines", "store.url": format!("file://{}", path("")),
+        "flush.size": "1000", "task.memory.max.bytes": "50000"
+    });
+    check("keeps", objects, "task.memory.max.bytes=50000");
+    if cfg!(target_os = "linux") {
+        for class in ["FileStreamSink", "FileSink"] {
+            check(
+                class,
+                json!({"connector.class": class, "topics": "lines", "file": "/dev/full"}),
+                "No space left",
+            );
+        }
+    }
+    assert_eq!(wait_for_lines(&folder.path().join("out"), 500).len(), 500);
 }

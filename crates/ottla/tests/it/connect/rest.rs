@@ -110,3 +110,27 @@ fn requests_get_the_answers_of_apache_kafka() {
     assert!(asked > 100, "{asked}");
     assert!(wrong.is_empty(), "{} of {asked} answers differ:\n{}", wrong.len(), wrong.join("\n"));
 }
+
+#[test]
+fn what_follows_a_change_at_once_finds_it_done() {
+    let folder = tempfile::tempdir().unwrap();
+    let node = Node::start(&folder.path().join("data"), free_port(), &[]);
+    let worker = Worker::start(folder.path(), "connect-distributed", &node.address, SHARED, &[]);
+    let config =
+        json!({"connector.class": "FileStreamSource", "topic": "t", "file": folder.path().join("in")});
+    super::databases::put(&worker, "c", &config);
+    for _ in 0..10 {
+        worker.wait_for_tasks("c", 1);
+        assert_eq!(worker.ask("POST", "/connectors/c/tasks/0/restart", "").0, 204);
+        for _ in 0..20 {
+            let status = worker.ask("GET", "/connectors/c/tasks/0/status", "").1;
+            assert!(status.contains("RUNNING") || status.contains("RESTARTING"), "{status}");
+        }
+    }
+    for _ in 0..20 {
+        worker.ask("PUT", "/connectors/c/resume", "");
+        worker.ask("PUT", "/connectors/c/stop", "");
+        worker.ask_until("GET", "/connectors/c/status", "", |body| body.contains("STOPPED"));
+        assert_eq!(worker.ask("GET", "/connectors/c/tasks", "").1, "[]");
+    }
+}
