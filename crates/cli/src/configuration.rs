@@ -114,7 +114,7 @@ pub(crate) fn random_group(prefix: &str) -> String {
 }
 
 /// Waits until somebody wants the program to end.
-pub(crate) async fn told_to_end() {
+pub async fn told_to_end() {
     let mut terminate = match signal(SignalKind::terminate()) {
         Ok(terminate) => terminate,
         // Without it the program ends at once, which is what was wanted.

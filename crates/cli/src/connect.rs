@@ -19,7 +19,8 @@ use connect::rest::Levels;
 use connect::standalone::{self, Surroundings, Worker};
 use connect::{Properties, distributed};
 
-use crate::configuration::{block_on, told_to_end};
+use crate::configuration::block_on;
+pub use crate::configuration::told_to_end;
 use crate::console::Console;
 use crate::failure::{Failure, Result, end, usage};
 

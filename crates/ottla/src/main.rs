@@ -49,7 +49,12 @@ fn run(command: Command) -> ExitCode {
             println!("ottla {} (Apache Kafka 4.3.0)", env!("CARGO_PKG_VERSION"));
             ExitCode::SUCCESS
         }
-        Command::Server(server) => node::run(&server),
+        Command::Server(server) => {
+            if server == arguments::ServerArguments::default() {
+                sql::offer_registry();
+            }
+            node::run(&server)
+        }
         Command::Cluster(arguments) => ExitCode::from(cli::cluster::run(&arguments)),
         Command::Connect { name, arguments } => connect::run(&name, &arguments),
         Command::Sql(arguments) => sql::run(&arguments),

@@ -23,12 +23,41 @@ fn state_beside(data: &str) -> PathBuf {
 
 /// Runs the prompt, or with `server` the servers alone.
 pub fn run(arguments: &[String]) -> ExitCode {
+    std::thread::scope(|scope| {
+        let thread = std::thread::Builder::new().stack_size(sql::STACK_BYTES);
+        match thread.spawn_scoped(scope, || command(arguments)) {
+            Ok(running) => running.join().unwrap_or(ExitCode::FAILURE),
+            Err(_) => command(arguments),
+        }
+    })
+}
+
+/// Gives the node that nobody configured a schema registry, unless its port is taken.
+pub fn offer_registry() {
+    let Ok(listener) = std::net::TcpListener::bind(REGISTRY) else { return };
+    std::thread::spawn(move || {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+        if let Err(error) =
+            runtime.and_then(|runtime| runtime.block_on(sql::registry_on_demand(KAFKA, listener)))
+        {
+            tracing::warn!(%error, "the schema registry has ended");
+        }
+    });
+}
+
+/// Where a SQL server's registry listens unless it is told: a node may have one there already, with the same topic.
+fn registry_address() -> &'static str {
+    if std::net::TcpListener::bind(REGISTRY).is_ok() { REGISTRY } else { "127.0.0.1:0" }
+}
+
+fn command(arguments: &[String]) -> ExitCode {
     let outcome = match arguments {
         [flag, ..] if ["-h", "--help", "help"].contains(&flag.as_str()) => {
             println!(
                 "{}\n\
                  ottla sql server [HOST:PORT]       the servers alone, for the cluster there; --listen HOST:PORT ({SQL}) and\n\
-                 \u{20}                                  --registry HOST:PORT ({REGISTRY}) say where they listen",
+                 \u{20}                                  --registry HOST:PORT ({REGISTRY}) say where they listen; --set NAME=VALUE is a property,\n\
+                 \u{20}                                  such as ksql.service.id or ksql.connect.url",
                 prompt::USAGE
             );
             Ok(true)
@@ -56,30 +85,45 @@ fn listens(address: &str) -> bool {
 }
 
 fn runtime() -> Result<tokio::runtime::Runtime, String> {
-    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(2)
+        .thread_stack_size(sql::STACK_BYTES)
+        .enable_all()
+        .build();
     runtime.map_err(|error| format!("no threads can be had: {error}"))
 }
 
 /// Starts both servers, on these addresses.
-async fn beside(cluster: &str, folder: &Path, [sql, registry]: [&str; 2]) -> Result<sql::Beside, String> {
+async fn beside(
+    cluster: &str,
+    folder: &Path,
+    [sql, registry]: [&str; 2],
+    properties: &[(String, String)],
+) -> Result<sql::Beside, String> {
     let address = |text: &str| {
         let wrong = || format!("{text} is no address: it looks like {SQL}");
         text.parse::<SocketAddr>().map_err(|_| wrong())
     };
-    sql::beside_node(cluster, folder, address(sql)?, address(registry)?)
+    sql::beside_node_with(cluster, folder, address(sql)?, address(registry)?, properties)
         .await
         .map_err(|error| error.to_string())
 }
 
 fn serve(arguments: &[String]) -> Result<bool, String> {
-    let (mut cluster, mut addresses) = (KAFKA, [SQL, REGISTRY]);
+    let (mut cluster, mut addresses, mut properties) = (KAFKA, [SQL, registry_address()], Vec::new());
     let mut rest = arguments.iter().map(String::as_str);
     while let Some(argument) = rest.next() {
         let place = match argument {
             "--listen" => &mut addresses[0],
             "--registry" => &mut addresses[1],
+            "--set" => {
+                let pair = rest.next().and_then(|pair| pair.split_once('='));
+                let (name, value) = pair.ok_or("--set needs NAME=VALUE")?;
+                properties.push((name.to_owned(), value.to_owned()));
+                continue;
+            }
             flag if flag.starts_with('-') => {
-                return Err(format!("sql server has no {flag}; there are --listen and --registry"));
+                return Err(format!("sql server has no {flag}; there are --listen, --registry and --set"));
             }
             place => {
                 cluster = place;
@@ -89,12 +133,12 @@ fn serve(arguments: &[String]) -> Result<bool, String> {
         *place = rest.next().ok_or_else(|| format!("{argument} needs an address, HOST:PORT"))?;
     }
     runtime()?.block_on(async {
-        let beside = beside(cluster, &state_beside(DATA), addresses).await?;
+        let beside = beside(cluster, &state_beside(DATA), addresses, &properties).await?;
         println!(
             "SQL on http://{}, schema registry on http://{}, cluster {cluster}",
             beside.sql, beside.registry
         );
-        tokio::signal::ctrl_c().await.map_err(|error| error.to_string())?;
+        cli::connect::told_to_end().await;
         beside.close().await;
         Ok(true)
     })
@@ -138,7 +182,7 @@ fn with_server(server: Option<String>, does: impl AsyncFnOnce(&str) -> bool) -> 
         if listens(KAFKA) { None } else { Some(Node::start(Settings::of(&ServerArguments::default())?)?) };
     let (cluster, data) = node.as_ref().map_or((KAFKA, DATA), |node| (node.address(), node.data()));
     let outcome = runtime.block_on(async {
-        let beside = beside(cluster, &state_beside(data), [SQL, REGISTRY]).await?;
+        let beside = beside(cluster, &state_beside(data), [SQL, registry_address()], &[]).await?;
         let outcome = does(SQL).await;
         beside.close().await;
         Ok(outcome)

@@ -13,6 +13,9 @@ use std::collections::BTreeMap;
 
 use cases::Case;
 
+/// The cases that do not pass, each below its reason.
+const DIFFERENCES: &str = include_str!("../testdata/differences.txt");
+
 /// What became of a case.
 enum Outcome {
     Passed,
@@ -39,6 +42,7 @@ fn conformance() {
 fn check(cases: &[Case], only: Option<&str>, run: fn(&Case) -> Outcome) -> (f64, f64) {
     let mut files: BTreeMap<String, [usize; 4]> = BTreeMap::new();
     let mut causes: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    let mut unexplained = Vec::new();
     for case in cases {
         let name = format!("{}: {}", case.file, case.name);
         if only.is_some_and(|only| !name.contains(only)) {
@@ -53,12 +57,17 @@ fn check(cases: &[Case], only: Option<&str>, run: fn(&Case) -> Outcome) -> (f64,
                 if only.is_some() {
                     println!("--- {name}\n{}\n{why}", case.statements.join("\n"));
                 }
+                if !DIFFERENCES.lines().any(|line| line == name.trim()) {
+                    unexplained.push(name.clone());
+                }
                 let first = why.lines().next().unwrap_or_default();
                 causes.entry(cause(first)).or_default().push(format!("{name} | {first}"));
             }
         }
     }
-    report(&files, &causes)
+    let shares = report(&files, &causes);
+    assert!(unexplained.is_empty(), "testdata/differences.txt has no reason for {unexplained:#?}");
+    shares
 }
 
 /// A panic is a failure of its case alone.

@@ -14,6 +14,7 @@ mod lambdas;
 mod like;
 
 use std::cell::RefCell;
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use crate::data::cast;
@@ -76,8 +77,8 @@ thread_local! {
     static PROBLEMS: RefCell<Vec<String>> = const { RefCell::new(Vec::new()) };
 }
 
-/// More than a few in one row say nothing new.
-const PROBLEMS_MAX: usize = 8;
+/// More than a few in each row of a batch say nothing new.
+const PROBLEMS_MAX: usize = 4000;
 
 /// Notes why a value is null.
 pub(crate) fn problem(text: String) {
@@ -95,7 +96,7 @@ pub(crate) fn problems() -> Vec<String> {
 
 /// Compiles an expression over rows with these types.
 pub(crate) fn compile(expression: &Expression, slots: &[SqlType]) -> Result<Compiled> {
-    Compiler { slots, variables: Vec::new() }.compile(expression)
+    Compiler::of(expression, slots).compile(expression)
 }
 
 /// Compiles an expression without columns.
@@ -106,17 +107,44 @@ pub(crate) fn compile_constant(expression: &Expression) -> Result<Compiled> {
 
 /// The same as a value of this type; literals adapt to it.
 pub(crate) fn compile_as(expression: &Expression, slots: &[SqlType], kind: &SqlType) -> Result<Compiled> {
-    Compiler { slots, variables: Vec::new() }.compile_as(expression, kind)
+    Compiler::of(expression, slots).compile_as(expression, kind)
 }
+
+type Variables = Vec<(String, Option<SqlType>)>;
 
 struct Compiler<'a> {
     slots: &'a [SqlType],
     /// The arguments of lambdas, outer ones first.
-    variables: Vec<(String, Option<SqlType>)>,
+    variables: Variables,
+    /// What became of each part of the tree. Many are asked for twice, for their type first: the work would double with each level.
+    known: HashMap<*const Expression, Option<(Variables, Compiled)>>,
 }
 
-impl Compiler<'_> {
+impl<'a> Compiler<'a> {
+    fn of(whole: &'a Expression, slots: &'a [SqlType]) -> Self {
+        let (mut known, mut open) = (HashMap::new(), whole.parts());
+        while let Some(part) = open.pop() {
+            known.insert(std::ptr::from_ref(part), None);
+            open.extend(part.parts());
+        }
+        Self { slots, variables: Vec::new(), known }
+    }
+
     fn compile(&mut self, expression: &Expression) -> Result<Compiled> {
+        let part = std::ptr::from_ref(expression);
+        if let Some(Some((variables, compiled))) = self.known.get(&part)
+            && *variables == self.variables
+        {
+            return Ok(compiled.clone());
+        }
+        let compiled = self.compile_anew(expression)?;
+        if let Some(known) = self.known.get_mut(&part) {
+            *known = Some((self.variables.clone(), compiled.clone()));
+        }
+        Ok(compiled)
+    }
+
+    fn compile_anew(&mut self, expression: &Expression) -> Result<Compiled> {
         Ok(match expression {
             Expression::Null => Compiled::constant(None, Value::Null),
             Expression::Boolean(truth) => Compiled::constant(Some(SqlType::Boolean), Value::Boolean(*truth)),

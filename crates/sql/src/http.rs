@@ -1,4 +1,4 @@
-//! The little HTTP that the prompt needs.
+//! The little HTTP that the prompt needs, and the server for Kafka Connect.
 
 use std::fmt;
 
@@ -12,7 +12,7 @@ use serde_json::Value as Json;
 use tokio::net::TcpStream;
 
 /// Where the server is: `host:port`.
-pub(super) struct Address(String);
+pub(crate) struct Address(String);
 
 impl fmt::Display for Address {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -21,7 +21,7 @@ impl fmt::Display for Address {
 }
 
 impl Address {
-    pub(super) fn parse(url: &str) -> Result<Self, String> {
+    pub(crate) fn parse(url: &str) -> Result<Self, String> {
         let host = url.strip_prefix("http://").unwrap_or(url).trim_end_matches('/');
         if host.is_empty() || host.contains('/') {
             return Err(format!("'{url}' is no address of a server: http://127.0.0.1:8088 is one"));
@@ -41,23 +41,29 @@ impl Address {
         sender.send_request(request).await.map_err(|error| unreachable(&error))
     }
 
-    pub(super) async fn get(&self, path: &str) -> Result<Json, String> {
+    pub(crate) async fn get(&self, path: &str) -> Result<Json, String> {
         whole(self.ask(Method::GET, path, String::new()).await?).await
     }
 
     /// The status and the answer.
-    pub(super) async fn post(&self, path: &str, body: &Json) -> Result<(u16, Json), String> {
-        let response = self.ask(Method::POST, path, body.to_string()).await?;
-        Ok((response.status().as_u16(), whole(response).await?))
+    pub(crate) async fn post(&self, path: &str, body: &Json) -> Result<(u16, Json), String> {
+        self.call(Method::POST, path, body.to_string()).await
+    }
+
+    /// The status and the answer, which is null when there is none.
+    pub(crate) async fn call(&self, method: Method, path: &str, body: String) -> Result<(u16, Json), String> {
+        let response = self.ask(method, path, body).await?;
+        let status = response.status().as_u16();
+        Ok((status, if status == 204 { Json::Null } else { whole(response).await? }))
     }
 
     /// An answer that comes line by line.
-    pub(super) async fn stream(&self, path: &str, body: &Json) -> Result<Lines, String> {
+    pub(crate) async fn stream(&self, path: &str, body: &Json) -> Result<Lines, String> {
         self.text(path, body.to_string()).await
     }
 
     /// The same for a body that is no JSON as a whole.
-    pub(super) async fn text(&self, path: &str, body: String) -> Result<Lines, String> {
+    pub(crate) async fn text(&self, path: &str, body: String) -> Result<Lines, String> {
         let response = self.ask(Method::POST, path, body).await?;
         if !response.status().is_success() {
             let answer = whole(response).await?;
@@ -72,14 +78,14 @@ async fn whole(response: Response<Incoming>) -> Result<Json, String> {
     serde_json::from_slice(&bytes).map_err(|_| String::from_utf8_lossy(&bytes).into_owned())
 }
 
-pub(super) struct Lines {
+pub(crate) struct Lines {
     body: Incoming,
     rest: Vec<u8>,
 }
 
 impl Lines {
     /// The next line; what came of it stays when the wait is given up.
-    pub(super) async fn line(&mut self) -> Result<Option<String>, String> {
+    pub(crate) async fn line(&mut self) -> Result<Option<String>, String> {
         loop {
             if let Some(end) = self.rest.iter().position(|byte| *byte == b'\n') {
                 let line: Vec<u8> = self.rest.drain(..=end).collect();

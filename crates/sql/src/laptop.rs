@@ -2,7 +2,10 @@
 
 use std::net::SocketAddr;
 use std::path::Path;
+use std::sync::Arc;
 
+use axum::handler::Handler;
+use axum::response::IntoResponse;
 use axum::serve::ListenerExt;
 use client::ClientOptions;
 use registry::SchemaRegistry;
@@ -10,6 +13,9 @@ use tokio::net::TcpListener;
 
 use crate::error::{Error, Result};
 use crate::server::{Options, Server};
+
+/// The stack that threads need which run a server or a prompt: statements are trees, and may be deep.
+pub const STACK_BYTES: usize = 64 << 20;
 
 /// What runs, and where.
 #[derive(Clone)]
@@ -48,6 +54,20 @@ pub async fn beside_node(
     sql: SocketAddr,
     registry: SocketAddr,
 ) -> Result<Beside> {
+    beside_node_with(cluster, folder, sql, registry, &[]).await
+}
+
+/// The same with properties of the server, by ksqlDB's names.
+///
+/// # Errors
+/// Those of [`beside_node`].
+pub async fn beside_node_with(
+    cluster: &str,
+    folder: &Path,
+    sql: SocketAddr,
+    registry: SocketAddr,
+    properties: &[(String, String)],
+) -> Result<Beside> {
     let client = ClientOptions::new(cluster);
     let opened = SchemaRegistry::open(registry::Options::new(client.clone())).await;
     let schemas = opened.map_err(|error| Error::server(error.message))?;
@@ -56,7 +76,29 @@ pub async fn beside_node(
     options.state_dir = folder.to_owned();
     // Whoever tries things out wants to see what is there.
     options.properties = vec![("ksql.streams.auto.offset.reset".to_owned(), "earliest".to_owned())];
+    options.properties.extend_from_slice(properties);
+    if let Some((_, id)) = properties.iter().rfind(|(name, _)| name == "ksql.service.id") {
+        options.service_id.clone_from(id);
+    }
     let server = Server::open(options, schemas).await?;
     let sql = serve(sql, server.router()).await?;
     Ok(Beside { sql, registry, server })
+}
+
+/// Serves a schema registry from its first client on: until then the cluster has no topic for it.
+///
+/// # Errors
+/// When the listener is of no use.
+pub async fn registry_on_demand(cluster: &str, listener: std::net::TcpListener) -> std::io::Result<()> {
+    listener.set_nonblocking(true)?;
+    let (client, routes) = (ClientOptions::new(cluster), Arc::new(tokio::sync::OnceCell::new()));
+    let answer = move |request: axum::extract::Request| async move {
+        let open =
+            || async { SchemaRegistry::open(registry::Options::new(client)).await.map(registry::router) };
+        match routes.get_or_try_init(open).await {
+            Ok(routes) => axum::routing::any_service(routes.clone()).call(request, ()).await,
+            Err(error) => (axum::http::StatusCode::SERVICE_UNAVAILABLE, error.message).into_response(),
+        }
+    };
+    axum::serve(TcpListener::from_std(listener)?, axum::Router::new().fallback(answer)).await
 }

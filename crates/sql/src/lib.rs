@@ -18,6 +18,7 @@ mod error;
 mod expression;
 mod formats;
 mod functions;
+mod http;
 mod inference;
 mod insert;
 mod laptop;
@@ -31,5 +32,5 @@ mod text;
 
 pub use data::types::{Field, SqlType};
 pub use error::{Error, ErrorKind, Result};
-pub use laptop::{Beside, beside_node};
+pub use laptop::{Beside, STACK_BYTES, beside_node, beside_node_with, registry_on_demand};
 pub use server::{Options, Server};

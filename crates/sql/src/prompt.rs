@@ -8,7 +8,6 @@
 
 mod editor;
 mod entities;
-mod http;
 mod shop;
 mod table;
 
@@ -18,10 +17,10 @@ use std::io::Write as _;
 use serde_json::{Value as Json, json};
 
 use crate::error::{Error, Result};
+use crate::http::Address;
 use crate::text::parser::{Parsed, statements};
 use crate::text::statement::{Show, Statement};
 use crate::text::variables::substitute;
-use http::Address;
 pub use shop::shop;
 
 /// What the command line asks for.
@@ -86,6 +85,8 @@ struct Prompt {
     is_json: bool,
     properties: BTreeMap<String, String>,
     variables: BTreeMap<String, String>,
+    /// The files that are being run, one from the other.
+    scripts: Vec<String>,
 }
 
 /// Runs the prompt against a server until the person has enough, or the statements are through. False when one was refused.
@@ -98,8 +99,13 @@ pub async fn run(arguments: Arguments, url: &str) -> bool {
         }
     };
     let properties = BTreeMap::new();
-    let mut prompt =
-        Prompt { server, is_json: arguments.is_json, properties, variables: arguments.variables };
+    let mut prompt = Prompt {
+        server,
+        is_json: arguments.is_json,
+        properties,
+        variables: arguments.variables,
+        scripts: Vec::new(),
+    };
     if let Some(text) = arguments.execute {
         return prompt.text(&text).await;
     }
@@ -134,7 +140,10 @@ pub async fn run(arguments: Arguments, url: &str) -> bool {
             "output tabular" | "output" => prompt.is_json = false,
             "server" => println!("{}", prompt.server),
             other => match other.strip_prefix("run script ") {
-                Some(_) => prompt.script(line.trim()["run script ".len()..].trim_end_matches(';')).await,
+                Some(_) => {
+                    let file = line.trim()["run script ".len()..].trim_matches([' ', ';', '\'', '"']);
+                    prompt.text(&format!("RUN SCRIPT '{}';", file.replace('\'', "''"))).await;
+                }
                 None => drop(prompt.text(&line).await),
             },
         }
@@ -198,12 +207,15 @@ impl Prompt {
         names
     }
 
-    async fn script(&mut self, file: &str) {
-        let file = file.trim().trim_matches(['\'', '"']);
-        match read_text(file) {
-            Ok(text) => drop(self.text(&text).await),
-            Err(error) => println!("{file}: {error}"),
+    async fn script(&mut self, file: &str) -> Result<()> {
+        if self.scripts.iter().any(|running| running == file) {
+            return Err(Error::statement(format!("{file} runs itself")));
         }
+        let text = read_text(file).map_err(|error| Error::statement(format!("{file}: {error}")))?;
+        self.scripts.push(file.to_owned());
+        let is_through = Box::pin(self.text(&text)).await;
+        self.scripts.pop();
+        if is_through { Ok(()) } else { Err(Error::statement(format!("{file} ends here"))) }
     }
 
     /// Runs all statements of a text, up to the first one that is refused.
@@ -243,6 +255,7 @@ impl Prompt {
                     .collect::<Vec<_>>();
                 table::print(&["Variable", "Value"], &rows);
             }
+            Statement::RunScript(file) => self.script(file).await?,
             Statement::Select(query) => self.rows(text, query.emit.is_some()).await?,
             Statement::Print { .. } => self.lines(text).await?,
             _ => {
@@ -267,8 +280,11 @@ impl Prompt {
 
     /// Prints the rows of a query as they come. Ctrl-C ends one that goes on.
     async fn rows(&self, text: &str, goes_on: bool) -> Result<()> {
-        let mut answer =
-            self.server.stream("/query-stream", &self.query(text)).await.map_err(Error::server)?;
+        let mut answer = self
+            .server
+            .stream("/query-stream?warnings=true", &self.query(text))
+            .await
+            .map_err(Error::server)?;
         let mut live: Option<table::Live> = None;
         let mut count = 0_u64;
         loop {
@@ -285,6 +301,10 @@ impl Prompt {
             let json: Json = serde_json::from_str(&line).map_err(|error| Error::server(error.to_string()))?;
             if json["error_code"].is_number() {
                 return Err(refused(&json));
+            }
+            if let Some(warning) = json["warning"].as_str() {
+                eprintln!("{warning}");
+                continue;
             }
             if self.is_json { println!("{line}") } else { live = Some(table::Live::new(&json, goes_on)) }
         }

@@ -8,6 +8,7 @@
 //! Invariant: a query that is refused has changed nothing. A query that is accepted can only fail at the cluster.
 
 mod aggregate;
+mod batch;
 mod explode;
 mod join;
 mod partition;

@@ -51,7 +51,7 @@ fn answer(world: &World, query: &Query) -> Result<Answer, Failure> {
     if query.emit.is_some() {
         return pushed(world, query);
     }
-    let pull = pull(query, &engine.catalog, &engine.properties)?;
+    let mut pull = pull(query, &engine.catalog, &engine.properties)?;
     let source = pull.source.clone();
     let (keys, rows) = (key_serde(&source, None)?, row_serde(&source)?);
     let read = |error: streams::BoxError| error.to_string();
@@ -74,12 +74,13 @@ fn answer(world: &World, query: &Query) -> Result<Answer, Failure> {
     let wanted = |key: &Option<Key>| {
         pull.keys.as_ref().is_none_or(|keys| key.as_ref().is_some_and(|key| keys.contains(&key.columns)))
     };
-    let answers = found.iter().filter(|(key, ..)| wanted(key)).filter_map(|(key, row, timestamp)| {
+    let answers = found.iter().filter(|(key, ..)| wanted(key)).map(|(key, row, timestamp)| {
         let place = Place { timestamp: *timestamp, partition: 0, offset: 0, headers: &[] };
-        pull.answer(key.as_ref(), row, &place)
+        pull.row(key.as_ref(), row, &place)
     });
-    let answers: Vec<Vec<Value>> = answers.take(pull.limit.unwrap_or(usize::MAX)).collect();
-    let is_full = pull.limit.is_some_and(|limit| answers.len() >= limit);
+    let rows = answers.collect();
+    let answers: Vec<Vec<Value>> = pull.answer(rows, true)?.into_iter().map(|row| row.0).collect();
+    let is_full = pull.has_enough();
     let last = match source.kind {
         Kind::Stream if is_full => Some("Limit Reached"),
         Kind::Stream => Some("Query Completed"),

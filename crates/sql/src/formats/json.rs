@@ -60,6 +60,10 @@ impl Codec for Json {
 /// The fields of an object, each as its text.
 struct Object<'a>(Vec<(Cow<'a, str>, &'a RawValue)>);
 
+/// It is copied only when it has escapes.
+#[derive(serde::Deserialize)]
+struct Text<'a>(#[serde(borrow)] Cow<'a, str>);
+
 struct Fields;
 
 impl<'de> Visitor<'de> for Fields {
@@ -70,10 +74,8 @@ impl<'de> Visitor<'de> for Fields {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Object<'de>, A::Error> {
-        #[derive(serde::Deserialize)]
-        struct Name<'a>(#[serde(borrow)] Cow<'a, str>);
         let mut fields = Vec::new();
-        while let Some((Name(name), value)) = map.next_entry::<Name<'de>, &'de RawValue>()? {
+        while let Some((Text(name), value)) = map.next_entry::<Text<'de>, &'de RawValue>()? {
             fields.push((name, value));
         }
         Ok(Object(fields))
@@ -103,6 +105,14 @@ fn read_fields(text: &str, columns: &[Field]) -> Result<Vec<Value>, String> {
     Ok(values)
 }
 
+/// A value without its quotes, if it has some.
+fn plain(raw: &str) -> Result<Cow<'_, str>, String> {
+    if !raw.starts_with('"') {
+        return Ok(raw.into());
+    }
+    serde_json::from_str(raw).map(|Text(text)| text).map_err(|error| error.to_string())
+}
+
 /// A value of this type from its text.
 pub(crate) fn read_value(raw: &str, kind: &SqlType) -> Result<Value, String> {
     let raw = raw.trim();
@@ -110,13 +120,6 @@ pub(crate) fn read_value(raw: &str, kind: &SqlType) -> Result<Value, String> {
         return Ok(Value::Null);
     }
     let wrong = || format!("{raw} is no {}", kind.base());
-    let plain = |raw: &str| -> Result<String, String> {
-        if raw.starts_with('"') {
-            serde_json::from_str(raw).map_err(|error| error.to_string())
-        } else {
-            Ok(raw.to_owned())
-        }
-    };
     match kind {
         SqlType::String => {
             if raw.starts_with('"') {
@@ -151,7 +154,7 @@ pub(crate) fn read_value(raw: &str, kind: &SqlType) -> Result<Value, String> {
             fitted(&number, *precision, *scale)
         }
         SqlType::Bytes => BASE64
-            .decode(plain(raw)?)
+            .decode(&*plain(raw)?)
             .map(|bytes| Value::Bytes(bytes.into()))
             .map_err(|error| error.to_string()),
         SqlType::Array(item) => {

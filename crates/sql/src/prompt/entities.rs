@@ -40,6 +40,16 @@ const LISTS: &[(&str, &str, Columns)] = &[
     ("kafka_topics_extended", "topics", &[("Topic", "name"), ("Replicas of partitions", "replicaInfo")]),
     ("properties", "properties", &[("Property", "name"), ("Set by", "level"), ("Value", "value")]),
     ("function_names", "functions", &[("Function", "name"), ("Category", "category")]),
+    (
+        "connector_list",
+        "connectors",
+        &[("Connector", "name"), ("Type", "type"), ("Class", "className"), ("State", "state")],
+    ),
+    (
+        "connector_plugins_list",
+        "connectorsPlugins",
+        &[("Class", "className"), ("Type", "type"), ("Version", "version")],
+    ),
     ("variables", "variables", &[("Variable", "name"), ("Value", "value")]),
 ];
 
@@ -110,6 +120,15 @@ fn function(description: &Json) {
     }
 }
 
+fn connector(description: &Json) {
+    let status = &description["status"];
+    let state = text(&status["connector"]["state"]);
+    println!("{}: {}, {state}", text(&status["name"]), text(&description["connectorClass"]));
+    let row = |task: &Json| ["id", "state", "trace"].map(|field| text(&task[field])).to_vec();
+    let rows: Vec<_> = status["tasks"].as_array().into_iter().flatten().map(row).collect();
+    table::print(&["Task", "State", "Error"], &rows);
+}
+
 pub(super) fn print(answer: &Json) {
     let found = answer["@type"].as_str().unwrap_or_default();
     if let Some((_, field, columns)) = LISTS.iter().find(|(known, ..)| *known == found) {
@@ -127,6 +146,10 @@ pub(super) fn print(answer: &Json) {
         "queryDescription" => query(&answer["queryDescription"]),
         "query_descriptions" => answer["queryDescriptions"].as_array().into_iter().flatten().for_each(query),
         "describe_function" => function(answer),
+        "connector_info" => println!("Created connector {}", text(&answer["info"]["name"])),
+        "drop_connector" => println!("Dropped connector {}", text(&answer["connectorName"])),
+        "warning_entity" => println!("{}", text(&answer["message"])),
+        "connector_description" => connector(answer),
         "type_list" => {
             let types = answer["types"].as_object().into_iter().flatten();
             table::print(

@@ -14,13 +14,14 @@ use super::partition::{NullKeys, has_keys, rekeyed};
 use super::project::{Item, Projection, assemble, items};
 use super::{Flow, KeyColumn, Part, Planner, Relation, Scope, Slot};
 use crate::aggregates::{self, Aggregate, Made};
-use crate::catalog::Windowing;
+use crate::catalog::{Catalog, Windowing};
 use crate::data::cast::{Cast, widen};
 use crate::data::types::SqlType;
 use crate::data::value::{Key, Row, Value};
 use crate::error::{Error, Result};
 use crate::expression::{Compiled, compile};
 use crate::schema::is_window_bound;
+use crate::settings::Properties;
 use crate::text::expression::Expression;
 use crate::text::statement::{Emit, Query, SelectItem, WindowClause, WindowKind};
 
@@ -92,14 +93,14 @@ impl Used {
 }
 
 /// All aggregates of a query, working on one row of states.
-struct Totals(Vec<Used>);
+pub(super) struct Totals(Vec<Used>);
 
 impl Totals {
-    fn arguments(&self, row: &Row) -> Row {
+    pub(super) fn arguments(&self, row: &Row) -> Row {
         Row(self.0.iter().flat_map(|used| used.arguments(row)).collect())
     }
 
-    fn initial(&self) -> Row {
+    pub(super) fn initial(&self) -> Row {
         Row(self.0.iter().map(|used| used.aggregate.initial()).collect())
     }
 
@@ -113,7 +114,7 @@ impl Totals {
         Row(self.0.iter().zip(states.0).map(one).collect())
     }
 
-    fn add(&self, arguments: &Row, states: Row) -> Row {
+    pub(super) fn add(&self, arguments: &Row, states: Row) -> Row {
         self.changed(arguments, states, |used, state, own| used.aggregate.add(state, own))
     }
 
@@ -127,7 +128,7 @@ impl Totals {
     }
 
     /// The row that SELECT sees.
-    fn results(&self, key: &Key, window: Option<(i64, i64)>, states: &Row) -> Row {
+    pub(super) fn results(&self, key: &Key, window: Option<(i64, i64)>, states: &Row) -> Row {
         let results = self.0.iter().zip(&states.0).map(|(used, state)| used.aggregate.result(state));
         let bounds = window.into_iter().flat_map(|(start, end)| [Value::Bigint(start), Value::Bigint(end)]);
         Row(results.chain(bounds).chain(key.columns.iter().cloned()).collect())
@@ -144,13 +145,26 @@ const ONLY_SELECT: &str =
 /// Windows that say nothing wait for late records so long, unless they speak but once.
 const GRACE: i64 = 86_400_000;
 
-impl Planner<'_> {
-    pub(super) fn aggregated(
-        &self,
-        mut relation: Relation,
+/// What a query with aggregates computes, whether its rows flow or are all there.
+pub(super) struct Grouping {
+    /// Over the rows that come in.
+    pub(super) groups: Vec<Expression>,
+    pub(super) totals: Totals,
+    /// Over the rows of [`Totals::results`], as all that follows.
+    pub(super) having: Option<Compiled>,
+    pub(super) projection: Projection,
+    scope: Scope,
+    keys: Vec<KeyColumn>,
+}
+
+impl Grouping {
+    pub(super) fn of(
+        relation: &mut Relation,
         query: &Query,
+        catalog: &Catalog,
+        properties: &Properties,
         is_client: bool,
-    ) -> Result<(Relation, Projection)> {
+    ) -> Result<Self> {
         // For a client all rows together are a group, too.
         let all = [Expression::Integer(1)];
         let groups = query.group_by.as_deref().unwrap_or(if is_client { &all } else { &[] });
@@ -166,7 +180,7 @@ impl Planner<'_> {
             relation.scope.0.extend(["WINDOWSTART", "WINDOWEND"].map(bound));
         }
         let free_names = is_client || query.window.is_some();
-        let mut items = items(&relation, &query.select, self.catalog, is_client, free_names)?;
+        let mut items = items(relation, &query.select, catalog, is_client, free_names)?;
         for item in &items {
             if crate::schema::is_pseudo(&item.name) && !is_client {
                 let name = crate::text::print::quoted(&item.name);
@@ -186,7 +200,7 @@ impl Planner<'_> {
         if query.partition_by.is_some() {
             return Err(Error::statement("Only one of PARTITION BY or GROUP BY is allowed"));
         }
-        let resolve = |one: &Expression| relation.scope.resolve(one, "GROUP BY", self.catalog);
+        let resolve = |one: &Expression| relation.scope.resolve(one, "GROUP BY", catalog);
         let groups = groups.iter().map(resolve).collect::<Result<Vec<_>>>()?;
         let is_bound = |slot: &usize| is_window_bound(&relation.scope.0[*slot].name);
         if groups.is_empty() {
@@ -195,12 +209,11 @@ impl Planner<'_> {
         let having = query
             .having
             .as_ref()
-            .map(|having| relation.scope.resolve(having, "HAVING", self.catalog))
+            .map(|having| relation.scope.resolve(having, "HAVING", catalog))
             .transpose()?;
         let kinds = relation.scope.kinds();
-        let limit = |name: &str| {
-            self.properties.number(&format!("ksql.functions.{name}.limit"), 1000).max(0) as usize
-        };
+        let limit =
+            |name: &str| properties.number(&format!("ksql.functions.{name}.limit"), 1000).max(0) as usize;
         let mut used: Vec<Used> = Vec::new();
         for expression in items.iter().map(|item| &item.value).chain(&having) {
             collect(expression, &mut |call| {
@@ -215,22 +228,11 @@ impl Planner<'_> {
             })?;
         }
         if used.is_empty() {
+            // One may be misspelt.
+            items.iter().try_for_each(|item| compile(&item.value, &kinds).map(drop))?;
             return Err(Error::statement(
                 "GROUP BY requires aggregate functions in either the SELECT or HAVING clause.",
             ));
-        }
-        if relation.is_table() {
-            let names = used.iter().filter_map(|used| match &used.call {
-                Expression::Call { name, .. } if !aggregates::find(name)?.undoes => Some(name.as_str()),
-                _ => None,
-            });
-            let names: Vec<&str> = names.collect();
-            if !names.is_empty() {
-                return Err(Error::statement(format!(
-                    "The aggregation functions {} cannot be applied to a table source, only to a stream source.",
-                    names.join(" and ")
-                )));
-            }
         }
         if query.window.is_some() && groups.iter().any(|group| group.slots().iter().any(is_bound)) {
             return Err(Error::statement(ONLY_SELECT));
@@ -290,7 +292,43 @@ impl Planner<'_> {
         }
         let having = having.as_ref().map(|having| rewrite(having, false)).transpose()?;
 
-        let totals = Arc::new(Totals(used));
+        let scope = Scope(scope);
+        let kinds = scope.kinds();
+        let having = having.map(|having| compile(&having, &kinds)).transpose().map_err(|error| {
+            let message = format!("Error in HAVING expression: {}", error.message);
+            Error { message, ..error }
+        })?;
+        if having.as_ref().is_some_and(|having| !matches!(having.kind, None | Some(SqlType::Boolean))) {
+            return Err(Error::statement("Type error in HAVING expression: Should evaluate to boolean"));
+        }
+        let projection = assemble(items, &keys, &kinds, &scope, is_client)?;
+        Ok(Self { groups, totals: Totals(used), having, projection, scope, keys })
+    }
+}
+
+impl Planner<'_> {
+    pub(super) fn aggregated(
+        &self,
+        mut relation: Relation,
+        query: &Query,
+        is_client: bool,
+    ) -> Result<(Relation, Projection)> {
+        let Grouping { groups, totals, having, projection, scope, keys } =
+            Grouping::of(&mut relation, query, self.catalog, self.properties, is_client)?;
+        if relation.is_table() {
+            let names = totals.0.iter().filter_map(|used| match &used.call {
+                Expression::Call { name, .. } if !aggregates::find(name)?.undoes => Some(name.as_str()),
+                _ => None,
+            });
+            let names: Vec<&str> = names.collect();
+            if !names.is_empty() {
+                return Err(Error::statement(format!(
+                    "The aggregation functions {} cannot be applied to a table source, only to a stream source.",
+                    names.join(" and ")
+                )));
+            }
+        }
+        let (totals, kinds) = (Arc::new(totals), relation.scope.kinds());
         let (flow, windowing) = match (&relation.flow, &query.window) {
             (Flow::Table(_), Some(_)) => {
                 return Err(Error::statement("WINDOW clause is only supported for streams"));
@@ -313,24 +351,14 @@ impl Planner<'_> {
                 }
             }
         };
-        let scope = Scope(scope);
-        let kinds = scope.kinds();
         let mut result = Relation { flow, scope, keys, windowing, is_partitioned: false, ..relation };
-        if let Some(having) = having {
-            let compiled = compile(&having, &kinds).map_err(|error| {
-                let message = format!("Error in HAVING expression: {}", error.message);
-                Error { message, ..error }
-            })?;
-            if !matches!(compiled.kind, None | Some(SqlType::Boolean)) {
-                return Err(Error::statement("Type error in HAVING expression: Should evaluate to boolean"));
-            }
+        if let Some(compiled) = having {
             result.flow = match result.flow {
                 Flow::Table(table) => Flow::Table(table.filter(move |_, row| compiled.holds(&row.0))),
                 Flow::Windows(table) => Flow::Windows(table.filter(move |_, row| compiled.holds(&row.0))),
                 Flow::Stream(_) => unreachable!("an aggregate is a table"),
             };
         }
-        let projection = assemble(items, &result.keys, &kinds, &result.scope, is_client)?;
         Ok((result, projection))
     }
 }

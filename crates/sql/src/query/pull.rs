@@ -1,4 +1,4 @@
-//! Pull queries: what is there now. Rows are looked at one by one, without a topology.
+//! Pull queries: what is there now. Rows go through its steps in batches, without a topology.
 //!
 //! Invariant: the keys that a query names are found without looking at other rows.
 
@@ -7,13 +7,15 @@ use std::sync::Arc;
 
 use streams::StreamsBuilder;
 
+use super::aggregate::{Grouping, has_aggregates};
+use super::batch::Step;
 use super::source::{self, Columns, Place, TimeOf};
-use super::{Part, Relation, Scope, project, scope};
+use super::{Part, Relation, Scope, Slot, project, scope};
 use crate::catalog::{Catalog, Source};
 use crate::data::types::SqlType;
 use crate::data::value::{Key, Row, Value};
 use crate::error::{Error, Result};
-use crate::expression::{Compiled, compile, compile_as};
+use crate::expression::{compile, compile_as};
 use crate::schema::{Column, Role, Schema, is_window_bound};
 use crate::settings::Properties;
 use crate::text::expression::{Comparison, Expression};
@@ -27,24 +29,108 @@ pub(crate) struct Pull {
     pub(crate) schema: Schema,
     /// The keys that results can have; nothing when it can be any.
     pub(crate) keys: Option<Vec<Vec<Value>>>,
-    pub(crate) limit: Option<usize>,
     /// Finds ROWTIME where a column says it.
     time: Option<TimeOf>,
     columns: Columns,
-    filter: Option<Compiled>,
-    values: Vec<Compiled>,
+    steps: Vec<Step>,
 }
 
 impl Pull {
-    /// The result of a row, if it has one.
-    pub(crate) fn answer(&self, key: Option<&Key>, row: &Row, place: &Place<'_>) -> Option<Vec<Value>> {
+    /// A record with all its columns, as [`Pull::answer`] takes it.
+    pub(crate) fn row(&self, key: Option<&Key>, row: &Row, place: &Place<'_>) -> Row {
         let timestamp = self.time.as_ref().map_or(place.timestamp, |time| time.find(key, Some(row)));
-        let row = self.columns.row(key, row, &Place { timestamp, ..*place });
-        if self.filter.as_ref().is_some_and(|filter| !filter.holds(&row.0)) {
-            return None;
-        }
-        Some(self.values.iter().map(|value| value.evaluate(&row.0)).collect())
+        self.columns.row(key, row, &Place { timestamp, ..*place })
     }
+
+    /// The results that there are after these rows; aggregates come after the last ones.
+    pub(crate) fn answer(&mut self, mut rows: Vec<Row>, is_last: bool) -> Result<Vec<Row>> {
+        self.steps.iter_mut().try_for_each(|step| step.take(&mut rows, is_last))?;
+        Ok(rows)
+    }
+
+    /// Whether more rows would change nothing.
+    pub(crate) fn has_enough(&self) -> bool {
+        self.steps.iter().any(|step| matches!(step, Step::Limit(0)))
+    }
+
+    /// Whether its results wait for the last row.
+    pub(crate) fn is_grouped(&self) -> bool {
+        self.steps.iter().any(|step| matches!(step, Step::Group { .. }))
+    }
+
+    fn filter(
+        &mut self,
+        relation: &Relation,
+        query: &Query,
+        catalog: &Catalog,
+        properties: &Properties,
+    ) -> Result<()> {
+        let Some(condition) = &query.filter else { return Ok(()) };
+        let resolved = relation.scope.resolve(&scope::with_times(condition), "WHERE", catalog)?;
+        check_pseudo(query, &relation.scope, &resolved, "WHERE")?;
+        let compiled = compile(&resolved, &relation.scope.kinds()).map_err(|error| {
+            let message = format!("Error in WHERE expression: {}", error.message);
+            Error { message, ..error }
+        })?;
+        if !matches!(compiled.kind, None | Some(SqlType::Boolean)) {
+            return Err(Error::statement(format!("WHERE needs a condition, not {condition}")));
+        }
+        // Only the first step sees the source's keys.
+        if self.steps.is_empty() {
+            self.keys = whole_keys(relation, &resolved)?;
+            if self.keys.is_none() {
+                check_scan(relation, &resolved, properties)?;
+            }
+        }
+        self.steps.push(Step::Filter(compiled));
+        Ok(())
+    }
+
+    fn project(&mut self, relation: &Relation, query: &Query, catalog: &Catalog) -> Result<()> {
+        let kinds = relation.scope.kinds();
+        let items = project::items(relation, &query.select, catalog, true, true)?;
+        let (mut columns, mut values) = (Vec::new(), Vec::new());
+        for item in items {
+            let compiled = compile(&item.value, &kinds).map_err(|error| error.at(item.at))?;
+            let kind = compiled.kind.clone().ok_or_else(|| {
+                Error::statement("Can't infer a type of null. Please explicitly cast it to a required type.")
+                    .at(item.at)
+            })?;
+            let is_key = self.source.kind == Kind::Table
+                && matches!(item.value, Expression::Slot(slot) if relation.scope.0[slot].part == Part::Key
+                || is_window_bound(&relation.scope.0[slot].name));
+            check_pseudo(query, &relation.scope, &item.value, "SELECT")?;
+            columns.push(Column {
+                name: item.name,
+                kind,
+                role: if is_key { Role::Key } else { Role::Value },
+            });
+            values.push(compiled);
+        }
+        self.schema = Schema(columns);
+        self.steps.push(Step::Project(values));
+        Ok(())
+    }
+
+    fn group(&mut self, relation: &Relation, query: &Query, grouping: Grouping) -> Result<()> {
+        let Grouping { groups, totals, having, projection, .. } = grouping;
+        let kinds = relation.scope.kinds();
+        let by = groups.iter().map(|group| compile(group, &kinds)).collect::<Result<Vec<_>>>()?;
+        let mut states = BTreeMap::new();
+        if query.group_by.is_none() {
+            // The one group of all rows is there without any.
+            states.insert(Key::of(by.iter().map(|one| one.evaluate(&[])).collect()), totals.initial());
+        }
+        self.schema = projection.schema();
+        self.steps.push(Step::Group { by, totals, states });
+        self.steps.extend(having.map(Step::Filter));
+        self.steps.push(Step::Project(projection.values.into_iter().map(|(_, value)| value).collect()));
+        Ok(())
+    }
+}
+
+fn is_grouped(query: &Query) -> bool {
+    query.group_by.is_some() || has_aggregates(query)
 }
 
 /// Refuses what only a query that goes on can do.
@@ -52,10 +138,8 @@ fn check(query: &Query, properties: &Properties) -> Result<()> {
     let unsupported = [
         (!query.joins.is_empty(), "JOIN clauses"),
         (query.window.is_some(), "WINDOW clauses"),
-        (query.group_by.is_some(), "GROUP BY clauses"),
         (query.partition_by.is_some(), "PARTITION BY clauses"),
-        (query.having.is_some(), "HAVING clauses"),
-        (super::aggregate::has_aggregates(query), "aggregate functions"),
+        (query.having.is_some() && !is_grouped(query), "HAVING clauses without aggregates"),
         (query.limit.is_some_and(|limit| limit < 0), "negative numbers in the LIMIT clause"),
     ];
     if let Some((_, what)) = unsupported.iter().find(|(is, _)| *is) {
@@ -72,10 +156,49 @@ fn check(query: &Query, properties: &Properties) -> Result<()> {
 }
 
 pub(crate) fn pull(query: &Query, catalog: &Catalog, properties: &Properties) -> Result<Pull> {
+    select(query, &[], catalog, properties).map(|(pull, _)| pull)
+}
+
+/// `named` are the queries of WITH clauses around this one; each sees those before it.
+fn select(
+    query: &Query,
+    named: &[&(String, Query)],
+    catalog: &Catalog,
+    properties: &Properties,
+) -> Result<(Pull, Relation)> {
     check(query, properties)?;
-    let From::Source(name) = &query.from.from else {
-        return Err(Error::statement("Pull queries don't support queries in parentheses. Add EMIT CHANGES."));
+    let named: Vec<_> = named.iter().copied().chain(&query.named).collect();
+    let results = |inner: &Query, named: &[&(String, Query)], name: &str| -> Result<(Pull, Relation)> {
+        let (pull, relation) = select(inner, named, catalog, properties)?;
+        let slot = |column: &Column| Slot {
+            source: Some(query.from.alias.as_deref().unwrap_or(name).to_owned()),
+            name: column.name.clone(),
+            kind: column.kind.clone(),
+            part: Part::Value,
+        };
+        let scope = Scope(pull.schema.0.iter().map(slot).collect());
+        Ok((pull, Relation { scope, keys: Vec::new(), windowing: None, ..relation }))
     };
+    let (mut pull, mut relation) = match &query.from.from {
+        From::Query(inner) => results(inner, &named, "SUBQUERY")?,
+        From::Source(name) => match named.iter().rposition(|(known, _)| known == name) {
+            Some(place) => results(&named[place].1, &named[..place], name)?,
+            None => records(query, name, catalog)?,
+        },
+    };
+    pull.filter(&relation, query, catalog, properties)?;
+    if is_grouped(query) {
+        let grouping = Grouping::of(&mut relation, query, catalog, properties, true)?;
+        pull.group(&relation, query, grouping)?;
+    } else {
+        pull.project(&relation, query, catalog)?;
+    }
+    pull.steps.extend(query.limit.map(|limit| Step::Limit(limit as usize)));
+    Ok((pull, relation))
+}
+
+/// The records of a stream or table, without a step yet.
+fn records(query: &Query, name: &str, catalog: &Catalog) -> Result<(Pull, Relation)> {
     let source = catalog.source(name).map_err(|error| error.at(query.from.at.0))?.clone();
     if source.kind == Kind::Table && !source.is_queryable() && query.emit.is_none() {
         return Err(Error::statement(format!(
@@ -87,44 +210,11 @@ pub(crate) fn pull(query: &Query, catalog: &Catalog, properties: &Properties) ->
     }
     let alias = query.from.alias.as_deref().unwrap_or(name);
     let relation = source::relation(&StreamsBuilder::new(), &source, alias, "pull".to_owned(), None)?;
-    let kinds = relation.scope.kinds();
-    let items = project::items(&relation, &query.select, catalog, true, true)?;
-    let (mut columns, mut values) = (Vec::new(), Vec::new());
-    for item in items {
-        let compiled = compile(&item.value, &kinds).map_err(|error| error.at(item.at))?;
-        let kind = compiled.kind.clone().ok_or_else(|| {
-            Error::statement("Can't infer a type of null. Please explicitly cast it to a required type.")
-                .at(item.at)
-        })?;
-        let is_key = source.kind == Kind::Table
-            && matches!(item.value, Expression::Slot(slot) if relation.scope.0[slot].part == Part::Key
-                || is_window_bound(&relation.scope.0[slot].name));
-        check_pseudo(query, &relation.scope, &item.value, "SELECT")?;
-        columns.push(Column { name: item.name, kind, role: if is_key { Role::Key } else { Role::Value } });
-        values.push(compiled);
-    }
-    let (mut filter, mut keys) = (None, None);
-    if let Some(condition) = &query.filter {
-        let resolved = relation.scope.resolve(&scope::with_times(condition), "WHERE", catalog)?;
-        check_pseudo(query, &relation.scope, &resolved, "WHERE")?;
-        let compiled = compile(&resolved, &kinds).map_err(|error| {
-            let message = format!("Error in WHERE expression: {}", error.message);
-            Error { message, ..error }
-        })?;
-        if !matches!(compiled.kind, None | Some(SqlType::Boolean)) {
-            return Err(Error::statement(format!("WHERE needs a condition, not {condition}")));
-        }
-        filter = Some(compiled);
-        keys = whole_keys(&relation, &resolved)?;
-        if keys.is_none() {
-            check_scan(&relation, &resolved, properties)?;
-        }
-    }
-    let limit = query.limit.map(|limit| limit as usize);
-    let (row, _, _) = Columns::of(&source, alias);
+    let (columns, _, _) = Columns::of(&source, alias);
     let time = source.timestamp.as_ref().filter(|_| source.kind == Kind::Stream);
     let time = time.map(|column| TimeOf::new(column, &source.schema)).transpose()?;
-    Ok(Pull { source, schema: Schema(columns), keys, limit, time, columns: row, filter, values })
+    let schema = source.schema.clone();
+    Ok((Pull { source, schema, keys: None, time, columns, steps: Vec::new() }, relation))
 }
 
 /// Where a row lies is nothing that those can rely on who ask for what is there now.

@@ -1,5 +1,6 @@
 //! Answers to statements, as ksqlDB's clients read them: objects that say their type in `@type`.
 
+mod connectors;
 mod describe;
 mod lists;
 
@@ -84,7 +85,17 @@ pub(super) async fn answer(
         Statement::Select(_) | Statement::Print { .. } => Err(Error::statement(
             "The following statement types should be issued to the websocket endpoint '/query': queries and PRINT",
         )),
-        _ => Err(Error::statement("This server does not do that. Connectors belong to `ottla connect`.")),
+        Statement::CreateConnector { name, if_not_exists, settings, .. } => {
+            connectors::create(server, name, *if_not_exists, settings, text).await
+        }
+        Statement::DropConnector { name, if_exists } => {
+            connectors::delete(server, name, *if_exists, text).await
+        }
+        Statement::DescribeConnector(name) => connectors::describe(server, name, text).await,
+        Statement::AlterSystem { name, .. } => Err(Error::statement(format!(
+            "ALTER SYSTEM is for queries that share a runtime, and here each has its own: SET '{name}' before a query, or start the server with --set"
+        ))),
+        _ => Err(Error::statement("This statement is for the prompt, `ottla sql`, not for its server.")),
     }
 }
 

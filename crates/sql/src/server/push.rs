@@ -6,11 +6,12 @@ use std::time::Duration;
 
 use tokio::sync::{mpsc, watch};
 
-use super::scan::{Scan, Span};
-use super::{Server, runner, topics};
-use crate::data::value::Value;
+use super::scan::{Reading, Scan, Span};
+use super::{Server, runner};
+use crate::data::value::{Row, Value};
 use crate::engine::Engine;
 use crate::error::{Error, Result};
+use crate::problems::Problems;
 use crate::query::{Delivered, Target, plan, pull};
 use crate::schema::Schema;
 use crate::text::statement::{Kind, Query};
@@ -29,19 +30,19 @@ pub(super) struct Results {
     pub(super) rows: mpsc::Receiver<Result<Found>>,
     /// Whether it ends because there were as many as it wanted.
     pub(super) is_limited: bool,
+    pub(super) problems: Arc<Problems>,
 }
 
 /// Results that wait for a slow client; then the query waits, too.
 const WAITING: usize = 1000;
 
-static NUMBER: AtomicU64 = AtomicU64::new(1);
-
+/// No other query has it, on no server and after no restart: they would share offsets and state.
 fn name(query: &Query) -> String {
     let source = match &query.from.from {
         crate::text::statement::From::Source(name) => name.as_str(),
         crate::text::statement::From::Query(_) => "SUBQUERY",
     };
-    format!("transient_{source}_{}", NUMBER.fetch_add(1, Ordering::Relaxed))
+    format!("transient_{source}_{}", crate::chance::bits() >> 1)
 }
 
 impl Server {
@@ -59,10 +60,13 @@ impl Server {
         // Records of one stream, each for itself, need no application.
         if let Ok(simple) = pull(query, &engine.catalog, &engine.properties)
             && simple.source.kind == Kind::Stream
+            && !simple.is_grouped()
         {
-            let (id, schema, is_limited) = (name(query), simple.schema.clone(), simple.limit.is_some());
-            let scan = Scan::open(&self.0.options.client, simple, span).await?;
-            return Ok(Results { id, schema, rows: follow(scan, stop), is_limited });
+            let (id, schema, is_limited) = (name(query), simple.schema.clone(), query.limit.is_some());
+            let reading = Reading::new(simple)?;
+            let problems = reading.problems.clone();
+            let scan = Scan::open(&self.0.options.client, reading, span).await?;
+            return Ok(Results { id, schema, rows: follow(scan, stop), is_limited, problems });
         }
         self.application(query, engine, stop).await
     }
@@ -102,7 +106,7 @@ impl Server {
             &planned.problems,
         );
         let streams = started.await.map_err(|error| Error::server(error.to_string()))?;
-        let (server, schema) = (self.clone(), planned.schema.clone());
+        let (server, schema, problems) = (self.clone(), planned.schema.clone(), planned.problems.clone());
         tokio::spawn(async move {
             let mut over = over.subscribe();
             tokio::select! {
@@ -113,11 +117,10 @@ impl Server {
             // The planned topology has the sender: the client's results end with it.
             drop(planned);
             let _ = streams.close().await;
-            if let Err(error) = topics::delete_prefixed(&server.0.admin, &application).await {
-                tracing::warn!(application, %error, "the topics of a query that is over are still there");
-            }
+            runner::delete(&server.0.admin, &application).await;
+            let _ = std::fs::remove_dir_all(server.0.options.state_dir.join(&application));
         });
-        Ok(Results { id, schema, rows, is_limited: query.limit.is_some() })
+        Ok(Results { id, schema, rows, is_limited: query.limit.is_some(), problems })
     }
 }
 
@@ -129,11 +132,13 @@ pub(super) fn follow(mut scan: Scan, stop: watch::Receiver<bool>) -> mpsc::Recei
             match scan.next().await {
                 Ok(None) => return,
                 Ok(Some(results)) => {
-                    for values in results {
+                    for Row(values) in results {
                         if sender.send(Ok(Found { values, is_gone: false })).await.is_err() {
                             return;
                         }
                     }
+                    // Aggregates give nothing for long.
+                    tokio::task::yield_now().await;
                 }
                 Err(error) => {
                     let _ = sender.send(Err(error)).await;

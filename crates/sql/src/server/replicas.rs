@@ -18,6 +18,8 @@ use crate::catalog::Source;
 pub(super) struct Stored {
     pub(super) value: Bytes,
     pub(super) timestamp: i64,
+    pub(super) partition: i32,
+    pub(super) offset: i64,
 }
 
 type Rows = BTreeMap<Bytes, Stored>;
@@ -53,12 +55,12 @@ impl Table {
     }
 }
 
-type Tables = Arc<RwLock<HashMap<String, Arc<Table>>>>;
+/// By their topics.
+type Tables = HashMap<String, Arc<Table>>;
 
 #[derive(Clone)]
 pub(super) struct Replicas {
-    tables: Tables,
-    wanted: Arc<watch::Sender<Vec<String>>>,
+    wanted: Arc<watch::Sender<Tables>>,
     reader: Arc<Reader>,
 }
 
@@ -77,10 +79,9 @@ impl Replicas {
         options.isolation_level = IsolationLevel::ReadCommitted;
         options.auto_offset_reset = AutoOffsetReset::Earliest;
         let consumer = options.build().await?;
-        let tables = Tables::default();
-        let (wanted, asked) = watch::channel(Vec::new());
-        let reader = Reader(tokio::spawn(read(consumer, tables.clone(), asked)).abort_handle());
-        Ok(Self { tables, wanted: Arc::new(wanted), reader: Arc::new(reader) })
+        let (wanted, asked) = watch::channel(Tables::new());
+        let reader = Reader(tokio::spawn(read(consumer, asked)).abort_handle());
+        Ok(Self { wanted: Arc::new(wanted), reader: Arc::new(reader) })
     }
 
     /// Keeps these tables from now on, besides those that somebody asked for.
@@ -91,40 +92,47 @@ impl Replicas {
     /// The table of a topic; it begins to be read when it is new.
     pub(super) fn table(&self, topic: &str) -> Arc<Table> {
         debug_assert!(!self.reader.0.is_finished(), "tables are read for as long as the server lives");
-        if let Some(known) = self.tables.read().unwrap_or_else(PoisonError::into_inner).get(topic) {
+        if let Some(known) = self.wanted.borrow().get(topic) {
             return known.clone();
         }
-        let mut tables = self.tables.write().unwrap_or_else(PoisonError::into_inner);
-        let table = tables.entry(topic.to_owned()).or_insert_with(|| Arc::new(Table::new())).clone();
-        self.wanted.send_replace(tables.keys().cloned().collect());
+        let mut table = Arc::new(Table::new());
+        self.wanted
+            .send_modify(|tables| table = tables.entry(topic.to_owned()).or_insert(table.clone()).clone());
         table
     }
 
     /// Forgets a topic that is gone.
     pub(super) fn forget(&self, topic: &str) {
-        let mut tables = self.tables.write().unwrap_or_else(PoisonError::into_inner);
-        tables.remove(topic);
-        self.wanted.send_replace(tables.keys().cloned().collect());
+        self.wanted.send_if_modified(|tables| tables.remove(topic).is_some());
     }
 }
 
 /// Where a partition ended when its table was first wanted.
 type Ends = HashMap<String, BTreeMap<TopicPartition, i64>>;
 
-async fn read(mut consumer: Consumer, tables: Tables, mut asked: watch::Receiver<Vec<String>>) {
-    let mut ends = Ends::new();
-    let mut known: Vec<String> = Vec::new();
+async fn read(mut consumer: Consumer, mut asked: watch::Receiver<Tables>) {
+    let (mut tables, mut ends, mut is_assigned) = (Tables::new(), Ends::new(), true);
     loop {
-        let wanted = asked.borrow_and_update().clone();
-        if wanted != known {
-            match assign(&mut consumer, &wanted, &mut ends).await {
-                Ok(()) => known = wanted,
+        if asked.has_changed().unwrap_or(false) {
+            let wanted = asked.borrow_and_update().clone();
+            // A table that was forgotten and is wanted again is read from its beginning.
+            tables.retain(|topic, old| wanted.get(topic).is_some_and(|new| Arc::ptr_eq(old, new)));
+            ends.retain(|topic, _| tables.contains_key(topic));
+            let mut staying = consumer.assignment();
+            staying.retain(|partition| tables.contains_key(&*partition.topic));
+            if let Err(error) = consumer.assign(staying) {
+                tracing::warn!(%error, "tables that are gone are still read");
+            }
+            (tables, is_assigned) = (wanted, false);
+        }
+        if !is_assigned {
+            match assign(&mut consumer, &tables, &mut ends).await {
+                Ok(()) => is_assigned = true,
                 Err(error) => tracing::debug!(%error, "the topic of a table is not there yet"),
             }
         }
         match consumer.poll(Duration::from_millis(100)).await {
             Ok(records) => {
-                let tables = tables.read().unwrap_or_else(PoisonError::into_inner);
                 let mut records = records.into_iter().peekable();
                 while let Some(first) = records.next() {
                     let Some(table) = tables.get(&*first.topic) else { continue };
@@ -135,7 +143,14 @@ async fn read(mut consumer: Consumer, tables: Tables, mut asked: watch::Receiver
                         if let Some(key) = record.key {
                             match record.value {
                                 Some(value) => {
-                                    drop(rows.insert(key, Stored { value, timestamp: record.timestamp }))
+                                    // Copies: a row would keep all that was fetched with it.
+                                    let stored = Stored {
+                                        value: Bytes::copy_from_slice(&value),
+                                        timestamp: record.timestamp,
+                                        partition: record.partition.0,
+                                        offset: record.offset.0,
+                                    };
+                                    rows.insert(Bytes::copy_from_slice(&key), stored);
                                 }
                                 None => drop(rows.remove(&key)),
                             }
@@ -153,9 +168,9 @@ async fn read(mut consumer: Consumer, tables: Tables, mut asked: watch::Receiver
     }
 }
 
-async fn assign(consumer: &mut Consumer, wanted: &[String], ends: &mut Ends) -> Result<(), client::Error> {
+async fn assign(consumer: &mut Consumer, wanted: &Tables, ends: &mut Ends) -> Result<(), client::Error> {
     let mut all = Vec::new();
-    for topic in wanted {
+    for topic in wanted.keys() {
         // One topic that is not there must not keep the others from being read.
         let Ok(partitions) = consumer.partitions_of(topic).await else { continue };
         all.extend(partitions);
@@ -194,7 +209,6 @@ async fn complete(consumer: &Consumer, tables: &Tables, ends: &mut Ends) {
         }
         *partitions = open;
     }
-    let tables = tables.read().unwrap_or_else(PoisonError::into_inner);
     for topic in whole {
         ends.remove(&topic);
         if let Some(table) = tables.get(&topic) {

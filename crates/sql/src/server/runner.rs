@@ -17,6 +17,7 @@ use tokio::sync::watch;
 use super::replicas::Replicas;
 use super::state::State;
 use super::{Options, topics};
+use crate::catalog::Source;
 use crate::engine::Persistent;
 use crate::problems::Problems;
 use crate::query::Planned;
@@ -51,6 +52,7 @@ impl Queries {
             replicas,
             health: health.clone(),
             running: BTreeMap::new(),
+            tables: Vec::new(),
             ends,
         };
         let (stop, stopped) = watch::channel(false);
@@ -63,19 +65,7 @@ impl Queries {
         let mut ended = self.ended.clone();
         let _ = tokio::time::timeout(END_WITHIN, ended.wait_for(|ended| *ended >= change)).await;
         for id in ids {
-            let application = application(options, id);
-            // A group can be deleted when its last member has left.
-            let begun = Instant::now();
-            while begun.elapsed() < END_WITHIN {
-                let deleted = admin.delete_consumer_groups(&[&application]).await.remove(&application);
-                if deleted.is_none_or(|deleted| !is_in_use(&deleted)) {
-                    break;
-                }
-                tokio::time::sleep(Duration::from_millis(50)).await;
-            }
-            if let Err(error) = topics::delete_prefixed(admin, &format!("{application}-")).await {
-                tracing::warn!(application, %error, "the topics of a query that is over are still there");
-            }
+            delete(admin, &application(options, id)).await;
         }
     }
 
@@ -88,6 +78,22 @@ impl Queries {
     pub(super) fn health(&self, id: &str) -> Health {
         let known = self.health.read().unwrap_or_else(PoisonError::into_inner).get(id).cloned();
         known.unwrap_or(Health { state: "REBALANCING", error: None })
+    }
+}
+
+/// Deletes the group and the topics of an application that ends.
+pub(super) async fn delete(admin: &Admin, application: &str) {
+    // A group can be deleted when its last member has left.
+    let begun = Instant::now();
+    while begun.elapsed() < END_WITHIN {
+        let deleted = admin.delete_consumer_groups(&[application]).await.remove(application);
+        if deleted.is_none_or(|deleted| !is_in_use(&deleted)) {
+            break;
+        }
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+    if let Err(error) = topics::delete_prefixed(admin, &format!("{application}-")).await {
+        tracing::warn!(application, %error, "the topics of a query that is over are still there");
     }
 }
 
@@ -106,6 +112,8 @@ struct Runner {
     replicas: Replicas,
     health: Arc<RwLock<BTreeMap<String, Health>>>,
     running: BTreeMap<String, (Arc<Planned>, Streams)>,
+    /// Those of the last round.
+    tables: Vec<Arc<Source>>,
     ends: watch::Sender<u64>,
 }
 
@@ -138,7 +146,12 @@ impl Runner {
             let tables = state.engine.catalog.sources.values().filter(|source| source.is_queryable());
             (wanted, tables.cloned().collect::<Vec<_>>())
         };
+        // Also what another server dropped: a new table of that name has other rows.
+        for old in self.tables.iter().filter(|old| tables.iter().all(|table| table.topic != old.topic)) {
+            self.replicas.forget(&old.topic);
+        }
         self.replicas.keep(&tables);
+        self.tables = tables;
         let runs = |id: &str, planned: &Arc<Planned>| {
             wanted.iter().any(|one| one.id == id && !one.is_paused && Arc::ptr_eq(&one.planned, planned))
         };

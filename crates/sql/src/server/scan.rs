@@ -1,14 +1,17 @@
 //! Reads a stream's topic and gives what a query makes of each record: to the end, or on and on.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
-use client::{ClientOptions, Consumer, ConsumerOptions, ConsumerRecord, IsolationLevel, TopicPartition};
-use streams::SerdeRef;
+use bytes::Bytes;
+use client::{ClientOptions, Consumer, ConsumerOptions, IsolationLevel, TopicPartition};
+use streams::{BoxError, SerdeRef};
 
 use super::unreachable;
-use crate::data::value::{Key, Row, Value};
+use crate::data::value::{Key, Row};
 use crate::error::Result;
+use crate::problems::Problems;
 use crate::query::{Place, Pull, key_serde, row_serde};
 
 /// Where to begin, and whether there is an end.
@@ -22,23 +25,58 @@ pub(super) enum Span {
     Future,
 }
 
+/// A query that is fed records. Those that cannot be read are left out and counted.
+pub(super) struct Reading {
+    pub(super) pull: Pull,
+    pub(super) keys: SerdeRef<Key>,
+    rows: SerdeRef<Row>,
+    batch: Vec<Row>,
+    pub(super) problems: Arc<Problems>,
+}
+
+impl Reading {
+    pub(super) fn new(pull: Pull) -> Result<Self> {
+        let (keys, rows) = (key_serde(&pull.source, None)?, row_serde(&pull.source)?);
+        Ok(Self { pull, keys, rows, batch: Vec::new(), problems: Arc::default() })
+    }
+
+    pub(super) fn add(&mut self, key: Option<&Bytes>, value: &Bytes, place: &Place<'_>) {
+        let topic = &self.pull.source.topic;
+        let read = || -> Result<Row, BoxError> {
+            let key = key.map(|key| self.keys.deserialize(topic, key)).transpose()?;
+            Ok(self.pull.row(key.as_ref(), &self.rows.deserialize(topic, value)?, place))
+        };
+        match read() {
+            Ok(row) => self.batch.push(row),
+            Err(error) => {
+                self.problems.add(format!("{topic}-{} offset {}: {error}", place.partition, place.offset))
+            }
+        }
+    }
+
+    /// What comes of the records that were added.
+    pub(super) fn results(&mut self, is_last: bool) -> Result<Vec<Row>> {
+        let results = self.pull.answer(std::mem::take(&mut self.batch), is_last);
+        self.problems.collect();
+        results
+    }
+}
+
 pub(super) struct Scan {
     consumer: Consumer,
-    pull: Pull,
-    keys: SerdeRef<Key>,
-    rows: SerdeRef<Row>,
+    reading: Reading,
     /// The partitions that are not read to their ends yet; nothing when there is no end.
     open: Option<BTreeMap<TopicPartition, i64>>,
-    left: usize,
+    is_over: bool,
 }
 
 impl Scan {
-    pub(super) async fn open(client: &ClientOptions, pull: Pull, span: Span) -> Result<Self> {
+    pub(super) async fn open(client: &ClientOptions, reading: Reading, span: Span) -> Result<Self> {
         let mut options = ConsumerOptions::new("");
         options.client = client.clone();
         options.isolation_level = IsolationLevel::ReadCommitted;
         let mut consumer = options.build().await.map_err(unreachable)?;
-        let partitions = consumer.partitions_of(&pull.source.topic).await.map_err(unreachable)?;
+        let partitions = consumer.partitions_of(&reading.pull.source.topic).await.map_err(unreachable)?;
         consumer.assign(partitions.clone()).map_err(unreachable)?;
         let mut open = None;
         if span == Span::Past {
@@ -61,18 +99,19 @@ impl Scan {
                 consumer.position(partition).await.map_err(unreachable)?;
             }
         }
-        let (keys, rows) = (key_serde(&pull.source, None)?, row_serde(&pull.source)?);
-        let left = pull.limit.unwrap_or(usize::MAX);
-        Ok(Self { consumer, pull, keys, rows, open, left })
+        Ok(Self { consumer, reading, open, is_over: false })
     }
 
     /// The next results, which may be none; nothing at the end.
-    pub(super) async fn next(&mut self) -> Result<Option<Vec<Vec<Value>>>> {
-        if self.left == 0 || self.open.as_ref().is_some_and(BTreeMap::is_empty) {
+    pub(super) async fn next(&mut self) -> Result<Option<Vec<Row>>> {
+        if self.is_over {
             return Ok(None);
         }
+        if self.reading.pull.has_enough() || self.open.as_ref().is_some_and(BTreeMap::is_empty) {
+            self.is_over = true;
+            return self.reading.results(true).map(Some);
+        }
         let records = self.consumer.poll(Duration::from_millis(200)).await.map_err(unreachable)?;
-        let mut results = Vec::new();
         for record in &records {
             let partition = TopicPartition { topic: record.topic.clone(), partition: record.partition };
             if let Some(open) = &mut self.open {
@@ -82,12 +121,15 @@ impl Scan {
                     continue;
                 }
             }
-            if self.left > 0
-                && let Some(result) = self.result(record)
-            {
-                results.push(result);
-                self.left -= 1;
-            }
+            let Some(value) = &record.value else { continue };
+            let headers: Vec<_> = record.headers.iter().collect();
+            let place = Place {
+                timestamp: record.timestamp,
+                partition: record.partition.0,
+                offset: record.offset.0,
+                headers: &headers,
+            };
+            self.reading.add(record.key.as_ref(), value, &place);
         }
         if let Some(open) = &mut self.open {
             // The last offsets of a partition can belong to marks of transactions, which nobody sees.
@@ -99,23 +141,6 @@ impl Scan {
             }
             open.retain(|partition, _| !done.contains(partition));
         }
-        Ok(Some(results))
-    }
-
-    fn result(&self, record: &ConsumerRecord) -> Option<Vec<Value>> {
-        let topic = &self.pull.source.topic;
-        let row = self.rows.deserialize(topic, record.value.as_ref()?).ok()?;
-        let key = match &record.key {
-            Some(key) => Some(self.keys.deserialize(topic, key).ok()?),
-            None => None,
-        };
-        let headers: Vec<_> = record.headers.iter().collect();
-        let place = Place {
-            timestamp: record.timestamp,
-            partition: record.partition.0,
-            offset: record.offset.0,
-            headers: &headers,
-        };
-        self.pull.answer(key.as_ref(), &row, &place)
+        self.reading.results(false).map(Some)
     }
 }

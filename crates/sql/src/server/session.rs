@@ -7,13 +7,13 @@ use serde_json::Value as Json;
 use tokio::sync::{mpsc, watch};
 
 use super::push::{Found, Results, follow};
-use super::scan::{Scan, Span};
+use super::scan::{Reading, Scan, Span};
 use super::state::{Entry, Outcome};
 use super::{Server, entities, schemas, topics, unreachable};
-use crate::data::value::Value;
+use crate::data::value::Row;
 use crate::engine::{Effect, Engine};
 use crate::error::{Error, Result};
-use crate::query::{Place, Pull, key_serde, pull, row_serde};
+use crate::query::{Place, pull};
 use crate::text::statement::{Kind, Query, Statement};
 
 /// What a client has set. Each request brings its own.
@@ -32,6 +32,9 @@ pub(super) struct Refused {
 
 /// How long a table may take to be read when it is first asked for.
 const PATIENCE: Duration = Duration::from_secs(30);
+
+/// So many rows of a table go through the steps of a query together.
+const BATCH: usize = 500;
 
 impl Server {
     /// The engine as this session sees it.
@@ -69,6 +72,10 @@ impl Server {
                 if let Effect::Insert(record) = engine.execute(statement, text, now)? {
                     self.insert(record).await?;
                 }
+            }
+            Statement::Terminate(Some(id)) if self.0.clients.remove(id) => {
+                let outcome = Outcome { message: String::new(), query: Some(id.clone()) };
+                return Ok(Some(entities::status(statement, text, &outcome)));
             }
             Statement::Create(_)
             | Statement::CreateType { .. }
@@ -141,20 +148,24 @@ impl Server {
         if query.emit.is_some() {
             return self.push(query, &engine, stop).await;
         }
-        let pull = pull(query, &engine.catalog, &engine.properties)?;
-        let schema = pull.schema.clone();
-        if pull.source.kind == Kind::Stream {
-            let scan = Scan::open(&self.0.options.client, pull, Span::Past).await?;
-            return Ok(Results { id: String::new(), schema, rows: follow(scan, stop), is_limited: false });
-        }
-        let found = self.look_up(&pull).await?;
-        let (sender, rows) = mpsc::channel(found.len().max(1));
-        found.into_iter().for_each(|values| drop(sender.try_send(Ok(Found { values, is_gone: false }))));
-        Ok(Results { id: String::new(), schema, rows, is_limited: false })
+        let mut reading = Reading::new(pull(query, &engine.catalog, &engine.properties)?)?;
+        let (schema, problems) = (reading.pull.schema.clone(), reading.problems.clone());
+        let rows = if reading.pull.source.kind == Kind::Stream {
+            follow(Scan::open(&self.0.options.client, reading, Span::Past).await?, stop)
+        } else {
+            let found = self.look_up(&mut reading).await?;
+            let (sender, rows) = mpsc::channel(found.len().max(1));
+            found
+                .into_iter()
+                .for_each(|row| drop(sender.try_send(Ok(Found { values: row.0, is_gone: false }))));
+            rows
+        };
+        Ok(Results { id: String::new(), schema, rows, is_limited: false, problems })
     }
 
     /// The rows of a table that a query wants.
-    async fn look_up(&self, pull: &Pull) -> Result<Vec<Vec<Value>>> {
+    async fn look_up(&self, reading: &mut Reading) -> Result<Vec<Row>> {
+        let Reading { pull, keys, .. } = &*reading;
         let source = &pull.source;
         let table = self.0.replicas.table(&source.topic);
         if !table.whole(PATIENCE).await {
@@ -163,7 +174,6 @@ impl Server {
                 source.name
             )));
         }
-        let (keys, rows) = (key_serde(source, None)?, row_serde(source)?);
         let refused = |error: streams::BoxError| Error::server(error.to_string());
         let found = match &pull.keys {
             None => table.rows(None),
@@ -180,19 +190,22 @@ impl Server {
             }
         };
         let mut results = Vec::new();
-        for (key, stored) in found {
-            if pull.limit.is_some_and(|limit| results.len() >= limit) {
+        for batch in found.chunks(BATCH) {
+            for (key, stored) in batch {
+                let place = Place {
+                    timestamp: stored.timestamp,
+                    partition: stored.partition,
+                    offset: stored.offset,
+                    headers: &[],
+                };
+                reading.add(Some(key), &stored.value, &place);
+            }
+            results.extend(reading.results(false)?);
+            if reading.pull.has_enough() {
                 break;
             }
-            // What cannot be read is no row: its query counts it.
-            let (Ok(key), Ok(row)) =
-                (keys.deserialize(&source.topic, &key), rows.deserialize(&source.topic, &stored.value))
-            else {
-                continue;
-            };
-            let place = Place { timestamp: stored.timestamp, partition: 0, offset: 0, headers: &[] };
-            results.extend(pull.answer(Some(&key), &row, &place));
         }
+        results.extend(reading.results(true)?);
         Ok(results)
     }
 }

@@ -1,5 +1,6 @@
 //! From words to syntax trees, by recursive descent: a file for expressions, queries, statements and types each.
 
+mod depth;
 mod expressions;
 mod queries;
 mod statements;
@@ -96,7 +97,9 @@ pub(crate) struct Parser {
 
 impl Parser {
     fn new(sql: &str) -> Result<Self> {
-        Ok(Self { tokens: tokens(sql)?, at: 0, before_end: 0 })
+        let tokens = tokens(sql)?;
+        depth::check(&tokens)?;
+        Ok(Self { tokens, at: 0, before_end: 0 })
     }
 
     fn peek(&self) -> &Placed {

@@ -211,6 +211,7 @@ pub(crate) enum Statement {
     AlterSystem { name: String, value: String },
     Define { name: String, value: String },
     Undefine(String),
+    RunScript(String),
     CreateConnector { is_source: bool, name: String, if_not_exists: bool, settings: Settings },
     DropConnector { name: String, if_exists: bool },
     Assert { what: Assert, exists: bool, timeout: Option<i64> },

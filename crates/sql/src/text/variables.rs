@@ -2,8 +2,47 @@
 
 use std::collections::BTreeMap;
 
-/// The text with the values of all variables that are known; others stay as they are. `$${name}` is `${name}` itself.
+use super::parser::statements;
+use super::statement::Statement;
+
+/// The statements with the values of their variables. What one of them defines holds for those behind it.
 pub(crate) fn substitute(sql: &str, variables: &BTreeMap<String, String>) -> String {
+    if !sql.contains("${") {
+        return sql.to_owned();
+    }
+    let (mut variables, mut out, mut rest) = (variables.clone(), String::new(), sql);
+    while !rest.is_empty() {
+        let (first, others) = rest.split_at(first_end(rest));
+        let first = replaced(first, &variables);
+        match statements(&first).ok().and_then(|mut all| all.pop()).map(|one| one.statement) {
+            Some(Statement::Define { name, value }) => drop(variables.insert(name, value)),
+            Some(Statement::Undefine(name)) => drop(variables.remove(&name)),
+            _ => {}
+        }
+        out.push_str(&first);
+        rest = others;
+    }
+    out
+}
+
+/// Where the first statement ends: behind the first semicolon that is in no quotes and no comment.
+fn first_end(sql: &str) -> usize {
+    const AROUND: [(&str, &str); 5] = [("'", "'"), ("\"", "\""), ("`", "`"), ("--", "\n"), ("/*", "*/")];
+    let mut rest = sql;
+    while let Some(letter) = rest.chars().next() {
+        rest = match AROUND.iter().find(|(open, _)| rest.starts_with(open)) {
+            Some((open, close)) => rest[open.len()..].split_once(close).map_or("", |(_, behind)| behind),
+            None => &rest[letter.len_utf8()..],
+        };
+        if letter == ';' {
+            break;
+        }
+    }
+    sql.len() - rest.len()
+}
+
+/// The text with the values of all variables that are known; others stay as they are. `$${name}` is `${name}` itself.
+fn replaced(sql: &str, variables: &BTreeMap<String, String>) -> String {
     let mut out = String::with_capacity(sql.len());
     let mut rest = sql;
     while let Some(at) = rest.find("${") {
@@ -34,6 +73,8 @@ mod tests {
         let check = |sql: &str, expect: &str| assert_eq!(substitute(sql, &variables), expect);
         check("PRINT ${topic} LIMIT 1;", "PRINT orders LIMIT 1;");
         check("'${TOPIC}-${other}'", "'orders-${other}'");
+        check("DEFINE a = 'x;'; -- it's\n${a} ${topic};", "DEFINE a = 'x;'; -- it's\nx; orders;");
+        check("${topic}; UNDEFINE topic; ${topic}", "orders; UNDEFINE topic; ${topic}");
         check("$${topic} ${open", "${topic} ${open");
     }
 }

@@ -3,4 +3,5 @@
 mod api;
 mod manual;
 mod node;
+mod prompt;
 mod servers;

@@ -18,23 +18,22 @@ const ROW: &str = "SELECT * FROM totals WHERE store = 'store 7';";
 /// How long a table may take to be right on a loaded machine.
 const PATIENCE: Duration = Duration::from_secs(120);
 
-struct Server {
-    address: SocketAddr,
+pub(crate) struct Server {
+    pub(crate) address: SocketAddr,
     folder: tempfile::TempDir,
     child: Child,
 }
 
 impl Server {
-    fn start(node: &Node) -> Self {
+    pub(crate) fn start(node: &Node, more: &[&str]) -> Self {
         let (folder, address) = (tempfile::tempdir().unwrap(), ([127, 0, 0, 1], free_port()).into());
-        Self { child: Self::run(node, &folder, address), folder, address }
+        Self { child: Self::run(node, &folder, address, more), folder, address }
     }
 
-    fn run(node: &Node, folder: &tempfile::TempDir, address: SocketAddr) -> Child {
-        let registry = format!("127.0.0.1:{}", free_port());
+    fn run(node: &Node, folder: &tempfile::TempDir, address: SocketAddr, more: &[&str]) -> Child {
         let mut command = Command::new(&node.program);
-        command.args(["sql", "server", &node.address, "--registry", &registry, "--listen"]);
-        command.arg(address.to_string()).current_dir(folder.path());
+        command.args(["sql", "server", &node.address, "--registry", "127.0.0.1:0", "--listen"]);
+        command.arg(address.to_string()).args(more).current_dir(folder.path());
         command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap()
     }
 
@@ -45,10 +44,10 @@ impl Server {
     }
 
     fn start_again(&mut self, node: &Node) {
-        self.child = Self::run(node, &self.folder, self.address);
+        self.child = Self::run(node, &self.folder, self.address, &[]);
     }
 
-    async fn listens(&self) {
+    pub(crate) async fn listens(&self) {
         let begun = Instant::now();
         while std::net::TcpStream::connect(self.address).is_err() {
             assert!(begun.elapsed() < PATIENCE, "the server does not listen");
@@ -78,7 +77,7 @@ impl Drop for Server {
 #[tokio::test(flavor = "multi_thread")]
 async fn whichever_server_dies_the_others_answer() {
     let Some(node) = Node::start().await else { return };
-    let mut servers: Vec<_> = (0..3).map(|_| Server::start(&node)).collect();
+    let mut servers: Vec<_> = (0..3).map(|_| Server::start(&node, &[])).collect();
     for server in &servers {
         server.listens().await;
     }

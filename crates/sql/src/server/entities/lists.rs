@@ -91,9 +91,8 @@ pub(super) async fn show(server: &Server, show: &Show, text: &str, session: &Ses
             let all = session.variables.iter().map(|(name, value)| json!({"name": name, "value": value}));
             Ok(entity("variables", text, &[("variables", all.collect())]))
         }
-        Show::Connectors(_) | Show::ConnectorPlugins => {
-            Err(Error::statement("Connectors belong to `ottla connect`: see its REST API"))
-        }
+        Show::Connectors(kind) => super::connectors::list(server, *kind, text).await,
+        Show::ConnectorPlugins => super::connectors::plugins(server, text).await,
     }
 }
 

@@ -1,12 +1,15 @@
 //! Queries: `/query` with an array of rows, `/query-stream` with a row a line.
 
+use std::time::Duration;
+
 use axum::body::Bytes;
 use axum::extract::State;
-use axum::http::{HeaderMap, header};
+use axum::http::{HeaderMap, Uri, header};
 use axum::response::{IntoResponse, Response};
 use serde::Deserialize;
 use serde_json::{Map, Value as Json, json};
 use tokio::sync::{mpsc, watch};
+use tokio::time::Instant;
 
 use super::super::Server;
 use super::super::push::{Found, Results};
@@ -56,34 +59,57 @@ async fn begin(
         ));
     };
     let (stop, stopped) = watch::channel(false);
-    let results = server.query(query, session, stopped).await;
+    // A client that goes ends this function; what was begun for it has to get far enough to clear up after itself.
+    let (own, query, session) = (server.clone(), query.clone(), session.clone());
+    let has_end = query.emit.is_none();
+    let begun = async move { own.query(&query, &session, stopped).await };
+    let results = if has_end {
+        begun.await
+    } else {
+        tokio::spawn(begun).await.unwrap_or_else(|error| Err(Error::server(error.to_string())))
+    };
     let results = results.map_err(|error| Failure::statement(&error, sql, Vec::new()))?;
     server.0.clients.add(&results.id, stop);
     Ok(results)
 }
 
-/// Writes the results until they end or the client is gone.
+/// How often a query that goes on tells what it left out.
+const WARN_EVERY: Duration = Duration::from_secs(5);
+
+/// Writes the results until they end or the client is gone. What was left out is logged; ksqlDB's clients would stumble over a line
+/// that says so, so that only those get one who ask (`warns`).
 async fn write(
     server: Server,
     mut results: Results,
     sender: mpsc::Sender<Bytes>,
     line: impl Fn(Result<(String, bool), Json>) -> String,
     end: impl FnOnce(bool) -> String,
+    warns: bool,
 ) {
-    let schema = results.schema.clone();
-    while let Some(result) = results.rows.recv().await {
-        let result = match result {
-            Ok(found) => Ok((row(&schema, &found), found.is_gone)),
-            Err(error) => Err(Failure::statement(&error, "", Vec::new()).body()),
+    let (mut batch, mut told) = (Vec::new(), 0);
+    let mut warn_at = Instant::now() + WARN_EVERY;
+    loop {
+        let is_over = tokio::select! {
+            count = results.rows.recv_many(&mut batch, 500) => count == 0,
+            () = tokio::time::sleep_until(warn_at) => false,
+            () = sender.closed() => break,
         };
-        let mut piece = line(result);
-        // Rows that are there already go together.
-        while piece.len() < 32_768
-            && let Ok(Ok(found)) = results.rows.try_recv()
-        {
-            piece.push_str(&line(Ok((row(&schema, &found), found.is_gone))));
+        let text = |result: Result<Found, Error>| match result {
+            Ok(found) => line(Ok((row(&results.schema, &found), found.is_gone))),
+            Err(error) => line(Err(Failure::statement(&error, "", Vec::new()).body())),
+        };
+        let mut piece: String = batch.drain(..).map(text).collect();
+        if is_over || Instant::now() >= warn_at {
+            warn_at = Instant::now() + WARN_EVERY;
+            let count = results.problems.count();
+            if std::mem::replace(&mut told, count) < count {
+                let last = results.problems.last().pop().unwrap_or_default();
+                let warning = format!("records or values left out: {count}; the last: {last}");
+                tracing::warn!(query = results.id, "{warning}");
+                piece.extend(warns.then(|| line(Err(json!({ "warning": warning })))));
+            }
         }
-        if sender.send(piece.into()).await.is_err() {
+        if !piece.is_empty() && sender.send(piece.into()).await.is_err() || is_over {
             break;
         }
     }
@@ -120,7 +146,7 @@ async fn objects(server: Server, results: Results, content_type: &str) -> Respon
         (false, true) => ",\n{\"finalMessage\":\"Query Completed\"}]\n".to_owned(),
         (false, false) => "]\n".to_owned(),
     };
-    tokio::spawn(write(server, results, sender, line, end));
+    tokio::spawn(write(server, results, sender, line, end, false));
     response
 }
 
@@ -139,7 +165,12 @@ const DELIMITED: &str = "application/vnd.ksqlapi.delimited.v1";
 /// What ksqlDB's newer clients ask for.
 const OBJECTS: &str = "application/vnd.ksql.v1+json";
 
-pub(super) async fn query_stream(State(server): State<Server>, headers: HeaderMap, bytes: Bytes) -> Answer {
+pub(super) async fn query_stream(
+    State(server): State<Server>,
+    uri: Uri,
+    headers: HeaderMap,
+    bytes: Bytes,
+) -> Answer {
     let StreamRequest { sql, properties, session_variables } = read(&bytes)?;
     let session = Session { properties: texts(properties), variables: texts(session_variables) };
     let statement = only(&server, &sql, &session)?;
@@ -167,9 +198,8 @@ pub(super) async fn query_stream(State(server): State<Server>, headers: HeaderMa
         let value = result.map_or_else(|error| error.to_string(), |(columns, _)| columns);
         format!("{between}{value}{after}")
     };
-    tokio::spawn(write(server, results, sender, line, move |_| {
-        if is_array { "]\n".to_owned() } else { String::new() }
-    }));
+    let end = move |_| if is_array { "]\n".to_owned() } else { String::new() };
+    tokio::spawn(write(server, results, sender, line, end, uri.query() == Some("warnings=true")));
     Ok(response)
 }
 

@@ -16,9 +16,6 @@ const COMPARISONS: &[(&str, Comparison)] = &[
     (">", Comparison::Greater),
 ];
 
-/// Deeper trees would take more stack than a thread has.
-const DEPTH_MAX: usize = 400;
-
 fn not(negated: bool, expression: Expression) -> Expression {
     if negated { Expression::Not(Box::new(expression)) } else { expression }
 }
@@ -212,27 +209,9 @@ impl Parser {
             return Ok(Expression::Lambda(names, Box::new(self.expression()?)));
         }
         self.expect_symbol("(")?;
-        self.depth_checked()?;
         let inside = self.expression()?;
         self.expect_symbol(")")?;
         Ok(inside)
-    }
-
-    /// Refuses what is nested too deeply, by counting what was opened before.
-    fn depth_checked(&self) -> Result<()> {
-        let mut depth = 0_usize;
-        for placed in self.tokens[..self.at].iter().rev() {
-            match placed.token {
-                Token::Symbol("(" | "[") => depth += 1,
-                Token::Symbol(")" | "]") => depth = depth.saturating_sub(1),
-                Token::Symbol(";") => break,
-                _ => {}
-            }
-        }
-        if depth > DEPTH_MAX {
-            return Err(Error::syntax(self.offset(), "the expression is nested too deeply"));
-        }
-        Ok(())
     }
 
     fn word(&mut self, word: &str, at: usize) -> Result<Expression> {

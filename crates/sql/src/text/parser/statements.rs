@@ -29,6 +29,7 @@ impl Parser {
             "UNSET",
             "DEFINE",
             "UNDEFINE",
+            "RUN SCRIPT",
             "ASSERT",
         ]) else {
             return Err(self.unexpected("a statement"));
@@ -45,6 +46,7 @@ impl Parser {
             "PAUSE" => self.query_id().map(Statement::Pause),
             "RESUME" => self.query_id().map(Statement::Resume),
             "SET" => self.assignment().map(|(name, value)| Statement::Set { name, value }),
+            "RUN SCRIPT" => self.string("the file's name in quotes").map(Statement::RunScript),
             "UNSET" => self.string("the property's name in quotes").map(Statement::Unset),
             "DEFINE" => {
                 let name = self.variable()?;

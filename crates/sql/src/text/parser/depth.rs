@@ -1,0 +1,67 @@
+//! Refuses statements whose trees would take more stack than a thread has, before any is built.
+//!
+//! Invariant: each level of a tree has a token that is counted here.
+
+use crate::error::{Error, Result};
+use crate::text::lexer::{Placed, Token};
+
+/// Of parentheses, brackets, types and CASE in each other; also of the queries and joins of a statement.
+const NESTING_MAX: usize = 400;
+
+/// Of operators on the way from an expression down to one of its values.
+const HEIGHT_MAX: usize = 2000;
+
+/// What stands between two brackets.
+#[derive(Default)]
+struct Level {
+    is_type: bool,
+    /// Of the item of the list that is being read: its operators, and the highest level in it.
+    operators: usize,
+    inner: usize,
+    /// Of the highest item.
+    height: usize,
+}
+
+fn is_one_of(token: &Token, all: &[&str]) -> bool {
+    match token {
+        Token::Word(word) => all.iter().any(|one| one.eq_ignore_ascii_case(word)),
+        Token::Symbol(symbol) => all.contains(symbol),
+        _ => false,
+    }
+}
+
+pub(super) fn check(tokens: &[Placed]) -> Result<()> {
+    tokens.split(|placed| placed.token == Token::Symbol(";")).try_for_each(statement)
+}
+
+fn statement(tokens: &[Placed]) -> Result<()> {
+    let (mut around, mut level) = (Vec::new(), Level::default());
+    // `above` are the operators before the brackets that are open.
+    let (mut before, mut queries, mut above) = (&Token::End, 0, 0);
+    for Placed { token, start, .. } in tokens {
+        let is = |all: &[&str]| is_one_of(token, all);
+        let is_type = is(&["<"]) && is_one_of(before, &["ARRAY", "MAP", "STRUCT"]);
+        if is_type || is(&["(", "[", "CASE"]) {
+            level.operators += 1;
+            above += level.operators;
+            around.push(std::mem::replace(&mut level, Level { is_type, ..Level::default() }));
+        } else if is(&[")", "]", "END"]) || level.is_type && is(&[">"]) {
+            let closed = std::mem::replace(&mut level, around.pop().unwrap_or_default());
+            above -= level.operators;
+            level.inner = level.inner.max(closed.height);
+        } else if is(&[",", "WHEN"]) {
+            (level.operators, level.inner) = (0, 0);
+        } else if is(&["SELECT", "JOIN", "EXPLAIN"]) {
+            queries += 1;
+        } else if matches!(token, Token::Symbol(_)) || is(&["NOT", "AND", "OR", "IS", "LIKE", "AT"]) {
+            level.operators += 1;
+        }
+        level.height = level.height.max(level.operators + level.inner);
+        if around.len().max(queries) > NESTING_MAX || above + level.height > HEIGHT_MAX {
+            let most = format!("at most {NESTING_MAX} levels, and {HEIGHT_MAX} operators in an expression");
+            return Err(Error::syntax(*start, format!("the expression is nested too deeply: {most}")));
+        }
+        before = token;
+    }
+    Ok(())
+}
