@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use base::ids::Offset;
-use client::admin::GroupType;
 use client::{
     Admin, Consumer, ConsumerRecord, OffsetAndMetadata, RebalanceListener, Record, Told, TopicPartition,
 };
@@ -99,7 +98,7 @@ async fn succeed(admin: Admin, group: &str, client_id: &str) {
     let earlier: Vec<_> = members
         .filter(|member| member.client_id == client_id && member.group_instance_id.is_none())
         .collect();
-    if earlier.is_empty() || described.group_type != GroupType::Classic {
+    if earlier.is_empty() {
         return;
     }
     if let Err(error) = admin.remove_members(group, &earlier).await {

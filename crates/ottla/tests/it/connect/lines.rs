@@ -27,7 +27,9 @@ pub fn wait_for_lines(file: &Path, count: usize) -> Vec<String> {
 fn a_worker_that_stands_alone_goes_on_where_it_was() {
     let folder = tempfile::tempdir().unwrap();
     let path = |name: &str| folder.path().join(name).display().to_string();
-    let node = Node::start(&folder.path().join("data"), free_port(), &[]);
+    // A sink does not wait for the session of its earlier life to end.
+    let long = ["group.consumer.session.timeout.ms=600000", "group.consumer.max.session.timeout.ms=600000"];
+    let node = Node::start(&folder.path().join("data"), free_port(), &long);
     std::fs::write(path("in.txt"), "one\ntwo\n").unwrap();
     // As people keep them: one as JSON of the REST API, one as properties, one as YAML.
     std::fs::write(
