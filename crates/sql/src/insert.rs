@@ -7,7 +7,7 @@ use crate::catalog::{Catalog, Source};
 use crate::data::types::SqlType;
 use crate::data::value::{Key, Row, Value};
 use crate::error::{Error, Result, did_you_mean};
-use crate::expression::{compile_as, problems};
+use crate::expression::{compile, compile_as, problems};
 use crate::formats::json::read_value;
 use crate::query::{key_serde, row_serde};
 use crate::schema::Role;
@@ -85,7 +85,20 @@ pub(crate) fn record(source: &Source, columns: &[String], values: &[Expression],
         let compiled = compile_as(value, &[], &kind).map_err(|error| {
             Error::statement(format!("Failed to insert into {}: {}", quoted(column), error.message))
         })?;
-        given.push((column, compiled.evaluate(&[])));
+        let stored = compiled.evaluate(&[]);
+        // A literal that adapts to its column may lose its fraction, and no more.
+        if matches!(value, Expression::Bigint(_) | Expression::Decimal(_) | Expression::Double(_))
+            && matches!(kind, SqlType::Integer | SqlType::Bigint)
+            && let (Some(stored), Some(meant)) =
+                (stored.as_f64(), compile(value, &[])?.evaluate(&[]).as_f64())
+            && (stored - meant).abs() >= 1.0
+        {
+            return Err(Error::statement(format!(
+                "Failed to insert into {}: {value} is too large for {kind}",
+                quoted(column)
+            )));
+        }
+        given.push((column, stored));
         if let Some(problem) = problems().first() {
             return Err(Error::statement(format!("Failed to insert into {}: {problem}", quoted(column))));
         }

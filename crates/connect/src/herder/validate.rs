@@ -70,7 +70,11 @@ fn named(plugins: &[Plugin], config: &Properties) -> Result<Plugin, Refusal> {
     find_plugin(plugins, class.trim()).copied().ok_or_else(|| {
         let names: Vec<_> = plugins.iter().map(|plugin| plugin.class).collect();
         let text = "Failed to find any class that implements Connector and which name matches";
-        Refusal::new(400, format!("{text} {class}, available connectors are: {}", names.join(", ")))
+        let short = names.iter().filter_map(|name| name.rsplit('.').next());
+        let spellings = short.flat_map(|name| [name, name.trim_end_matches("Connector")]);
+        let near = base::text::nearest(class.rsplit('.').next().unwrap_or_default(), spellings);
+        let near = near.map_or_else(String::new, |near| format!("; is {near} meant?"));
+        Refusal::new(400, format!("{text} {class}, available connectors are: {}{near}", names.join(", ")))
     })
 }
 

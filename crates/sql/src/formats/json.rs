@@ -134,7 +134,10 @@ pub(crate) fn read_value(raw: &str, kind: &SqlType) -> Result<Value, String> {
             "false" => Ok(Value::Boolean(false)),
             _ => Err(wrong()),
         },
-        SqlType::Integer => whole(&plain(raw)?).map(|number| Value::Integer(number as i32)).ok_or_else(wrong),
+        SqlType::Integer => whole(&plain(raw)?)
+            .and_then(|number| number.try_into().ok())
+            .map(Value::Integer)
+            .ok_or_else(wrong),
         SqlType::Bigint => whole(&plain(raw)?).map(Value::Bigint).ok_or_else(wrong),
         SqlType::Date => match whole(&plain(raw)?) {
             Some(days) => Ok(Value::Date(days as i32)),
@@ -188,7 +191,7 @@ fn whole(text: &str) -> Option<i64> {
     text.parse().ok().or_else(|| {
         let number =
             text.starts_with(|c: char| c.is_ascii_digit() || c == '-').then(|| text.parse::<f64>().ok());
-        number.flatten().map(|number| number as i64)
+        number.flatten().filter(|number| number.abs() < i64::MAX as f64).map(|number| number as i64)
     })
 }
 
@@ -303,7 +306,7 @@ mod tests {
         check("A STRING", true, r#"{"A": {"x": [1, 2]}}"#, r#"{"A":"{\"x\":[1,2]}"}"#);
         check("A INT", false, "null", "");
         let codec = Json::new(&columns("A INT"), true);
-        for wrong in ["", "[]", "{", r#"{"A": "x"}"#, r#"{"A":1} 2"#] {
+        for wrong in ["", "[]", r#"{"A": 2147483648}"#, "{", r#"{"A": "x"}"#, r#"{"A":1} 2"#] {
             assert!(codec.read(&Bytes::copy_from_slice(wrong.as_bytes())).is_err(), "{wrong}");
         }
     }

@@ -113,7 +113,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
             _ => call.text(0).encode_utf16().count(),
         } as i32))
     }),
-    f("LPAD", PAD, "Filled up on the left, or cut, to this length.", |call| Ok(padded(call, true))),
+    f("LPAD", PAD, "Filled up on the left, or cut, to this length.", |call| padded(call, true)),
     n("MASK", MASK, "Letters, digits and the rest replaced by others.", |call| {
         Ok(masked(call, 1, |_, _| true))
     }),
@@ -139,7 +139,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
         "Each place of the second text replaced by the third.",
         |call| Ok(Value::text(call.text(0).replace(call.text(1), call.text(2)))),
     ),
-    f("RPAD", PAD, "Filled up on the right, or cut, to this length.", |call| Ok(padded(call, false))),
+    f("RPAD", PAD, "Filled up on the right, or cut, to this length.", |call| padded(call, false)),
     f(
         "SPLIT",
         "(STRING, STRING) -> ARRAY<STRING>; (BYTES, BYTES) -> ARRAY<BYTES>",
@@ -305,7 +305,10 @@ fn instr(call: &Call<'_>) -> Result<Value, String> {
     Ok(Value::Integer(0))
 }
 
-fn padded(call: &Call<'_>, left: bool) -> Value {
+/// Far more than a record holds.
+const PADDED_MAX: i64 = 16 << 20;
+
+fn padded(call: &Call<'_>, left: bool) -> Result<Value, String> {
     fn pad<T: Clone>(subject: Vec<T>, length: i64, padding: &[T], left: bool) -> Option<Vec<T>> {
         let length = usize::try_from(length).ok().filter(|_| !padding.is_empty())?;
         if subject.len() >= length {
@@ -318,13 +321,16 @@ fn padded(call: &Call<'_>, left: bool) -> Value {
             subject.into_iter().chain(missing).collect()
         })
     }
+    if call.i64(1) > PADDED_MAX {
+        return Err(format!("the length is more than {PADDED_MAX}"));
+    }
     if let Value::Bytes(subject) = &call.arguments[0] {
         let bytes = pad(subject.to_vec(), call.i64(1), call.bytes(2), left);
-        return bytes.map_or(Value::Null, |bytes| Value::Bytes(bytes.into()));
+        return Ok(bytes.map_or(Value::Null, |bytes| Value::Bytes(bytes.into())));
     }
     let padding: Vec<char> = call.text(2).chars().collect();
     let text = pad(call.text(0).chars().collect(), call.i64(1), &padding, left);
-    text.map_or(Value::Null, |text| Value::text(text.into_iter().collect::<String>()))
+    Ok(text.map_or(Value::Null, |text| Value::text(text.into_iter().collect::<String>())))
 }
 
 /// Masks where the function says so. The masks for capitals, small letters, digits and the rest may be given; null keeps

@@ -114,11 +114,16 @@ impl Validator for Known {
 
 /// Where the word before the cursor begins, and what it could become.
 fn completions(known: &[String], line: &str) -> (usize, Vec<String>) {
-    let start = line.rfind(|c: char| !(c.is_alphanumeric() || c == '_')).map_or(0, |at| at + 1);
+    let start = line.trim_end_matches(|c: char| c.is_alphanumeric() || c == '_').len();
     let begun = line[start..].to_uppercase();
     if begun.is_empty() {
         return (start, Vec::new());
     }
+    // The rest of what the word before has begun is the likeliest.
+    let before = line[..start].split_whitespace().last().unwrap_or_default();
+    let pairs = WORDS.iter().filter_map(|words| words.split_once(' '));
+    let rests = pairs.filter(|(first, rest)| first.eq_ignore_ascii_case(before) && rest.starts_with(&begun));
+    let rests: Vec<String> = rests.map(|(_, rest)| rest.to_owned()).collect();
     let functions = CATEGORIES.iter().flat_map(|(_, all)| all.iter().map(|one| one.name));
     let all = known.iter().map(String::as_str).chain(WORDS.iter().copied()).chain(functions);
     let all = all.chain(LAMBDAS.iter().map(|(name, ..)| *name));
@@ -126,7 +131,8 @@ fn completions(known: &[String], line: &str) -> (usize, Vec<String>) {
         all.filter(|word| word.to_uppercase().starts_with(&begun)).map(str::to_owned).collect();
     found.sort();
     found.dedup();
-    (start, found)
+    found.retain(|word| !rests.contains(word));
+    (start, [rests, found].concat())
 }
 
 impl Completer for Known {
@@ -192,6 +198,8 @@ mod tests {
         let known = ["SALES".to_owned()];
         assert_eq!(completions(&known, "SELECT * FROM sal"), (14, known.to_vec()));
         assert_eq!(completions(&known, "SELECT json_a").1, ["JSON_ARRAY_CONTAINS", "JSON_ARRAY_LENGTH"]);
+        assert_eq!(completions(&known, "show stre").1, ["STREAMS"]);
+        assert_eq!(completions(&known, "'€sal").1, known);
         assert_eq!(completions(&known, "SELECT ").1, Vec::<String>::new());
     }
 }

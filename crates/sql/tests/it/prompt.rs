@@ -85,6 +85,8 @@ async fn a_whole_history_is_summed_up() {
             "SELECT k, CUONT(*) FROM s GROUP BY k;",
             "line 1:11: Can't find any functions with the name 'CUONT'. Did you mean COUNT?",
         ),
+        ("INSERT INTO s VALUES ('a', 99999999999);", "99999999999 is too large for INTEGER"),
+        ("SELECT LPAD(k, 2000000000, 'x') FROM s WHERE v = 0;", "null 1 row"),
         ("SELECT v, COUNT(*) FROM s GROUP BY k;", "not part of GROUP BY: V"),
     ] {
         prompt.check(sql, expect).await;
