@@ -78,6 +78,16 @@ class Worker:
             sys.exit(f"{name}: {answer.status} {text}")
         return begun
 
+    def until_written(self, name: str, count: int) -> float:
+        """When a sink of Ottla's has written so many records. To count rows again and again would take the database's time."""
+        connection = http.client.HTTPConnection("127.0.0.1", self.port, timeout=90)
+
+        def written() -> bool:
+            connection.request("GET", "/metrics")
+            return f'records_written_total{{connector="{name}",task="0"}} {count}\n' in connection.getresponse().read().decode()
+
+        return until("a full table", written)
+
     def memory_mib(self) -> int:
         """What it has resident."""
         status = pathlib.Path(f"/proc/{self.process.pid}/status").read_text(encoding="ascii")
@@ -166,7 +176,7 @@ def rows(home: pathlib.Path, broker: str, count: int) -> tuple[float, float] | s
             # Each poll is a transaction; 500 records, the default, are a small one.
             "consumer.override.max.poll.records": "20000", "batch.size": "20000",
         })
-        rate = count / (until("a full table", lambda: sql("SELECT count(*) FROM rows WHERE cents >= 0") == str(count)) - begun)
+        rate = count / (worker.until_written(f"sink-{turn}", count) - begun)
     end(worker.process)
     columns = "id, name, city, cents"
     text = home / "rows.txt"
