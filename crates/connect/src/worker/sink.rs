@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use base::ids::Offset;
-use client::admin::GroupType;
 use client::{
     Admin, Consumer, ConsumerRecord, OffsetAndMetadata, RebalanceListener, Record, Told, TopicPartition,
 };
@@ -99,7 +98,7 @@ async fn succeed(admin: Admin, group: &str, client_id: &str) {
     let earlier: Vec<_> = members
         .filter(|member| member.client_id == client_id && member.group_instance_id.is_none())
         .collect();
-    if earlier.is_empty() || described.group_type != GroupType::Classic {
+    if earlier.is_empty() {
         return;
     }
     if let Err(error) = admin.remove_members(group, &earlier).await {
@@ -210,7 +209,8 @@ impl Core {
             }
         }
         self.read.extend(last);
-        Ok(())
+        let batch: usize = self.batch.iter().map(|one| one.record.memory_bytes()).sum();
+        self.task.check_memory(batch + self.sink.kept_bytes())
     }
 
     fn transform(
@@ -250,6 +250,9 @@ impl Core {
                 TaskMetrics::add(&self.task.metrics.records_written, self.batch.len());
                 self.taken.append(&mut self.read);
                 self.batch.clear();
+                if retry.is_some() {
+                    self.task.state(State::Running);
+                }
                 return Ok(None);
             }
             Err(error) => error,
@@ -263,6 +266,11 @@ impl Core {
         let at = wished.or_else(|| self.task.errors.retry_at(since, tries));
         let at = at.unwrap_or_else(|| Instant::now() + TURN * 2);
         tracing::warn!(task = %self.task.setup.id, %error, "put is tried again");
+        if tries == 0 {
+            let place = self.batch.first().map(|first| format!(" at {}@{}", first.origin, first.offset));
+            self.task
+                .say(State::Running, Some(format!("the task waits{}: {error}", place.unwrap_or_default())));
+        }
         TaskMetrics::add(&self.task.metrics.retries, 1);
         Ok(Some((at, since, tries)))
     }
