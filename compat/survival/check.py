@@ -1,3 +1,4 @@
+#!/usr/bin/env python3
 """What a cluster may not do to records that it acknowledged, whatever is killed.
 
     check.py planted        makes one anomaly of each kind, and fails if one is not found
