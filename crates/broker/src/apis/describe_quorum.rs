@@ -16,10 +16,9 @@ const DIRECTORIES_FROM: i16 = 2;
 /// Takes up the request.
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: DescribeQuorumRequest = call.decode()?;
-    let knows_directories = call.context.header.api_version >= DIRECTORIES_FROM;
+    let version = call.context.header.api_version;
     call.decide(ControllerVerb::DescribeQuorum(request.clone()), move |answer| match answer {
-        Ok(ControllerReply::DescribeQuorum(response)) if knows_directories => Ok(response),
-        Ok(ControllerReply::DescribeQuorum(response)) => Ok(without_directories(response)),
+        Ok(ControllerReply::DescribeQuorum(response)) => Ok(in_version(response, version)),
         Ok(other) => Err(other),
         // Who asks a controller looks for the leader among the others.
         Err(ErrorCode::NOT_CONTROLLER) => Ok(refusal(&request, ErrorCode::NOT_LEADER_OR_FOLLOWER)),
@@ -28,8 +27,11 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     Ok(())
 }
 
-/// What versions 0 and 1 can say.
-fn without_directories(mut response: DescribeQuorumResponse) -> DescribeQuorumResponse {
+/// What a version can say of it.
+pub(super) fn in_version(mut response: DescribeQuorumResponse, version: i16) -> DescribeQuorumResponse {
+    if version >= DIRECTORIES_FROM {
+        return response;
+    }
     response.nodes.clear();
     for partition in response.topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
         for replica in partition.current_voters.iter_mut().chain(&mut partition.observers) {

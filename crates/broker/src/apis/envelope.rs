@@ -15,6 +15,7 @@ use protocol::request::{Request, RequestHeader, Response, encode_response_header
 use wire::output::Output;
 use wire::reader::Reader;
 
+use super::describe_quorum;
 use crate::dispatch::{self, Call};
 
 /// Takes up the request.
@@ -55,7 +56,12 @@ fn write(header: &RequestHeader, reply: ControllerReply) -> Result<Bytes, ErrorC
     let (key, version) = (header.api_key, header.api_version);
     let mut output = Output::new();
     encode_response_header(key, version, header.correlation_id, &mut output);
-    let written = Response::from(reply).encode(version, &mut output);
-    written.map_err(|_| ErrorCode::UNKNOWN_SERVER_ERROR)?;
+    let response = match Response::from(reply) {
+        Response::DescribeQuorum(described) => {
+            Response::DescribeQuorum(describe_quorum::in_version(described, version))
+        }
+        other => other,
+    };
+    response.encode(version, &mut output).map_err(|_| ErrorCode::UNKNOWN_SERVER_ERROR)?;
     output.to_bytes().map_err(|_| ErrorCode::UNKNOWN_SERVER_ERROR)
 }

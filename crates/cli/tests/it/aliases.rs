@@ -32,8 +32,13 @@ fn every_tool_answers_help_and_version() {
             continue;
         }
         // These have Kafka's other parser.
-        const WITH_COMMANDS: [&str; 4] =
-            ["kafka-features", "kafka-metadata-quorum", "kafka-storage", "kafka-transactions"];
+        const WITH_COMMANDS: [&str; 5] = [
+            "kafka-cluster",
+            "kafka-features",
+            "kafka-metadata-quorum",
+            "kafka-storage",
+            "kafka-transactions",
+        ];
         let has_commands = WITH_COMMANDS.contains(&tool) || tool.starts_with("kafka-verifiable-");
         let help = run_with(tool, &["--help"], "");
         if has_commands {
