@@ -147,7 +147,7 @@ impl Runner {
             (wanted, tables.cloned().collect::<Vec<_>>())
         };
         // Also what another server dropped: a new table of that name has other rows.
-        for old in self.tables.iter().filter(|old| tables.iter().all(|table| table.topic != old.topic)) {
+        for old in self.tables.iter().filter(|old| tables.iter().all(|table| !Arc::ptr_eq(table, old))) {
             self.replicas.forget(&old.topic);
         }
         self.replicas.keep(&tables);
