@@ -125,16 +125,16 @@ fn measure(
         found.stopped.note(contender, "leader stopped", gap);
         drop(cluster);
         let (cluster, admin) = start(contender, &dir, runtime, found)?;
+        let gap = runtime.block_on(without_controller(&cluster, &admin))?;
+        found.controller_killed.note(contender, "controller killed", gap);
+        drop(cluster);
+        let (cluster, admin) = start(contender, &dir, runtime, found)?;
         let gap = runtime.block_on(without_leader(&cluster, &admin, End::Killed))?;
         found.killed.note(contender, "leader killed", gap);
         let left = runtime.block_on(leader(&admin, TOPIC))?;
         let address = cluster.addresses[usize::from(left - 1)];
         let slowest = runtime.block_on(reconnect(address, arguments.clients))?;
         found.reconnects.note(contender, "the slowest client", slowest);
-        drop(cluster);
-        let (cluster, admin) = start(contender, &dir, runtime, found)?;
-        let gap = runtime.block_on(without_controller(&cluster, &admin))?;
-        found.controller_killed.note(contender, "controller killed", gap);
     }
     // Nobody looks at it.
     let _ = std::fs::remove_dir_all(&dir);
