@@ -7,7 +7,9 @@ use protocol::messages::describe_quorum_request::{DescribeQuorumRequest, Partiti
 use wire::batch::Batch;
 
 use super::{Effect, Loaded, Quorum, Settings, Timing};
+use crate::fetch::{Asked, Payload, Question};
 use crate::state_file::StateFile;
+use crate::vote::Ballot;
 use crate::voters::{Endpoint, ReplicaKey, Voter, VoterHistory, VoterSet};
 
 const NOW: Now = Now { wall: WallTime(1_000), mono: MonoTime(0) };
@@ -167,4 +169,23 @@ fn a_quorum_that_nobody_could_lead_is_refused() {
     check(&[voter(2, 9093)], "node 1 is no voter");
     let other = Voter { key: ReplicaKey::new(NodeId(1), DirectoryId(Uuid::from_u128(7))), ..voter(1, 9093) };
     check(&[other], "knows its voter 1 with the directory");
+}
+
+#[test]
+fn one_vote_an_epoch_outlasts_a_restart_and_none_is_given_for_an_earlier_one() {
+    let voters = [1, 2, 3].map(|id| voter(id, 9093));
+    // Each question finds the voter started anew, with what it had written down.
+    let mut written = StateFile { leader_epoch: LeaderEpoch(5), leader_id: None, voted: None };
+    let mut grants = |candidate, epoch| {
+        let (epoch, log_end, last_epoch) = (LeaderEpoch(epoch), Offset(0), LeaderEpoch(0));
+        let question = Question::Vote(Ballot { epoch, voter: None, log_end, last_epoch, is_pre_vote: false });
+        let asked = Asked { question, key: voter(candidate, 9093).key, max_wait_ms: 0, max_bytes: 0 };
+        let mut effects = Vec::new();
+        let answer = open(formatted(&voters), Some(written), 0, 0).on_question(&asked, NOW, &mut effects);
+        if let Some(Effect::WriteState(text)) = effects.last() {
+            written = StateFile::from_json(text.as_bytes()).expect("whole");
+        }
+        answer.content == Payload::Vote(true)
+    };
+    assert_eq!([grants(3, 4), grants(2, 5), grants(3, 5), grants(2, 5)], [false, true, false, true]);
 }
