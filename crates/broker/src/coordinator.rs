@@ -77,9 +77,9 @@ pub enum Event<M: Logged> {
     Resign(PartitionIndex),
     /// A log was read.
     Loaded(PartitionIndex, LeaderEpoch, Result<Loaded<M::Hard>, String>),
-    /// Somebody asks for a decision.
+    /// A request needs a decision.
     Decide(PartitionIndex, M::Verb, OnReply<M::Reply>),
-    /// Somebody looks.
+    /// A request reads what is committed.
     Look(PartitionIndex, Look<M>),
     /// Every partition is told this, those that are being loaded afterwards. It takes the place of the one before.
     TellAll(MakeVerb<M>),

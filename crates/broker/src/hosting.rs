@@ -11,31 +11,31 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, channel};
 
-use base::config::{BrokerConfig, Layers, Properties};
 use base::ids::{DirectoryId, PartitionIndex, TopicId};
 use base::time::{MonoTime, Now};
 use base::uuid::Uuid;
 use metadata::delta::Delta;
 use metadata::image::{Image, Partition, ResourceType, Topic};
 use storage::config::LogConfig;
-use storage::directory::{DirKind, TopicPartition};
-use storage::disk::{Disk, remove_dir_with_files};
+use storage::directory::TopicPartition;
+use storage::disk::Disk;
 use storage::log::{Log, LogSpec};
 use storage::log_dir::PartitionDir;
-use storage::read::LogReader;
 
 use crate::broker::{Broker, Random};
-use crate::configs::texts;
 use crate::in_sync::InSync;
 use crate::log_dirs::LogDirState;
-use crate::partition::{PartitionHandle, PartitionShared, Role, Standing};
+use crate::partition::{PartitionHandle, PartitionShared};
 use crate::shard::{Adopt, Op, ShardQueue};
-use crate::topic_config::log_config;
 use crate::transactions::TransactionCoordinators;
 
 pub(crate) mod assignments;
+mod configure;
 mod failures;
+mod found;
 mod moves;
+mod placement;
+mod removal;
 
 use assignments::Assignments;
 
@@ -142,11 +142,6 @@ impl Hosting {
         self.create_logs = create_logs;
     }
 
-    /// Takes a log that was found at the start. The first publication says whose it is.
-    pub fn found(&mut self, log: Box<Log>) {
-        self.found.entry(log.topic_partition().clone()).or_default().push(log);
-    }
-
     /// Does what is due: takes partitions of directories offline that failed, tells the controller where replicas are,
     /// removes what was set aside long enough ago.
     ///
@@ -228,12 +223,6 @@ impl Hosting {
         self.forget(&write_checkpoints);
     }
 
-    fn forget(&mut self, write_checkpoints: &impl Fn(&Broker)) {
-        if std::mem::take(&mut self.forgotten) {
-            write_checkpoints(&self.broker);
-        }
-    }
-
     /// Lets go of every partition: its log comes out of the receiver once its shard has done what was submitted before.
     pub fn release_all(self) -> Receiver<Log> {
         let (sender, receiver) = channel();
@@ -246,22 +235,6 @@ impl Hosting {
             handle.shard.submit_one(Op::Release(handle.slot, Box::new(take)));
         }
         receiver
-    }
-
-    fn remove_set_aside(&mut self, now: Now) {
-        let due = self.removals.partition_point(|(at, _)| *at <= now.mono);
-        for (_, path) in self.removals.drain(..due).collect::<Vec<_>>() {
-            if let Err(error) = remove_dir_with_files(&*self.disk, &path) {
-                tracing::error!(%error, "a deleted partition's files stay");
-                self.observe(&path, &error);
-            }
-        }
-    }
-
-    /// Whether logs that were found wait to be claimed. Until then only the checkpoints know where they begin, and must not
-    /// be replaced.
-    pub fn has_unclaimed(&self) -> bool {
-        !self.found.is_empty()
     }
 
     /// When [`Hosting::run`] has something to do by itself.
@@ -360,16 +333,6 @@ impl Hosting {
         Some(NewPartition { topic, index, dir, config })
     }
 
-    fn adopt_found(&mut self, mut log: Log, new: NewPartition<'_>) {
-        log.update_config(new.config.log.clone());
-        if let Err(error) = log.assign_topic_id(new.topic.id) {
-            // It is offline from here on, and says so to whoever writes.
-            tracing::error!(partition = %log.topic_partition(), %error, "its topic's id cannot be noted");
-            self.dirs[new.dir].state.observe(&error);
-        }
-        self.adopt(log, new);
-    }
-
     /// Makes logs.
     fn create(&mut self, new: Vec<NewPartition<'_>>, now: Now) {
         let spec = |new: &NewPartition<'_>| {
@@ -394,76 +357,6 @@ impl Hosting {
                 }
             }
         }
-    }
-
-    /// A log found at the start, if it is of this very topic and not of an earlier one of the same name.
-    ///
-    /// Two are there when a crash came while a replica was moved to another directory: the moved one has all that the other
-    /// has, and whatever was appended later stands in one of them alone.
-    fn take_found(&mut self, name: &TopicPartition, topic: &Topic, now: Now) -> Option<Log> {
-        let found = self.found.remove(name)?;
-        let of_topic = |log: &Log| log.topic_id().is_none_or(|id| id == topic.id);
-        let (mut own, strays): (Vec<_>, Vec<_>) = found.into_iter().partition(|log| of_topic(log));
-        for stray in strays {
-            tracing::warn!(partition = %name, "a log of an earlier topic of this name is set aside");
-            self.set_aside(name, &stray.reader(), DirKind::Stray, now);
-        }
-        let assigned =
-            topic.partition(name.partition).and_then(|partition| partition.directory(self.broker.node()));
-        let is_assigned =
-            |log: &Log| self.dir_of(&log.dir()).and_then(|dir| self.dirs[dir].state.id()) == assigned;
-        own.sort_by_key(|log| (log.ends().log_end, is_assigned(log)));
-        let newest = own.pop();
-        for older in own {
-            tracing::warn!(partition = %name, dir = %older.dir().display(), "set aside: the replica was moved");
-            self.set_aside(name, &older.reader(), DirKind::Deleted, now);
-        }
-        newest.map(|log| *log)
-    }
-
-    /// Logs that were found and belong to nothing: after the first publication none is left.
-    fn set_strays_aside(&mut self, now: Now) {
-        for (name, logs) in std::mem::take(&mut self.found) {
-            for log in logs {
-                tracing::warn!(partition = %name, "a log of no topic of this cluster is set aside");
-                self.set_aside(&name, &log.reader(), DirKind::Stray, now);
-            }
-        }
-    }
-
-    /// Whether a partition that comes here never had a log here. The controller learns later than the disk where a log is, so
-    /// of any other one the metadata do not tell whether it lies in a directory that is offline.
-    fn is_new(&self, topic: TopicId, index: PartitionIndex) -> bool {
-        let before = self.broker.image();
-        let known = before.topic_by_id(topic).and_then(|topic| topic.partition(index));
-        self.is_published && !known.is_some_and(|partition| self.is_here(partition))
-    }
-
-    /// The directory for a log that is not there: the one that the metadata names, or, when it leaves that open, the one
-    /// with the fewest partitions that takes new ones. `None` when the log may lie in a directory that is offline.
-    fn place(&mut self, assigned: DirectoryId, name: &TopicPartition, is_new: bool) -> Option<usize> {
-        let preferred = self.preferred.remove(name);
-        let is_online = |dir: &usize| self.dirs[*dir].state.is_online();
-        let online = (0..self.dirs.len()).filter(is_online);
-        let is_preferred =
-            |dir: &usize| Some(self.dirs[*dir].state.path()) == preferred.as_ref().map(|dir| dir.path());
-        if let Some(preferred) = online.clone().find(is_preferred) {
-            return Some(preferred);
-        }
-        let any_offline = self.broker.offline_log_dir_count() > 0;
-        if any_offline && !is_new {
-            return None;
-        }
-        if let Some(named) = online.clone().find(|dir| self.dirs[*dir].state.id() == Some(assigned)) {
-            return Some(named);
-        }
-        if any_offline && assigned != DirectoryId::UNASSIGNED {
-            return None;
-        }
-        let is_open = |dir: &usize| !self.broker.is_cordoned(&self.dirs[*dir].state);
-        let fewest =
-            |dirs: &mut dyn Iterator<Item = usize>| dirs.min_by_key(|dir| self.dirs[*dir].partitions);
-        fewest(&mut online.clone().filter(is_open)).or_else(|| fewest(&mut online.clone()))
     }
 
     /// The directory that a partition's directory is in.
@@ -496,105 +389,6 @@ impl Hosting {
         let handle = PartitionHandle { shard, slot, shared };
         self.assignments.compare(&handle, partition.directory(self.broker.node()));
         self.broker.insert_partition(handle);
-    }
-
-    /// Configs of this broker, or of all brokers, were set: they count from now on, for topics too.
-    fn follow_broker_configs(&self, image: &Image, delta: &Delta) {
-        let of_topics = |layers: Arc<Layers>, config: Arc<BrokerConfig>| {
-            (layers.topic_config(&Properties::new()), config.producer_id_expiration_ms)
-        };
-        let (layers, config) = (self.broker.layers(), self.broker.config());
-        if self.broker.follow_configs(image, delta)
-            && of_topics(layers, config) != of_topics(self.broker.layers(), self.broker.config())
-        {
-            image.topics().for_each(|topic| self.configure(image, topic));
-        }
-    }
-
-    fn configure(&self, image: &Image, topic: &Topic) {
-        let config = self.governed(image, topic);
-        for (index, partition) in &topic.partitions {
-            if let Some(handle) = self.broker.hosted(topic.id, *index) {
-                let standing = self.standing(&handle.shared, partition, config.min_in_sync);
-                let configure = Op::Configure(handle.slot, config.log.clone());
-                handle.shard.submit(&mut vec![configure, Op::Stand(handle.slot, standing)]);
-            }
-        }
-    }
-
-    /// What this node is to a partition from now on: who asks hears it at once, its shard before anything that comes after.
-    fn standing(&self, shared: &PartitionShared, partition: &Partition, min_in_sync: i32) -> Standing {
-        let standing = self.standing_of(partition, min_in_sync);
-        shared.set_standing(&standing);
-        standing
-    }
-
-    fn standing_of(&self, partition: &Partition, min_in_sync: i32) -> Standing {
-        let standing = Standing::of(partition, self.broker.node(), min_in_sync);
-        let role = if self.is_member { standing.role } else { Role::Follower };
-        Standing { role, ..standing }
-    }
-
-    fn governed(&self, image: &Image, topic: &Topic) -> Governed {
-        let overrides = texts(&image.topic_config(&topic.name));
-        let config = self.broker.layers().topic_config(&overrides).or_else(|error| {
-            // The controller checks before it writes; another version's controller may know values that this does not.
-            tracing::error!(topic = %topic.name, %error, "the topic's configs are not understood; defaults apply");
-            self.broker.layers().topic_config(&Properties::new())
-        });
-        let config = config.expect("the node's own configs were checked");
-        let log = Arc::new(log_config(&config, &self.broker.config()));
-        Governed { log, min_in_sync: config.min_insync_replicas }
-    }
-
-    fn unhost(&mut self, topic: &Topic, now: Now) {
-        topic.partitions.keys().for_each(|index| self.unhost_partition(topic, *index, now));
-    }
-
-    fn unhost_partition(&mut self, topic: &Topic, index: PartitionIndex, now: Now) {
-        let Some(handle) = self.broker.remove_partition(topic.id, index) else { return };
-        let name = TopicPartition::new(topic.name.as_ref(), index.0);
-        if let Some(dir) = self.dir_of(&handle.shared.reader().dir()) {
-            self.dirs[dir].partitions -= 1;
-        }
-        self.cancel_move(&handle, now);
-        self.assignments.forget(&handle);
-        self.set_aside(&name, handle.shared.reader(), DirKind::Deleted, now);
-        let (shard, slot) = (handle.shard.clone(), handle.slot);
-        handle.shard.submit_one(Op::Release(
-            slot,
-            Box::new(move |log| {
-                drop(log);
-                shard.vacate(slot);
-            }),
-        ));
-    }
-
-    /// Gives a partition's directory a name under which it is never opened again, at once: a new topic may take the old
-    /// name while appends that were under way still end in the old files. What was deleted is removed later; a stray log stays
-    /// for whoever knows what it is.
-    fn set_aside(&mut self, name: &TopicPartition, reader: &LogReader, kind: DirKind, now: Now) {
-        if self.dir_of(&reader.dir()).is_some_and(|dir| !self.dirs[dir].state.is_online()) {
-            // When the directory is back, the next start finds that it belongs to nothing.
-            return;
-        }
-        let unique = Uuid::from_u128((self.random)());
-        let path = reader.dir().with_file_name(name.renamed_dir(kind, unique));
-        if let Err(error) = reader.rename_dir(&path) {
-            tracing::error!(partition = %name, %error, "the partition cannot be set aside");
-            return self.observe(&path, &error);
-        }
-        if kind == DirKind::Deleted {
-            self.remove_later(path, now);
-        }
-        self.forgotten = true;
-    }
-
-    fn remove_later(&mut self, path: PathBuf, now: Now) {
-        let delay_ms = self.broker.config().log_segment_delete_delay_ms;
-        let due = now.mono.plus_ms(delay_ms);
-        let place = self.removals.partition_point(|(at, _)| *at <= due);
-        self.removals.insert(place, (due, path));
     }
 }
 

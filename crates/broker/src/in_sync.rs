@@ -21,7 +21,7 @@ use protocol::messages::alter_partition_response::AlterPartitionResponse;
 
 use crate::broker::Broker;
 use crate::controller::Answer;
-use crate::partition::Replica;
+use crate::partition::TopicIdPartition;
 use crate::shard::Op;
 
 /// The pause after a request that was not answered.
@@ -31,7 +31,7 @@ const RETRY_MS: i64 = 50;
 #[derive(Clone, Debug)]
 pub struct InSyncChange {
     /// Which partition.
-    pub replica: Replica,
+    pub replica: TopicIdPartition,
     /// The leader's epoch.
     pub leader_epoch: LeaderEpoch,
     /// What it knows of the partition.
@@ -48,9 +48,9 @@ pub struct InSync {
 
 #[derive(Default)]
 struct State {
-    wanted: BTreeMap<Replica, InSyncChange>,
+    wanted: BTreeMap<TopicIdPartition, InSyncChange>,
     /// What the request under way asks for; empty when there is none.
-    asked: BTreeMap<Replica, InSyncChange>,
+    asked: BTreeMap<TopicIdPartition, InSyncChange>,
     next: MonoTime,
     has_failed: bool,
 }
@@ -118,7 +118,7 @@ impl InSync {
 }
 
 /// The partitions of which that controller knows less than their leaders do: the next one knows more.
-fn still_open(response: &AlterPartitionResponse) -> BTreeSet<Replica> {
+fn still_open(response: &AlterPartitionResponse) -> BTreeSet<TopicIdPartition> {
     let topics = response.topics.iter();
     let partitions =
         topics.flat_map(|topic| topic.partitions.iter().map(|partition| (topic.topic_id, partition)));
@@ -127,7 +127,11 @@ fn still_open(response: &AlterPartitionResponse) -> BTreeSet<Replica> {
 }
 
 /// Leaders whose wish was refused for good may have another one. All others hear from the metadata.
-fn tell_refused(broker: &Broker, asked: &BTreeMap<Replica, InSyncChange>, response: &AlterPartitionResponse) {
+fn tell_refused(
+    broker: &Broker,
+    asked: &BTreeMap<TopicIdPartition, InSyncChange>,
+    response: &AlterPartitionResponse,
+) {
     for topic in &response.topics {
         for partition in &topic.partitions {
             let replica = (TopicId(topic.topic_id), PartitionIndex(partition.partition_index));
@@ -149,7 +153,7 @@ fn tell_refused(broker: &Broker, asked: &BTreeMap<Replica, InSyncChange>, respon
     }
 }
 
-fn request(broker: &Broker, asked: &BTreeMap<Replica, InSyncChange>) -> AlterPartitionRequest {
+fn request(broker: &Broker, asked: &BTreeMap<TopicIdPartition, InSyncChange>) -> AlterPartitionRequest {
     let (node, epoch) = (broker.node(), broker.producer_ids().epoch());
     let mut topics: Vec<TopicData> = Vec::new();
     for ((topic, index), change) in asked {

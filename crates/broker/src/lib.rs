@@ -8,7 +8,9 @@
 //! The roof brings threads and time; the simulator brings its own.
 
 pub mod apis;
+mod auto_create;
 pub mod broker;
+pub mod call;
 mod configs;
 pub mod context;
 pub mod controller;

@@ -27,7 +27,7 @@ use crate::broker::Broker;
 use crate::controller::Answer;
 use crate::hosting::assignments;
 use crate::log_dirs::LogDirState;
-use crate::partition::{PartitionHandle, Replica};
+use crate::partition::{PartitionHandle, TopicIdPartition};
 use crate::shard::Op;
 
 /// What may be missing when the shard takes over: it copies the rest while its producers wait.
@@ -35,7 +35,7 @@ const REST_BYTES: u64 = 256 << 10;
 /// All moves under way.
 #[derive(Default)]
 pub struct Moves {
-    table: Mutex<BTreeMap<Replica, Arc<ReplicaMove>>>,
+    table: Mutex<BTreeMap<TopicIdPartition, Arc<ReplicaMove>>>,
     asked: Mutex<Vec<Ask>>,
     bells: Mutex<Vec<Waker>>,
 }
@@ -107,16 +107,16 @@ impl Moves {
         self.table().values().cloned().collect()
     }
 
-    pub(crate) fn get(&self, replica: Replica) -> Option<Arc<ReplicaMove>> {
+    pub(crate) fn get(&self, replica: TopicIdPartition) -> Option<Arc<ReplicaMove>> {
         self.table().get(&replica).cloned()
     }
 
-    pub(crate) fn insert(&self, replica: Replica, moved: ReplicaMove) {
+    pub(crate) fn insert(&self, replica: TopicIdPartition, moved: ReplicaMove) {
         self.table().insert(replica, Arc::new(moved));
         self.ring();
     }
 
-    pub(crate) fn remove(&self, replica: Replica) {
+    pub(crate) fn remove(&self, replica: TopicIdPartition) {
         self.table().remove(&replica);
     }
 
@@ -133,7 +133,7 @@ impl Moves {
         self.bells.lock().unwrap_or_else(PoisonError::into_inner).iter().for_each(Waker::wake_by_ref);
     }
 
-    fn table(&self) -> MutexGuard<'_, BTreeMap<Replica, Arc<ReplicaMove>>> {
+    fn table(&self) -> MutexGuard<'_, BTreeMap<TopicIdPartition, Arc<ReplicaMove>>> {
         self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -160,7 +160,7 @@ impl ReplicaMove {
     }
 
     /// Which replica.
-    pub fn replica(&self) -> Replica {
+    pub fn replica(&self) -> TopicIdPartition {
         self.handle.shared.replica()
     }
 

@@ -32,8 +32,10 @@ pub struct Slot {
 /// What a consumer calls itself that reads a log to its end, on any replica.
 pub(crate) const DEBUGGER: NodeId = NodeId(-2);
 
-/// A partition by its topic's id: this broker has one replica of it.
-pub type Replica = (TopicId, PartitionIndex);
+/// A partition by its topic's id.
+pub type TopicIdPartition = (TopicId, PartitionIndex);
+#[doc(hidden)]
+pub use TopicIdPartition as Replica;
 
 /// A partition resolved: good until it is removed, after which its shard answers that it is gone.
 #[derive(Clone)]
@@ -191,7 +193,7 @@ impl PartitionShared {
     }
 
     /// Which it is.
-    pub fn replica(&self) -> Replica {
+    pub fn replica(&self) -> TopicIdPartition {
         (self.topic_id, self.index)
     }
 

@@ -13,7 +13,6 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::task::Waker;
 
-use base::ids::{BrokerEpoch, NodeId};
 use base::time::{MonoTime, Now};
 use net::session::{Close, Frame, Session};
 use protocol::api::ApiKey;
@@ -24,11 +23,13 @@ use wire::reader::Reader;
 use crate::apis::api_versions::last_version;
 use crate::apis::fetch::ParkedFetch;
 use crate::broker::Broker;
+use crate::call::Call;
+pub use crate::call::Gathered;
 use crate::context::{ConnectionContext, RequestContext};
 use crate::controller::Submission;
-use crate::dispatch::{self, Call};
+use crate::dispatch;
 use crate::replies::{Replies, Reply, Tickets};
-use crate::shard::{Op, ShardOps, ShardQueue};
+use crate::shard::ShardOps;
 
 /// Produces of one connection that may be under way together.
 const PIPELINE: usize = 256;
@@ -48,24 +49,6 @@ pub struct BrokerSession {
     held: Option<(RequestHeader, Reader, Frame)>,
     /// The request under way is a barrier.
     exclusive: bool,
-}
-
-/// What a connection has for others when it has read all its input.
-pub struct Gathered {
-    ops: ShardOps,
-    /// The broker that beats by this connection.
-    pub heard: Option<(NodeId, BrokerEpoch)>,
-    /// The fetch that waits for bytes or its time.
-    pub parked: Option<ParkedFetch>,
-    /// Wakes the connection.
-    pub waker: Waker,
-}
-
-impl Gathered {
-    /// Adds an op for a shard.
-    pub fn push(&mut self, shard: &Arc<ShardQueue>, op: Op) {
-        self.ops.push(shard, op);
-    }
 }
 
 impl BrokerSession {

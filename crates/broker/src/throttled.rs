@@ -10,7 +10,7 @@ use metadata::image::Image;
 use replication::throttle::Throttle;
 
 use crate::broker::Broker;
-use crate::partition::{PartitionHandle, Replica};
+use crate::partition::{PartitionHandle, TopicIdPartition};
 
 /// The topic's config that names what a leader sends slowly.
 const AT_LEADER: &str = "leader.replication.throttled.replicas";
@@ -42,12 +42,12 @@ impl Throttled {
 }
 
 /// Whether `node` is to take its replica of a partition slowly.
-pub fn is_taken_slowly(image: &Image, replica: Replica, node: NodeId) -> bool {
+pub fn is_taken_slowly(image: &Image, replica: TopicIdPartition, node: NodeId) -> bool {
     is_named(image, AT_FOLLOWER, replica, node)
 }
 
 /// Whether the topic's config names a broker's replica, as `PARTITION:BROKER`, or all.
-fn is_named(image: &Image, config: &str, (topic, index): Replica, node: NodeId) -> bool {
+fn is_named(image: &Image, config: &str, (topic, index): TopicIdPartition, node: NodeId) -> bool {
     let Some(topic) = image.topic_by_id(topic) else { return false };
     let configs = image.topic_config(&topic.name);
     let own = format!("{index}:{node}");

@@ -7,6 +7,10 @@
 //!   replied, gone    │ write  │ write     each write keeps the state before it and the replies behind it
 //!                    └────────┴────
 //! ```
+//! It is driven in this order: [`Shard::load`], [`Shard::elected`]; then [`Shard::submit`] and [`Shard::tick`], whose appends come
+//! back as [`Shard::committed_to`] or [`Shard::append_failed`]; at last [`Shard::resigned`]. A replica that follows calls
+//! [`Shard::replicated`] and [`Shard::followed_to`] instead, and leaves the lead by [`Shard::stepped_down`].
+//!
 //! Invariants: the writes are sorted by end offset and none ends at or below the high watermark; the committed state is
 //! the state before the first write; a reply never overtakes one that was decided earlier; nothing that carries another
 //! epoch than the current one has any effect.
@@ -202,8 +206,7 @@ impl<S: Soft> Shard<S> {
         for write in std::mem::take(&mut self.writes) {
             write.fail(Failure::NotLeader, out);
         }
-        let kept = self.soft.resigned();
-        out.extend(kept.into_iter().map(|ticket| Output::Reply(ticket, Err(Failure::NotLeader))));
+        self.dismiss(out);
     }
 
     /// This node follows from now on: whoever waits is told so, and what was written stays as if the new leader had written it.
@@ -217,6 +220,11 @@ impl<S: Soft> Shard<S> {
             let waiting = parked.answers.into_iter();
             out.extend(waiting.map(|(ticket, _)| Output::Reply(ticket, Err(Failure::NotLeader))));
         }
+        self.dismiss(out);
+    }
+
+    /// The verbs that the machine itself has kept waiting are told that this node does not lead.
+    fn dismiss(&mut self, out: &mut Vec<Output<S>>) {
         let kept = self.soft.resigned();
         out.extend(kept.into_iter().map(|ticket| Output::Reply(ticket, Err(Failure::NotLeader))));
     }

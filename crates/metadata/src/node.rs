@@ -116,12 +116,15 @@ pub enum NodeEffect {
         /// The answer.
         response: Result<ControllerReply, ErrorCode>,
     },
-    /// Run this anywhere and hand the result to [`ControllerNode::synced`]. There is never a second one under way.
+    /// Run this anywhere and hand the result to [`MetadataReplica::synced`]. There is never a second one under way.
     Sync(SyncJob),
 }
 
-/// A controller node.
-pub struct ControllerNode {
+#[doc(hidden)]
+pub use MetadataReplica as ControllerNode;
+
+/// A node's replica of the metadata log, with the controller that decides while it leads.
+pub struct MetadataReplica {
     settings: NodeSettings,
     pub(crate) log: Log,
     files: Files,
@@ -162,9 +165,9 @@ struct Appended {
     size: u64,
 }
 
-impl ControllerNode {
+impl MetadataReplica {
     /// Opens the metadata log of a formatted directory, loads what it says and begins a new epoch. Nothing is published
-    /// before the first [`ControllerNode::run`] and its sync.
+    /// before the first [`MetadataReplica::run`] and its sync.
     ///
     /// # Errors
     /// The disk failed, a file is damaged, or the quorum is not one that this node can run.
@@ -219,7 +222,7 @@ impl ControllerNode {
     }
 
     /// Decides on everything submitted and every timer due, and writes. Call it after each `submit`, `synced`, and when
-    /// [`ControllerNode::next_timeout`] has come.
+    /// [`MetadataReplica::next_timeout`] has come.
     ///
     /// # Errors
     /// The metadata log failed: the process must halt.
@@ -254,7 +257,7 @@ impl ControllerNode {
         self.apply(effects, now)
     }
 
-    /// When [`ControllerNode::run`] has something to do by itself.
+    /// When [`MetadataReplica::run`] has something to do by itself.
     pub fn next_timeout(&self) -> Option<MonoTime> {
         let timers = [
             self.shard.next_timeout(),
@@ -369,6 +372,11 @@ impl ControllerNode {
     /// Whether all that was committed when a leader was last heard is known here.
     pub fn is_current(&self) -> bool {
         self.quorum.is_leader() || self.quorum.high_watermark() >= Some(self.committed_at_leader)
+    }
+
+    /// Whether all below `end` is committed here, and published by the last [`Self::run`].
+    pub fn has_committed(&self, end: Offset) -> bool {
+        self.has_published && end <= self.shard.high_watermark()
     }
 
     /// The level of `kraft.version` is none of the controller's records.

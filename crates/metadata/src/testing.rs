@@ -21,7 +21,7 @@ use crate::error::Error;
 use crate::features::{registered, supported};
 use crate::format::{EmptyFormat, format_empty};
 use crate::image::Image;
-use crate::node::{ControllerNode, NodeEffect, NodeSettings};
+use crate::node::{MetadataReplica, NodeEffect, NodeSettings};
 
 /// Where the harness keeps its log directory.
 pub(crate) const DIR: &str = "/data";
@@ -43,7 +43,7 @@ pub(crate) struct Harness {
     pub(crate) disk: MemoryDisk,
     pub(crate) settings: NodeSettings,
     pub(crate) now: Now,
-    pub(crate) node: Option<ControllerNode>,
+    pub(crate) node: Option<MetadataReplica>,
     pub(crate) published: Vec<(Arc<Image>, Delta)>,
     pub(crate) replies: Vec<(u64, Result<ControllerReply, ErrorCode>)>,
     next_id: u64,
@@ -83,12 +83,12 @@ impl Harness {
 
     pub(crate) fn open(&mut self) -> Result<(), Error> {
         let random = Box::new(Counting(1000 * (self.next_id + 1)));
-        let node = ControllerNode::open(self.disk.shared(), self.settings.clone(), self.now, random)?;
+        let node = MetadataReplica::open(self.disk.shared(), self.settings.clone(), self.now, random)?;
         self.node = Some(node);
         Ok(())
     }
 
-    pub(crate) fn node(&mut self) -> &mut ControllerNode {
+    pub(crate) fn node(&mut self) -> &mut MetadataReplica {
         self.node.as_mut().expect("it was opened")
     }
 

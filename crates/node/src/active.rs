@@ -40,7 +40,7 @@ impl Carried {
         Self { request, on_reply, until, not_before: now.mono }
     }
 
-    /// What was asked, who waits for the answer, and until when: for the controller here.
+    /// What was asked, who waits for the answer, and until when.
     pub(crate) fn into_parts(self) -> (ControllerRequest, OnReply, MonoTime) {
         (self.request, self.on_reply, self.until)
     }
@@ -68,9 +68,8 @@ impl Carried {
         self.request.api_version.min(latest)
     }
 
-    /// Answers with what the controller said. Gives itself back when it was not the active one, or nobody answered, and there
-    /// is still time.
-    pub(crate) fn answered(mut self, answer: Result<Response, PeerError>, now: Now) -> Option<Self> {
+    /// What the controller said; nothing when it was not the active one, or nobody answered, and there is still time to ask again.
+    pub(crate) fn answered(&mut self, answer: Result<Response, PeerError>, now: Now) -> Option<Answer> {
         let answer = match answer {
             Ok(response) => self.read(response),
             Err(error @ PeerError::Unsupported(_)) => {
@@ -84,10 +83,9 @@ impl Carried {
         };
         if answer == Err(ErrorCode::NOT_CONTROLLER) && now.mono < self.until {
             self.not_before = now.mono.plus_ms(RETRY_MS);
-            return Some(self);
+            return None;
         }
-        (self.on_reply)(answer);
-        None
+        Some(answer)
     }
 
     /// There was no active controller for too long.

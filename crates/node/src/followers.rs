@@ -17,7 +17,7 @@ use base::ids::{LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
 use base::time::{MonoTime, Now};
 use broker::broker::Broker;
 use broker::log_dirs::LogDirs;
-use broker::partition::{PartitionHandle, Replica};
+use broker::partition::{PartitionHandle, TopicIdPartition};
 use broker::queue::Queue;
 use broker::shard::{Follow, Followed, Op};
 use broker::throttled::is_taken_slowly;
@@ -51,9 +51,9 @@ pub(crate) enum Answer {
     /// What it has.
     Fetched(Result<Response, PeerError>),
     /// Where its log ends, or begins: the place that was asked for.
-    Offset(Replica, i64, Result<Response, PeerError>),
+    Offset(TopicIdPartition, i64, Result<Response, PeerError>),
     /// A shard has done what the leader said.
-    Applied(Replica, Followed),
+    Applied(TopicIdPartition, Followed),
 }
 
 /// All of them, by the broker that leads.
@@ -63,9 +63,9 @@ pub(crate) struct Followers {
     listener: String,
     throttle: Throttle,
     leaders: BTreeMap<NodeId, Leader>,
-    followed: BTreeMap<Replica, NodeId>,
+    followed: BTreeMap<TopicIdPartition, NodeId>,
     /// Those whose shard has not done yet what a leader said.
-    changing: BTreeSet<Replica>,
+    changing: BTreeSet<TopicIdPartition>,
     /// A log was cut since the checkpoints were written.
     was_cut: bool,
 }
@@ -73,10 +73,10 @@ pub(crate) struct Followers {
 /// A broker that leads some.
 #[derive(Default)]
 struct Leader {
-    partitions: BTreeMap<Replica, Partition>,
+    partitions: BTreeMap<TopicIdPartition, Partition>,
     session: Session,
     /// Left out until then, after an error.
-    delayed: BTreeSet<(MonoTime, Replica)>,
+    delayed: BTreeSet<(MonoTime, TopicIdPartition)>,
     is_asked: bool,
     /// Shards that have not done yet what the last answer said.
     applying: usize,
@@ -107,7 +107,7 @@ impl Followers {
         for id in delta.topics_deleted.keys() {
             let first = (*id, PartitionIndex(0));
             let gone = self.followed.range(first..).take_while(|((topic, _), _)| topic == id);
-            let gone: Vec<Replica> = gone.map(|(replica, _)| *replica).collect();
+            let gone: Vec<TopicIdPartition> = gone.map(|(replica, _)| *replica).collect();
             gone.into_iter().for_each(|replica| self.forget(replica));
         }
         let created = delta.topics_created.iter().filter_map(|id| image.topic_by_id(*id));
@@ -125,7 +125,7 @@ impl Followers {
         }
     }
 
-    fn look_at(&mut self, image: &Image, replica: Replica) {
+    fn look_at(&mut self, image: &Image, replica: TopicIdPartition) {
         let (node, handle) = (self.broker.node(), self.broker.hosted(replica.0, replica.1));
         let found = image.partition(replica.0, replica.1).zip(handle);
         if let Some((partition, handle)) = &found
@@ -153,7 +153,7 @@ impl Followers {
     /// Whether it is followed like this already: most changes are those of the ISR.
     fn follows(
         &self,
-        replica: Replica,
+        replica: TopicIdPartition,
         leader: NodeId,
         epoch: LeaderEpoch,
         handle: &PartitionHandle,
@@ -162,7 +162,7 @@ impl Followers {
         followed.is_some_and(|one| one.epoch == epoch && Arc::ptr_eq(&one.handle.shared, &handle.shared))
     }
 
-    fn forget(&mut self, replica: Replica) {
+    fn forget(&mut self, replica: TopicIdPartition) {
         if let Some(leader) = self.followed.remove(&replica).and_then(|id| self.leaders.get_mut(&id)) {
             leader.partitions.remove(&replica);
             leader.session.forget(replica);
@@ -260,7 +260,14 @@ impl Followers {
         }
     }
 
-    fn take(&mut self, id: NodeId, replica: Replica, data: PartitionData, peers: &mut Peers, now: Now) {
+    fn take(
+        &mut self,
+        id: NodeId,
+        replica: TopicIdPartition,
+        data: PartitionData,
+        peers: &mut Peers,
+        now: Now,
+    ) {
         let backoff = now.mono.plus_ms(i64::from(self.broker.config().replica_fetch_backoff_ms));
         let leader = self.leaders.get_mut(&id).expect("it has just answered");
         match data.error_code {
@@ -299,7 +306,7 @@ impl Followers {
     }
 
     /// Has the replica's shard do something.
-    fn apply(&mut self, id: NodeId, replica: Replica, follow: Follow) {
+    fn apply(&mut self, id: NodeId, replica: TopicIdPartition, follow: Follow) {
         let leader = self.leaders.get_mut(&id).expect("it has just answered");
         let meant = leader.partitions.get(&replica).filter(|partition| partition.is_named);
         let Some(partition) = meant else { return };
@@ -322,7 +329,7 @@ impl Followers {
     }
 
     /// This log ends outside of the leader's: where does that one end, or begin?
-    fn ask_offset(&mut self, id: NodeId, replica: Replica, place: i64, peers: &mut Peers, now: Now) {
+    fn ask_offset(&mut self, id: NodeId, replica: TopicIdPartition, place: i64, peers: &mut Peers, now: Now) {
         let image = self.broker.image();
         let leader = self.leaders.get_mut(&id).expect("it has just answered");
         let endpoint = image.broker(id).and_then(|broker| broker.endpoint(&self.listener));
@@ -353,7 +360,7 @@ impl Followers {
     fn bring_inside(
         &mut self,
         id: NodeId,
-        replica: Replica,
+        replica: TopicIdPartition,
         place: i64,
         offset: Offset,
         peers: &mut Peers,
@@ -381,7 +388,7 @@ impl Leader {
     }
 
     /// Leaves the partition out for a while: an error in a session is told again and again.
-    fn delay(&mut self, replica: Replica, until: MonoTime) {
+    fn delay(&mut self, replica: TopicIdPartition, until: MonoTime) {
         if self.partitions.get(&replica).is_some_and(|partition| partition.is_named) {
             self.session.forget(replica);
             self.delayed.insert((until, replica));
@@ -389,10 +396,10 @@ impl Leader {
     }
 
     fn hold_throttled(&mut self, until: MonoTime) {
-        let held: BTreeSet<Replica> = self.delayed.iter().map(|(_, replica)| *replica).collect();
+        let held: BTreeSet<TopicIdPartition> = self.delayed.iter().map(|(_, replica)| *replica).collect();
         let throttled =
             self.partitions.iter().filter(|(replica, one)| one.is_throttled && !held.contains(replica));
-        let throttled: Vec<Replica> = throttled.map(|(replica, _)| *replica).collect();
+        let throttled: Vec<TopicIdPartition> = throttled.map(|(replica, _)| *replica).collect();
         throttled.into_iter().for_each(|replica| self.delay(replica, until));
     }
 
@@ -456,7 +463,7 @@ impl Leader {
     }
 }
 
-fn forgotten(replicas: &[Replica]) -> Vec<ForgottenTopic> {
+fn forgotten(replicas: &[TopicIdPartition]) -> Vec<ForgottenTopic> {
     let of_topic = replicas.chunk_by(|one, next| one.0 == next.0);
     let told = of_topic.map(|replicas| ForgottenTopic {
         topic_id: replicas[0].0.0,

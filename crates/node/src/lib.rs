@@ -17,6 +17,7 @@ mod peers;
 mod registration;
 pub mod settings;
 mod start;
+mod withheld;
 
 pub use host::Host;
 pub use metadata::Metadata;

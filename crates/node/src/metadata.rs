@@ -24,7 +24,7 @@ use broker::queue::Queue;
 use metadata::controller::{ControllerRequest, ControllerVerb};
 use metadata::delta::Delta;
 use metadata::image::Image;
-use metadata::node::{ControllerNode, Message, NodeEffect};
+use metadata::node::{Message, MetadataReplica, NodeEffect};
 use net::peer::{Call, PeerError};
 use protocol::api::ApiKey;
 use protocol::messages::api_versions_request::ApiVersionsRequest;
@@ -39,13 +39,14 @@ use crate::every::Every;
 use crate::followers::{Answer, Followers};
 use crate::peers::{Peers, Purpose};
 use crate::registration::Registration;
+use crate::withheld::Withheld;
 
 /// So long the leader of the metadata log holds back an answer in which nothing is new.
 const HELD_BACK_MS: i64 = 500;
 
 /// A node's metadata, and what follows it.
 pub struct Metadata {
-    replica: ControllerNode,
+    replica: MetadataReplica,
     broker: Arc<Broker>,
     handle: Arc<ControllerHandle>,
     dirs: Arc<LogDirs>,
@@ -63,6 +64,7 @@ pub struct Metadata {
     next_id: u64,
     /// What waits for an active controller to be known, or for a pause to be over.
     carried: Vec<Carried>,
+    withheld: Withheld,
     sync: Option<SyncJob>,
     /// Checkpoints of the log directories are written, by `log.flush.offset.checkpoint.interval.ms`.
     checkpoints: Every,
@@ -108,7 +110,7 @@ pub(crate) enum Event {
 
 /// The parts of a [`Metadata`].
 pub(crate) struct Parts {
-    pub(crate) replica: ControllerNode,
+    pub(crate) replica: MetadataReplica,
     pub(crate) broker: Arc<Broker>,
     pub(crate) handle: Arc<ControllerHandle>,
     pub(crate) dirs: Arc<LogDirs>,
@@ -147,6 +149,7 @@ impl Metadata {
             hands_over: false,
             next_id: 0,
             carried: Vec::new(),
+            withheld: Withheld::default(),
             sync: None,
             checkpoints: every(config.log_flush_offset_checkpoint_interval_ms.into()),
             retention: every(config.log_retention_check_interval_ms),
@@ -183,6 +186,7 @@ impl Metadata {
                 }
             }
         }
+        self.withheld.release(|end| self.replica.has_committed(end), now);
         self.ask_quorum(now);
         self.look_after_all(now);
         self.take_events(now)?;
@@ -220,6 +224,7 @@ impl Metadata {
             member.and_then(|member| member.hosting.next_timeout()),
             member.and_then(|member| member.followers.next_timeout()),
             self.carried.iter().map(|carried| carried.not_before).min(),
+            self.withheld.next_timeout(),
         ];
         let regular =
             [&self.retention, &self.in_sync, &self.producer_expiry, &self.checkpoints].map(Every::next);
@@ -434,6 +439,17 @@ impl Metadata {
         }
     }
 
+    /// The active controller elsewhere has answered, or not.
+    fn carried_back(&mut self, mut carried: Carried, answer: Result<Response, PeerError>, now: Now) {
+        let Some(answer) = carried.answered(answer, now) else { return self.carried.push(carried) };
+        let (request, on_reply, _) = carried.into_parts();
+        let only_reads = matches!(request.verb, ControllerVerb::DescribeQuorum(_));
+        if request.client.is_none() || answer.is_err() || only_reads {
+            return on_reply(answer);
+        }
+        self.handle.push(self.withheld.keep(answer, on_reply, now));
+    }
+
     /// Asks other brokers what this one wants to know of them.
     fn ask_others(&mut self, now: Now) {
         let Some(member) = &self.member else { return };
@@ -507,7 +523,7 @@ impl Metadata {
                         member.followers.on_answer(leader, answer, &mut self.peers, now);
                     }
                 }
-                Event::Carried(carried, answer) => self.carried.extend(carried.answered(answer, now)),
+                Event::Carried(carried, answer) => self.carried_back(*carried, answer, now),
             }
         }
         Ok(())

@@ -11,7 +11,7 @@ use broker::hosting::{HostedDir, Hosting};
 use broker::lifecycle::Lifecycle;
 use broker::log_dirs::{Found, LogDirs};
 use metadata::image::Image;
-use metadata::node::ControllerNode;
+use metadata::node::MetadataReplica;
 use protocol::messages::broker_registration_request::Listener;
 
 use crate::host::Host;
@@ -43,7 +43,7 @@ pub fn start(config: &NodeConfig, listeners: Vec<Listener>, host: &mut impl Host
     let of_replica = settings::replica(config, &dirs)?;
     let recovering = usize::try_from(config.broker.num_recovery_threads_per_data_dir).unwrap_or(1);
     // The metadata and the logs have nothing to do with each other until the first publication.
-    let open = || ControllerNode::open(disk.clone(), of_replica, now, Box::new(Bits(random.clone())));
+    let open = || MetadataReplica::open(disk.clone(), of_replica, now, Box::new(Bits(random.clone())));
     let (replica, found) =
         host.both(open, || dirs.open_logs(host.workers(), recovering, &Arc::default(), now));
     let (replica, found) = (replica.map_err(|error| error.to_string())?, found?);

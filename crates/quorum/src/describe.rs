@@ -14,6 +14,23 @@ use crate::node::Quorum;
 use crate::role::Role;
 use crate::voters::{ReplicaKey, Voter};
 
+/// The first version in which replicas are more than their numbers.
+const DIRECTORIES_FROM: i16 = 2;
+
+/// What a version can say of an answer.
+pub fn in_version(mut response: DescribeQuorumResponse, version: i16) -> DescribeQuorumResponse {
+    if version >= DIRECTORIES_FROM {
+        return response;
+    }
+    response.nodes.clear();
+    for partition in response.topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
+        for replica in partition.current_voters.iter_mut().chain(&mut partition.observers) {
+            replica.replica_directory_id = Uuid::ZERO;
+        }
+    }
+    response
+}
+
 impl Quorum {
     /// The answer: voters and observers with what each has.
     pub fn describe(&self, request: &DescribeQuorumRequest, now: Now) -> DescribeQuorumResponse {

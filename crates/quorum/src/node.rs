@@ -364,11 +364,11 @@ impl Quorum {
         self.advance_high_watermark(effects);
     }
 
-    /// A control record that the leader wrote at `offset`. True when the voters or the level of `kraft.version` changed.
+    /// A control record that the leader wrote at `offset`.
     ///
     /// # Errors
     /// It names voters that cannot be.
-    pub fn take_control(&mut self, offset: Offset, record: &ControlRecord) -> Result<bool, Error> {
+    pub fn take_control(&mut self, offset: Offset, record: &ControlRecord) -> Result<(), Error> {
         self.history.take(offset, record)
     }
 

@@ -214,28 +214,20 @@ impl VoterHistory {
         self.sets.insert(offset, voters);
     }
 
-    /// Takes note of a control record at `offset`; true when the voters or the level are others now.
+    /// Takes note of a control record at `offset`.
     ///
     /// # Errors
     /// It names voters that cannot be.
-    pub fn take(&mut self, offset: Offset, record: &ControlRecord) -> Result<bool, Error> {
+    pub fn take(&mut self, offset: Offset, record: &ControlRecord) -> Result<(), Error> {
         match record {
-            ControlRecord::KRaftVersion(record) => {
-                let is_news = record.kraft_version != self.kraft_version();
-                self.set_kraft_version(offset, record.kraft_version);
-                Ok(is_news)
-            }
-            ControlRecord::Voters(record) => {
-                let voters = VoterSet::from_record(record)?;
-                let is_news = voters != *self.voters();
-                self.set_voters(offset, voters);
-                Ok(is_news)
-            }
+            ControlRecord::KRaftVersion(record) => self.set_kraft_version(offset, record.kraft_version),
+            ControlRecord::Voters(record) => self.set_voters(offset, VoterSet::from_record(record)?),
             ControlRecord::LeaderChange(_)
             | ControlRecord::SnapshotHeader(_)
             | ControlRecord::SnapshotFooter(_)
-            | ControlRecord::Other(_) => Ok(false),
+            | ControlRecord::Other(_) => {}
         }
+        Ok(())
     }
 
     /// The level of `kraft.version` now.

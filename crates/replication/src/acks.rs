@@ -67,8 +67,11 @@ pub fn answering_end(acks: Acks, durability: Durability, ends: ReplicaEnds) -> O
     }
 }
 
-/// The leader's own share in the high watermark: how far it may count itself as having the log.
-pub fn leader_share(durability: Durability, log_end: Offset, durable_end: Offset) -> Offset {
+#[doc(hidden)]
+pub use leader_end as leader_share;
+
+/// How far the leader may count itself as having the log, for the high watermark.
+pub fn leader_end(durability: Durability, log_end: Offset, durable_end: Offset) -> Offset {
     match durability {
         Durability::Written => log_end,
         Durability::Synced => durable_end,
@@ -91,8 +94,8 @@ mod tests {
         check(Acks::Leader, Durability::Synced, Some(20));
         check(Acks::All, Durability::Written, Some(10));
         check(Acks::All, Durability::Synced, Some(10));
-        assert_eq!(leader_share(Durability::Synced, Offset(30), Offset(20)), Offset(20));
-        assert_eq!(leader_share(Durability::Written, Offset(30), Offset(20)), Offset(30));
+        assert_eq!(leader_end(Durability::Synced, Offset(30), Offset(20)), Offset(20));
+        assert_eq!(leader_end(Durability::Written, Offset(30), Offset(20)), Offset(30));
     }
 
     #[test]

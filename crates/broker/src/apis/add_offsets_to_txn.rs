@@ -9,7 +9,7 @@ use protocol::messages::add_offsets_to_txn_request::AddOffsetsToTxnRequest;
 use protocol::messages::add_offsets_to_txn_response::AddOffsetsToTxnResponse;
 use transactions::{Reply, Verb};
 
-use crate::dispatch::Call;
+use crate::call::Call;
 use crate::groups::GroupCoordinators;
 
 /// Takes up the request.

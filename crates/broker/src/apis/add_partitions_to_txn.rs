@@ -18,7 +18,7 @@ use protocol::messages::add_partitions_to_txn_response::{
 use transactions::{EPOCH_A_TRANSACTION, Reply, TopicPartition, Verb};
 
 use super::gather::gather;
-use crate::dispatch::Call;
+use crate::call::Call;
 
 /// The first version with several transactions.
 const BATCHES_FROM: i16 = 4;

@@ -7,7 +7,7 @@ use metadata::controller::{ControllerReply, ControllerVerb};
 use net::session::Close;
 use protocol::messages::alter_partition_reassignments_request::AlterPartitionReassignmentsRequest;
 
-use crate::dispatch::Call;
+use crate::call::Call;
 
 /// Takes up the request.
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {

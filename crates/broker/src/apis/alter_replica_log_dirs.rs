@@ -9,7 +9,7 @@ use protocol::messages::alter_replica_log_dirs_response::{
     AlterReplicaLogDirPartitionResult, AlterReplicaLogDirTopicResult, AlterReplicaLogDirsResponse,
 };
 
-use crate::dispatch::{self, Call};
+use crate::call::{self, Call};
 use crate::moves::Ask;
 
 /// Takes up the request.
@@ -19,7 +19,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let named: Vec<(String, i32)> = wanted.iter().map(|(topic, index, _)| (topic.clone(), *index)).collect();
     let (context, ticket, replies) = (call.context.clone(), call.ticket, call.replies.clone());
     let answer = move |codes: Vec<ErrorCode>| {
-        replies.answer(ticket, dispatch::reply(&context, &response(named, codes)));
+        replies.answer(ticket, call::reply(&context, &response(named, codes)));
     };
     call.broker.moves().ask(Ask { wanted, answer: Box::new(answer) });
     call.broker.controller().waker().wake_by_ref();

@@ -12,7 +12,8 @@ use protocol::messages::api_versions_response::{
 };
 
 use crate::broker::Broker;
-use crate::dispatch::{self, Call};
+use crate::call::{self, Call};
+use crate::dispatch;
 use crate::replies::Reply;
 
 /// Takes up the request.
@@ -25,7 +26,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
             api_keys: ApiKey::API_VERSIONS.api().map(|api| row(call.broker, api)).into_iter().collect(),
             ..ApiVersionsResponse::default()
         };
-        let output = dispatch::frame_as(&call.context, 0, &response)?;
+        let output = call::frame_as(&call.context, 0, &response)?;
         call.replies.answer(call.ticket, Reply::Send(output));
         return Ok(());
     }

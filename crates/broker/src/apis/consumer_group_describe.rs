@@ -8,7 +8,7 @@ use protocol::messages::consumer_group_describe_response::{ConsumerGroupDescribe
 
 use super::describe_groups::GROUP_OPERATIONS;
 use super::gather::gather;
-use crate::dispatch::{self, Call};
+use crate::call::{self, Call};
 
 /// Takes up the request.
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
@@ -21,7 +21,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
             group.authorized_operations = GROUP_OPERATIONS;
         }
         let response = ConsumerGroupDescribeResponse { groups, ..ConsumerGroupDescribeResponse::default() };
-        replies.answer(ticket, dispatch::reply(&context, &response));
+        replies.answer(ticket, call::reply(&context, &response));
     });
     let image = call.broker.image();
     for (id, part) in request.group_ids.into_iter().zip(parts) {

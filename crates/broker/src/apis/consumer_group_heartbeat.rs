@@ -6,7 +6,7 @@ use net::session::Close;
 use protocol::messages::consumer_group_heartbeat_request::ConsumerGroupHeartbeatRequest;
 use protocol::messages::consumer_group_heartbeat_response::ConsumerGroupHeartbeatResponse;
 
-use crate::dispatch::Call;
+use crate::call::Call;
 
 /// Takes up the request.
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {

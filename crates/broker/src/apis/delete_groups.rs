@@ -7,7 +7,7 @@ use protocol::messages::delete_groups_request::DeleteGroupsRequest;
 use protocol::messages::delete_groups_response::{DeletableGroupResult, DeleteGroupsResponse};
 
 use super::gather::gather;
-use crate::dispatch::{self, Call};
+use crate::call::{self, Call};
 
 /// Takes up the request.
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
@@ -22,7 +22,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let otherwise = groups.iter().map(|group| refusal(group, ErrorCode::NOT_COORDINATOR)).collect();
     let parts = gather(otherwise, move |results: Vec<DeletableGroupResult>| {
         let response = DeleteGroupsResponse { results, ..DeleteGroupsResponse::default() };
-        replies.answer(ticket, dispatch::reply(&context, &response));
+        replies.answer(ticket, call::reply(&context, &response));
     });
     let surroundings = call.broker.surroundings();
     for (group, part) in groups.into_iter().zip(parts) {

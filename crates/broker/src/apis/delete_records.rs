@@ -16,7 +16,7 @@ use storage::log::Log;
 
 use super::gather::{Part, gather};
 use crate::broker::Broker;
-use crate::dispatch::{self, Call};
+use crate::call::{self, Call};
 use crate::partition::PartitionHandle;
 use crate::shard::Op;
 
@@ -34,7 +34,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let named: Vec<_> = wanted.iter().map(|(topic, index, _)| ((*topic).to_owned(), *index)).collect();
     let finish = move |moved: Vec<Moved>| {
         let response = response(named, moved);
-        replies.answer(ticket, dispatch::reply(&context, &response));
+        replies.answer(ticket, call::reply(&context, &response));
     };
     let parts = gather(wanted.iter().map(|_| Err(ErrorCode::NOT_LEADER_OR_FOLLOWER)).collect(), finish);
     for ((topic, index, offset), part) in wanted.iter().zip(parts) {

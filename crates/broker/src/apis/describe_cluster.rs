@@ -9,7 +9,7 @@ use protocol::messages::describe_cluster_response::{DescribeClusterBroker, Descr
 
 use crate::apis::metadata::CLUSTER_OPERATIONS;
 use crate::broker::Broker;
-use crate::dispatch::Call;
+use crate::call::Call;
 
 const BROKERS: i8 = 1;
 const CONTROLLERS: i8 = 2;

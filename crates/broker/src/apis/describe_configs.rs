@@ -16,8 +16,8 @@ use protocol::messages::describe_configs_response::{
 };
 
 use crate::broker::Broker;
+use crate::call::Call;
 use crate::configs::texts;
-use crate::dispatch::Call;
 use crate::loggers::BROKER_LOGGER;
 
 /// Takes up the request.

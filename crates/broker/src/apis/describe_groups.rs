@@ -8,7 +8,7 @@ use protocol::messages::describe_groups_response::{DescribeGroupsResponse, Descr
 
 use super::gather::gather;
 use super::metadata::operations;
-use crate::dispatch::{self, Call};
+use crate::call::{self, Call};
 
 /// What everybody may do with a group where nobody restricts it: read, delete, describe, describe and alter its configs.
 pub(crate) const GROUP_OPERATIONS: i32 = operations(&[3, 6, 8, 10, 11]);
@@ -25,7 +25,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
             group.authorized_operations = GROUP_OPERATIONS;
         }
         let response = DescribeGroupsResponse { groups, ..DescribeGroupsResponse::default() };
-        replies.answer(ticket, dispatch::reply(&context, &response));
+        replies.answer(ticket, call::reply(&context, &response));
     });
     let image = call.broker.image();
     for (id, part) in request.groups.into_iter().zip(parts) {

@@ -11,7 +11,7 @@ use protocol::messages::describe_log_dirs_response::{
 };
 
 use crate::broker::Broker;
-use crate::dispatch::Call;
+use crate::call::Call;
 use crate::log_dirs::LogDirState;
 use crate::partition::PartitionHandle;
 

@@ -12,7 +12,7 @@ use storage::producers::ProducerEntry;
 
 use super::gather::gather;
 use crate::broker::Broker;
-use crate::dispatch::{self, Call};
+use crate::call::{self, Call};
 use crate::partition::PartitionHandle;
 use crate::shard::Op;
 
@@ -30,7 +30,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
         };
         let topics = sizes.into_iter().map(topic).collect();
         let response = DescribeProducersResponse { topics, ..DescribeProducersResponse::default() };
-        replies.answer(ticket, dispatch::reply(&context, &response));
+        replies.answer(ticket, call::reply(&context, &response));
     };
     let asked: Vec<(&str, i32)> = request
         .topics

@@ -16,7 +16,7 @@ use protocol::messages::describe_topic_partitions_response::{
 
 use super::metadata::{TOPIC_OPERATIONS, partition_response, why_absent};
 use crate::broker::Broker;
-use crate::dispatch::Call;
+use crate::call::Call;
 
 /// The version of Metadata that says of a partition what this api does.
 const AS_METADATA: i16 = 12;

@@ -9,7 +9,7 @@ use protocol::messages::describe_transactions_response::{
 use transactions::Transaction;
 
 use super::gather::gather;
-use crate::dispatch::Call;
+use crate::call::Call;
 
 /// Takes up the request.
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {

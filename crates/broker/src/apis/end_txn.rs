@@ -12,7 +12,7 @@ use protocol::messages::end_txn_response::EndTxnResponse;
 use transactions::{EPOCH_A_TRANSACTION, TransactionalId, Verb};
 
 use super::init_producer_id::producer_in;
-use crate::dispatch::Call;
+use crate::call::Call;
 use crate::transactions::TransactionCoordinators;
 
 /// The first version whose every transaction has an epoch of its own.

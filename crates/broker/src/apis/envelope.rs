@@ -15,8 +15,7 @@ use protocol::request::{Request, RequestHeader, Response, encode_response_header
 use wire::output::Output;
 use wire::reader::Reader;
 
-use super::describe_quorum;
-use crate::dispatch::{self, Call};
+use crate::call::{self, Call};
 
 /// Takes up the request.
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
@@ -37,7 +36,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
             Ok(bytes) => EnvelopeResponse { response_data: Some(bytes), error_code: ErrorCode::NONE },
             Err(error_code) => EnvelopeResponse { response_data: None, error_code },
         };
-        dispatch::reply(context, &response)
+        call::reply(context, &response)
     });
     Ok(())
 }
@@ -56,12 +55,6 @@ fn write(header: &RequestHeader, reply: ControllerReply) -> Result<Bytes, ErrorC
     let (key, version) = (header.api_key, header.api_version);
     let mut output = Output::new();
     encode_response_header(key, version, header.correlation_id, &mut output);
-    let response = match Response::from(reply) {
-        Response::DescribeQuorum(described) => {
-            Response::DescribeQuorum(describe_quorum::in_version(described, version))
-        }
-        other => other,
-    };
-    response.encode(version, &mut output).map_err(|_| ErrorCode::UNKNOWN_SERVER_ERROR)?;
+    Response::from(reply).encode(version, &mut output).map_err(|_| ErrorCode::UNKNOWN_SERVER_ERROR)?;
     output.to_bytes().map_err(|_| ErrorCode::UNKNOWN_SERVER_ERROR)
 }

@@ -10,6 +10,7 @@
 
 mod read;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::task::Waker;
 
@@ -28,8 +29,8 @@ use replication::leader::Fetched;
 use replication::news::News;
 
 use crate::broker::Broker;
+use crate::call::{self, Call};
 use crate::context::RequestContext;
-use crate::dispatch::{self, Call};
 use crate::partition::FetchWaiter;
 use crate::replies::{Replies, Ticket};
 use crate::shard::Op;
@@ -253,7 +254,7 @@ impl Fetch {
         if self.context.header.api_version >= LEADER_FROM {
             self.say_leaders(broker, &mut response);
         }
-        replies.answer(self.ticket, dispatch::reply(&self.context, &response));
+        replies.answer(self.ticket, call::reply(&self.context, &response));
     }
 
     /// What the limits left out is read next time.
@@ -274,20 +275,20 @@ impl Fetch {
             matches!(partition.error_code, ErrorCode::NOT_LEADER_OR_FOLLOWER | ErrorCode::FENCED_LEADER_EPOCH)
         };
         let image = broker.image();
-        let mut any = false;
+        let mut leaders = BTreeSet::new();
         for topic in &mut response.responses {
             for partition in topic.partitions.iter_mut().filter(|partition| moved(partition)) {
                 let index = PartitionIndex(partition.partition_index);
                 if let Some(found) = image.partition(TopicId(topic.topic_id), index) {
                     partition.current_leader =
                         LeaderIdAndEpoch { leader_id: found.leader.0, leader_epoch: found.leader_epoch.0 };
-                    any = true;
+                    leaders.insert(found.leader);
                 }
             }
         }
-        if any {
+        if !leaders.is_empty() {
             response.node_endpoints = broker
-                .endpoints(&self.context.connection)
+                .leader_endpoints(&self.context.connection, &leaders)
                 .map(|endpoint| NodeEndpoint {
                     node_id: endpoint.id.0,
                     host: endpoint.host,

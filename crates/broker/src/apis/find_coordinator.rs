@@ -14,7 +14,7 @@ use protocol::messages::find_coordinator_request::FindCoordinatorRequest;
 use protocol::messages::find_coordinator_response::{Coordinator, FindCoordinatorResponse};
 
 use crate::broker::BrokerEndpoint;
-use crate::dispatch::Call;
+use crate::call::Call;
 use crate::groups::GroupCoordinators;
 use crate::transactions::TransactionCoordinators;
 

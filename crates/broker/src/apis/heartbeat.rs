@@ -6,7 +6,7 @@ use net::session::Close;
 use protocol::messages::heartbeat_request::HeartbeatRequest;
 use protocol::messages::heartbeat_response::HeartbeatResponse;
 
-use crate::dispatch::Call;
+use crate::call::Call;
 
 /// Takes up the request.
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {

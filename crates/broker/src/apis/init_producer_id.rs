@@ -12,7 +12,7 @@ use protocol::messages::init_producer_id_request::InitProducerIdRequest;
 use protocol::messages::init_producer_id_response::InitProducerIdResponse;
 use transactions::{Reply, TransactionalId, Verb};
 
-use crate::dispatch::Call;
+use crate::call::Call;
 use crate::transactions::TransactionCoordinators;
 
 /// Takes up the request.

@@ -6,7 +6,7 @@ use net::session::Close;
 use protocol::messages::join_group_request::JoinGroupRequest;
 use protocol::messages::join_group_response::JoinGroupResponse;
 
-use crate::dispatch::Call;
+use crate::call::Call;
 
 /// The first version that may name no protocol.
 const NO_PROTOCOL_FROM: i16 = 7;

@@ -6,7 +6,7 @@ use net::session::Close;
 use protocol::messages::leave_group_request::LeaveGroupRequest;
 use protocol::messages::leave_group_response::LeaveGroupResponse;
 
-use crate::dispatch::Call;
+use crate::call::Call;
 
 /// Takes up the request.
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {

@@ -7,7 +7,7 @@ use protocol::messages::list_groups_request::ListGroupsRequest;
 use protocol::messages::list_groups_response::{ListGroupsResponse, ListedGroup};
 
 use super::gather::gather;
-use crate::dispatch::{self, Call};
+use crate::call::{self, Call};
 
 /// Takes up the request.
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
@@ -28,7 +28,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
         if !response.error_code.is_none() {
             response.groups.clear();
         }
-        replies.answer(ticket, dispatch::reply(&context, &response));
+        replies.answer(ticket, call::reply(&context, &response));
     });
     for (partition, part) in partitions.into_iter().zip(parts) {
         let request = request.clone();

@@ -15,7 +15,7 @@ use protocol::messages::list_offsets_response::{
 use storage::read::TimestampOffset;
 
 use crate::broker::Broker;
-use crate::dispatch::Call;
+use crate::call::Call;
 use crate::partition::{DEBUGGER, PartitionHandle};
 
 /// A time that is none: a named place of the log, and the version that brought it.

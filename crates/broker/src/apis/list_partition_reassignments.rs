@@ -5,7 +5,7 @@ use net::session::Close;
 use protocol::messages::list_partition_reassignments_request::ListPartitionReassignmentsRequest;
 use protocol::messages::list_partition_reassignments_response::ListPartitionReassignmentsResponse;
 
-use crate::dispatch::Call;
+use crate::call::Call;
 
 /// Takes up the request.
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {

@@ -12,7 +12,7 @@ use protocol::messages::list_transactions_response::{ListTransactionsResponse, T
 use transactions::{State, Transaction, Transactions};
 
 use super::gather::gather;
-use crate::dispatch::Call;
+use crate::call::Call;
 
 /// States that Kafka knows by name and never writes down.
 const UNWRITTEN: &str = "PrepareEpochFence";

@@ -12,7 +12,7 @@ use protocol::messages::metadata_response::{
 };
 
 use crate::broker::Broker;
-use crate::dispatch::Call;
+use crate::call::Call;
 
 /// What a client may do to a topic when nothing is forbidden: bits of read, write, create, delete, alter, describe,
 /// describe configs, alter configs.

@@ -18,8 +18,8 @@ use protocol::messages::vote_request::VoteRequest;
 use protocol::messages::vote_response::VoteResponse;
 use quorum::{Answer, Asked};
 
+use crate::call::{self, Call};
 use crate::controller::Submission;
-use crate::dispatch::{self, Call};
 
 /// Takes up a Fetch.
 pub(crate) fn fetch(mut call: Call<'_>) -> Result<(), Close> {
@@ -81,7 +81,6 @@ pub(crate) fn end_epoch(mut call: Call<'_>) -> Result<(), Close> {
 
 fn ask<M: Message + 'static>(call: &Call<'_>, asked: Asked, respond: fn(Answer) -> M) {
     let (context, ticket, replies) = (call.context.clone(), call.ticket, call.replies.clone());
-    let on_answer =
-        Box::new(move |answer| replies.answer(ticket, dispatch::reply(&context, &respond(answer))));
+    let on_answer = Box::new(move |answer| replies.answer(ticket, call::reply(&context, &respond(answer))));
     call.broker.controller().push(Submission::Replica(asked, on_answer));
 }

@@ -21,21 +21,21 @@ use protocol::messages::update_features_response::UpdateFeaturesResponse;
 use protocol::messages::update_raft_voter_response::UpdateRaftVoterResponse;
 use protocol::request::{Request, Response};
 
-use crate::dispatch::{self, Call};
+use crate::call::{self, Call};
 use crate::replies::Reply;
 
 /// Takes up the request.
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let (key, version) = (call.context.header.api_key, call.context.header.api_version);
     let request = Request::decode(key, version, &mut call.body);
-    let request = request.map_err(|error| dispatch::unreadable(key, &error))?;
+    let request = request.map_err(|error| call::unreadable(key, &error))?;
     if let Request::BrokerHeartbeat(beat) = &request {
         call.gathered.heard = Some((NodeId(beat.broker_id), BrokerEpoch(beat.broker_epoch)));
     }
     let verb = ControllerVerb::from_request(request).map_err(|_| Close(format!("{key} is no verb")))?;
     call.ask_controller(verb, move |context, answer| {
         let response = answer.map_or_else(|code| refusal(key, code), Response::from);
-        match dispatch::frame_of(context, version, |output| response.encode(version, output)) {
+        match call::frame_of(context, version, |output| response.encode(version, output)) {
             Ok(output) => Reply::Send(output),
             Err(Close(reason)) => Reply::Close(reason),
         }

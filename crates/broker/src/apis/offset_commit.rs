@@ -13,7 +13,7 @@ use net::session::Close;
 use protocol::messages::offset_commit_request::{OffsetCommitRequest, OffsetCommitRequestTopic};
 use protocol::messages::offset_commit_response::OffsetCommitResponse;
 
-use crate::dispatch::Call;
+use crate::call::Call;
 
 /// The first version that names topics by id.
 const TOPIC_IDS_FROM: i16 = 10;

@@ -17,7 +17,7 @@ use protocol::messages::offset_fetch_response::{
 };
 
 use super::gather::{Part, gather};
-use crate::dispatch::{self, Call};
+use crate::call::{self, Call};
 
 /// The first version whose answer has an error of its own.
 const ERROR_FROM: i16 = 2;
@@ -39,7 +39,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
             true => OffsetFetchResponse { groups, ..OffsetFetchResponse::default() },
             false => of_one(groups.into_iter().next().unwrap_or_default(), version),
         };
-        replies.answer(ticket, dispatch::reply(&context, &response));
+        replies.answer(ticket, call::reply(&context, &response));
     });
     let image = call.broker.image();
     for (group, part) in groups.into_iter().zip(parts) {

@@ -11,7 +11,7 @@ use protocol::messages::offset_for_leader_epoch_response::{
 };
 
 use crate::broker::Broker;
-use crate::dispatch::Call;
+use crate::call::Call;
 use crate::partition::PartitionHandle;
 
 /// Takes up the request.

@@ -3,6 +3,7 @@
 //! Invariant: every partition of the request is answered exactly once: refused here, answered by its shard, or timed out;
 //! the response leaves when the last one is.
 
+use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use base::error_code::ErrorCode;
@@ -21,8 +22,8 @@ use wire::piece::Piece;
 use wire::validate::{Refused, only_batch};
 
 use crate::broker::Broker;
+use crate::call::{self, Call};
 use crate::context::RequestContext;
-use crate::dispatch::{self, Call};
 use crate::partition::PartitionHandle;
 use crate::replies::{Expire, Replies, Reply, Ticket};
 use crate::shard::{Append, Appender, Effects, Op, Verdict, Verification, Woken};
@@ -270,12 +271,12 @@ impl PendingProduce {
         if is_led_elsewhere && self.context.header.api_version >= LEADER_FROM {
             self.say_leaders(&mut response);
         }
-        dispatch::reply(&self.context, &response)
+        call::reply(&self.context, &response)
     }
 
     /// KIP-951: who leads instead, so that the client need not ask for metadata.
     fn say_leaders(&self, response: &mut ProduceResponse) {
-        let image = self.broker.image();
+        let (image, mut leaders) = (self.broker.image(), BTreeSet::new());
         for topic in &mut response.responses {
             for partition in &mut topic.partition_responses {
                 if partition.error_code != ErrorCode::NOT_LEADER_OR_FOLLOWER {
@@ -289,12 +290,13 @@ impl PendingProduce {
                 if let Some(found) = found {
                     partition.current_leader =
                         LeaderIdAndEpoch { leader_id: found.leader.0, leader_epoch: found.leader_epoch.0 };
+                    leaders.insert(found.leader);
                 }
             }
         }
         response.node_endpoints = self
             .broker
-            .endpoints(&self.context.connection)
+            .leader_endpoints(&self.context.connection, &leaders)
             .map(|endpoint| NodeEndpoint {
                 node_id: endpoint.id.0,
                 host: endpoint.host,

@@ -6,7 +6,7 @@ use net::session::Close;
 use protocol::messages::sync_group_request::SyncGroupRequest;
 use protocol::messages::sync_group_response::SyncGroupResponse;
 
-use crate::dispatch::Call;
+use crate::call::Call;
 
 /// Takes up the request.
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {

@@ -25,7 +25,7 @@ use protocol::messages::txn_offset_commit_response::{
 };
 
 use super::offset_commit::{merge, take_unknown};
-use crate::dispatch::Call;
+use crate::call::Call;
 use crate::groups::GroupCoordinators;
 use crate::transactions::join::Join;
 

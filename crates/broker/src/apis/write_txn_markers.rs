@@ -14,7 +14,7 @@ use protocol::messages::write_txn_markers_response::{
 use transactions::EPOCH_A_TRANSACTION;
 
 use super::gather::gather;
-use crate::dispatch::Call;
+use crate::call::Call;
 use crate::shard::ShardOps;
 use crate::transactions::markers::write_here;
 

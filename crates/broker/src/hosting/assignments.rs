@@ -18,7 +18,7 @@ use protocol::messages::assign_replicas_to_dirs_request::{
 
 use crate::broker::Broker;
 use crate::controller::Answer;
-use crate::partition::{PartitionHandle, Replica};
+use crate::partition::{PartitionHandle, TopicIdPartition};
 
 /// Replicas in one request at most, as in Apache Kafka.
 const REQUEST_MAX: usize = 2000;
@@ -34,9 +34,9 @@ pub(super) struct Assignments {
 
 #[derive(Default)]
 struct State {
-    wanted: BTreeMap<Replica, DirectoryId>,
+    wanted: BTreeMap<TopicIdPartition, DirectoryId>,
     /// What the request under way says; empty when there is none.
-    told: BTreeMap<Replica, DirectoryId>,
+    told: BTreeMap<TopicIdPartition, DirectoryId>,
     /// The last request was not carried out.
     refused: bool,
     /// Not before this.
@@ -109,7 +109,7 @@ impl Assignments {
 /// What says of each replica where it lies, in the current epoch of `broker`.
 pub(crate) fn request(
     broker: &Broker,
-    replicas: &BTreeMap<Replica, DirectoryId>,
+    replicas: &BTreeMap<TopicIdPartition, DirectoryId>,
 ) -> AssignReplicasToDirsRequest {
     let mut directories: BTreeMap<DirectoryId, BTreeMap<TopicId, Vec<PartitionData>>> = BTreeMap::new();
     for ((topic, index), directory) in replicas {

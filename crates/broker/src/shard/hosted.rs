@@ -19,7 +19,7 @@ use base::error_code::ErrorCode;
 use base::ids::{NodeId, Offset, ProducerId};
 use base::time::{MonoTime, Now};
 use machine::Producer;
-use replication::acks::{Acks, Durability, ReplicaEnds, answering_end, leader_share};
+use replication::acks::{Acks, Durability, ReplicaEnds, answering_end, leader_end};
 use replication::leader::Followers;
 use storage::Ends;
 use storage::append::{AppendRefusal, Appended};
@@ -318,8 +318,8 @@ impl Hosted {
 
     fn raise_high_watermark(&mut self) {
         let ends = self.ends();
-        let share = leader_share(self.durability, ends.log_end, ends.durable_end);
-        if let Some(committed) = self.committed(share).filter(|committed| *committed > ends.high_watermark) {
+        let own = leader_end(self.durability, ends.log_end, ends.durable_end);
+        if let Some(committed) = self.committed(own).filter(|committed| *committed > ends.high_watermark) {
             self.log.set_high_watermark(committed);
             self.shared.advanced(ends.high_watermark, committed);
         }
@@ -333,6 +333,10 @@ impl Hosted {
             high_watermark: ends.high_watermark,
         };
         for queue in &mut self.waiting {
+            debug_assert!(
+                queue.iter().is_sorted_by_key(|waiting| waiting.needed),
+                "the first is answered first"
+            );
             while let Some(first) = queue.front() {
                 let end = answering_end(first.acks, self.durability, ends);
                 if end.is_some_and(|end| end < first.needed) {

@@ -19,7 +19,7 @@ use storage::disk::os::OsDisk;
 use storage::log_dir::LogDir;
 
 use super::tests::create;
-use super::{ControllerNode, NodeEffect, NodeSettings};
+use super::{MetadataReplica, NodeEffect, NodeSettings};
 use crate::controller::{ControllerReply, ControllerRequest, ControllerVerb};
 use crate::format::{EmptyFormat, format_empty};
 use crate::testing::{CLUSTER_ID, Counting, registration, settings};
@@ -77,7 +77,7 @@ fn free_port() -> u16 {
         .expect("a free port")
 }
 
-fn drive(node: &mut ControllerNode, request: Option<ControllerRequest>) -> Option<ControllerReply> {
+fn drive(node: &mut MetadataReplica, request: Option<ControllerRequest>) -> Option<ControllerReply> {
     if let Some(request) = request {
         node.submit(request, 1);
     }
@@ -100,9 +100,9 @@ fn drive(node: &mut ControllerNode, request: Option<ControllerRequest>) -> Optio
     }
 }
 
-fn open(disk: &Arc<dyn Disk>, settings: &NodeSettings, seed: u64) -> ControllerNode {
+fn open(disk: &Arc<dyn Disk>, settings: &NodeSettings, seed: u64) -> MetadataReplica {
     let random = Box::new(Counting(seed));
-    let mut node = ControllerNode::open(disk.clone(), settings.clone(), NOW, random).expect("it opens");
+    let mut node = MetadataReplica::open(disk.clone(), settings.clone(), NOW, random).expect("it opens");
     drive(&mut node, None);
     node
 }

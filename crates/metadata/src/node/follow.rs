@@ -15,7 +15,7 @@ use quorum::{
 };
 
 use super::load::{self, whole_batches};
-use super::{Appended, ControllerNode};
+use super::{Appended, MetadataReplica};
 use crate::delta::Delta;
 use crate::error::Error;
 use crate::image::ReplayError;
@@ -34,9 +34,9 @@ pub struct Message {
     pub request: Request,
 }
 
-impl ControllerNode {
+impl MetadataReplica {
     /// What to ask another replica now, if there is anything; there may be more. The answer goes to
-    /// [`ControllerNode::on_answer`].
+    /// [`MetadataReplica::on_answer`].
     pub fn next_question(&mut self, now: Now) -> Option<Message> {
         let Asking { number, whom, question } = self.quorum.next_question(now)?;
         let asker = Asker {

@@ -11,7 +11,7 @@ use quorum::logs::Holdings;
 use quorum::{Answer, Asked, Question, SnapshotId};
 use wire::piece::Piece;
 
-use super::ControllerNode;
+use super::MetadataReplica;
 use crate::error::Error;
 
 /// What happens with an answer.
@@ -33,7 +33,7 @@ pub(super) struct News {
     leads: bool,
 }
 
-impl ControllerNode {
+impl MetadataReplica {
     /// Answers another replica, at once or when there is something new.
     ///
     /// # Errors

@@ -10,7 +10,7 @@ use protocol::messages::update_features_response::UpdateFeaturesResponse;
 use protocol::messages::update_raft_voter_response::UpdateRaftVoterResponse;
 use quorum::Change;
 
-use super::{ControllerNode, NodeEffect};
+use super::{MetadataReplica, NodeEffect};
 use crate::controller::{ControllerReply, ControllerRequest, ControllerVerb};
 use crate::error::Error;
 use crate::image::KRAFT_VERSION;
@@ -42,7 +42,7 @@ fn upgraded(outcome: Result<(), Refusal>) -> ControllerReply {
     })
 }
 
-impl ControllerNode {
+impl MetadataReplica {
     /// Takes up what the quorum answers; gives back what the controller decides on.
     pub(super) fn ask_quorum(
         &mut self,
@@ -57,7 +57,9 @@ impl ControllerNode {
         let cluster_id = &self.settings.cluster_id;
         let (change, told): (_, Told) = match &request.verb {
             ControllerVerb::DescribeQuorum(body) => {
-                let response = ControllerReply::DescribeQuorum(self.quorum.describe(body, now));
+                let described =
+                    quorum::describe::in_version(self.quorum.describe(body, now), request.api_version);
+                let response = ControllerReply::DescribeQuorum(described);
                 self.effects.push(NodeEffect::Reply { id, response: Ok(response) });
                 return Ok(None);
             }

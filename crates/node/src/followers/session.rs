@@ -10,16 +10,16 @@
 
 use std::collections::BTreeSet;
 
-use broker::partition::Replica;
+use broker::partition::TopicIdPartition;
 
 /// What the leader knows, and what it is to be told.
 #[derive(Debug, Default)]
 pub(super) struct Session {
     id: i32,
     epoch: i32,
-    known: BTreeSet<Replica>,
-    to_name: BTreeSet<Replica>,
-    to_forget: BTreeSet<Replica>,
+    known: BTreeSet<TopicIdPartition>,
+    to_name: BTreeSet<TopicIdPartition>,
+    to_forget: BTreeSet<TopicIdPartition>,
 }
 
 /// What the next request says of the session.
@@ -27,20 +27,20 @@ pub(super) struct Session {
 pub(super) struct Next {
     pub(super) id: i32,
     pub(super) epoch: i32,
-    pub(super) named: Vec<Replica>,
-    pub(super) forgotten: Vec<Replica>,
+    pub(super) named: Vec<TopicIdPartition>,
+    pub(super) forgotten: Vec<TopicIdPartition>,
     /// More is to be named once the leader has forgotten these.
     pub(super) is_half: bool,
 }
 
 impl Session {
     /// The partition is new, or its log has moved.
-    pub(super) fn name(&mut self, replica: Replica) {
+    pub(super) fn name(&mut self, replica: TopicIdPartition) {
         self.to_name.insert(replica);
     }
 
     /// The partition is not fetched any more, or not now.
-    pub(super) fn forget(&mut self, replica: Replica) {
+    pub(super) fn forget(&mut self, replica: TopicIdPartition) {
         self.to_name.remove(&replica);
         if self.known.remove(&replica) {
             self.to_forget.insert(replica);
@@ -59,7 +59,7 @@ impl Session {
         if is_full {
             forgotten.clear();
         }
-        let named: Vec<Replica> = self.to_name.difference(&forgotten).copied().collect();
+        let named: Vec<TopicIdPartition> = self.to_name.difference(&forgotten).copied().collect();
         self.to_name.retain(|replica| forgotten.contains(replica));
         self.known.extend(named.iter().copied());
         let named = if is_full { self.known.iter().copied().collect() } else { named };
@@ -90,13 +90,14 @@ mod tests {
 
     use super::*;
 
-    fn replica(index: i32) -> Replica {
+    fn replica(index: i32) -> TopicIdPartition {
         (TopicId(Uuid::ZERO), PartitionIndex(index))
     }
 
     fn next(session: &mut Session) -> (i32, i32, Vec<i32>, Vec<i32>) {
         let next = session.next();
-        let indexes = |replicas: Vec<Replica>| replicas.into_iter().map(|(_, index)| index.0).collect();
+        let indexes =
+            |replicas: Vec<TopicIdPartition>| replicas.into_iter().map(|(_, index)| index.0).collect();
         (next.id, next.epoch, indexes(next.named), indexes(next.forgotten))
     }
 

@@ -19,7 +19,7 @@ use std::time::{Duration, Instant};
 use base::time::Now;
 use broker::broker::Broker;
 use broker::log_dirs::LogDirs;
-use broker::partition::{PartitionHandle, Replica};
+use broker::partition::{PartitionHandle, TopicIdPartition};
 use broker::shard::Op;
 use net::clock::SystemClock;
 use storage::clean::{
@@ -60,8 +60,8 @@ struct State {
     /// There may be a compacted log, and this is when to look next; `None` while there is none.
     look_at: Option<Instant>,
     rung: bool,
-    in_progress: HashSet<Replica>,
-    uncleanable: BTreeMap<Replica, PathBuf>,
+    in_progress: HashSet<TopicIdPartition>,
+    uncleanable: BTreeMap<TopicIdPartition, PathBuf>,
 }
 
 /// The running threads.
@@ -240,7 +240,8 @@ impl Cleaner {
         }
         if !state.uncleanable.is_empty() {
             // Partitions that are gone are forgotten.
-            let here: HashSet<Replica> = compacted.iter().map(|handle| handle.shared.replica()).collect();
+            let here: HashSet<TopicIdPartition> =
+                compacted.iter().map(|handle| handle.shared.replica()).collect();
             state.uncleanable.retain(|partition, _| here.contains(partition));
             self.metrics.set_uncleanable(state.uncleanable.values());
         }

@@ -4,8 +4,17 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
+use protocol::api::ApiKey;
+use protocol::messages::create_topics_request::{CreatableTopic, CreateTopicsRequest};
+use protocol::messages::create_topics_response::CreateTopicsResponse;
+use protocol::messages::delete_topics_request::DeleteTopicsRequest;
+use protocol::messages::delete_topics_response::DeleteTopicsResponse;
+use protocol::messages::metadata_request::MetadataRequest;
+use protocol::messages::metadata_response::MetadataResponse;
+
 use crate::cluster_page::{said, shell};
 use crate::node::{Node, free_port, refusal};
+use crate::wire::Connection;
 
 const CLUSTER_ID: &str = "AAAAAAAAAAAAAAAAAAAAAg";
 
@@ -117,6 +126,38 @@ fn a_controller_is_asked_and_configured_without_any_broker() {
     assert!(listed.ends_with(&format!("1          127.0.0.1 {port:<10} null       controller")), "{listed}");
     tool("kafka-configs", "--alter --broker 1 --add-config max.connections=77");
     assert!(tool("kafka-configs", "--describe --broker 1").contains("max.connections=77"));
+}
+
+#[test]
+fn a_broker_knows_what_was_done_through_it() {
+    let (folders, [first, port]) =
+        ([(); 2].map(|()| tempfile::tempdir().unwrap()), [(); 2].map(|()| free_port()));
+    let controller = format!("127.0.0.1:{first}");
+    let own = format!("process.roles=controller\nnode.id=1\nlisteners=CONTROLLER://{controller}");
+    let _controller = Node::run(command(folders[0].path(), &controller, &own), first);
+    let own = format!("process.roles=broker\nnode.id=2\nlisteners=PLAINTEXT://127.0.0.1:{port}");
+    let broker = Node::run(command(folders[1].path(), &controller, &own), port);
+    let mut connection = Connection::dial(&broker.address);
+    let listed = |connection: &mut Connection| {
+        let all = MetadataRequest { topics: None, ..Default::default() };
+        let answer: MetadataResponse = connection.ask(ApiKey::METADATA, 12, &all).unwrap();
+        answer.topics.into_iter().filter_map(|topic| topic.name).collect::<Vec<_>>()
+    };
+    for name in (0..10).map(|round| format!("topic{round}")) {
+        let topic = CreatableTopic {
+            name: name.clone(),
+            num_partitions: 3,
+            replication_factor: 1,
+            ..Default::default()
+        };
+        let create = CreateTopicsRequest { topics: vec![topic], timeout_ms: 30_000, ..Default::default() };
+        let _: CreateTopicsResponse = connection.ask(ApiKey::CREATE_TOPICS, 7, &create).unwrap();
+        assert_eq!(listed(&mut connection), [name.as_str()]);
+        let delete =
+            DeleteTopicsRequest { topic_names: vec![name], timeout_ms: 30_000, ..Default::default() };
+        let _: DeleteTopicsResponse = connection.ask(ApiKey::DELETE_TOPICS, 5, &delete).unwrap();
+        assert_eq!(listed(&mut connection), [""; 0]);
+    }
 }
 
 #[test]

@@ -14,7 +14,7 @@ use protocol::messages::incremental_alter_configs_response::{
 use super::preprocess::{self, Altered, Change, invalid};
 use super::{Outcome, keep_undecided, merged};
 use crate::broker::Broker;
-use crate::dispatch::Call;
+use crate::call::Call;
 use crate::loggers::BROKER_LOGGER;
 
 /// Takes up the request.

@@ -12,7 +12,7 @@ use protocol::messages::alter_configs_response::{AlterConfigsResourceResponse, A
 use super::preprocess::{self, Altered, Change, invalid};
 use super::{Outcome, keep_undecided, merged};
 use crate::broker::Broker;
-use crate::dispatch::Call;
+use crate::call::Call;
 
 /// Takes up the request.
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {

@@ -6,7 +6,7 @@
 use base::ids::{LeaderEpoch, Offset};
 use base::time::Now;
 use bytes::Bytes;
-use replication::acks::leader_share;
+use replication::acks::leader_end;
 use storage::error::Error;
 
 use super::Hosted;
@@ -132,7 +132,7 @@ impl Hosted {
     /// Tells whoever fetched, once the log is as it will say.
     pub(super) fn tell_follower(&mut self) {
         let ends = self.ends();
-        if leader_share(self.durability, ends.log_end, ends.durable_end) < ends.log_end {
+        if leader_end(self.durability, ends.log_end, ends.durable_end) < ends.log_end {
             return;
         }
         if let Some((followed, on_followed)) = self.followed.take() {

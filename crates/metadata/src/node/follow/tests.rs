@@ -19,7 +19,7 @@ use crate::testing::{Counting, Harness, endpoints, settings};
 /// A broker alone, on a disk of its own.
 struct Follower {
     disk: MemoryDisk,
-    node: ControllerNode,
+    node: MetadataReplica,
     /// What it took for changed, publication by publication.
     deltas: Vec<Delta>,
     /// The number of its last question.
@@ -39,9 +39,9 @@ fn follower_settings() -> NodeSettings {
     }
 }
 
-fn open(disk: &MemoryDisk, now: Now) -> ControllerNode {
+fn open(disk: &MemoryDisk, now: Now) -> MetadataReplica {
     let random = Box::new(Counting(500));
-    ControllerNode::open(disk.shared(), follower_settings(), now, random).expect("it may follow")
+    MetadataReplica::open(disk.shared(), follower_settings(), now, random).expect("it may follow")
 }
 
 impl Follower {

@@ -1,0 +1,229 @@
+//! One request on its way through a handler, and the ways in which it is answered: at once, by a controller, by a coordinator.
+//!
+//! Invariant: a call's ticket is answered once, or its connection closes.
+
+use std::sync::Arc;
+use std::task::Waker;
+
+use base::error_code::ErrorCode;
+use base::ids::{BrokerEpoch, NodeId};
+use base::time::Now;
+use base::uuid::Uuid;
+use groups::{Reply as GroupReply, Verb};
+use metadata::controller::{AllowAll, Client, ControllerReply, ControllerRequest, ControllerVerb, Principal};
+use net::permits::Permit;
+use net::session::Close;
+use protocol::api::ApiKey;
+use protocol::downgrade::downgrade;
+use protocol::request::encode_response_header;
+use protocol::{DecodeError, EncodeError, Message};
+use wire::output::Output;
+use wire::reader::Reader;
+
+use crate::apis::fetch::ParkedFetch;
+use crate::broker::Broker;
+use crate::context::RequestContext;
+use crate::controller::{Answer, Submission};
+use crate::replies::{Replies, Reply, Ticket, Tickets};
+use crate::shard::{Op, ShardOps, ShardQueue};
+
+/// One request on its way through a handler.
+pub struct Call<'a> {
+    /// The broker.
+    pub broker: &'a Arc<Broker>,
+    /// Where it came from.
+    pub context: RequestContext,
+    /// Its body, not read yet.
+    pub body: Reader,
+    /// The memory that its frame holds.
+    pub permit: Option<Permit>,
+    /// Its place among the connection's replies.
+    pub ticket: Ticket,
+    /// The places of all of the connection's requests.
+    pub tickets: &'a mut Tickets,
+    /// The connection's replies.
+    pub replies: &'a Arc<Replies>,
+    /// What the connection gathers for shards, and its parked fetch.
+    pub gathered: &'a mut Gathered,
+    /// When it was taken up.
+    pub now: Now,
+}
+
+/// What a connection has for others when it has read all its input.
+pub struct Gathered {
+    pub(crate) ops: ShardOps,
+    /// The broker that beats by this connection.
+    pub heard: Option<(NodeId, BrokerEpoch)>,
+    /// The fetch that waits for bytes or its time.
+    pub parked: Option<ParkedFetch>,
+    /// Wakes the connection.
+    pub waker: Waker,
+}
+
+impl Gathered {
+    /// Adds an op for a shard.
+    pub fn push(&mut self, shard: &Arc<ShardQueue>, op: Op) {
+        self.ops.push(shard, op);
+    }
+}
+
+impl Call<'_> {
+    /// Reads the body.
+    ///
+    /// # Errors
+    /// The bytes are no such request: the connection closes, as Kafka's does.
+    pub fn decode<M: Message>(&mut self) -> Result<M, Close> {
+        let header = &self.context.header;
+        M::decode(&mut self.body, header.api_version).map_err(|error| unreadable(header.api_key, &error))
+    }
+
+    /// Answers at once.
+    ///
+    /// # Errors
+    /// The response cannot be said in the request's version.
+    pub fn answer<M: Message>(&self, response: &M) -> Result<(), Close> {
+        let output = frame(&self.context, response)?;
+        self.replies.answer(self.ticket, Reply::Send(output));
+        Ok(())
+    }
+
+    /// Has the controller decide. `respond` makes a response of its answer, or gives back a reply that is to another verb:
+    /// then the connection closes.
+    pub fn decide<M: Message>(
+        &self,
+        verb: ControllerVerb,
+        respond: impl FnOnce(Answer) -> Result<M, ControllerReply> + Send + 'static,
+    ) {
+        self.ask_controller(verb, |context, answer| match respond(answer) {
+            Ok(response) => reply(context, &response),
+            Err(other) => Reply::Close(format!("{} was answered with {other:?}", context.header.api_key)),
+        });
+    }
+
+    /// Has the controller decide; `respond` makes a reply of its answer.
+    pub fn ask_controller(
+        &self,
+        verb: ControllerVerb,
+        respond: impl FnOnce(&RequestContext, Answer) -> Reply + Send + 'static,
+    ) {
+        self.ask_controller_in(self.context.header.api_version, verb, respond);
+    }
+
+    /// The same of a request that came in another one, in a version of its own.
+    pub(crate) fn ask_controller_in(
+        &self,
+        api_version: i16,
+        verb: ControllerVerb,
+        respond: impl FnOnce(&RequestContext, Answer) -> Reply + Send + 'static,
+    ) {
+        let (context, ticket, replies) = (self.context.clone(), self.ticket, self.replies.clone());
+        let connection = &self.context.connection;
+        let client = Client {
+            principal: Principal::anonymous(),
+            id: context.header.client_id.clone(),
+            address: connection.peer,
+        };
+        let request =
+            ControllerRequest { api_version, verb, access: Arc::new(AllowAll), client: Some(client) };
+        let on_reply = Box::new(move |answer| replies.answer(ticket, respond(&context, answer)));
+        // Who asks a controller means that one.
+        let submission = match connection.listener.is_controller {
+            true => Submission::Here(request, on_reply),
+            false => Submission::Active(request, on_reply),
+        };
+        self.broker.controller().push(submission);
+    }
+
+    /// Has the coordinator of a group decide. `respond` makes a response of its answer, or nothing of a reply that is to
+    /// another verb: then the connection closes.
+    pub fn coordinate<M: Message>(
+        &self,
+        group: &str,
+        verb: Verb,
+        respond: impl FnOnce(Result<GroupReply, ErrorCode>) -> Option<M> + Send + 'static,
+    ) {
+        let (context, ticket, replies) = (self.context.clone(), self.ticket, self.replies.clone());
+        let on_reply = Box::new(move |answer| {
+            let response = match respond(answer) {
+                Some(response) => reply(&context, &response),
+                None => Reply::Close(format!("{} got the answer to another api", context.header.api_key)),
+            };
+            replies.answer(ticket, response);
+        });
+        let client = self.client(&verb);
+        self.broker.groups().decide(&self.broker.surroundings(), group, client, verb, on_reply);
+    }
+
+    /// How this client knows an error: old versions have other names for some.
+    pub fn told(&self) -> impl Fn(ErrorCode) -> ErrorCode + Copy + Send + use<> {
+        let (api, version) = (self.context.header.api_key, self.context.header.api_version);
+        move |code| downgrade(api, version, code)
+    }
+
+    /// Answers when something elsewhere is done: `respond` makes the response of that.
+    pub fn answer_later<T: 'static, M: Message>(
+        &self,
+        respond: impl FnOnce(T) -> M + Send + 'static,
+    ) -> Box<dyn FnOnce(T) + Send> {
+        let (context, ticket, replies) = (self.context.clone(), self.ticket, self.replies.clone());
+        Box::new(move |result| replies.answer(ticket, reply(&context, &respond(result))))
+    }
+
+    /// Who asks, as coordinators of groups want to know it.
+    pub fn client(&self, verb: &Verb) -> groups::Client {
+        groups::Client {
+            id: self.context.header.client_id.clone().unwrap_or_default(),
+            host: self.context.connection.host.clone(),
+            api_version: self.context.header.api_version,
+            fresh_id: if verb.wants_fresh_id() { self.broker.fresh_id() } else { Uuid::ZERO },
+        }
+    }
+}
+
+/// The bytes are no such request.
+pub(crate) fn unreadable(key: ApiKey, error: &DecodeError) -> Close {
+    Close(format!("unreadable {key} request: {error}"))
+}
+
+/// A response as a frame, size included.
+///
+/// # Errors
+/// The response cannot be said in the request's version.
+pub fn frame<M: Message>(context: &RequestContext, response: &M) -> Result<Output, Close> {
+    frame_as(context, context.header.api_version, response)
+}
+
+/// A response as a frame in another version than the request's.
+///
+/// # Errors
+/// The response cannot be said in that version.
+pub fn frame_as<M: Message>(context: &RequestContext, version: i16, response: &M) -> Result<Output, Close> {
+    frame_of(context, version, |output| response.encode(version, output))
+}
+
+/// A response that `write` writes, as a frame.
+///
+/// # Errors
+/// Those of `write`.
+pub fn frame_of(
+    context: &RequestContext,
+    version: i16,
+    write: impl FnOnce(&mut Output) -> Result<(), EncodeError>,
+) -> Result<Output, Close> {
+    let header = &context.header;
+    let mut output = Output::with_capacity(128);
+    output.put_i32(0);
+    encode_response_header(header.api_key, version, header.correlation_id, &mut output);
+    write(&mut output).map_err(|error| Close(format!("unsayable {} response: {error}", header.api_key)))?;
+    let size = output.len() - 4;
+    output.patch_i32(0, i32::try_from(size).map_err(|_| Close(format!("a response of {size} bytes")))?);
+    Ok(output)
+}
+
+/// The reply of a response that is ready outside of a handler.
+pub fn reply<M: Message>(context: &RequestContext, response: &M) -> Reply {
+    match frame(context, response) {
+        Ok(output) => Reply::Send(output),
+        Err(Close(reason)) => Reply::Close(reason),
+    }
+}

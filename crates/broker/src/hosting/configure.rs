@@ -1,0 +1,71 @@
+//! What the configs and the metadata mean for a hosted partition: how its log is kept, and who leads it.
+//!
+//! Invariant: this process leads nothing before the metadata knows it.
+
+use std::sync::Arc;
+
+use base::config::{BrokerConfig, Layers, Properties};
+use metadata::delta::Delta;
+use metadata::image::{Image, Partition, Topic};
+
+use super::{Governed, Hosting};
+use crate::configs::texts;
+use crate::partition::{PartitionShared, Role, Standing};
+use crate::shard::Op;
+use crate::topic_config::log_config;
+
+impl Hosting {
+    /// Configs of this broker, or of all brokers, were set: they count from now on, for topics too.
+    pub(super) fn follow_broker_configs(&self, image: &Image, delta: &Delta) {
+        let of_topics = |layers: Arc<Layers>, config: Arc<BrokerConfig>| {
+            (layers.topic_config(&Properties::new()), config.producer_id_expiration_ms)
+        };
+        let (layers, config) = (self.broker.layers(), self.broker.config());
+        if self.broker.follow_configs(image, delta)
+            && of_topics(layers, config) != of_topics(self.broker.layers(), self.broker.config())
+        {
+            image.topics().for_each(|topic| self.configure(image, topic));
+        }
+    }
+
+    pub(super) fn configure(&self, image: &Image, topic: &Topic) {
+        let config = self.governed(image, topic);
+        for (index, partition) in &topic.partitions {
+            if let Some(handle) = self.broker.hosted(topic.id, *index) {
+                let standing = self.standing(&handle.shared, partition, config.min_in_sync);
+                let configure = Op::Configure(handle.slot, config.log.clone());
+                handle.shard.submit(&mut vec![configure, Op::Stand(handle.slot, standing)]);
+            }
+        }
+    }
+
+    /// What this node is to a partition from now on: who asks hears it at once, its shard before anything that comes after.
+    pub(super) fn standing(
+        &self,
+        shared: &PartitionShared,
+        partition: &Partition,
+        min_in_sync: i32,
+    ) -> Standing {
+        let standing = self.standing_of(partition, min_in_sync);
+        shared.set_standing(&standing);
+        standing
+    }
+
+    pub(super) fn standing_of(&self, partition: &Partition, min_in_sync: i32) -> Standing {
+        let standing = Standing::of(partition, self.broker.node(), min_in_sync);
+        let role = if self.is_member { standing.role } else { Role::Follower };
+        Standing { role, ..standing }
+    }
+
+    pub(super) fn governed(&self, image: &Image, topic: &Topic) -> Governed {
+        let overrides = texts(&image.topic_config(&topic.name));
+        let config = self.broker.layers().topic_config(&overrides).or_else(|error| {
+            // The controller checks before it writes; another version's controller may know values that this does not.
+            tracing::error!(topic = %topic.name, %error, "the topic's configs are not understood; defaults apply");
+            self.broker.layers().topic_config(&Properties::new())
+        });
+        let config = config.expect("the node's own configs were checked");
+        let log = Arc::new(log_config(&config, &self.broker.config()));
+        Governed { log, min_in_sync: config.min_insync_replicas }
+    }
+}

@@ -1,0 +1,68 @@
+//! Logs that were found at the start: the first publication says whose each is.
+//!
+//! Invariant: after it each of them is hosted or set aside.
+
+use base::time::Now;
+use metadata::image::Topic;
+use storage::directory::{DirKind, TopicPartition};
+use storage::log::Log;
+
+use super::{Hosting, NewPartition};
+
+impl Hosting {
+    /// Takes a log that was found at the start. The first publication says whose it is.
+    pub fn found(&mut self, log: Box<Log>) {
+        self.found.entry(log.topic_partition().clone()).or_default().push(log);
+    }
+
+    /// Whether logs that were found wait to be claimed. Until then only the checkpoints know where they begin, and must not
+    /// be replaced.
+    pub fn has_unclaimed(&self) -> bool {
+        !self.found.is_empty()
+    }
+
+    /// A log found at the start, if it is of this very topic and not of an earlier one of the same name.
+    ///
+    /// Two are there when a crash came while a replica was moved to another directory: the moved one has all that the other
+    /// has, and whatever was appended later stands in one of them alone.
+    pub(super) fn take_found(&mut self, name: &TopicPartition, topic: &Topic, now: Now) -> Option<Log> {
+        let found = self.found.remove(name)?;
+        let of_topic = |log: &Log| log.topic_id().is_none_or(|id| id == topic.id);
+        let (mut own, strays): (Vec<_>, Vec<_>) = found.into_iter().partition(|log| of_topic(log));
+        for stray in strays {
+            tracing::warn!(partition = %name, "a log of an earlier topic of this name is set aside");
+            self.set_aside(name, &stray.reader(), DirKind::Stray, now);
+        }
+        let assigned =
+            topic.partition(name.partition).and_then(|partition| partition.directory(self.broker.node()));
+        let is_assigned =
+            |log: &Log| self.dir_of(&log.dir()).and_then(|dir| self.dirs[dir].state.id()) == assigned;
+        own.sort_by_key(|log| (log.ends().log_end, is_assigned(log)));
+        let newest = own.pop();
+        for older in own {
+            tracing::warn!(partition = %name, dir = %older.dir().display(), "set aside: the replica was moved");
+            self.set_aside(name, &older.reader(), DirKind::Deleted, now);
+        }
+        newest.map(|log| *log)
+    }
+
+    pub(super) fn adopt_found(&mut self, mut log: Log, new: NewPartition<'_>) {
+        log.update_config(new.config.log.clone());
+        if let Err(error) = log.assign_topic_id(new.topic.id) {
+            // It is offline from here on, and says so to whoever writes.
+            tracing::error!(partition = %log.topic_partition(), %error, "its topic's id cannot be noted");
+            self.dirs[new.dir].state.observe(&error);
+        }
+        self.adopt(log, new);
+    }
+
+    /// Logs that were found and belong to nothing: after the first publication none is left.
+    pub(super) fn set_strays_aside(&mut self, now: Now) {
+        for (name, logs) in std::mem::take(&mut self.found) {
+            for log in logs {
+                tracing::warn!(partition = %name, "a log of no topic of this cluster is set aside");
+                self.set_aside(&name, &log.reader(), DirKind::Stray, now);
+            }
+        }
+    }
+}

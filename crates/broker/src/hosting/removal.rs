@@ -1,0 +1,85 @@
+//! Logs that leave this node: let go, set aside at once, removed later.
+//!
+//! Invariant: the checkpoints forget a log before another one of its name is made.
+
+use std::path::PathBuf;
+
+use base::ids::PartitionIndex;
+use base::time::Now;
+use base::uuid::Uuid;
+use metadata::image::Topic;
+use storage::directory::{DirKind, TopicPartition};
+use storage::disk::remove_dir_with_files;
+use storage::read::LogReader;
+
+use super::Hosting;
+use crate::broker::Broker;
+use crate::shard::Op;
+
+impl Hosting {
+    pub(super) fn unhost(&mut self, topic: &Topic, now: Now) {
+        topic.partitions.keys().for_each(|index| self.unhost_partition(topic, *index, now));
+    }
+
+    pub(super) fn unhost_partition(&mut self, topic: &Topic, index: PartitionIndex, now: Now) {
+        let Some(handle) = self.broker.remove_partition(topic.id, index) else { return };
+        let name = TopicPartition::new(topic.name.as_ref(), index.0);
+        if let Some(dir) = self.dir_of(&handle.shared.reader().dir()) {
+            self.dirs[dir].partitions -= 1;
+        }
+        self.cancel_move(&handle, now);
+        self.assignments.forget(&handle);
+        self.set_aside(&name, handle.shared.reader(), DirKind::Deleted, now);
+        let (shard, slot) = (handle.shard.clone(), handle.slot);
+        handle.shard.submit_one(Op::Release(
+            slot,
+            Box::new(move |log| {
+                drop(log);
+                shard.vacate(slot);
+            }),
+        ));
+    }
+
+    /// Gives a partition's directory a name under which it is never opened again, at once: a new topic may take the old
+    /// name while appends that were under way still end in the old files. What was deleted is removed later; a stray log stays
+    /// for whoever knows what it is.
+    pub(super) fn set_aside(&mut self, name: &TopicPartition, reader: &LogReader, kind: DirKind, now: Now) {
+        if self.dir_of(&reader.dir()).is_some_and(|dir| !self.dirs[dir].state.is_online()) {
+            // When the directory is back, the next start finds that it belongs to nothing.
+            return;
+        }
+        let unique = Uuid::from_u128((self.random)());
+        let path = reader.dir().with_file_name(name.renamed_dir(kind, unique));
+        if let Err(error) = reader.rename_dir(&path) {
+            tracing::error!(partition = %name, %error, "the partition cannot be set aside");
+            return self.observe(&path, &error);
+        }
+        if kind == DirKind::Deleted {
+            self.remove_later(path, now);
+        }
+        self.forgotten = true;
+    }
+
+    pub(super) fn forget(&mut self, write_checkpoints: &impl Fn(&Broker)) {
+        if std::mem::take(&mut self.forgotten) {
+            write_checkpoints(&self.broker);
+        }
+    }
+
+    pub(super) fn remove_later(&mut self, path: PathBuf, now: Now) {
+        let delay_ms = self.broker.config().log_segment_delete_delay_ms;
+        let due = now.mono.plus_ms(delay_ms);
+        let place = self.removals.partition_point(|(at, _)| *at <= due);
+        self.removals.insert(place, (due, path));
+    }
+
+    pub(super) fn remove_set_aside(&mut self, now: Now) {
+        let due = self.removals.partition_point(|(at, _)| *at <= now.mono);
+        for (_, path) in self.removals.drain(..due).collect::<Vec<_>>() {
+            if let Err(error) = remove_dir_with_files(&*self.disk, &path) {
+                tracing::error!(%error, "a deleted partition's files stay");
+                self.observe(&path, &error);
+            }
+        }
+    }
+}
