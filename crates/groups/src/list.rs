@@ -3,6 +3,7 @@
 use protocol::messages::list_groups_request::ListGroupsRequest;
 use protocol::messages::list_groups_response::ListedGroup;
 
+use crate::assign::order::in_timeline;
 use crate::coordinator::GroupCoordinator;
 use crate::state::Groups;
 
@@ -59,7 +60,7 @@ impl GroupType {
     }
 }
 
-/// The groups of a partition that a ListGroups asks for. `groups` is the committed state.
+/// The groups of a partition that a ListGroups asks for, in Apache Kafka's order. `groups` is the committed state.
 pub fn list(
     coordinator: &GroupCoordinator,
     groups: &Groups,
@@ -80,7 +81,7 @@ pub fn list(
         };
         is_one(&request.states_filter, state.name()) && is_one(&request.types_filter, group_type.name())
     };
-    classic
+    let mut listed: Vec<_> = classic
         .chain(consumer)
         .filter(|(_, _, state, group_type)| is_wanted(*state, *group_type))
         .map(|(id, protocol_type, state, group_type)| ListedGroup {
@@ -89,5 +90,7 @@ pub fn list(
             group_state: state.name().to_owned(),
             group_type: group_type.name().to_owned(),
         })
-        .collect()
+        .collect();
+    listed.sort_by_cached_key(|group| in_timeline(&group.group_id));
+    listed
 }

@@ -17,10 +17,14 @@ pub(crate) fn sort_members<T>(members: &mut [T], id: impl Fn(&T) -> &str, is_new
     let buckets = buckets_one_by_one(members.len());
     members.sort_by_cached_key(|member| {
         let id = id(member);
-        // Of one bucket, the first to come is the first to go. They came out of a table of another kind, which has them in
-        // the order of this product.
-        (bucket(id, buckets), is_new(member), i64::from(java_hash(id)).wrapping_mul(GOLDEN) as u64)
+        // Of one bucket, the first to come is the first to go. They came out of a timeline table.
+        (bucket(id, buckets), is_new(member), in_timeline(id))
     });
+}
+
+/// The place of a key in the timeline tables in which Apache Kafka keeps groups and members, whatever their size.
+pub(crate) fn in_timeline(key: &str) -> u64 {
+    i64::from(java_hash(key)).wrapping_mul(GOLDEN) as u64
 }
 
 /// Puts partitions of one topic in the order of a set that was made of them at once.

@@ -20,10 +20,18 @@ fn groups_are_listed_by_state_and_type() {
     let check = |states: &[&str], types: &[&str], expect: &[&str]| {
         assert_eq!(scene.list(states, types), expect.join(", "), "{states:?} {types:?}");
     };
-    check(&[], &[], &[a, b, c, d]);
+    check(&[], &[], &[c, b, d, a]);
     check(&["Stable"], &[], &[a]);
-    check(&[" stable ", "COMPLETINGREBALANCE"], &[], &[a, b]);
+    check(&[" stable ", "COMPLETINGREBALANCE"], &[], &[b, a]);
     check(&["Empty"], &["Classic"], &[c, d]);
     check(&[], &["consumer", "share"], &[]);
     check(&["nonsense"], &[], &[]);
+}
+
+#[test]
+fn groups_are_listed_in_the_order_of_apache_kafka() {
+    let mut scene = Scene::new(&[]);
+    scene.step("one commits group=grp-1");
+    scene.step("two commits group=grp-4");
+    assert_eq!(scene.list(&[], &[]), "grp-4 \"\" Empty classic, grp-1 \"\" Empty classic");
 }
