@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 # What may stand before and behind the part of a line that differs.
 BEFORE = re.compile(r"(=> | = |: |\| |\bif |\breturn |^)")
-BEHIND = (" else { return };", " {", ";", ",", "")
+BEHIND = (" else { return };", " else { return true };", " => {", " =>", " {", ";", ",", "")
 
 
 class Breakage(NamedTuple):
@@ -49,6 +49,9 @@ def switched(breakage: Breakage) -> str:
     """The line with both of its forms."""
     line, instead = breakage.line, breakage.instead
     behind = next(end for end in BEHIND if line.endswith(end))
+    if re.search(r"= \w+\.filter\(\|.*\);$", line):
+        # Two closures are of two types: the switch stands inside of one.
+        behind = ");"
     line, instead = line.removesuffix(behind), instead.removesuffix(behind)
     common = 0
     while common < min(len(line), len(instead)) and line[common] == instead[common]:

@@ -11,6 +11,7 @@
 
 mod check;
 mod client;
+pub mod groups;
 mod ledger;
 mod machine;
 mod operator;
@@ -64,6 +65,7 @@ pub struct World {
     transactors: Vec<Transactor>,
     /// Reads what they commit.
     reader: Option<CommittedReader>,
+    groups: Option<groups::Clients>,
     ledger: Ledger,
     promises: Promises,
     transcript: Transcript,
@@ -266,6 +268,7 @@ impl World {
             writers,
             transactors,
             reader,
+            groups: None,
             ledger: Ledger::default(),
             promises: Promises::default(),
             transcript: Transcript::new(options.trace),
@@ -360,6 +363,8 @@ impl World {
         ready.extend(transactors.map(|(index, _)| (index, Turn::Transactor)));
         let reader = self.reader.iter().filter(|reader| reader.is_ready(&self.machines, now));
         ready.extend(reader.map(|_| (0, Turn::Reader)));
+        let members = self.groups.iter().filter(|groups| groups.is_ready(&self.machines, now));
+        ready.extend(members.map(|_| (0, Turn::Members)));
         if ready.is_empty() {
             return self.pass_time();
         }
@@ -383,6 +388,9 @@ impl World {
         if let (Turn::Reader, Some(reader)) = (turn, &mut self.reader) {
             return reader.step(&mut self.machines, &mut self.ledger, now);
         }
+        if turn == Turn::Members {
+            return self.with_groups(groups::Clients::step);
+        }
         let turned = Machine::turn(&mut self.machines, place, turn, &self.ways, &mut self.random, now);
         turned.map_err(|what| Violation { check: "no node halts", what: format!("m{place}: {what}") })?;
         if turn == Turn::Metadata
@@ -392,7 +400,17 @@ impl World {
             self.counts.images += 1;
             self.promises.news().iter().for_each(|line| self.transcript.line(format_args!("{line}")));
         }
-        Ok(())
+        self.with_groups(|groups, cluster| groups.after(place, turn, cluster))
+    }
+
+    fn with_groups(
+        &mut self,
+        act: impl FnOnce(&mut groups::Clients, &mut groups::Cluster<'_>) -> Result<(), Violation>,
+    ) -> Result<(), Violation> {
+        let Self { groups: Some(groups), machines, operator, transcript, clock, .. } = self else {
+            return Ok(());
+        };
+        act(groups, &mut groups::Cluster { machines, operator, transcript, now: clock.now() })
     }
 
     fn pass_time(&mut self) -> Result<(), Violation> {
@@ -401,7 +419,10 @@ impl World {
         let writers = self.writers.iter().filter_map(|writer| writer.next_timeout());
         let transactors = self.transactors.iter().filter_map(Transactor::next_timeout);
         let reader = self.reader.iter().filter_map(CommittedReader::next_timeout);
-        let clients = writers.chain(transactors).chain(reader);
+        let clients = writers
+            .chain(transactors)
+            .chain(reader)
+            .chain(self.groups.iter().map(groups::Clients::next_timeout));
         let Some(next) = machines.chain(clients).chain(self.ways.next_opening(now)).min() else {
             return Err(Violation {
                 check: "everybody served",
@@ -423,6 +444,7 @@ impl World {
         }
         self.writers.iter_mut().for_each(Writer::wind_down);
         self.transactors.iter_mut().for_each(Transactor::wind_down);
+        self.groups.iter_mut().for_each(groups::Clients::wind_down);
         let last = self.counts.steps + ENDING_STEPS;
         while let Some(who) = self.waits_for() {
             if self.counts.steps == last {
@@ -439,7 +461,8 @@ impl World {
     }
 
     fn waits_for(&mut self) -> Option<String> {
-        if let Some(who) = self.transactors.iter().find_map(Transactor::waits_for) {
+        let groups = self.groups.as_ref().and_then(groups::Clients::waits_for);
+        if let Some(who) = groups.or_else(|| self.transactors.iter().find_map(Transactor::waits_for)) {
             return Some(who);
         }
         if let Some(place) = self.machines.iter().position(|machine| !machine.is_serving()) {

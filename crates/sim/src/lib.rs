@@ -14,7 +14,6 @@ pub mod clock;
 pub mod cluster;
 pub mod content;
 pub mod event;
-pub mod groups;
 pub mod ledger;
 pub mod network;
 pub mod node;
@@ -24,3 +23,5 @@ pub mod record;
 pub mod run;
 pub mod transcript;
 pub mod world;
+
+pub use cluster::groups;

@@ -4,8 +4,8 @@
 //! sim --seed 7 --trace                     one run, every line
 //! sim --seed 7                             one run, the last lines if it found something
 //! sim --seeds 0..2000 --mode durable       many, and a summary
-//! sim --seeds 0..20000 --world groups      the same of groups and their coordinator
 //! sim --seeds 0..10000 --world cluster     the same of a controller and three to five brokers
+//! sim --seeds 0..5000 --world groups       the same with members of groups
 //! sim --seeds 0..10000 --world transactions   the same with transactions
 //! sim --seeds 0..20000 --world controllers    the same with three or five controllers, which come and go
 //! ```
@@ -18,7 +18,7 @@ use sim::plan::{Mode, Options};
 use sim::run::{Outcome, Run, run_in};
 use tracing_subscriber::filter::LevelFilter;
 
-/// Runs whole nodes, or groups, from seeds.
+/// Runs whole nodes from seeds.
 #[derive(Debug, Parser)]
 #[command(name = "sim", version)]
 struct Arguments {
@@ -50,7 +50,7 @@ struct Arguments {
 enum WorldArgument {
     /// A whole node with producers and consumers, and its disk.
     Nodes,
-    /// A coordinator of groups with their members, and the partition that remembers them.
+    /// A cluster whose clients are members of groups.
     Groups,
     /// A controller and brokers on machines of their own, and the ways between them.
     Cluster,

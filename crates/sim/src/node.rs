@@ -18,7 +18,7 @@ mod wake;
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use base::ids::{PartitionIndex, TopicId};
+use base::ids::{Offset, PartitionIndex, TopicId};
 use base::time::{MonoTime, Now};
 use broker::broker::Broker;
 use broker::log_dirs::LogDirs;
@@ -36,7 +36,7 @@ use crate::network::ConnectionId;
 
 use connections::Connections;
 use coordinators::Coordinating;
-use groups::GroupCoordinator;
+use groups::{GroupCoordinator, Groups};
 use shards::Shards;
 pub use stop::Stopped;
 use transactions::TransactionCoordinator;
@@ -177,6 +177,21 @@ impl Node {
     /// The metadata that it knows.
     pub fn image(&self) -> Arc<Image> {
         self.broker.image()
+    }
+
+    /// How many logs its coordinators of groups have read.
+    pub fn group_loads(&self) -> u64 {
+        self.groups.loads
+    }
+
+    /// What the first of them took for committed in its last run, and below which offset.
+    pub fn committed_groups(&self) -> Option<&(Offset, Groups)> {
+        self.groups.committed.as_ref()
+    }
+
+    /// A partition, if it is here.
+    pub fn hosted(&self, topic: &str, index: PartitionIndex) -> Option<PartitionHandle> {
+        self.broker.hosted(self.image().topic_by_name(topic)?.id, index)
     }
 
     /// Where every log ends, and up to where it is committed.

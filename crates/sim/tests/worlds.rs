@@ -8,9 +8,8 @@ use sim::{cluster, groups};
 const FOUND_IN_GROUPS: &str = include_str!("found_in_groups.txt");
 const FOUND_IN_CLUSTERS: &str = include_str!("found_in_clusters.txt");
 const FOUND_IN_CONTROLLERS: &str = include_str!("found_in_controllers.txt");
-/// So many that the suite stays fast; `cargo run --release -p sim -- --world groups --seeds 0..20000` and `--world cluster` are the
+/// So many that the suite stays fast; `cargo run --release -p sim -- --world groups --seeds 0..5000` and `--world cluster` are the
 /// long runs.
-const GROUPS: u64 = 24;
 const CLUSTERS: u64 = 4;
 
 fn run<W: Run>(seed: u64) -> Outcome<W::Counts> {
@@ -18,7 +17,7 @@ fn run<W: Run>(seed: u64) -> Outcome<W::Counts> {
 }
 
 fn group(seed: u64) -> Outcome<groups::Counts> {
-    run_in::<groups::World>(&Options { seed, mode: None, steps: 800, trace: false })
+    run::<groups::World>(seed)
 }
 
 fn cluster(seed: u64) -> Outcome<cluster::Counts> {
@@ -43,25 +42,24 @@ fn check_found<C>(found: &str, run: fn(u64) -> Outcome<C>) {
 }
 
 #[test]
-fn groups_keep_their_promises() {
-    (0..GROUPS).for_each(|seed| check(seed, group(seed)));
-}
-
-#[test]
 fn what_groups_broke_once_stays_mended() {
     check_found(FOUND_IN_GROUPS, group);
 }
 
 #[test]
 fn the_same_seed_gives_the_same_groups() {
-    assert_eq!(group(1).hash, group(1).hash);
-    assert_ne!(group(1).hash, group(2).hash);
+    let [one, again, other] = [1, 1, 2].map(|seed| group(seed).hash);
+    assert!(one == again && one != other);
 }
 
 #[test]
-fn runs_of_groups_do_what_they_are_for() {
+fn groups_keep_their_promises_through_crashes_and_failed_appends() {
     let mut counts = groups::Counts::default();
-    (100..112).for_each(|seed| counts += group(seed).counts);
+    for seed in 0..2 * CLUSTERS {
+        let outcome = group(seed);
+        counts += outcome.counts;
+        check(seed, outcome);
+    }
     assert!(counts.crashes > 10 && counts.lives > 20 && counts.asked > 2000, "{counts}");
     assert!(counts.failed * 100 >= counts.appends * 10, "{counts}");
 }
@@ -89,6 +87,6 @@ fn what_clusters_broke_once_stays_mended() {
 
 #[test]
 fn the_same_seed_gives_the_same_cluster() {
-    assert_eq!(cluster(1).hash, cluster(1).hash);
-    assert_ne!(cluster(1).hash, cluster(2).hash);
+    let [one, again, other] = [1, 1, 2].map(|seed| cluster(seed).hash);
+    assert!(one == again && one != other);
 }

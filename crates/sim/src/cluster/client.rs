@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use base::error_code::ErrorCode;
 use base::ids::TopicId;
 use base::time::{MonoTime, Now};
-use protocol::Message;
+use bytes::Bytes;
 use protocol::api::ApiKey;
 use protocol::messages::create_topics_request::{CreatableTopic, CreateTopicsRequest};
 use protocol::messages::create_topics_response::CreateTopicsResponse;
@@ -16,7 +16,8 @@ use protocol::messages::metadata_request::MetadataRequest;
 use protocol::messages::metadata_response::MetadataResponse;
 use protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use protocol::messages::produce_response::ProduceResponse;
-use protocol::request::{RequestHeader, decode_response_header};
+use protocol::request::{Request, RequestHeader, decode_response_header};
+use protocol::{EncodeError, Message};
 use wire::builder::BatchBuilder;
 use wire::compress::Compression;
 use wire::output::Output;
@@ -228,12 +229,25 @@ fn produce(topic: TopicId, index: i32, record: RecordId, acks: i16, now: Now) ->
     ProduceRequest { acks, timeout_ms: 30_000, topic_data: vec![topic], ..ProduceRequest::default() }
 }
 
-pub(super) fn frame<M: Message>((api_key, api_version): (ApiKey, i16), request: &M) -> bytes::Bytes {
+pub(super) fn frame<M: Message>(api: (ApiKey, i16), request: &M) -> Bytes {
+    framed("writer", api, |output| request.encode(api.1, output))
+}
+
+/// The same of a client with a name.
+pub(super) fn frame_from(client: &str, version: i16, request: &Request) -> Bytes {
+    framed(client, (request.api_key(), version), |output| request.encode(version, output))
+}
+
+fn framed(
+    client: &str,
+    (api_key, api_version): (ApiKey, i16),
+    body: impl FnOnce(&mut Output) -> Result<(), EncodeError>,
+) -> Bytes {
     let header =
-        RequestHeader { api_key, api_version, correlation_id: 1, client_id: Some("writer".to_owned()) };
+        RequestHeader { api_key, api_version, correlation_id: 1, client_id: Some(client.to_owned()) };
     let mut output = Output::new();
     header.encode(&mut output).expect("the name is short");
-    request.encode(api_version, &mut output).expect("the version can say it");
+    body(&mut output).expect("the version can say it");
     output.to_bytes().expect("a request is in memory")
 }
 

@@ -48,6 +48,8 @@ pub(super) enum Turn {
     Transactor,
     /// A reader of committed records, likewise.
     Reader,
+    /// The members of groups and their admins, likewise.
+    Members,
 }
 
 /// A machine.
@@ -121,6 +123,10 @@ impl Machine {
     pub(super) fn any_broker(machines: &[Self], random: &mut Random) -> usize {
         let brokers = machines.iter().filter(|machine| !machine.is_controller).count();
         1 + random.below(brokers as u64) as usize
+    }
+
+    pub(super) fn node(&self) -> Option<&Node> {
+        self.node.as_ref()
     }
 
     pub(super) fn is_up(&self) -> bool {
@@ -269,7 +275,7 @@ impl Machine {
             Turn::Metadata => node.run_metadata(own)?,
             Turn::MetadataSync => node.run_metadata_sync(own)?,
             Turn::Groups => node.run_coordinators(own),
-            Turn::Peer(_) | Turn::Writer | Turn::Transactor | Turn::Reader => {
+            Turn::Peer(_) | Turn::Writer | Turn::Transactor | Turn::Reader | Turn::Members => {
                 unreachable!("none of them is a node's")
             }
         }
@@ -283,6 +289,16 @@ impl Machine {
             link: None,
         }));
         Ok(())
+    }
+
+    /// Lets its node do all that it can for one connection.
+    pub(super) fn serve(&mut self, id: ConnectionId, random: &mut Random, now: Now) {
+        let own = self.clock(now);
+        let Some(node) = &mut self.node else { return };
+        while node.busy_connections(&self.network, own).contains(&id) {
+            node.serve(id, &mut self.network, random, own);
+            self.seen = None;
+        }
     }
 
     /// What a machine's connection task does for a peer: dial, send, take answers.

@@ -15,11 +15,12 @@ use protocol::messages::alter_partition_reassignments_response::AlterPartitionRe
 use protocol::messages::elect_leaders_request::ElectLeadersRequest;
 use protocol::messages::remove_raft_voter_request::RemoveRaftVoterRequest;
 use protocol::messages::remove_raft_voter_response::RemoveRaftVoterResponse;
+use protocol::request::Request;
 use quorum::Endpoint;
 use wire::reader::Reader;
 
 use super::Counts;
-use super::client::{frame, read};
+use super::client::{frame, frame_from, read};
 use super::machine::Machine;
 use super::plan::{Plan, voter};
 use crate::network::ConnectionId;
@@ -29,7 +30,7 @@ const REASSIGN: (ApiKey, i16) = (ApiKey::ALTER_PARTITION_REASSIGNMENTS, 0);
 const ELECT: (ApiKey, i16) = (ApiKey::ELECT_LEADERS, 2);
 const ADD_VOTER: (ApiKey, i16) = (ApiKey::ADD_RAFT_VOTER, 0);
 const REMOVE_VOTER: (ApiKey, i16) = (ApiKey::REMOVE_RAFT_VOTER, 0);
-const TIMEOUT_MS: i32 = 5_000;
+pub(super) const TIMEOUT_MS: i32 = 5_000;
 
 /// The operator. It does not wait for one change before it asks for the next.
 pub(super) struct Operator {
@@ -39,10 +40,21 @@ pub(super) struct Operator {
 }
 
 /// A request, and the same in words.
-struct Order {
+pub(super) struct Order {
     api: (ApiKey, i16),
     frame: Bytes,
     words: String,
+}
+
+impl Order {
+    /// Asked under the one name that may write into internal topics.
+    pub(super) fn new(request: &Request, version: i16, words: String) -> Self {
+        Self {
+            api: (request.api_key(), version),
+            frame: frame_from("__admin_client", version, request),
+            words,
+        }
+    }
 }
 
 impl Operator {
@@ -65,6 +77,11 @@ impl Operator {
         } else {
             self.reassign(plan, &*machines[to].image()?)?
         };
+        self.send(order, to, machines)
+    }
+
+    /// Asks a broker, if it listens; says for what.
+    pub(super) fn send(&mut self, order: Order, to: usize, machines: &mut [Machine]) -> Option<String> {
         let connection = machines[to].network.connect()?;
         machines[to].network.send(connection, order.frame);
         self.asked.push((to, connection, order.api));

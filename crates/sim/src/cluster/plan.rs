@@ -37,6 +37,8 @@ pub(super) struct Plan {
     pub(super) has_dynamic_voters: bool,
     /// An operator asks for a change about every so many steps.
     pub(super) change_every: Option<u64>,
+    /// Of all nodes, instead of the usual ones.
+    pub(super) configs: Vec<(String, String)>,
 }
 
 impl Plan {
@@ -56,6 +58,7 @@ impl Plan {
             controllers: 1,
             has_dynamic_voters: false,
             change_every: *random.pick(&[None, Some(100), Some(500)]),
+            configs: Vec::new(),
         }
     }
 
@@ -119,7 +122,11 @@ impl Plan {
             ("metadata.log.max.record.bytes.between.snapshots", self.snapshot_bytes.to_string()),
             ("metadata.max.retention.bytes", (self.snapshot_bytes * 4).to_string()),
         ];
-        own.into_iter().chain(all).map(|(name, value)| (name.to_owned(), value)).collect()
+        own.into_iter()
+            .chain(all)
+            .map(|(name, value)| (name.to_owned(), value))
+            .chain(self.configs.clone())
+            .collect()
     }
 }
 

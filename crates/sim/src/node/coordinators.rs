@@ -1,9 +1,11 @@
 //! The coordinators of an internal topic: their logs are read in the same step in which that is asked for.
 
 use std::sync::Arc;
+use std::sync::mpsc::channel;
 
+use base::ids::{Offset, PartitionIndex};
 use base::time::{MonoTime, Now};
-use broker::coordinator::{CoordinatorQueue, CoordinatorSettings, Coordinators, Logged};
+use broker::coordinator::{CoordinatorQueue, CoordinatorSettings, Coordinators, Event, Logged, Look};
 use broker::queue::Queue;
 
 use super::Flag;
@@ -12,13 +14,23 @@ pub(super) struct Coordinating<M: Logged> {
     coordinators: Coordinators<M>,
     queue: Arc<CoordinatorQueue<M>>,
     woken: Flag,
+    /// How many logs were read.
+    pub(super) loads: u64,
+    /// What the coordinator of the first partition took for committed in the last run, and below which offset.
+    pub(super) committed: Option<(Offset, M::Hard)>,
 }
 
 impl<M: Logged> Coordinating<M> {
     pub(super) fn new(settings: CoordinatorSettings) -> Self {
         let woken = Flag::default();
         let queue = Arc::new(Queue::new(woken.waker()));
-        Self { coordinators: Coordinators::new(queue.clone(), settings), queue, woken }
+        Self {
+            coordinators: Coordinators::new(queue.clone(), settings),
+            queue,
+            woken,
+            loads: 0,
+            committed: None,
+        }
     }
 
     /// The way to them.
@@ -38,7 +50,14 @@ impl<M: Logged> Coordinating<M> {
         self.woken.take();
         let (mut events, mut loads) = (Vec::new(), Vec::new());
         self.queue.drain(&mut events);
+        let (tell, told) = channel();
+        let look: Look<M> = Box::new(move |shard| {
+            _ = tell.send(shard.ok().map(|shard| (shard.committed_end(), shard.committed().clone())));
+        });
+        events.push(Event::Look(PartitionIndex(0), look));
         self.coordinators.run(&mut events, now, &mut loads);
+        self.committed = told.try_recv().expect("a look is answered at once");
+        self.loads += loads.len() as u64;
         for load in loads {
             load.run();
         }

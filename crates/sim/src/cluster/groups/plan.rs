@@ -1,7 +1,8 @@
-//! What a seed decides before a run of groups begins: who is there, how far the followers are, what goes wrong and how often.
+//! What a seed decides before a run of groups begins: who is there, what goes wrong and how often.
 //!
 //! As in [`crate::plan`], runs differ in kind: what every run does a little of, none does enough of.
 
+use crate::cluster;
 use crate::random::Random;
 
 /// The protocol that the members of a group speak.
@@ -22,30 +23,46 @@ pub(super) struct Plan {
     /// Of so many members in four another process takes the place of the last one (KIP-345).
     pub(super) statics: u64,
     pub(super) admins: usize,
-    /// So many appends in a hundred fail.
-    pub(super) failing: u64,
-    /// They do so now and then, and not all the time.
-    pub(super) fails_at_times: bool,
-    /// How long the high watermark lags, at most, in ms.
-    pub(super) lag_ms: i64,
+    /// At times the coordinator's log takes no batch above a size up to this one.
+    pub(super) batch_bytes: Option<i64>,
     /// How long a question or an answer is on its way, at most, in ms.
     pub(super) way_ms: i64,
     /// So many questions in a thousand are lost, or their answers are.
     pub(super) lost: u64,
-    /// Something happens to the coordinator or to topics every so many ms, about.
+    /// Something happens to the coordinator's log or to topics every so many ms, about.
     pub(super) disturbed_ms: i64,
     pub(super) session_timeout_ms: i64,
-    /// Of the broker.
-    pub(super) configs: Vec<(String, String)>,
 }
 
 impl Plan {
+    pub(super) fn topic_names(&self) -> Vec<String> {
+        (0..self.topics).map(|index| format!("topic{index}")).collect()
+    }
+
+    pub(super) fn group_names(&self) -> Vec<String> {
+        (0..self.groups.len()).map(|index| format!("group{index}")).collect()
+    }
+
     /// Whether members of both kinds meet in a group. Those of the classic one know topics by name alone, so that whoever
     /// has a partition of a topic that comes back seems to have the new one's.
     pub(super) fn is_mixed(&self) -> bool {
         self.groups
             .iter()
             .any(|members| members.contains(&Kind::Classic) && members.contains(&Kind::Consumer))
+    }
+
+    /// The cluster that they meet: calmer than others, so that groups come to rest between two coordinators.
+    pub(super) fn cluster(&self, random: &mut Random) -> cluster::Plan {
+        cluster::Plan {
+            brokers: 3,
+            writers: 0,
+            crash_every: *random.pick(&[1500, 5000, 20_000]),
+            break_every: *random.pick(&[200, 800, 5000]),
+            session_ms: *random.pick(&[2000, 9000]),
+            change_every: *random.pick(&[None, Some(1000)]),
+            configs: configs(self.session_timeout_ms, random),
+            ..cluster::Plan::draw(random)
+        }
     }
 
     pub(super) fn draw(random: &mut Random) -> Self {
@@ -65,20 +82,21 @@ impl Plan {
             topics: random.range(1, 3) as usize,
             statics: random.below(4),
             admins: random.below(3) as usize,
-            failing: *random.pick(&[0, 30, 40, 50, 60]),
-            fails_at_times: random.chance(1, 6),
-            lag_ms: *random.pick(&[1, 20, 300, 3000, 8000]),
+            batch_bytes: *random.pick(&[None, Some(300), Some(800)]),
             way_ms: *random.pick(&[1, 10, 200]),
             lost: *random.pick(&[0, 10, 50]),
-            disturbed_ms: *random.pick(&[2000, 10_000, 40_000]),
+            disturbed_ms: *random.pick(&[1000, 4000, 20_000]),
             session_timeout_ms,
-            configs: configs(session_timeout_ms, random),
         }
     }
 }
 
 fn configs(session_timeout_ms: i64, random: &mut Random) -> Vec<(String, String)> {
     let mut configs = vec![
+        ("offsets.topic.num.partitions", 1),
+        ("offsets.topic.replication.factor", 3),
+        ("log.retention.check.interval.ms", 10_000),
+        ("log.flush.offset.checkpoint.interval.ms", 3000),
         ("group.consumer.min.session.timeout.ms", session_timeout_ms),
         ("group.consumer.session.timeout.ms", session_timeout_ms),
         ("group.consumer.min.heartbeat.interval.ms", 1000),

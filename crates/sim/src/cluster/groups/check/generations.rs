@@ -2,32 +2,33 @@
 //! one that has passed is refused.
 //!
 //! What the coordinator has told of a generation before its assignment is written dies with it: another life may give the
-//! same number to another generation.
+//! same number to another generation. So may a group whose end, or whose change into a consumer group, could not be written: it
+//! goes on from its record.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use groups::{Reply, Verb};
 use protocol::messages::join_group_response::JoinGroupResponse;
 
-use super::{Check, Gone};
-use crate::groups::call::{Answer, Call, CallId, Question};
-use crate::groups::classic::places;
-use crate::groups::topics::Place;
+use super::Check;
+use crate::cluster::groups::call::{Answer, Call, CallId, Incarnation, Life, Question};
+use crate::cluster::groups::classic::places;
+use crate::cluster::groups::topics::Place;
 
-/// A group: its name, and how many of that name there were before.
-type Group = (String, usize);
+/// A group: its name, and which of that name.
+type Group = (String, Incarnation);
 
 #[derive(Default)]
 pub(super) struct Generations {
     /// The newest that members were told, and in which life of the coordinator.
-    told: BTreeMap<Group, (u64, i32)>,
+    told: BTreeMap<Group, (Life, i32)>,
     /// The newest whose members were given their assignments.
     synced: BTreeMap<Group, i32>,
-    leaders: BTreeMap<(Group, u64, i32), String>,
+    leaders: BTreeMap<(Group, Life, i32), String>,
     /// Who was given what.
-    given: BTreeMap<(Group, u64, i32), BTreeMap<Place, String>>,
+    given: BTreeMap<(Group, Life, i32), BTreeMap<Place, String>>,
     /// The last one that members of any group of this name were told, and in which life.
-    last: BTreeMap<String, (u64, i32)>,
+    last: BTreeMap<String, (Life, i32)>,
     /// Groups that are, or were, coordinated by epochs of members.
     consumer_groups: BTreeSet<String>,
     /// Who a member is over all its processes, where its id does not say so: one that came while its group was a consumer group
@@ -73,7 +74,15 @@ impl Generations {
         }
     }
 
-    fn joined(&mut self, group: Group, life: u64, response: &JoinGroupResponse) -> Result<(), String> {
+    fn forget_unwritten(&mut self, name: &str) {
+        self.last.remove(name);
+        self.told.retain(|(other, _), _| other != name);
+        self.leaders.retain(|(group, _, generation), _| {
+            group.0 != name || Some(generation) <= self.synced.get(group)
+        });
+    }
+
+    fn joined(&mut self, group: Group, life: Life, response: &JoinGroupResponse) -> Result<(), String> {
         let generation = response.generation_id;
         let synced = self.synced.get(&group).copied().unwrap_or(0);
         let least = match self.told.get(&group) {
@@ -122,12 +131,12 @@ impl Check for Generations {
         }
     }
 
-    fn answered(&mut self, call: &Call, answer: &Answer, gone: &Gone) -> Result<(), String> {
+    fn answered(&mut self, call: &Call, answer: &Answer) -> Result<(), String> {
         let name = call.question.group();
         if self.late.remove(&call.id) && is_accepted(answer) && !self.consumer_groups.contains(name) {
             return Err(format!("{} {} names a generation that has passed", call.question.name(), call.id));
         }
-        let group = || (name.to_owned(), gone.before(name, call.order));
+        let group = || (name.to_owned(), call.incarnation);
         match (&call.question, answer) {
             (Question::Decide(Verb::JoinGroup(request)), Ok(Reply::JoinGroup(response)))
                 if response.error_code.is_none() =>
@@ -156,6 +165,10 @@ impl Check for Generations {
                         return Err(format!("{text} was given to {known} and to {member}"));
                     }
                 }
+                Ok(())
+            }
+            (Question::Decide(Verb::ConsumerGroupHeartbeat(_) | Verb::DeleteGroups(_)), Err(_)) => {
+                self.forget_unwritten(name);
                 Ok(())
             }
             _ => Ok(()),

@@ -44,7 +44,8 @@ pub(super) fn commit<'a>(
         if topics.last().is_none_or(|last| last.name != *topic) {
             topics.push(OffsetCommitRequestTopic {
                 name: topic.clone(),
-                ..OffsetCommitRequestTopic::default()
+                topic_id: io.image.topic_by_name(topic).map(|known| known.id.0).unwrap_or_default(),
+                partitions: Vec::new(),
             });
         }
         *io.next_offset += 1;

@@ -8,7 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use base::time::MonoTime;
 
 use super::Check;
-use crate::groups::member::Claim;
+use crate::cluster::groups::member::Claim;
+
+/// By so much a session may end early on a machine whose clock is fast.
+const DRIFT_MS: i64 = 20;
 
 /// A client's process.
 type Who = (usize, u64);
@@ -31,6 +34,7 @@ impl Check for Owners {
     }
 
     fn claimed(&mut self, client: usize, claim: &Claim, now: MonoTime) -> Result<(), String> {
+        let now = now.plus_ms(DRIFT_MS);
         let who = (client, claim.process);
         self.claims.insert(who, claim.clone());
         if claim.partitions.is_empty() {

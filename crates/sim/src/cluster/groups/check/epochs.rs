@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 
 use groups::{Reply, Verb};
 
-use super::{Check, Gone};
-use crate::groups::call::{Answer, Call, Question};
+use super::Check;
+use crate::cluster::groups::call::{Answer, Call, Incarnation, Order, Question};
 
-/// A member with its group, and how many groups of that name there were before.
-type Member = (String, usize, String);
+/// A member with its group.
+type Member = (String, Incarnation, String);
 
 #[derive(Default)]
 pub(super) struct Epochs(BTreeMap<Member, Told>);
@@ -19,7 +19,7 @@ struct Told {
     before: i32,
     last: i32,
     /// How much the coordinator had been asked when it was asked for the answer with the last one.
-    order: u64,
+    order: Order,
 }
 
 impl Check for Epochs {
@@ -27,14 +27,13 @@ impl Check for Epochs {
         "epochs never fall"
     }
 
-    fn answered(&mut self, call: &Call, answer: &Answer, gone: &Gone) -> Result<(), String> {
+    fn answered(&mut self, call: &Call, answer: &Answer) -> Result<(), String> {
         let Question::Decide(Verb::ConsumerGroupHeartbeat(request)) = &call.question else { return Ok(()) };
         let Ok(Reply::ConsumerGroupHeartbeat(response)) = answer else { return Ok(()) };
         if !response.error_code.is_none() || response.member_epoch < 0 {
             return Ok(());
         }
-        let group = request.group_id.clone();
-        let member = (group.clone(), gone.before(&group, call.order), request.member_id.clone());
+        let member = (request.group_id.clone(), call.incarnation, request.member_id.clone());
         let epoch = response.member_epoch;
         let told = self.0.entry(member.clone()).or_default();
         if epoch < told.last {

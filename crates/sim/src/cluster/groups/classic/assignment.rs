@@ -11,8 +11,8 @@ use protocol::messages::sync_group_request::SyncGroupRequestAssignment;
 use wire::output::Output;
 use wire::reader::Reader;
 
-use crate::groups::member::Io;
-use crate::groups::topics::{Place, partitions};
+use crate::cluster::groups::member::Io;
+use crate::cluster::groups::topics::{Place, partitions};
 
 /// Gives every partition to one of those who read its topic.
 pub(super) fn assign(members: &[JoinGroupResponseMember], io: &Io<'_>) -> Vec<SyncGroupRequestAssignment> {
@@ -58,7 +58,7 @@ fn subscription(metadata: &Bytes) -> Vec<String> {
 }
 
 /// The partitions that a member is given; none when it is given nothing at all.
-pub(in crate::groups) fn places(assignment: &Bytes) -> BTreeSet<Place> {
+pub(in crate::cluster::groups) fn places(assignment: &Bytes) -> BTreeSet<Place> {
     if assignment.is_empty() {
         return BTreeSet::new();
     }

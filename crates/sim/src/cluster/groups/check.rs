@@ -1,6 +1,6 @@
 //! The promises of a group coordinator, each watched by a check of its own.
 //!
-//! A check sees what was asked, in the order in which it reached the coordinator, and what was answered, in the order in
+//! A check sees what was asked, in the order in which it reached a broker, and what was answered, in the order in
 //! which it left it. It never asks the coordinator.
 
 mod committed;
@@ -9,8 +9,7 @@ mod generations;
 mod owners;
 mod refusals;
 
-use std::collections::BTreeMap;
-
+use base::ids::TopicId;
 use base::time::MonoTime;
 
 use super::call::{Answer, Call};
@@ -26,12 +25,12 @@ trait Check {
     fn asked(&mut self, _: &Call) {}
 
     /// The coordinator has answered.
-    fn answered(&mut self, _: &Call, _: &Answer, _: &Gone) -> Result<(), String> {
+    fn answered(&mut self, _: &Call, _: &Answer) -> Result<(), String> {
         Ok(())
     }
 
     /// A topic is gone, and what was committed of it.
-    fn topic_gone(&mut self, _topic: &str, _order: u64) {}
+    fn topic_gone(&mut self, _: TopicId) {}
 
     /// A group is gone, or has become one of the other kind.
     fn group_gone(&mut self, _group: &str) {}
@@ -42,21 +41,9 @@ trait Check {
     }
 }
 
-/// When groups went, as places among all that was asked. A group that comes back is another one.
-#[derive(Default)]
-pub(super) struct Gone(BTreeMap<String, Vec<u64>>);
-
-impl Gone {
-    /// How many groups of this name there had been when something was asked.
-    fn before(&self, group: &str, order: u64) -> usize {
-        self.0.get(group).map_or(0, |orders| orders.iter().filter(|gone| **gone < order).count())
-    }
-}
-
 /// All checks of a run.
 pub(super) struct Checks {
     all: Vec<Box<dyn Check>>,
-    gone: Gone,
 }
 
 impl Checks {
@@ -68,7 +55,7 @@ impl Checks {
             Box::new(epochs::Epochs::default()),
             Box::new(refusals::Refusals),
         ];
-        Self { all, gone: Gone::default() }
+        Self { all }
     }
 
     pub(super) fn asked(&mut self, call: &Call) {
@@ -76,18 +63,16 @@ impl Checks {
     }
 
     pub(super) fn answered(&mut self, call: &Call, answer: &Answer) -> Result<(), Violation> {
-        let gone = &self.gone;
-        each(&mut self.all, |check| check.answered(call, answer, gone))
+        each(&mut self.all, |check| check.answered(call, answer))
     }
 
-    /// A group's record says that it is gone, decided behind so many questions.
-    pub(super) fn group_gone(&mut self, group: &str, order: u64) {
+    /// A committed record says that a group is gone.
+    pub(super) fn group_gone(&mut self, group: &str) {
         self.all.iter_mut().for_each(|check| check.group_gone(group));
-        self.gone.0.entry(group.to_owned()).or_default().push(order);
     }
 
-    pub(super) fn topic_gone(&mut self, topic: &str, order: u64) {
-        self.all.iter_mut().for_each(|check| check.topic_gone(topic, order));
+    pub(super) fn topic_gone(&mut self, topic: TopicId) {
+        self.all.iter_mut().for_each(|check| check.topic_gone(topic));
     }
 
     pub(super) fn claimed(&mut self, client: usize, claim: &Claim, now: MonoTime) -> Result<(), Violation> {

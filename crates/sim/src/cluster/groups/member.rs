@@ -80,7 +80,18 @@ pub(super) trait Client {
     fn share(&self) -> Option<Share>;
 }
 
-impl Io<'_> {
+impl<'a> Io<'a> {
+    pub(super) fn new(
+        now: Now,
+        random: &'a mut Random,
+        image: &'a Arc<Image>,
+        next_call: &'a mut CallId,
+        next_offset: &'a mut i64,
+    ) -> Self {
+        let (asked, claims, said) = Default::default();
+        Self { now, random, image, asked, next_call, next_offset, claims, said }
+    }
+
     /// Asks. The answer comes with this number.
     pub(super) fn ask(&mut self, api_version: i16, question: Question) -> CallId {
         *self.next_call += 1;

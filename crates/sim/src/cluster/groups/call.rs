@@ -1,12 +1,12 @@
 //! What members and admins ask, and what they are told.
 
 use std::fmt;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use base::error_code::ErrorCode;
 use base::time::MonoTime;
-use broker::coordinator::OnReply;
 use groups::{Reply, Verb};
+use metadata::image::Image;
 use protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 
 /// Names a call. Later ones have higher numbers.
@@ -15,7 +15,7 @@ pub(super) type CallId = u64;
 /// What the coordinator answers; an error that is no answer of its own stands for one that has it.
 pub(super) type Answer = Result<Reply, ErrorCode>;
 
-/// A question on its way, or asked.
+/// A question that has reached a broker.
 #[derive(Clone, Debug)]
 pub(super) struct Call {
     pub(super) id: CallId,
@@ -23,11 +23,28 @@ pub(super) struct Call {
     pub(super) client: usize,
     pub(super) api_version: i16,
     pub(super) question: Question,
-    /// Its place among all that the coordinator was asked.
-    pub(super) order: u64,
-    /// Which load of the log the coordinator lived on when it was asked.
-    pub(super) life: u64,
+    /// The metadata of the broker that was asked.
+    pub(super) image: Arc<Image>,
+    /// Its place among all that was asked, which is the order of the log: by the coordinator's epoch first.
+    pub(super) order: Order,
+    pub(super) life: Life,
+    pub(super) incarnation: Incarnation,
     pub(super) asked_at: MonoTime,
+}
+
+/// The epoch of the coordinator that was asked, and how many calls reached a broker before.
+pub(super) type Order = (i32, u64);
+
+/// The reading of the log that a coordinator lives on: its machine, the life of that, and how often it has read the log in it.
+pub(super) type Life = (usize, u64, u64);
+
+/// Which group of its name a call is about: one that is gone may come back, and is another one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Incarnation {
+    /// So many were gone before.
+    After(usize),
+    /// One went while this call was under way: it is compared with no other.
+    Unknown(CallId),
 }
 
 #[derive(Clone, Debug)]
@@ -80,51 +97,6 @@ impl fmt::Display for Question {
         match self {
             Self::Decide(verb) => write!(f, "{verb:?}"),
             Self::Read(request) => write!(f, "Read({request:?})"),
-        }
-    }
-}
-
-/// Answers by call; nothing where there will be none.
-type Given = Vec<(CallId, Option<Answer>)>;
-
-/// Where a coordinator's answers come in, in the order in which they leave it.
-#[derive(Clone, Default)]
-pub(super) struct Answers(Arc<Mutex<Given>>);
-
-impl Answers {
-    /// Takes the answer to this call.
-    pub(super) fn of(&self, call: CallId) -> OnReply<Reply> {
-        let mut slot = Slot { call, answers: self.clone(), is_answered: false };
-        Box::new(move |answer| slot.give(answer))
-    }
-
-    pub(super) fn give(&self, call: CallId, answer: Option<Answer>) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).push((call, answer));
-    }
-
-    /// All that came since the last time; `None` for a call that was dropped without an answer.
-    pub(super) fn take(&self) -> Vec<(CallId, Option<Answer>)> {
-        std::mem::take(&mut *self.0.lock().unwrap_or_else(PoisonError::into_inner))
-    }
-}
-
-struct Slot {
-    call: CallId,
-    answers: Answers,
-    is_answered: bool,
-}
-
-impl Slot {
-    fn give(&mut self, answer: Answer) {
-        self.is_answered = true;
-        self.answers.give(self.call, Some(answer));
-    }
-}
-
-impl Drop for Slot {
-    fn drop(&mut self) {
-        if !self.is_answered {
-            self.answers.give(self.call, None);
         }
     }
 }

@@ -2,57 +2,46 @@
 //!
 //! Everything is known by its place among all that the coordinator was asked, which is its place in the log, too.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use base::ids::TopicId;
 use groups::{Reply, Verb};
 use protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use protocol::messages::offset_fetch_response::{OffsetFetchResponseGroup, OffsetFetchResponsePartitions};
 
-use super::{Check, Gone};
-use crate::groups::call::{Answer, Call, CallId, Question};
-use crate::groups::offsets::{leader_epoch, metadata};
-use crate::groups::topics::Place;
+use super::Check;
+use crate::cluster::groups::call::{Answer, Call, CallId, Order, Question};
+use crate::cluster::groups::offsets::{leader_epoch, metadata};
+use crate::cluster::groups::topics::Place;
 
 #[derive(Default)]
 pub(super) struct Committed {
     groups: BTreeMap<String, BTreeMap<Place, History>>,
     /// What fetches must find at least.
-    fetches: BTreeMap<CallId, BTreeMap<Place, Least>>,
+    fetches: BTreeMap<CallId, BTreeMap<Place, Order>>,
+    /// The topic that each offset was committed of.
+    topics: BTreeMap<i64, TopicId>,
+    deleted: BTreeSet<TopicId>,
 }
 
 /// What was said of a partition.
 #[derive(Default)]
 struct History {
     /// Each with its place; no offset where it was forgotten.
-    writes: Vec<(u64, Option<i64>)>,
-    least: Least,
-}
-
-/// The newest write of which somebody was told.
-#[derive(Clone, Copy, Default)]
-struct Least {
-    order: u64,
-    /// In this life of the coordinator.
-    life: u64,
-}
-
-impl Least {
-    fn raise(&mut self, order: u64, life: u64) {
-        if order >= self.order {
-            *self = Self { order, life };
-        }
-    }
+    writes: Vec<(Order, Option<i64>)>,
+    /// The newest of which a client was told.
+    least: Order,
 }
 
 impl Committed {
-    fn write(&mut self, group: &str, place: Place, order: u64, offset: Option<i64>) {
+    fn write(&mut self, group: &str, place: Place, order: Order, offset: Option<i64>) {
         let history = self.groups.entry(group.to_owned()).or_default().entry(place).or_default();
         history.writes.push((order, offset));
     }
 
-    fn forget(&mut self, group: &str, order: u64, is_gone: impl Fn(&Place) -> bool) {
+    fn forget(&mut self, group: &str, order: Order) {
         let places = self.groups.get_mut(group).into_iter().flatten();
-        for (_, history) in places.filter(|(place, _)| is_gone(place)) {
+        for (_, history) in places {
             history.writes.push((order, None));
         }
     }
@@ -63,7 +52,7 @@ impl Committed {
         if let Some(history) =
             history.filter(|history| history.writes.iter().any(|(order, _)| *order == call.order))
         {
-            history.least.raise(call.order, call.life);
+            history.least = history.least.max(call.order);
         }
     }
 
@@ -96,19 +85,17 @@ impl Committed {
                 found.entry(place.clone()).or_insert(&nothing);
             }
         }
-        // What another leader knows to be committed may be behind for a moment, and whoever reads only that sees it.
-        let is_stable = matches!(call.question, Question::Decide(_));
+        let is_deleted = |offset| self.topics.get(&offset).is_some_and(|id| self.deleted.contains(id));
         let places = self.groups.entry(request.group_id.clone()).or_default();
         for (place, partition) in found {
             let least = least.get(&place).copied().unwrap_or_default();
-            let least_order = if is_stable || least.life == call.life { least.order } else { 0 };
             let history = places.entry(place.clone()).or_default();
-            let order = history.look(least_order, partition).map_err(|what| {
-                format!("{}'s offset of {place:?}, fetched at {}: {what}", request.group_id, call.order)
+            let order = history.look(least, partition, is_deleted).map_err(|what| {
+                format!("{}'s offset of {place:?}, fetched at {:?}: {what}", request.group_id, call.order)
             })?;
             // What was committed of a deleted topic is not told to whoever asks for one that has its name, and may be there.
-            if is_stable && partition.committed_offset >= 0 {
-                history.least.raise(order, call.life);
+            if partition.committed_offset >= 0 {
+                history.least = history.least.max(order);
             }
         }
         Ok(())
@@ -116,8 +103,13 @@ impl Committed {
 }
 
 impl History {
-    /// The place of the write that a fetch found, which is not older than `least`.
-    fn look(&self, least: u64, found: &OffsetFetchResponsePartitions) -> Result<u64, String> {
+    /// The place of the write that a fetch found, which is not older than `least`. An offset whose topic `is_deleted` may be gone.
+    fn look(
+        &self,
+        least: Order,
+        found: &OffsetFetchResponsePartitions,
+        is_deleted: impl Fn(i64) -> bool,
+    ) -> Result<Order, String> {
         let offset = found.committed_offset;
         let wanted = (offset >= 0).then_some(offset);
         if wanted.is_some()
@@ -126,11 +118,13 @@ impl History {
         {
             return Err(format!("nobody committed {found:?}"));
         }
-        let newest =
-            self.writes.iter().rev().find(|(_, written)| *written == wanted).map(|(order, _)| *order);
+        let fits = |written: Option<i64>| {
+            written == wanted || (wanted.is_none() && written.is_some_and(&is_deleted))
+        };
+        let newest = self.writes.iter().filter(|(_, written)| fits(*written)).map(|(order, _)| *order).max();
         match newest {
             Some(order) if order >= least => Ok(order),
-            None if wanted.is_none() && least == 0 => Ok(0),
+            None if wanted.is_none() && least == Order::default() => Ok(least),
             _ => {
                 let told = self.writes.iter().rfind(|(order, _)| *order == least);
                 Err(format!("it is {wanted:?}, after {told:?} was told; all writes: {:?}", self.writes))
@@ -144,6 +138,10 @@ impl Check for Committed {
         "a commit is never lost"
     }
 
+    fn topic_gone(&mut self, topic: TopicId) {
+        self.deleted.insert(topic);
+    }
+
     fn asked(&mut self, call: &Call) {
         match &call.question {
             Question::Read(request) | Question::Decide(Verb::OffsetFetch(request)) => {
@@ -153,6 +151,8 @@ impl Check for Committed {
                 for topic in &request.topics {
                     for partition in &topic.partitions {
                         let place = (topic.name.clone(), partition.partition_index);
+                        let id = call.image.topic_by_name(&topic.name).map(|known| known.id);
+                        self.topics.extend(id.map(|id| (partition.committed_offset, id)));
                         self.write(&request.group_id, place, call.order, Some(partition.committed_offset));
                     }
                 }
@@ -166,13 +166,13 @@ impl Check for Committed {
                 }
             }
             Question::Decide(Verb::DeleteGroups(groups)) => {
-                groups.iter().for_each(|group| self.forget(group, call.order, |_| true));
+                groups.iter().for_each(|group| self.forget(group, call.order));
             }
             _ => {}
         }
     }
 
-    fn answered(&mut self, call: &Call, answer: &Answer, _: &Gone) -> Result<(), String> {
+    fn answered(&mut self, call: &Call, answer: &Answer) -> Result<(), String> {
         match (&call.question, answer) {
             (
                 Question::Read(request) | Question::Decide(Verb::OffsetFetch(request)),
@@ -180,8 +180,11 @@ impl Check for Committed {
             ) => return self.found(call, request, answer),
             (Question::Decide(Verb::OffsetCommit(request)), Ok(Reply::OffsetCommit(answer))) => {
                 for topic in &answer.topics {
+                    // The newest version names topics by their ids alone.
+                    let known = call.image.topic_by_id(TopicId(topic.topic_id));
+                    let name = known.map_or(topic.name.as_str(), |known| &known.name);
                     for partition in topic.partitions.iter().filter(|one| one.error_code.is_none()) {
-                        let place = (topic.name.clone(), partition.partition_index);
+                        let place = (name.to_owned(), partition.partition_index);
                         self.raise(&request.group_id, &place, call);
                     }
                 }
@@ -211,12 +214,5 @@ impl Check for Committed {
             _ => {}
         }
         Ok(())
-    }
-
-    fn topic_gone(&mut self, topic: &str, order: u64) {
-        let groups: Vec<_> = self.groups.keys().cloned().collect();
-        for group in groups {
-            self.forget(&group, order, |(gone, _)| gone == topic);
-        }
     }
 }

@@ -8,15 +8,15 @@ use std::ops::AddAssign;
 pub struct Counts {
     /// Steps of anybody.
     pub steps: u64,
-    /// Questions that reached the coordinator.
+    /// Questions that reached a broker.
     pub asked: u64,
     /// Loads of the log.
     pub lives: u64,
-    /// Ends of the coordinator's process.
+    /// Ends of machines.
     pub crashes: u64,
-    /// Batches that were to be appended.
+    /// Batches that were committed.
     pub appends: u64,
-    /// Those of them that failed.
+    /// Questions that were refused because an append failed.
     pub failed: u64,
 }
 
@@ -34,11 +34,10 @@ impl AddAssign for Counts {
 impl fmt::Display for Counts {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { steps, asked, lives, crashes, appends, failed } = self;
-        let share = failed * 100 / (*appends).max(1);
         write!(
             f,
-            "{steps} steps, {asked} questions, {lives} loads of the log, {crashes} crashes, {appends} appends, {failed} of \
-             them failed ({share} %)"
+            "{steps} steps, {asked} questions, {lives} loads of the log, {crashes} crashes, {appends} appends, {failed} \
+             questions refused for a failed one"
         )
     }
 }

@@ -1,0 +1,175 @@
+//! The course of a run of groups.
+//!
+//! ```text
+//!  topics are made ─► anything goes wrong ─► nothing does: all have their share ─► all leave ─► all groups are deleted
+//! ```
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use base::error_code::ErrorCode;
+use groups::{OFFSETS_TOPIC, Reply, Verb};
+
+use super::brokers::coordinator;
+use super::{Clients, Cluster};
+use crate::check::Violation;
+use crate::cluster::groups::call::{Answer, Question};
+use crate::cluster::groups::member::Share;
+use crate::cluster::groups::topics::{self, partitions};
+use crate::cluster::machine::Machine;
+use crate::cluster::operator::Order;
+
+/// Nobody waits longer for an answer: the longest time to join, to sync and to write, and some more.
+const PATIENCE_MS: i64 = 120_000;
+/// Between two looks while something is waited for.
+const LOOK_MS: i64 = 500;
+
+/// What a run is at.
+#[derive(Debug)]
+pub(super) enum Phase {
+    Begins,
+    Disturbed,
+    /// With what is not as it should be yet.
+    Settles(String),
+    Leaves,
+    /// With the groups that are still there: the sessions of those must be over whose goodbye was lost.
+    Deletes(Vec<String>),
+}
+
+impl Phase {
+    pub(super) fn answered(&mut self, answer: &Answer) {
+        let (Self::Deletes(left), Ok(Reply::DeleteGroups(results))) = (self, answer) else { return };
+        for gone in results
+            .iter()
+            .filter(|one| matches!(one.error_code, ErrorCode::NONE | ErrorCode::GROUP_ID_NOT_FOUND))
+        {
+            left.retain(|group| *group != gone.group_id);
+        }
+    }
+}
+
+impl Clients {
+    /// Nothing goes wrong any more.
+    pub(in crate::cluster) fn wind_down(&mut self) {
+        (self.phase, self.plan.lost) = (Phase::Settles(String::new()), 0);
+        self.next_look = Default::default();
+        self.clients.iter_mut().for_each(|seat| seat.client.behave());
+    }
+
+    /// What keeps the run from its end.
+    pub(in crate::cluster) fn waits_for(&self) -> Option<String> {
+        match &self.phase {
+            Phase::Settles(what) => Some(what.clone()),
+            Phase::Deletes(left) if left.is_empty() => {
+                self.open.first().map(|(call, ..)| format!("{} has no answer", call.id))
+            }
+            phase => Some(format!("groups are at {phase:?}")),
+        }
+    }
+
+    /// Does what the phase asks for, or goes on to the next.
+    pub(super) fn look(&mut self, cluster: &mut Cluster<'_>) -> Result<(), Violation> {
+        let now = cluster.now;
+        self.next_look = now.mono.plus_ms(LOOK_MS);
+        if matches!(self.phase, Phase::Disturbed) {
+            self.disturb(cluster);
+        } else if let Some(order) = self.repair() {
+            self.order(order, cluster);
+        } else {
+            self.go_on(cluster)?;
+        }
+        let mut open = self.open.iter().map(|(call, ..)| call);
+        match open.find(|call| {
+            call.asked_at.plus_ms(PATIENCE_MS) < now.mono && self.clients[call.client].client.awaits(call.id)
+        }) {
+            Some(call) => {
+                let what = format!("{} waits for {}: {}", call.client, call.id, call.question);
+                Err(Violation { check: "everybody is answered", what })
+            }
+            None => Ok(()),
+        }
+    }
+
+    fn go_on(&mut self, cluster: &mut Cluster<'_>) -> Result<(), Violation> {
+        match &self.phase {
+            Phase::Begins | Phase::Disturbed => self.phase = Phase::Disturbed,
+            Phase::Settles(_) => match self.unsettled() {
+                Some(what) => self.phase = Phase::Settles(what),
+                None => {
+                    cluster.transcript.line(format_args!("everybody leaves"));
+                    self.clients.iter_mut().for_each(|seat| seat.client.leave(cluster.now));
+                    self.phase = Phase::Leaves;
+                }
+            },
+            Phase::Leaves if self.clients.iter().all(|seat| seat.client.is_gone()) => {
+                self.phase = Phase::Deletes(self.plan.group_names());
+            }
+            Phase::Leaves => {}
+            Phase::Deletes(left) => {
+                for group in left.clone() {
+                    self.next_call += 1;
+                    self.ask(
+                        0,
+                        self.next_call,
+                        (2, Question::Decide(Verb::DeleteGroups(vec![group]))),
+                        cluster,
+                    )?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// What is to be done until all topics are there and the coordinator can write.
+    fn repair(&mut self) -> Option<Order> {
+        if partitions(&self.image, OFFSETS_TOPIC) == 0 {
+            return Some(topics::find_coordinator());
+        }
+        if topics::limits_batches(&self.image) {
+            return Some(topics::limit_batches(None));
+        }
+        let missing =
+            self.plan.topic_names().into_iter().find(|topic| partitions(&self.image, topic) == 0)?;
+        Some(topics::grow(&self.image, &missing, self.random.range(1, 4) as i32))
+    }
+
+    fn disturb(&mut self, cluster: &mut Cluster<'_>) {
+        self.next_look = self.within_ms(2 * self.plan.disturbed_ms, cluster.now);
+        let topic = self.random.pick(&self.plan.topic_names()).clone();
+        let order = match (self.random.below(12), self.plan.batch_bytes) {
+            (0 | 1, _) if partitions(&self.image, &topic) < 8 => topics::grow(&self.image, &topic, 1),
+            (2, _) if !self.plan.is_mixed() => topics::delete(&topic),
+            (3, _) => topics::write_foreign(cluster.now),
+            (_, Some(_)) if topics::limits_batches(&self.image) => topics::limit_batches(None),
+            (_, Some(most)) => topics::limit_batches(Some(self.random.range(100, most))),
+            (_, None) => return,
+        };
+        self.order(order, cluster);
+    }
+
+    fn order(&mut self, order: Order, cluster: &mut Cluster<'_>) {
+        let to = coordinator(&self.image)
+            .unwrap_or_else(|| Machine::any_broker(cluster.machines, &mut self.random));
+        if let Some(words) = cluster.operator.send(order, to, cluster.machines) {
+            cluster.transcript.line(format_args!("the operator: {words}"));
+        }
+    }
+
+    /// What is not yet as it should be: a member without a share, a partition without an owner or with two.
+    fn unsettled(&self) -> Option<String> {
+        let mut groups: BTreeMap<String, Vec<Share>> = BTreeMap::new();
+        for client in self.clients.iter().map(|seat| &seat.client).filter(|client| !client.is_gone()) {
+            let Some(share) = client.share() else { return Some(format!("{} has no share", client.name())) };
+            groups.entry(share.group.clone()).or_default().push(share);
+        }
+        groups.into_iter().find_map(|(group, shares)| {
+            if shares.iter().any(|share| share.epoch != shares[0].epoch) {
+                return Some(format!("{group} is in several epochs: {shares:?}"));
+            }
+            let topics: BTreeSet<_> = shares.iter().flat_map(|share| &share.topics).collect();
+            let count = topics.iter().map(|topic| partitions(&self.image, topic) as usize).sum::<usize>();
+            let given: Vec<_> = shares.iter().flat_map(|share| &share.has).collect();
+            let is_complete = given.len() == count && given.iter().collect::<BTreeSet<_>>().len() == count;
+            (!is_complete).then(|| format!("{group} does not share {count} partitions out: {shares:?}"))
+        })
+    }
+}

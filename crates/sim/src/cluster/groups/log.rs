@@ -1,0 +1,112 @@
+//! What is committed of the partition that remembers groups, read from any broker that has it.
+//!
+//! Invariant: `states` has the state after each batch.
+
+use std::collections::{BTreeMap, HashMap};
+
+use base::ids::Offset;
+use bytes::Bytes;
+use groups::Groups;
+use machine::{Hard, Stamp};
+use protocol::group_record::GroupRecord;
+use storage::read::LogReader;
+use wire::batch::Batch;
+use wire::compress::Decompressors;
+use wire::record::Records;
+
+use crate::check::Violation;
+
+/// See the module.
+pub(super) struct CommittedLog {
+    /// Each with its key.
+    records: Vec<(Stamp, Bytes, GroupRecord)>,
+    states: BTreeMap<Offset, Groups>,
+    /// The groups that went, or became one of the other kind, in this order.
+    gone: Vec<String>,
+}
+
+impl CommittedLog {
+    pub(super) fn new() -> Self {
+        Self {
+            records: Vec::new(),
+            states: BTreeMap::from([(Offset::ZERO, Groups::default())]),
+            gone: Vec::new(),
+        }
+    }
+
+    pub(super) fn batches(&self) -> u64 {
+        self.states.len() as u64 - 1
+    }
+
+    /// How many groups of this name went.
+    pub(super) fn gone(&self, group: &str) -> usize {
+        self.gone.iter().filter(|gone| *gone == group).count()
+    }
+
+    /// Reads what a replica knows to be committed and is news. Gives the groups that went in it.
+    pub(super) fn follow(&mut self, replica: &LogReader) -> &[String] {
+        let (before, high_watermark) = (self.gone.len(), replica.ends().high_watermark);
+        while *self.last().0 < high_watermark {
+            let read = replica.read(*self.last().0, high_watermark, 1, true).expect("the disk is well");
+            self.take(&read.records.expect("no offset is left out").to_bytes().expect("the disk is well"));
+        }
+        &self.gone[before..]
+    }
+
+    /// A coordinator takes `known` for what is committed below `end`.
+    pub(super) fn check_known(&self, end: Offset, known: &Groups) -> Result<(), Violation> {
+        let said = self.states.get(&end);
+        if said == Some(known) {
+            return Ok(());
+        }
+        let what = format!("below {end} it knows {known:?}, the log says {said:?}");
+        Err(Violation { check: "the log says what the coordinator knows", what })
+    }
+
+    /// The newest record of each key says of these groups what all records say; one without members and offsets may be there or
+    /// not.
+    pub(super) fn check_compacted(&self, groups: &[String]) -> Result<(), Violation> {
+        let newest: HashMap<_, _> = self.records.iter().map(|(stamp, key, _)| (key, stamp.offset)).collect();
+        let mut compacted = Groups::default();
+        for (stamp, _, record) in self.records.iter().filter(|(stamp, key, _)| newest[key] == stamp.offset) {
+            let Ok(()) = compacted.replay(*stamp, record);
+        }
+        for group in groups {
+            let [was, is] = [self.last().1, &compacted].map(|state| {
+                (
+                    state.consumer_group(group),
+                    format!("{:?}", state.offsets().of_group(group).collect::<Vec<_>>()),
+                )
+            });
+            if was != is {
+                let what = format!("{group} was {was:?} and is {is:?}");
+                return Err(Violation { check: "compaction changes nothing", what });
+            }
+        }
+        Ok(())
+    }
+
+    fn last(&self) -> (&Offset, &Groups) {
+        self.states.last_key_value().expect("there is the state before the first batch")
+    }
+
+    fn take(&mut self, bytes: &Bytes) {
+        let batch = Batch::parse(bytes).expect("a log has whole batches");
+        let (mut state, mut decompressors) = (self.last().1.clone(), Decompressors::new());
+        for record in Records::new(bytes, &mut decompressors, 1 << 30).expect("they can be unpacked") {
+            let record = record.expect("a record is whole");
+            let stamp = Stamp::new(record.offset, batch.partition_leader_epoch());
+            let key = record.key.expect("every record here has a key");
+            let known = GroupRecord::decode(key.clone(), record.value).ok().flatten();
+            let known = known.expect("coordinators write what they can read");
+            match &known {
+                GroupRecord::GroupMetadata(key, None) => self.gone.push(key.group.clone()),
+                GroupRecord::ConsumerGroupMetadata(key, None) => self.gone.push(key.group_id.clone()),
+                _ => {}
+            }
+            let Ok(()) = state.replay(stamp, &known);
+            self.records.push((stamp, key, known));
+        }
+        self.states.insert(batch.next_offset(), state);
+    }
+}

@@ -1,0 +1,101 @@
+//! The topics that groups read and the one that remembers them, and what an operator does to both.
+
+use base::time::Now;
+use groups::OFFSETS_TOPIC;
+use metadata::image::{Image, ResourceType};
+use protocol::group_record::GroupRecord;
+use protocol::messages::create_partitions_request::{CreatePartitionsRequest, CreatePartitionsTopic};
+use protocol::messages::create_topics_request::{CreatableTopic, CreateTopicsRequest};
+use protocol::messages::delete_topics_request::DeleteTopicsRequest;
+use protocol::messages::find_coordinator_request::FindCoordinatorRequest;
+use protocol::messages::incremental_alter_configs_request::{
+    AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
+};
+use protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
+use protocol::records::offset_commit_key::OffsetCommitKey;
+use protocol::request::Request;
+use wire::builder::BatchBuilder;
+use wire::compress::Compression;
+use wire::output::Output;
+use wire::piece::Piece;
+
+use crate::cluster::operator::{Order, TIMEOUT_MS};
+
+const BATCH_LIMIT: &str = "max.message.bytes";
+
+/// A partition by the name of its topic.
+pub(super) type Place = (String, i32);
+
+/// How many partitions a topic has in an image.
+pub(super) fn partitions(image: &Image, name: &str) -> i32 {
+    image.topic_by_name(name).map_or(0, |topic| topic.partitions.len() as i32)
+}
+
+/// The first to look for a coordinator has its topic made.
+pub(super) fn find_coordinator() -> Order {
+    let request = FindCoordinatorRequest { key: "any".to_owned(), ..Default::default() };
+    Order::new(&Request::FindCoordinator(request), 3, "find a coordinator".to_owned())
+}
+
+/// Makes a topic anew, or gives it more partitions.
+pub(super) fn grow(image: &Image, name: &str, by: i32) -> Order {
+    let (count, timeout_ms) = (partitions(image, name) + by, TIMEOUT_MS);
+    let (words, name) = (format!("{name} is to have {count} partitions"), name.to_owned());
+    let request = if count == by {
+        let topics =
+            vec![CreatableTopic { name, num_partitions: count, replication_factor: 1, ..Default::default() }];
+        Request::CreateTopics(CreateTopicsRequest { topics, timeout_ms, validate_only: false })
+    } else {
+        let topics = vec![CreatePartitionsTopic { name, count, assignments: None }];
+        Request::CreatePartitions(CreatePartitionsRequest { topics, timeout_ms, validate_only: false })
+    };
+    Order::new(&request, 3, words)
+}
+
+/// Deletes a topic.
+pub(super) fn delete(name: &str) -> Order {
+    let request = DeleteTopicsRequest {
+        topic_names: vec![name.to_owned()],
+        timeout_ms: TIMEOUT_MS,
+        ..Default::default()
+    };
+    Order::new(&Request::DeleteTopics(request), 5, format!("delete {name}"))
+}
+
+/// Whether the coordinator's log refuses batches for their size.
+pub(super) fn limits_batches(image: &Image) -> bool {
+    image.topic_config(OFFSETS_TOPIC).contains_key(BATCH_LIMIT)
+}
+
+/// The coordinator's log is to refuse batches above this size, or none any more.
+pub(super) fn limit_batches(bytes: Option<i64>) -> Order {
+    const SET: i8 = 0;
+    const DELETE: i8 = 1;
+    let config = AlterableConfig {
+        name: BATCH_LIMIT.to_owned(),
+        config_operation: if bytes.is_some() { SET } else { DELETE },
+        value: bytes.map(|bytes| bytes.to_string()),
+    };
+    let resource = AlterConfigsResource {
+        resource_type: ResourceType::Topic as i8,
+        resource_name: OFFSETS_TOPIC.to_owned(),
+        configs: vec![config],
+    };
+    let request = IncrementalAlterConfigsRequest { resources: vec![resource], validate_only: false };
+    Order::new(&Request::IncrementalAlterConfigs(request), 1, format!("{BATCH_LIMIT} is to be {bytes:?}"))
+}
+
+/// A producer writes into the coordinator's log: an offset goes that never was there.
+pub(super) fn write_foreign(now: Now) -> Order {
+    let key = OffsetCommitKey { group: "nobody".into(), topic: "none".into(), partition: 0 };
+    let mut bytes = Output::new();
+    GroupRecord::OffsetCommit(key, None).encode(4, &mut bytes).expect("the version is known");
+    let mut batch = BatchBuilder::new(Compression::None);
+    batch.append(now.wall.0, Some(&bytes.to_bytes().expect("it lies in memory")), None, &[]);
+    let partition_data =
+        vec![PartitionProduceData { index: 0, records: Some(Piece::Memory(batch.finish())) }];
+    let topic_data =
+        vec![TopicProduceData { name: OFFSETS_TOPIC.to_owned(), partition_data, ..Default::default() }];
+    let request = ProduceRequest { acks: 1, timeout_ms: TIMEOUT_MS, topic_data, ..Default::default() };
+    Order::new(&Request::Produce(request), 9, "write into the coordinator's log".to_owned())
+}
