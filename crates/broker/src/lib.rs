@@ -11,6 +11,7 @@ pub mod apis;
 mod auto_create;
 pub mod broker;
 pub mod call;
+pub mod cleaning;
 mod configs;
 pub mod context;
 pub mod controller;

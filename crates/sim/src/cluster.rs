@@ -17,6 +17,8 @@ mod machine;
 mod operator;
 mod plan;
 mod reader;
+#[cfg(test)]
+mod scripts;
 mod transactor;
 
 use std::fmt;
@@ -169,19 +171,7 @@ impl Run for World {
     fn run(&mut self) -> Result<(), Violation> {
         let plan = format!("{:?}", self.plan);
         self.transcript.line(format_args!("{plan}"));
-        let mut places = 0..self.machines.len();
-        let cluster_id = if self.plan.controllers > 1 {
-            Uuid::from_u128(self.random.bits()).to_string()
-        } else {
-            // A controller that is alone founds its cluster.
-            self.start(CONTROLLER)?;
-            places.start = 1;
-            self.machines[CONTROLLER].cluster_id().expect("it has just started")
-        };
-        for place in places {
-            self.machines[place].format(&cluster_id, self.plan.initial_voters(place), &mut self.random);
-            self.start(place)?;
-        }
+        self.start_all()?;
         while self.counts.steps < self.steps {
             self.disturb()?;
             self.step()?;
@@ -205,7 +195,8 @@ impl Run for Transactions {
 
     fn new(options: &Options) -> Self {
         let mut random = Random::new(options.seed);
-        let plan = Plan { writers: 0, transactors: random.range(1, 3) as usize, ..Plan::draw(&mut random) };
+        let (transactors, configs) = (random.range(1, 3) as usize, plan::compaction(200, &mut random));
+        let plan = Plan { writers: 0, transactors, configs, ..Plan::draw(&mut random) };
         Self(World::of(plan, random, options))
     }
 
@@ -274,6 +265,23 @@ impl World {
             transcript: Transcript::new(options.trace),
             counts: Counts::default(),
         }
+    }
+
+    fn start_all(&mut self) -> Result<(), Violation> {
+        let mut places = 0..self.machines.len();
+        let cluster_id = if self.plan.controllers > 1 {
+            Uuid::from_u128(self.random.bits()).to_string()
+        } else {
+            // A controller that is alone founds its cluster.
+            self.start(CONTROLLER)?;
+            places.start = 1;
+            self.machines[CONTROLLER].cluster_id().expect("it has just started")
+        };
+        for place in places {
+            self.machines[place].format(&cluster_id, self.plan.initial_voters(place), &mut self.random);
+            self.start(place)?;
+        }
+        Ok(())
     }
 
     /// Now and then something goes wrong; a machine that is down comes back some time later.

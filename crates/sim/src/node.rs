@@ -7,6 +7,7 @@
 //! Each piece does what its thread on the roof does between two waits. Invariant: nothing happens but in a call, so the
 //! order of calls is the whole truth about what ran beside what.
 
+mod cleaner;
 mod connections;
 mod coordinators;
 mod machine;
@@ -51,6 +52,7 @@ pub struct Node {
     groups: Coordinating<GroupCoordinator>,
     transactions: Coordinating<TransactionCoordinator>,
     shards: Shards,
+    cleaner: cleaner::Cleaner,
     connections: Connections,
     peers: Arc<Mutex<Vec<Arc<Peer>>>>,
     dirs: Arc<LogDirs>,

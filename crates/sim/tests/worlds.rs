@@ -61,7 +61,7 @@ fn groups_keep_their_promises_through_crashes_and_failed_appends() {
         check(seed, outcome);
     }
     assert!(counts.crashes > 10 && counts.lives > 20 && counts.asked > 2000, "{counts}");
-    assert!(counts.failed * 100 >= counts.appends * 10, "{counts}");
+    assert!(counts.failed * 100 >= counts.appends * 10 && counts.compacted > 0, "{counts}");
 }
 
 #[test]

@@ -11,21 +11,17 @@
 use std::collections::{BTreeMap, HashSet};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::mpsc::{Receiver, channel, sync_channel};
+use std::sync::mpsc::sync_channel;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use base::time::Now;
 use broker::broker::Broker;
+use broker::cleaning::{Cleaning, memory};
 use broker::log_dirs::LogDirs;
 use broker::partition::{PartitionHandle, TopicIdPartition};
-use broker::shard::Op;
 use net::clock::SystemClock;
-use storage::clean::{
-    CleanError, CleanMemory, CleanRound, CleanStats, Cleanable, Pace, UnsyncedSegment, dirtiest,
-};
-use storage::log::Log;
+use storage::clean::{CleanError, CleanRound, CleanStats, Cleanable, Pace, dirtiest};
 
 use self::metrics::Round;
 
@@ -256,20 +252,12 @@ impl Cleaner {
 
     fn clean(&self, handle: &PartitionHandle, plan: &Cleanable) -> Result<(), CleanError> {
         let began = Instant::now();
-        let planned = *plan;
-        let job =
-            visit(handle, move |log, now| Ok(log.clean_job(&planned, now)))?.ok_or(CleanError::Aborted)?;
-        if plan.is_first {
-            // From the first swap on a start must know that this log is compacted.
-            self.write_first_dirty(handle)?;
-        }
+        let mut cleaning = Cleaning { broker: &self.broker, dirs: &self.dirs, handle, run_shard: || {} };
         let mut pace = self.pace();
-        let mut round = job.map(self.memory(), &mut pace)?;
-        self.make_segments(handle, &mut round, &mut pace)?;
+        let mut round = cleaning.begin(*plan)?.map(memory(&self.broker.config(), self.count), &mut pace)?;
+        self.make_segments(cleaning, &mut round, &mut pace)?;
         let stats = round.stats();
-        let done = round.finish()?;
-        visit(handle, move |log, _| Ok(log.cleaned(done)))?;
-        self.write_first_dirty(handle)?;
+        cleaning.finish(round)?;
         self.note(handle, plan, stats, began.elapsed());
         Ok(())
     }
@@ -277,14 +265,15 @@ impl Cleaner {
     /// Syncs and swaps what was made beside making the next one.
     fn make_segments(
         &self,
-        handle: &PartitionHandle,
+        mut cleaning: Cleaning<'_, impl FnMut() + Send>,
         round: &mut CleanRound,
         pace: &mut impl Pace,
     ) -> Result<(), CleanError> {
         thread::scope(|scope| {
             let (give, take) = sync_channel(0);
             let swapping = thread::Builder::new().name(format!("log-cleaner-sync-{}", self.index));
-            let swapping = swapping.spawn_scoped(scope, || swap_all(handle, take)).map_err(no_thread)?;
+            let swap_all = move || take.into_iter().try_for_each(|segment| cleaning.swap(segment));
+            let swapping = swapping.spawn_scoped(scope, swap_all).map_err(no_thread)?;
             let made = loop {
                 match round.next_segment(pace) {
                     Ok(Some(segment)) => {
@@ -303,12 +292,6 @@ impl Cleaner {
             // A swap that fails ends the making, too: the reason is with the swap.
             swapped.and(made)
         })
-    }
-
-    fn write_first_dirty(&self, handle: &PartitionHandle) -> Result<(), CleanError> {
-        let dir = handle.shared.reader().dir();
-        let parent = dir.parent().unwrap_or(Path::new(""));
-        Ok(self.dirs.write_first_dirty(&self.broker, parent)?)
     }
 
     fn note(&self, handle: &PartitionHandle, plan: &Cleanable, stats: CleanStats, time: Duration) {
@@ -338,16 +321,6 @@ impl Cleaner {
         self.metrics.set_uncleanable(state.uncleanable.values());
     }
 
-    fn memory(&self) -> CleanMemory {
-        let config = self.broker.config();
-        let share = |bytes: i64| usize::try_from(bytes).unwrap_or(0) / self.count;
-        CleanMemory {
-            map_bytes: share(config.log_cleaner_dedupe_buffer_size),
-            load_factor: config.log_cleaner_io_buffer_load_factor,
-            io_bytes: share(config.log_cleaner_io_buffer_size.into()),
-        }
-    }
-
     fn pace(&self) -> impl Pace {
         let rate = self.broker.config().log_cleaner_io_max_bytes_per_second;
         Throttled { throttle: self.throttle.clone(), rate, bell: self.bell.clone() }
@@ -365,31 +338,4 @@ fn is_full(error: &CleanError) -> bool {
 fn no_thread(error: io::Error) -> CleanError {
     tracing::error!(%error, "no thread to compact with");
     CleanError::Aborted
-}
-
-fn swap_all(handle: &PartitionHandle, segments: Receiver<UnsyncedSegment>) -> Result<(), CleanError> {
-    for segment in segments {
-        let cleaned = segment.sync()?;
-        if !visit(handle, move |log, now| log.swap(cleaned, now))? {
-            return Err(CleanError::Aborted);
-        }
-    }
-    Ok(())
-}
-
-/// Has the shard that owns the log do something with it, and waits for the answer.
-fn visit<T: Send + 'static>(
-    handle: &PartitionHandle,
-    run: impl FnOnce(&mut Log, Now) -> Result<T, storage::Error> + Send + 'static,
-) -> Result<T, CleanError> {
-    let (tell, told) = channel();
-    let visit = move |log: &mut Log, now: Now| {
-        let answer = run(log, now)?;
-        // Whoever asked is still there: it waits.
-        let _ = tell.send(answer);
-        Ok(())
-    };
-    handle.shard.submit_one(Op::Visit(handle.slot, Box::new(visit)));
-    // The log is gone, or its disk failed, which the shard has told.
-    told.recv().map_err(|_| CleanError::Aborted)
 }

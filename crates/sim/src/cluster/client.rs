@@ -221,7 +221,7 @@ pub(super) fn pause_ms(is_ending: bool, random: &mut Random) -> i64 {
     random.range(0, if is_ending { 300 } else { 20 })
 }
 
-fn produce(topic: TopicId, index: i32, record: RecordId, acks: i16, now: Now) -> ProduceRequest {
+pub(super) fn produce(topic: TopicId, index: i32, record: RecordId, acks: i16, now: Now) -> ProduceRequest {
     let mut batch = BatchBuilder::new(Compression::None);
     batch.append(now.wall.0, None, Some(&record.value()), &[]);
     let data = PartitionProduceData { index, records: Some(Piece::Memory(batch.finish())) };

@@ -5,8 +5,8 @@
 //!        ▲                                                │                      │ what is committed
 //!        └──────────────────── checks ◄──── answers ◄─────┘          checks ◄────┘
 //! ```
-//! Besides all that happens to a cluster, topics grow and go, appends of the coordinator are refused, and a producer writes into
-//! its log. Invariant: the same seed and options give the same transcript.
+//! Besides all that happens to a cluster, topics grow and go, appends of the coordinator are refused, its log is
+//! compacted, and a producer writes into it. Invariant: the same seed and options give the same transcript.
 
 mod admin;
 mod call;

@@ -40,6 +40,8 @@ pub(super) enum Turn {
     MetadataSync,
     /// The coordinators of groups.
     Groups,
+    /// The cleaner of compacted logs.
+    Cleaner,
     /// This machine's end of a connection that it made.
     Peer(usize),
     /// A client, which is on no machine.
@@ -237,8 +239,10 @@ impl Machine {
         turns.extend(node.is_metadata_busy(own).then_some(Turn::Metadata));
         turns.extend(node.has_metadata_sync().then_some(Turn::MetadataSync));
         turns.extend(node.are_coordinators_busy(own).then_some(Turn::Groups));
+        turns.extend(node.next_cleaning().filter(|at| *at <= own.mono).map(|_| Turn::Cleaner));
         // A node that has something to do is looked at again when it has done it.
-        let mut until = turns.is_empty().then(|| node.next_timeout()).flatten().unwrap_or(MonoTime(u64::MAX));
+        let next = || node.next_timeout().into_iter().chain(node.next_cleaning()).min();
+        let mut until = turns.is_empty().then(next).flatten().unwrap_or(MonoTime(u64::MAX));
         for dialled in &mut self.dialled {
             let at = match &dialled.link {
                 Some(_) if dialled.woken.is_set() => Some(MonoTime(0)),
@@ -274,6 +278,7 @@ impl Machine {
             Turn::Sync => node.run_sync(random.below(node.pending_syncs() as u64) as usize),
             Turn::Metadata => node.run_metadata(own)?,
             Turn::MetadataSync => node.run_metadata_sync(own)?,
+            Turn::Cleaner => node.run_cleaner(own)?,
             Turn::Groups => node.run_coordinators(own),
             Turn::Peer(_) | Turn::Writer | Turn::Transactor | Turn::Reader | Turn::Members => {
                 unreachable!("none of them is a node's")

@@ -47,6 +47,16 @@ pub(super) struct Order {
 }
 
 impl Order {
+    /// A partition is to have these replicas; none: it is to stop moving.
+    pub(super) fn reassign(topic: &str, partition_index: i32, replicas: Option<Vec<i32>>) -> Self {
+        let words = format!("move {topic}-{partition_index} to {replicas:?}");
+        let partitions = vec![ReassignablePartition { partition_index, replicas }];
+        let topics = vec![ReassignableTopic { name: topic.to_owned(), partitions }];
+        let request =
+            AlterPartitionReassignmentsRequest { timeout_ms: TIMEOUT_MS, topics, ..Default::default() };
+        Self { api: REASSIGN, frame: frame(REASSIGN, &request), words }
+    }
+
     /// Asked under the one name that may write into internal topics.
     pub(super) fn new(request: &Request, version: i16, words: String) -> Self {
         Self {
@@ -135,12 +145,7 @@ impl Operator {
         let factor = self.random.range(2, 3);
         let draw = |_| brokers.remove(self.random.below(brokers.len() as u64) as usize);
         let replicas = (!cancels).then(|| (0..factor).map(draw).collect::<Vec<_>>());
-        let words = format!("move {}-{index} to {replicas:?}", topic.name);
-        let partitions = vec![ReassignablePartition { partition_index: index.0, replicas }];
-        let topics = vec![ReassignableTopic { name: topic.name.to_string(), partitions }];
-        let request =
-            AlterPartitionReassignmentsRequest { timeout_ms: TIMEOUT_MS, topics, ..Default::default() };
-        Some(Order { api: REASSIGN, frame: frame(REASSIGN, &request), words })
+        Some(Order::reassign(&topic.name, index.0, replicas))
     }
 }
 

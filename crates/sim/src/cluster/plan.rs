@@ -130,6 +130,13 @@ impl Plan {
     }
 }
 
+/// In two runs of three segments end so soon that the logs of coordinators are compacted.
+pub(super) fn compaction(roll_ms: i64, random: &mut Random) -> Vec<(String, String)> {
+    let configs = [("log.roll.ms", roll_ms), ("log.cleaner.backoff.ms", roll_ms / 2)];
+    let is_on = random.chance(2, 3);
+    configs.iter().filter(|_| is_on).map(|(name, value)| ((*name).to_owned(), value.to_string())).collect()
+}
+
 /// A controller as a voter.
 pub(super) fn voter(place: usize) -> Voter {
     let endpoint =

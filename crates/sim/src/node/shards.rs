@@ -12,6 +12,8 @@ use super::{Flag, PendingSync};
 pub(super) struct Shards {
     shards: Vec<Driven>,
     pub(super) pending: Vec<PendingSync>,
+    /// One of them was given a compacted log.
+    pub(super) has_compacted: bool,
 }
 
 struct Driven {
@@ -45,6 +47,7 @@ impl Shards {
         let (mut ops, mut effects) = (Vec::new(), Effects::default());
         driven.queue.drain(&mut ops);
         driven.shard.run(&mut ops, now, &mut effects);
+        self.has_compacted |= effects.has_compacted;
         effects.wake();
         let syncs = effects.syncs.into_iter().map(|(slot, job)| PendingSync { shard: index, slot, job });
         self.pending.extend(syncs);

@@ -8,7 +8,6 @@ use protocol::messages::broker_registration_request::Listener;
 use storage::disk::Disk;
 
 use super::Node;
-use super::connections::Connections;
 use super::machine::Machine;
 use crate::random::Random;
 
@@ -40,7 +39,19 @@ impl Node {
         woken.set();
         let groups = groups.expect("a node starts them");
         let transactions = transactions.expect("a node starts them");
-        let (connections, ends) = (Connections::default(), Default::default());
-        Ok(Self { broker, metadata, woken, groups, transactions, shards, connections, peers, dirs, ends })
+        let (cleaner, connections, ends) = Default::default();
+        Ok(Self {
+            broker,
+            metadata,
+            woken,
+            groups,
+            transactions,
+            shards,
+            cleaner,
+            connections,
+            peers,
+            dirs,
+            ends,
+        })
     }
 }

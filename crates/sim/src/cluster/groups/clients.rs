@@ -105,7 +105,7 @@ impl Clients {
     }
 
     pub(super) fn counts(&self) -> Counts {
-        Counts { appends: self.log.batches(), ..self.counts }
+        Counts { appends: self.log.batches(), compacted: self.log.is_compacted.into(), ..self.counts }
     }
 
     /// When the first of them goes on by itself.

@@ -18,6 +18,8 @@ pub struct Counts {
     pub appends: u64,
     /// Questions that were refused because an append failed.
     pub failed: u64,
+    /// Runs in which the log was compacted.
+    pub compacted: u64,
 }
 
 impl AddAssign for Counts {
@@ -28,16 +30,17 @@ impl AddAssign for Counts {
         self.crashes += other.crashes;
         self.appends += other.appends;
         self.failed += other.failed;
+        self.compacted += other.compacted;
     }
 }
 
 impl fmt::Display for Counts {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { steps, asked, lives, crashes, appends, failed } = self;
+        let Self { steps, asked, lives, crashes, appends, failed, compacted } = self;
         write!(
             f,
             "{steps} steps, {asked} questions, {lives} loads of the log, {crashes} crashes, {appends} appends, {failed} \
-             questions refused for a failed one"
+             questions refused for a failed one, compacted in {compacted}"
         )
     }
 }

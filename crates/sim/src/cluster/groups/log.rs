@@ -2,11 +2,12 @@
 //!
 //! Invariant: `states` has the state after each batch.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 
 use base::ids::Offset;
 use bytes::Bytes;
 use groups::Groups;
+use groups::consumer::ConsumerGroup;
 use machine::{Hard, Stamp};
 use protocol::group_record::GroupRecord;
 use storage::read::LogReader;
@@ -18,8 +19,8 @@ use crate::check::Violation;
 
 /// See the module.
 pub(super) struct CommittedLog {
-    /// Each with its key.
-    records: Vec<(Stamp, Bytes, GroupRecord)>,
+    /// A broker has compacted its replica.
+    pub(super) is_compacted: bool,
     states: BTreeMap<Offset, Groups>,
     /// The groups that went, or became one of the other kind, in this order.
     gone: Vec<String>,
@@ -28,7 +29,7 @@ pub(super) struct CommittedLog {
 impl CommittedLog {
     pub(super) fn new() -> Self {
         Self {
-            records: Vec::new(),
+            is_compacted: false,
             states: BTreeMap::from([(Offset::ZERO, Groups::default())]),
             gone: Vec::new(),
         }
@@ -54,36 +55,21 @@ impl CommittedLog {
     }
 
     /// A coordinator takes `known` for what is committed below `end`.
-    pub(super) fn check_known(&self, end: Offset, known: &Groups) -> Result<(), Violation> {
+    pub(super) fn check_known(
+        &self,
+        end: Offset,
+        known: &Groups,
+        groups: &[String],
+    ) -> Result<(), Violation> {
         let said = self.states.get(&end);
-        if said == Some(known) {
+        // After a compaction a group without members and offsets may be there or not.
+        let is_alike =
+            |said| self.is_compacted && groups.iter().all(|group| seen(said, group) == seen(known, group));
+        if said == Some(known) || said.is_some_and(is_alike) {
             return Ok(());
         }
         let what = format!("below {end} it knows {known:?}, the log says {said:?}");
         Err(Violation { check: "the log says what the coordinator knows", what })
-    }
-
-    /// The newest record of each key says of these groups what all records say; one without members and offsets may be there or
-    /// not.
-    pub(super) fn check_compacted(&self, groups: &[String]) -> Result<(), Violation> {
-        let newest: HashMap<_, _> = self.records.iter().map(|(stamp, key, _)| (key, stamp.offset)).collect();
-        let mut compacted = Groups::default();
-        for (stamp, _, record) in self.records.iter().filter(|(stamp, key, _)| newest[key] == stamp.offset) {
-            let Ok(()) = compacted.replay(*stamp, record);
-        }
-        for group in groups {
-            let [was, is] = [self.last().1, &compacted].map(|state| {
-                (
-                    state.consumer_group(group),
-                    format!("{:?}", state.offsets().of_group(group).collect::<Vec<_>>()),
-                )
-            });
-            if was != is {
-                let what = format!("{group} was {was:?} and is {is:?}");
-                return Err(Violation { check: "compaction changes nothing", what });
-            }
-        }
-        Ok(())
     }
 
     fn last(&self) -> (&Offset, &Groups) {
@@ -97,7 +83,7 @@ impl CommittedLog {
             let record = record.expect("a record is whole");
             let stamp = Stamp::new(record.offset, batch.partition_leader_epoch());
             let key = record.key.expect("every record here has a key");
-            let known = GroupRecord::decode(key.clone(), record.value).ok().flatten();
+            let known = GroupRecord::decode(key, record.value).ok().flatten();
             let known = known.expect("coordinators write what they can read");
             match &known {
                 GroupRecord::GroupMetadata(key, None) => self.gone.push(key.group.clone()),
@@ -105,8 +91,12 @@ impl CommittedLog {
                 _ => {}
             }
             let Ok(()) = state.replay(stamp, &known);
-            self.records.push((stamp, key, known));
         }
         self.states.insert(batch.next_offset(), state);
     }
+}
+
+/// A consumer group's members, and any group's offsets.
+fn seen<'a>(state: &'a Groups, group: &str) -> (Option<&'a ConsumerGroup>, String) {
+    (state.consumer_group(group), format!("{:?}", state.offsets().of_group(group).collect::<Vec<_>>()))
 }

@@ -60,7 +60,8 @@ impl Plan {
             break_every: *random.pick(&[200, 800, 5000]),
             session_ms: *random.pick(&[2000, 9000]),
             change_every: *random.pick(&[None, Some(1000)]),
-            configs: configs(self.session_timeout_ms, random),
+            configs: [configs(self.session_timeout_ms, random), cluster::plan::compaction(1000, random)]
+                .concat(),
             ..cluster::Plan::draw(random)
         }
     }

@@ -50,16 +50,16 @@ impl Clients {
         if let Some(replica) = node.hosted(OFFSETS_TOPIC, PARTITION) {
             self.log.follow(replica.shared.reader()).iter().for_each(|group| self.checks.group_gone(group));
         }
+        self.log.is_compacted |= node.has_cleaned();
         if turn != Turn::Groups {
             return Ok(());
         }
         if let Some((end, known)) = node.committed_groups() {
-            self.log.check_known(*end, known)?;
+            self.log.check_known(*end, known, &self.plan.group_names())?;
         }
         let life @ (_, _, loads) = life(cluster.machines, place);
         if loads > 0 && self.lives.insert(place, life) != Some(life) {
             self.counts.lives += 1;
-            self.log.check_compacted(&self.plan.group_names())?;
         }
         for (_, _, connection) in self.open.iter().filter(|(_, to, _)| *to == place) {
             cluster.machines[place].serve(*connection, &mut self.random, cluster.now);

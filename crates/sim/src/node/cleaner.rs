@@ -1,0 +1,81 @@
+//! The cleaner of a node: one segment a turn, so that anything may happen to a log while it is compacted.
+
+use base::time::{MonoTime, Now};
+use broker::cleaning::{Cleaning, memory};
+use broker::partition::PartitionHandle;
+use storage::clean::{CleanError, CleanRound, Cleanable, Pace, dirtiest};
+
+use super::Node;
+
+/// See the module.
+#[derive(Default)]
+pub(super) struct Cleaner {
+    next_turn: MonoTime,
+    under_way: Option<(PartitionHandle, CleanRound)>,
+    has_swapped: bool,
+}
+
+struct Unhurried;
+
+impl Pace for Unhurried {
+    fn go_on(&mut self, _: usize) -> bool {
+        true
+    }
+}
+
+impl Node {
+    /// When its cleaner has something to do; never before it serves and has a compacted log.
+    pub fn next_cleaning(&self) -> Option<MonoTime> {
+        (self.shards.has_compacted && self.is_serving()).then_some(self.cleaner.next_turn)
+    }
+
+    /// Whether it has compacted anything in this life.
+    pub fn has_cleaned(&self) -> bool {
+        self.cleaner.has_swapped
+    }
+
+    /// Begins a compaction, or does its next step.
+    ///
+    /// # Errors
+    /// Why a log cannot be compacted.
+    pub fn run_cleaner(&mut self, now: Now) -> Result<(), String> {
+        self.cleaner.next_turn = now.mono.plus_ms(self.broker.config().log_cleaner_backoff_ms);
+        match self.clean(now) {
+            Ok(()) | Err(CleanError::Aborted) => Ok(()),
+            Err(error) => Err(format!("a log is not compacted: {error}")),
+        }
+    }
+
+    fn clean(&mut self, now: Now) -> Result<(), CleanError> {
+        let Some((handle, mut round)) = self.cleaner.under_way.take() else {
+            let Some((handle, plan)) = self.dirtiest(now)? else { return Ok(()) };
+            let job = self.cleaning(&handle, now).begin(plan)?;
+            self.cleaner.under_way =
+                Some((handle, job.map(memory(&self.broker.config(), 1), &mut Unhurried)?));
+            return Ok(());
+        };
+        let Some(segment) = round.next_segment(&mut Unhurried)? else {
+            return self.cleaning(&handle, now).finish(round);
+        };
+        self.cleaning(&handle, now).swap(segment)?;
+        self.cleaner.has_swapped = true;
+        self.cleaner.under_way = Some((handle, round));
+        Ok(())
+    }
+
+    fn dirtiest(&self, now: Now) -> Result<Option<(PartitionHandle, Cleanable)>, CleanError> {
+        let mut handles = self.broker.partitions();
+        handles.sort_by_key(|handle| handle.shared.replica());
+        let mut candidates = Vec::new();
+        for handle in handles.into_iter().filter(|handle| handle.shared.reader().is_compacted()) {
+            candidates.extend(handle.shared.reader().cleanable(now.wall)?.map(|plan| (handle, plan)));
+        }
+        Ok(dirtiest(candidates))
+    }
+
+    fn cleaning<'a>(&'a mut self, handle: &'a PartitionHandle, now: Now) -> Cleaning<'a, impl FnMut()> {
+        let Self { broker, dirs, shards, .. } = self;
+        let run_shard = move || shards.busy(now).into_iter().for_each(|index| shards.run(index, now));
+        Cleaning { broker, dirs, handle, run_shard }
+    }
+}
