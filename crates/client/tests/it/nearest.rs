@@ -1,9 +1,5 @@
 //! A consumer whose leader knows a nearer replica (KIP-392): it reads there, and from the leader again when that one fails.
 
-#[path = "scripted/server.rs"]
-#[expect(dead_code, reason = "only other tests have brokers that answer late, or not at all")]
-mod server;
-
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -20,11 +16,12 @@ use protocol::messages::metadata_response::{
     MetadataResponse, MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
 };
 use protocol::request::RequestHeader;
-use server::{Answer, Script, listen, respond, versions};
 use wire::builder::BatchBuilder;
 use wire::compress::Compression;
 use wire::piece::Piece;
 use wire::reader::Reader;
+
+use crate::server::{Answer, Script, listen, respond, versions};
 
 const TOPIC_ID: Uuid = Uuid::from_u128(7777);
 

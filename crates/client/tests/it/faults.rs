@@ -1,10 +1,7 @@
 //! The producer against a broker that refuses, drops connections before and after an append, and forgets producers: what is
 //! reported as delivered stands in the log once, in the order of `send`.
 
-#[path = "faults/broker.rs"]
 mod broker;
-#[path = "scripted/server.rs"]
-mod server;
 
 use std::collections::HashSet;
 use std::time::Duration;

@@ -1,10 +1,7 @@
 //! Members of a group against a coordinator that refuses, drops connections and takes members for dead: every record is read,
 //! and nobody commits what is somebody else's.
 
-#[path = "groups/broker.rs"]
 mod broker;
-#[path = "scripted/server.rs"]
-mod server;
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, Mutex};

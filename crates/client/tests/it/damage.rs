@@ -1,10 +1,6 @@
 //! A consumer against a broker whose log is damaged, or that refuses for good: what is whole is read, then an error says where
 //! reading stopped.
 
-#[path = "scripted/server.rs"]
-#[expect(dead_code, reason = "only other tests have brokers that answer late, or not at all")]
-mod server;
-
 use std::time::Duration;
 
 use base::error_code::ErrorCode;
@@ -23,11 +19,12 @@ use protocol::messages::metadata_response::{
     MetadataResponse, MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
 };
 use protocol::request::RequestHeader;
-use server::{Answer, Script, listen, respond, versions};
 use wire::builder::BatchBuilder;
 use wire::compress::Compression;
 use wire::piece::Piece;
 use wire::reader::Reader;
+
+use crate::server::{Answer, Script, listen, respond, versions};
 
 const TOPIC_ID: Uuid = Uuid::from_u128(7777);
 
