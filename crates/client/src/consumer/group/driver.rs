@@ -43,6 +43,7 @@ impl Driver {
     /// Runs until the consumer is dropped, which aborts it.
     pub(crate) async fn run(mut self) {
         let mut changes = self.cluster.changes();
+        let mut looked = Instant::now();
         loop {
             let metadata = self.cluster.metadata();
             let (step, incomplete) = {
@@ -59,7 +60,7 @@ impl Driver {
                         () = self.group.news.notified() => {}
                         _ = changes.changed() => {}
                         () = wait(until) => {}
-                        () = self.look_for_topics(), if incomplete => {}
+                        () = self.look_for_topics(looked), if incomplete => looked = Instant::now(),
                     }
                 }
                 Step::Pause => {
@@ -167,9 +168,10 @@ impl Driver {
         Ok(Answer::Done)
     }
 
-    /// Topics that are new, or do not exist yet, come with some later metadata: it is asked for soon.
-    async fn look_for_topics(&self) {
-        sleep(self.cluster.options().retry_backoff_max).await;
+    /// Topics that are new, or do not exist yet, come with some later metadata: it is asked for soon after the last look,
+    /// however many heartbeats come between.
+    async fn look_for_topics(&self, looked: Instant) {
+        sleep_until(looked + self.cluster.options().retry_backoff_max).await;
         if let Err(error) = self.cluster.refresh().await {
             tracing::debug!(%error, "no news of missing topics");
         }
