@@ -1,4 +1,4 @@
-// The same as examples/speed, in Kafka Streams; filter and sum are those of the crate sql.
+// The same as benches/speed, in Kafka Streams; filter and sum are those of the crate sql.
 //
 //   java -cp JARS Speed.java SERVERS words|windows|join|q3|q4|q5|q8|restore|filter|sum STATE_DIR
 
@@ -60,7 +60,7 @@ public class Speed {
                 builder.<String, String>stream("events").groupByKey()
                     .windowedBy(TimeWindows.ofSizeAndGrace(Duration.ofHours(1), Duration.ofHours(1))).count(Materialized.as("windows"));
                 return 1_000_000;
-            // What crates/sql/examples/queries.rs says in SQL.
+            // What crates/sql/benches/queries.rs says in SQL.
             case "filter":
                 builder.stream("sales", Consumed.with(TEXT, json(Sale.class))).filter((store, sale) -> sale.CENTS() >= 50)
                     .mapValues(sale -> new Twice(sale.SKU(), 2 * sale.CENTS())).to("filtered", Produced.with(TEXT, json(Twice.class)));

@@ -1,5 +1,6 @@
 //! How many records queries take in a second of processor time, how soon rows are found, and what a hundred queries need.
 //! `compat/streams-speed.py` runs it beside the same topologies in Kafka Streams.
+//! `cargo build --release -p sql --bench queries` builds it as `target/release/deps/queries-…`.
 //!
 //! ```text
 //! queries SERVERS fill               writes the sales, once
@@ -8,7 +9,7 @@
 //! queries SERVERS hundred STATE_DIR  a hundred queries: queries that run, MiB
 //! ```
 
-#[path = "../../streams/examples/speed/used.rs"]
+#[path = "../../streams/benches/speed/used.rs"]
 mod used;
 
 use std::error::Error;
