@@ -6,7 +6,6 @@
 mod describe;
 mod export;
 mod offsets;
-mod regex;
 mod reset;
 
 use std::collections::HashMap;
@@ -84,7 +83,7 @@ const ACTIONS: [&str; 6] =
 fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
     check(arguments, console)?;
     if let Some(text) = arguments.get("validate-regex") {
-        match regex::check(text) {
+        match groups::consumer::NameExpression::check_syntax(text) {
             Ok(()) => console.line(format_args!("The regular expression `{text}` is valid.")),
             Err(why) => console.line(format_args!("The regular expression `{text}` is invalid: {why}.")),
         }

@@ -121,6 +121,14 @@ impl NameExpression {
         re2::compile(text).map(Self)
     }
 
+    /// Checks the syntax alone: how large an expression may be is each broker's own limit.
+    ///
+    /// # Errors
+    /// Why it is none.
+    pub fn check_syntax(text: &str) -> Result<(), &'static str> {
+        re2::check(text)
+    }
+
     /// Whether it means this name.
     pub fn matches(&self, name: &str) -> bool {
         self.0.is_match(name.as_bytes())

@@ -29,6 +29,11 @@ pub(super) fn compile(expression: &str) -> Result<Regex, &'static str> {
     RegexBuilder::new(&whole).unicode(false).build().map_err(|_| TOO_LARGE)
 }
 
+/// Reads an expression without compiling it, so no size is too large.
+pub(super) fn check(expression: &str) -> Result<(), &'static str> {
+    Reader::new(expression).read()
+}
+
 /// Characters below 128, a bit for each.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Set(u128);
@@ -40,12 +45,13 @@ impl Set {
         Self((0..128u8).filter(|character| is_in(*character)).fold(0, |set, character| set | 1 << character))
     }
 
-    /// Both included.
-    fn range(first: char, last: char) -> Self {
-        Self::of(|character| (first..=last).contains(&char::from(character)))
+    /// Of code points, both included; an expression may name surrogates too.
+    fn range(first: u32, last: u32) -> Self {
+        Self::of(|character| (first..=last).contains(&u32::from(character)))
     }
 
-    fn one(character: char) -> Self {
+    fn one(character: impl Into<u32>) -> Self {
+        let character = character.into();
         Self::range(character, character)
     }
 
@@ -117,17 +123,37 @@ fn perl(letter: char) -> Option<Set> {
     Some(set.negated_if(letter.is_ascii_uppercase()))
 }
 
-/// What `\p{name}` stands for: a general category of one or two letters, or a script.
+/// The general categories that RE2/J knows.
+const CATEGORIES: &str =
+    "C Cc Cf Co Cs L Ll Lm Lo Lt Lu M Mc Me Mn N Nd Nl No P Pc Pd Pe Pf Pi Po Ps S Sc Sk Sm So Z Zl Zp Zs";
+
+/// The scripts that RE2/J knows.
+const SCRIPTS: &str = "\
+    Arabic Armenian Avestan Balinese Bamum Batak Bengali Bopomofo Brahmi Braille Buginese Buhid \
+    Canadian_Aboriginal Carian Cham Cherokee Common Coptic Cuneiform Cypriot Cyrillic Deseret Devanagari \
+    Egyptian_Hieroglyphs Ethiopic Georgian Glagolitic Gothic Greek Gujarati Gurmukhi Han Hangul Hanunoo \
+    Hebrew Hiragana Imperial_Aramaic Inherited Inscriptional_Pahlavi Inscriptional_Parthian Javanese Kaithi \
+    Kannada Katakana Kayah_Li Kharoshthi Khmer Lao Latin Lepcha Limbu Linear_B Lisu Lycian Lydian Malayalam \
+    Mandaic Meetei_Mayek Mongolian Myanmar New_Tai_Lue Nko Ogham Ol_Chiki Old_Italic Old_Persian \
+    Old_South_Arabian Old_Turkic Oriya Osmanya Phags_Pa Phoenician Rejang Runic Samaritan Saurashtra Shavian \
+    Sinhala Sundanese Syloti_Nagri Syriac Tagalog Tagbanwa Tai_Le Tai_Tham Tai_Viet Tamil Telugu Thaana Thai \
+    Tibetan Tifinagh Ugaritic Unknown Vai Yi";
+
+/// What `\p{name}` stands for: a general category, or a script.
 fn unicode(name: &str) -> Option<Set> {
-    if name == "Any" {
-        return Some(Set::NONE.negated_if(true));
+    let is_among = |names: &str| names.split(' ').any(|known| known == name);
+    match name {
+        "Any" => posix("ascii"),
+        "Latin" => posix("alpha"),
+        "Common" => posix("^alpha"),
+        // Surrogates, which the `regex` crate has no name for.
+        "Cs" => Some(Set::NONE),
+        _ if is_among(CATEGORIES) => {
+            let class = Regex::new(&format!(r"\p{{gc={name}}}")).ok()?;
+            Some(Set::of(|character| class.is_match(&[character])))
+        }
+        _ => is_among(SCRIPTS).then_some(Set::NONE),
     }
-    if name.is_empty() || !name.chars().all(|character| character.is_ascii_alphabetic() || character == '_') {
-        return None;
-    }
-    let kind = if name.len() <= 2 { "gc" } else { "sc" };
-    let class = Regex::new(&format!(r"\p{{{kind}={name}}}")).ok()?;
-    Some(Set::of(|character| class.is_match(&[character])))
 }
 
 /// Reads an expression from left to right and writes it down anew.
@@ -176,13 +202,14 @@ impl<'a> Reader<'a> {
                     self.repeat(&next.to_string(), was_repeated)?;
                     is_repeated = true;
                 }
-                '{' => match self.braces()? {
-                    Some(braces) => {
-                        self.repeat(&braces, was_repeated)?;
-                        is_repeated = true;
+                '{' => {
+                    match self.braces()? {
+                        Some(braces) => self.repeat(&braces, was_repeated)?,
+                        None => self.literal(),
                     }
-                    None => self.literal(),
-                },
+                    // RE2/J refuses to repeat even a brace that is only a character.
+                    is_repeated = true;
+                }
                 '\\' => self.escape()?,
                 _ => self.literal(),
             }
@@ -371,7 +398,7 @@ impl<'a> Reader<'a> {
     }
 
     /// The character that `\n`, `\x2d`, `\.` and the like stand for.
-    fn escaped_character(&mut self) -> Result<char, &'static str> {
+    fn escaped_character(&mut self) -> Result<u32, &'static str> {
         const REFUSED: &str = "invalid escape sequence";
         self.skip(1);
         let octal = |text: &str| text.chars().take_while(|digit| ('0'..='7').contains(digit)).count();
@@ -381,7 +408,7 @@ impl<'a> Reader<'a> {
                 let more = octal(self.rest).min(2);
                 let digits = format!("{first}{}", &self.rest[..more]);
                 self.skip(more);
-                u32::from_str_radix(&digits, 8).ok().and_then(char::from_u32).ok_or(REFUSED)?
+                u32::from_str_radix(&digits, 8).map_err(|_| REFUSED)?
             }
             'x' => {
                 let (digits, rest) = match self.rest.strip_prefix('{') {
@@ -391,16 +418,16 @@ impl<'a> Reader<'a> {
                 self.rest = rest;
                 let is_hex = digits.bytes().all(|digit| digit.is_ascii_hexdigit());
                 let code = is_hex.then(|| u32::from_str_radix(digits, 16).ok()).flatten();
-                code.and_then(char::from_u32).ok_or(REFUSED)?
+                code.filter(|code| *code <= char::MAX.into()).ok_or(REFUSED)?
             }
-            'a' => '\x07',
-            'f' => '\x0c',
-            'n' => '\n',
-            'r' => '\r',
-            't' => '\t',
-            'v' => '\x0b',
+            'a' => 0x07,
+            'f' => 0x0c,
+            'n' => 0x0a,
+            'r' => 0x0d,
+            't' => 0x09,
+            'v' => 0x0b,
             other if other.is_ascii_alphanumeric() => return Err(REFUSED),
-            other => other,
+            other => other.into(),
         })
     }
 
@@ -441,11 +468,11 @@ impl<'a> Reader<'a> {
         if last < first { Err(REFUSED) } else { Ok(Set::range(first, last)) }
     }
 
-    fn class_character(&mut self) -> Result<char, &'static str> {
+    fn class_character(&mut self) -> Result<u32, &'static str> {
         if self.rest.starts_with('\\') {
             return self.escaped_character();
         }
-        self.next().ok_or("missing closing ]")
+        self.next().map(u32::from).ok_or("missing closing ]")
     }
 }
 
@@ -473,6 +500,8 @@ mod tests {
         check(r"[[:upper:]]\pL\p{Greek}*[\D]", &["Ab-"], &["ab-", "Ab1"]);
         check(r"\Qa.b\E+", &["a.b", "a.bbb"], &["axb"]);
         check(r"\x61\x{62}\143\.", &["abc."], &["abcd"]);
+        check(r"\p{Latin}\p{Common}\P{Yi}\p{Cs}?", &["a-b"], &["--b", "aab", "a-bc"]);
+        check(r"[b-\x{d800}]", &["b"], &["a"]);
         check("^a$|^b$", &["a", "b"], &["ab"]);
         // In other syntaxes these mean something else.
         check("[a[b]", &["a", "b"], &["c"]);
@@ -495,6 +524,7 @@ mod tests {
         check("(+a)", "missing argument to repetition operator");
         check("a**", "invalid nested repetition operator");
         check("a*??", "invalid nested repetition operator");
+        check("a{*", "invalid nested repetition operator");
         check("a{1001}", "invalid repeat count");
         check("a{2,1}", "invalid repeat count");
         check("(?=a)", "invalid or unsupported Perl syntax");
@@ -505,6 +535,7 @@ mod tests {
         check("[b-a]", "invalid character class range");
         check("[[:word]a:]]", "invalid character class range");
         check(r"\p{Klingon}", "invalid character class range");
+        check(r"\p{greek}", "invalid character class range");
         check(r"\1", "invalid escape sequence");
         check(r"\q", "invalid escape sequence");
         check("a\\", "trailing backslash at end of expression");
