@@ -37,8 +37,6 @@ const PROTOCOL: &str = "ottla-streams";
 /// The version of both messages that is written.
 const VERSION: i16 = 1;
 
-const HEARTBEAT: Duration = Duration::from_secs(3);
-
 /// A thread that does not come back for so long is out (`max.poll.interval.ms`).
 const POLL_INTERVAL_MAX: Duration = Duration::from_secs(300);
 
@@ -80,7 +78,7 @@ impl Membership {
         let member = Arc::new(Mutex::new(GroupMember::new(cluster, options).with_instance_id(instance_id)));
         let standing = Arc::new(AtomicU8::new(Standing::Rebalancing as u8));
         let polled = Arc::new(std::sync::Mutex::new(Instant::now()));
-        let beats = beat(member.clone(), standing.clone(), polled.clone());
+        let beats = beat(shared.options.beats_every(), member.clone(), standing.clone(), polled.clone());
         Self { member, standing, polled, heartbeats: tokio::spawn(beats).abort_handle() }
     }
 
@@ -226,12 +224,13 @@ impl Membership {
 }
 
 async fn beat(
+    interval: Duration,
     member: Arc<Mutex<GroupMember>>,
     standing: Arc<AtomicU8>,
     polled: Arc<std::sync::Mutex<Instant>>,
 ) {
     loop {
-        tokio::time::sleep(HEARTBEAT).await;
+        tokio::time::sleep(interval).await;
         let idle = polled.lock().unwrap_or_else(std::sync::PoisonError::into_inner).elapsed();
         if standing.load(Ordering::Relaxed) != Standing::Member as u8 || idle > POLL_INTERVAL_MAX {
             continue;

@@ -52,6 +52,7 @@ pub struct StreamsOptions {
     pub(crate) buffered_records: usize,
     pub(crate) purge_interval: Duration,
     pub(crate) session_timeout: Duration,
+    heartbeat_interval: Duration,
     /// Of a static member; each thread adds its number.
     pub(crate) instance_id: Option<String>,
     pub(crate) errors: Errors,
@@ -88,6 +89,7 @@ impl StreamsOptions {
             buffered_records: 1000,
             purge_interval: Duration::from_secs(30),
             session_timeout: Duration::from_secs(45),
+            heartbeat_interval: Duration::from_secs(3),
             instance_id: None,
             errors: Errors::default(),
             server: None,
@@ -114,6 +116,11 @@ impl StreamsOptions {
     pub fn exactly_once(mut self) -> Self {
         self.guarantee = Guarantee::ExactlyOnce;
         self
+    }
+
+    /// The time between two heartbeats; a session has room for three.
+    pub(crate) fn beats_every(&self) -> Duration {
+        self.heartbeat_interval.min(self.session_timeout / 3).max(Duration::from_millis(1))
     }
 
     /// The time between two commits.
@@ -213,6 +220,7 @@ impl StreamsOptions {
             "group.instance.id" | "consumer.group.instance.id" | "main.consumer.group.instance.id" => {
                 self.instance_id = Some(value.to_owned());
             }
+            "heartbeat.interval.ms" => self.heartbeat_interval = Duration::from_millis(number()?),
             "session.timeout.ms" => self.session_timeout = Duration::from_millis(number()?),
             "errors.dead.letter.queue.topic.name" => self.errors.dead_letter_topic = Some(value.into()),
             _ => self.clients.push((name.to_owned(), value.to_owned())),
@@ -259,5 +267,20 @@ impl StreamsOptions {
             return Err(Error::Config("Invalid value 0 for configuration num.stream.threads".to_owned()));
         }
         Streams::start(self, topology).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn heartbeats_come_as_configured_and_within_the_session() {
+        let with =
+            |name, value| Streams::builder("a", "").set(name, value).unwrap().beats_every().as_millis();
+        assert_eq!(with("heartbeat.interval.ms", "200"), 200);
+        assert_eq!(with("heartbeat.interval.ms", "0"), 1);
+        assert_eq!(with("session.timeout.ms", "60000"), 3000);
+        assert_eq!(with("session.timeout.ms", "1500"), 500);
     }
 }
