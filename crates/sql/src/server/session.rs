@@ -95,7 +95,7 @@ impl Server {
     }
 
     /// Writes a record and waits until it is safe.
-    pub(super) async fn insert(&self, record: client::Record) -> Result<()> {
+    async fn insert(&self, record: client::Record) -> Result<()> {
         let delivery = self.0.producer.send(record).await.map_err(unreachable)?;
         delivery.await.map(drop).map_err(unreachable)
     }

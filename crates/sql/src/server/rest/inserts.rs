@@ -1,4 +1,4 @@
-//! `/inserts-stream`: a line that names the stream, then a row a line. Each row is answered when it is safe.
+//! `/inserts-stream`: a line that names the stream, then a row a line. Each row is answered when it is safe, in their order.
 
 use axum::body::{Body, Bytes};
 use axum::extract::State;
@@ -7,10 +7,16 @@ use serde::Deserialize;
 use serde_json::{Value as Json, json};
 use tokio::sync::mpsc;
 
-use super::super::Server;
+use super::super::{Server, unreachable};
 use super::answers::{Answer, Failure, read, streamed};
 use crate::insert;
 use crate::text::parser::identifier;
+
+/// A row on its way, or why it is not.
+type Sent = Result<client::Delivery, String>;
+
+/// How many rows of one request may wait for their answers.
+const UNANSWERED_MAX: usize = 1024;
 
 /// The lines of a body that comes bit by bit.
 struct Lines {
@@ -57,15 +63,26 @@ pub(super) async fn insert(State(server): State<Server>, body: Body) -> Answer {
         server.read(|state| insert::target(&state.engine.catalog, &name).map(|source| source.name.clone()));
     known.map_err(|error| Failure::statement(&error, &target, Vec::new()))?;
     let (sender, response) = streamed("application/vnd.ksqlapi.delimited.v1");
-    tokio::spawn(rows(server, name, lines, sender));
+    let (sent, unanswered) = mpsc::channel(UNANSWERED_MAX);
+    tokio::spawn(send_rows(server, name, lines, sent));
+    tokio::spawn(answer_rows(unanswered, sender));
     Ok(response)
 }
 
-async fn rows(server: Server, name: String, mut lines: Lines, sender: mpsc::Sender<Bytes>) {
-    let mut number = 0_u64;
+/// Sends row after row without waiting for any, so that they share batches.
+async fn send_rows(server: Server, name: String, mut lines: Lines, sent: mpsc::Sender<Sent>) {
     while let Some(line) = lines.next().await {
-        let answer = match row(&server, &name, &line).await {
-            Ok(()) => json!({"status": "ok", "seq": number}),
+        let Ok(place) = sent.reserve().await else { return };
+        place.send(row(&server, &name, &line).await);
+    }
+}
+
+async fn answer_rows(mut sent: mpsc::Receiver<Sent>, sender: mpsc::Sender<Bytes>) {
+    let mut number = 0_u64;
+    while let Some(row) = sent.recv().await {
+        let safe = async { row?.await.map_err(|error| unreachable(error).message) };
+        let answer = match safe.await {
+            Ok(_) => json!({"status": "ok", "seq": number}),
             Err(message) => {
                 json!({"status": "error", "seq": number, "error_code": 40000, "message": message})
             }
@@ -77,7 +94,7 @@ async fn rows(server: Server, name: String, mut lines: Lines, sender: mpsc::Send
     }
 }
 
-async fn row(server: &Server, name: &str, line: &Bytes) -> Result<(), String> {
+async fn row(server: &Server, name: &str, line: &Bytes) -> Sent {
     let fields: serde_json::Map<String, Json> =
         serde_json::from_slice(line).map_err(|error| error.to_string())?;
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
@@ -87,5 +104,5 @@ async fn row(server: &Server, name: &str, line: &Bytes) -> Result<(), String> {
         insert::from_json(source, &fields, now)
     });
     let record = record.map_err(|error| error.message)?;
-    server.insert(record).await.map_err(|error| error.message)
+    server.0.producer.send(record).await.map_err(|error| unreachable(error).message)
 }
