@@ -56,6 +56,9 @@ pub async fn preview(
     Ok(shown)
 }
 
+/// A pause of this length behind a record ends a preview: the file or topic has no more.
+const PAUSE_MAX: Duration = Duration::from_secs(2);
+
 type Records = Vec<(ConnectRecord, Option<i64>)>;
 
 async fn source(
@@ -76,11 +79,13 @@ async fn source(
             Config::parse(&[connector_keys::CONNECTOR, connector_keys::SOURCE, plugin.keys], &properties)?;
         let mut task = make();
         task.start(SourceTaskContext::for_preview(), &config).await?;
-        let deadline = Instant::now() + options.patience;
+        let latest = Instant::now() + options.patience;
+        let mut deadline = latest;
         while records.len() < options.records {
-            match tokio::time::timeout_at(deadline, task.poll()).await {
-                Ok(polled) => records.extend(polled?.into_iter().map(|record| (record.record, None))),
-                Err(_) => break,
+            let Ok(polled) = tokio::time::timeout_at(deadline, task.poll()).await else { break };
+            for record in polled? {
+                records.push((record.record, None));
+                deadline = latest.min(Instant::now() + PAUSE_MAX);
             }
         }
         task.stop().await;
@@ -116,7 +121,8 @@ async fn sink(config: &Config, options: &PreviewOptions) -> Result<Records> {
     }
     consumer.assign(partitions)?;
     consumer.seek_to_beginning(&[])?;
-    let (deadline, mut records) = (Instant::now() + options.patience, Records::new());
+    let latest = Instant::now() + options.patience;
+    let (mut deadline, mut records) = (latest, Records::new());
     while records.len() < options.records && Instant::now() < deadline {
         for record in consumer.poll(deadline.saturating_duration_since(Instant::now())).await? {
             let converted = ConnectRecord {
@@ -128,6 +134,7 @@ async fn sink(config: &Config, options: &PreviewOptions) -> Result<Records> {
                 ..ConnectRecord::default()
             };
             records.push((converted, Some(record.offset.0)));
+            deadline = latest.min(Instant::now() + PAUSE_MAX);
         }
     }
     records.truncate(options.records);
