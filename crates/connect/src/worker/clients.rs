@@ -47,8 +47,9 @@ fn settings(worker: &WorkerConfig, connector: &Properties, client: Client) -> Re
             client.name()
         )));
     }
-    // Names without a prefix are meant for all clients; group.id and client.id are the worker's own.
-    let shared = originals.iter().filter(|(name, _)| !["group.id", "client.id"].contains(&name.as_str()));
+    // Names without a prefix are meant for all clients, but for those of the worker's own place in its group.
+    let own = ["group.id", "client.id", "session.timeout.ms", "heartbeat.interval.ms"];
+    let shared = originals.iter().filter(|(name, _)| !own.contains(&name.as_str()));
     let shared = shared.map(|(name, value)| (name.clone(), value.clone()));
     Ok(shared.chain(below(originals, client.name())).chain(overrides).collect())
 }

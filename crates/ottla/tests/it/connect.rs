@@ -147,6 +147,13 @@ impl Drop for Worker {
     }
 }
 
+/// For a node whose sinks begin before their topics are there: they hear of them with their next heartbeat.
+const QUICK_HEARTBEATS: &[&str] = &[
+    "group.consumer.min.heartbeat.interval.ms=200",
+    "group.consumer.heartbeat.interval.ms=200",
+    "group.consumer.assignment.interval.ms=0",
+];
+
 /// What a worker that shares its work needs besides.
 pub const SHARED: &[(&str, &str)] = &[
     ("group.id", "workers"),

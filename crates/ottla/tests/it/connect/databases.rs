@@ -11,7 +11,7 @@ use tokio_postgres::{Client, NoTls};
 
 use super::owners::Owners;
 use super::published::published;
-use super::{PATIENCE, SHARED, Worker};
+use super::{PATIENCE, QUICK_HEARTBEATS, SHARED, Worker};
 use crate::node::{Node, free_port};
 use servers::{PASSWORD, Server};
 
@@ -88,7 +88,7 @@ async fn each_change_of_a_database_arrives_in_another() {
         .await
         .unwrap();
     let folder = tempfile::tempdir().unwrap();
-    let node = Node::start(&folder.path().join("data"), free_port(), &[]);
+    let node = Node::start(&folder.path().join("data"), free_port(), QUICK_HEARTBEATS);
     let offsets = folder.path().join("offsets").display().to_string();
     let more = [("offset.storage.file.filename", offsets.as_str())];
     let worker = Worker::start(folder.path(), "connect-standalone", &node.address, &more, &[]);

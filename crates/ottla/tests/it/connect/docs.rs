@@ -3,6 +3,7 @@
 use std::os::unix::fs::PermissionsExt;
 use std::process::{Command, Stdio};
 
+use super::QUICK_HEARTBEATS;
 use crate::node::free_port;
 
 const PAGE: &str = include_str!("../../../../../docs/connect.md");
@@ -38,10 +39,11 @@ fn the_examples_do_what_the_page_says() {
     let folder = tempfile::tempdir().unwrap();
     let (kafka, controller, rest) = (free_port(), free_port(), free_port());
     let (commands, expect) = examples();
+    let quick = QUICK_HEARTBEATS.join(" --override ");
     // The page's ports may be taken here.
     let own = format!(
         "#!/bin/sh\ncase \"$1 ${{2-}}\" in 'connect validate' | 'connect preview') ;; connect*) shift; set -- connect \
-         --override listeners=PLAINTEXT://127.0.0.1:{kafka},CONTROLLER://127.0.0.1:{controller} \
+         --override listeners=PLAINTEXT://127.0.0.1:{kafka},CONTROLLER://127.0.0.1:{controller} --override {quick} \
          --override ottla.http.address=127.0.0.1:0 --worker listeners=http://127.0.0.1:{rest} \"$@\";; esac\n\
          exec '{}' \"$@\"\n",
         env!("CARGO_BIN_EXE_ottla")

@@ -3,9 +3,9 @@
 use client::{Producer, Record};
 use serde_json::{Value, json};
 
-use super::Worker;
 use super::databases::put;
 use super::lines::wait_for_lines;
+use super::{QUICK_HEARTBEATS, Worker};
 use crate::first_light::read_topic;
 use crate::node::{Node, free_port};
 
@@ -20,7 +20,7 @@ async fn write(address: &str, values: &[&'static str]) {
 async fn a_bad_record_is_named_or_kept() {
     let folder = tempfile::tempdir().unwrap();
     let path = |name: &str| folder.path().join(name).display().to_string();
-    let node = Node::start(&folder.path().join("data"), free_port(), &[]);
+    let node = Node::start(&folder.path().join("data"), free_port(), QUICK_HEARTBEATS);
     write(&node.address, &["{\"a\":1}", "this is no JSON", "{\"a\":2}"]).await;
     let offsets = path("offsets");
     let more = [

@@ -12,12 +12,29 @@ use crate::node::{Node, free_port};
 const KILLS: usize = 4;
 const LINES: usize = 2000;
 
+/// Which of them runs the task. After a kill the status names the dead one for a while.
+fn owner(workers: &[Worker]) -> usize {
+    let deadline = Instant::now() + PATIENCE;
+    loop {
+        let status = workers[0].wait_for_tasks("in", 1);
+        if let Some(place) =
+            workers.iter().position(|worker| status["tasks"][0]["worker_id"] == worker.address)
+        {
+            return place;
+        }
+        assert!(Instant::now() < deadline, "no worker takes the task: {status}");
+        std::thread::sleep(Duration::from_millis(50));
+    }
+}
+
 #[tokio::test]
 async fn each_line_arrives_once_whatever_is_killed() {
     let folder = tempfile::tempdir().unwrap();
-    let node = Node::start(&folder.path().join("data"), free_port(), &[]);
+    let node = Node::start(&folder.path().join("data"), free_port(), &["group.min.session.timeout.ms=3000"]);
     let mut more = SHARED.to_vec();
     more.push(("exactly.once.source.support", "enabled"));
+    // A worker that dies before the other has met it is missed only when its session ends.
+    more.extend([("session.timeout.ms", "3000"), ("heartbeat.interval.ms", "200")]);
     let start = || Worker::start(folder.path(), "connect-distributed", &node.address, &more, &[]);
     let mut workers = vec![start(), start()];
     let path = folder.path().join("in.txt");
@@ -45,15 +62,12 @@ async fn each_line_arrives_once_whatever_is_killed() {
     let mut found = Vec::new();
     let mut assigned = false;
     for round in 0..=KILLS {
+        let place = owner(&workers);
         let lines = (LINES * round..LINES * (round + 1)).map(|number| format!("line {number}\n"));
         file.write_all(lines.collect::<String>().as_bytes()).unwrap();
         // Some of them are under way by then, or all, or none.
         tokio::time::sleep(Duration::from_millis(200 * round as u64)).await;
         if round < KILLS {
-            // Whoever has the task.
-            let status = workers[0].wait_for_tasks("in", 1);
-            let owner = status["tasks"][0]["worker_id"].as_str().unwrap().to_owned();
-            let place = workers.iter().position(|worker| worker.address == owner).unwrap_or(0);
             workers.remove(place).kill();
             workers.push(start());
         }

@@ -4,9 +4,11 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use client::{Admin, ClientOptions, Producer, Record};
 use serde_json::json;
 
-use super::{PATIENCE, SHARED, Worker};
+use super::databases::put;
+use super::{PATIENCE, QUICK_HEARTBEATS, SHARED, Worker};
 use crate::node::{Node, free_port};
 
 pub fn wait_for_lines(file: &Path, count: usize) -> Vec<String> {
@@ -29,7 +31,7 @@ fn a_worker_that_stands_alone_goes_on_where_it_was() {
     let path = |name: &str| folder.path().join(name).display().to_string();
     // A sink does not wait for the session of its earlier life to end.
     let long = ["group.consumer.session.timeout.ms=600000", "group.consumer.max.session.timeout.ms=600000"];
-    let node = Node::start(&folder.path().join("data"), free_port(), &long);
+    let node = Node::start(&folder.path().join("data"), free_port(), &[&long, QUICK_HEARTBEATS].concat());
     std::fs::write(path("in.txt"), "one\ntwo\n").unwrap();
     // As people keep them: one as JSON of the REST API, one as properties, one as YAML.
     std::fs::write(
@@ -64,6 +66,38 @@ fn a_worker_that_stands_alone_goes_on_where_it_was() {
     std::fs::write(path("in.txt"), "one\ntwo\nthree\n").unwrap();
     let _worker = Worker::start(folder.path(), "connect-standalone", &node.address, &more, &files);
     assert_eq!(wait_for_lines(&folder.path().join("out.txt"), 3), ["one", "two", "three"]);
+}
+
+#[tokio::test]
+async fn sinks_of_both_protocols_find_a_topic_that_comes_later() {
+    let folder = tempfile::tempdir().unwrap();
+    let node = Node::start(&folder.path().join("data"), free_port(), QUICK_HEARTBEATS);
+    let admin = Admin::connect(ClientOptions::new(&node.address)).await.unwrap();
+    // These are the worker's alone: a consumer of the newer protocol would refuse them.
+    let more = [SHARED, &[("session.timeout.ms", "20000"), ("heartbeat.interval.ms", "200")]].concat();
+    let worker = Worker::start(folder.path(), "connect-distributed", &node.address, &more, &[]);
+    let sinks = [("classic", "heartbeat.interval.ms", "50"), ("consumer", "group.protocol", "consumer")];
+    for (name, key, value) in sinks {
+        let config = json!({
+            "connector.class": "FileStreamSink", "file": folder.path().join(name), "topics": "late",
+            "value.converter": "org.apache.kafka.connect.storage.StringConverter", format!("consumer.override.{key}"): value
+        });
+        put(&worker, name, &config);
+        let (group, deadline) = (format!("connect-{name}"), Instant::now() + PATIENCE);
+        loop {
+            let described = admin.describe_consumer_groups(&[&group]).await.remove(group.as_str()).unwrap();
+            if described.as_ref().is_ok_and(|group| !group.members.is_empty()) {
+                break;
+            }
+            assert!(Instant::now() < deadline, "{described:?}");
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    }
+    let producer = Producer::builder(&node.address).build().await.unwrap();
+    producer.send(Record::new("late").value("one")).await.unwrap().await.unwrap();
+    for (name, ..) in sinks {
+        assert_eq!(wait_for_lines(&folder.path().join(name), 1), ["one"]);
+    }
 }
 
 #[test]

@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 
 use super::databases::servers::{self, PASSWORD};
 use super::databases::{capture_of, open, put, start};
-use super::{PATIENCE, Worker};
+use super::{PATIENCE, QUICK_HEARTBEATS, Worker};
 use crate::first_light::read_topic;
 use crate::node::{Node, free_port};
 
@@ -63,7 +63,7 @@ struct Place {
 impl Place {
     fn start() -> Self {
         let folder = tempfile::tempdir().unwrap();
-        let node = Node::start(&folder.path().join("data"), free_port(), &[]);
+        let node = Node::start(&folder.path().join("data"), free_port(), QUICK_HEARTBEATS);
         let offsets = folder.path().join("offsets").display().to_string();
         let more = [("offset.storage.file.filename", offsets.as_str())];
         let worker = Worker::start(folder.path(), "connect-standalone", &node.address, &more, &[]);
