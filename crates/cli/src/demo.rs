@@ -20,11 +20,11 @@ mod meters;
 mod numbers;
 mod orders;
 mod pipeline;
+mod ports;
 mod process;
 mod rides;
 mod spam;
 
-use std::net::{SocketAddr, TcpListener};
 use std::pin::Pin;
 
 use crate::configuration::{block_on, told_to_end};
@@ -142,17 +142,6 @@ fn count(arguments: &Arguments, name: &str, default: u32) -> Result<u32> {
 fn directory() -> Result<tempfile::TempDir> {
     let made = tempfile::Builder::new().prefix("ottla-demo-").tempdir();
     made.map_err(|error| Failure::Error(format!("no temporary directory can be made: {error}")))
-}
-
-/// An address of this machine whose port is free now.
-fn free_address() -> Result<SocketAddr> {
-    let free = TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr());
-    free.map_err(|error| Failure::Error(format!("no port is free: {error}")))
-}
-
-/// The port of a cluster's first node; the others take those above it.
-fn first_port() -> Result<u16> {
-    Ok(free_address()?.port().min(u16::MAX - 300))
 }
 
 /// `demo NAME …`: gives the exit code, 0 when what was found is what had to be found.

@@ -13,7 +13,7 @@ Ottla: Apache Kafka, whole, in one binary.
                                              start a node from a Kafka configuration
   ottla cluster [NUMBER]                     a cluster on this machine; ottla cluster --help says more
   ottla status                               a cluster on one screen, its health first; --bootstrap-server HOST:PORT
-  ottla demo meters | invoices | rides | spam | pipeline
+  ottla demo meters | invoices | rides | orders | spam | pipeline | shop
                                              watch a use case that checks itself, kill -9 included
   ottla connect [FILE ...]                   a node with Kafka Connect in it, and the connectors of these files
   ottla connect validate FILE ...            say what is wrong with a connector's configuration

@@ -4,7 +4,7 @@
 //! ottla                          a node on 127.0.0.1:9092, data in ./ottla-data, no configuration
 //! ottla server [FILE] [--override NAME=VALUE]…
 //! ottla cluster                  three nodes on this machine, a process each
-//! ottla demo meters              a use case that checks itself; also: invoices, rides
+//! ottla demo meters              a use case that checks itself; `ottla demo` lists them all
 //! ottla connect [FILE …]         a node with Kafka Connect in it; also: connect validate, connect-standalone
 //! ottla sql                      SQL over streams: a prompt, with its server and a node where none is there
 //! ottla kafka-topics …           each of Kafka's tools; also under its own name: kafka-topics.sh …

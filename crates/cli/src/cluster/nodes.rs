@@ -31,7 +31,7 @@ const NODES: u16 = 3;
 /// So many nodes of a new cluster are controllers, if there are as many.
 const CONTROLLERS: u16 = 3;
 /// A controller's port is so much above its broker's.
-const TO_CONTROLLER: u16 = 100;
+pub(crate) const TO_CONTROLLER: u16 = 100;
 
 pub(crate) struct Nodes {
     dir: PathBuf,

@@ -61,8 +61,9 @@ pub(super) struct Setup {
 }
 
 /// The node's settings besides those of any node without configuration: it misses members soon, and compacts often.
-const SETTINGS: [(&str, &str); 7] = [
+const SETTINGS: [(&str, &str); 8] = [
     ("ottla.http.address", "127.0.0.1:0"),
+    ("group.min.session.timeout.ms", "2000"),
     ("group.consumer.min.session.timeout.ms", "2000"),
     ("group.consumer.session.timeout.ms", "2000"),
     ("group.consumer.min.heartbeat.interval.ms", "100"),
@@ -114,7 +115,7 @@ pub(super) struct Cast<'a> {
 /// lives.
 pub(super) fn configure_node(directory: &Path) -> Result<String> {
     let cannot = |error: std::io::Error| Failure::Error(format!("no node can be configured: {error}"));
-    let server = super::free_address()?.to_string();
+    let server = super::ports::free_address()?.to_string();
     let given = [("listeners", format!("PLAINTEXT://{server}"))].into_iter();
     let settings = SETTINGS.iter().map(|(name, value)| (*name, (*value).to_owned()));
     let given = given.chain(settings).map(|(name, value)| (name.to_owned(), value));
@@ -196,7 +197,7 @@ impl<'a> Cast<'a> {
 
     /// Starts as many nodes as there are to be, and waits until they know each other.
     async fn start_cluster(&mut self) -> Result<()> {
-        let port = super::first_port()?;
+        let port = super::ports::first_port(self.setup.common.nodes)?;
         let (dir, count) = (self.setup.directory.path().join("cluster"), self.setup.common.nodes);
         let mut nodes = Nodes::prepare(&dir, Some(count), port, &SETTINGS)?;
         nodes.start_all()?;

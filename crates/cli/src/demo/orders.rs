@@ -81,7 +81,7 @@ pub(super) async fn play(arguments: &Arguments, console: &mut Console) -> Result
     let kills: u64 = arguments.parsed("kills")?.unwrap_or(20);
     let (seed, total) = (common.seed, orders * COMMANDS_PER_ORDER);
     let directory = super::directory()?;
-    let port = super::first_port()?;
+    let port = super::ports::first_port(common.nodes)?;
     let mut nodes = Nodes::prepare(directory.path(), Some(common.nodes), port, SETTINGS)?;
     nodes.start_all()?;
     let server = nodes.servers();

@@ -20,8 +20,9 @@ use serde_json::json;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
 use super::cast::{configuration, configure_node};
+use super::ports::free_address;
 use super::process::{Process, Said, Who};
-use super::{NODE, QUIET, SEED, WORKER, count, directory, free_address};
+use super::{NODE, QUIET, SEED, WORKER, count, directory};
 use crate::console::Console;
 use crate::failure::{Failure, Result, failed};
 use crate::flags::{Arguments, Flags, value};
@@ -106,6 +107,9 @@ impl<'a> Stage<'a> {
                 ("offset.storage.replication.factor", "1"),
                 ("status.storage.replication.factor", "1"),
                 ("offset.flush.interval.ms", "500"),
+                // A killed worker is back at its address before the other misses it, so its session has to end.
+                ("session.timeout.ms", "2000"),
+                ("heartbeat.interval.ms", "200"),
             ]);
             workers.push((write(folder, &format!("worker-{number}.properties"), &settings)?, address, None));
         }

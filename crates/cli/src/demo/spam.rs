@@ -54,17 +54,21 @@ const KILLS: [u64; 2] = [30, 60];
 /// Time without any progress after which the demo gives up.
 const PATIENCE: Duration = Duration::from_secs(90);
 
-/// An instance of the application: `server topic directory`, until its input ends.
+/// An instance of the application: `server topic directory session.timeout.ms`, until its input ends.
 pub(super) fn member(arguments: &[String]) -> Result<()> {
-    let [server, topic, state] = arguments else { return failed("a member is started by its demo") };
-    block_on(run(server, topic, state))
+    let [server, topic, state, session_ms] = arguments else {
+        return failed("a member is started by its demo");
+    };
+    block_on(run(server, topic, state, session_ms))
 }
 
-async fn run(server: &str, topic: &str, state: &str) -> Result<()> {
+async fn run(server: &str, topic: &str, state: &str, session_ms: &str) -> Result<()> {
     let application = async {
         let options = Streams::builder(topic, server).threads(2).state_dir(state).standby_replicas(1);
-        let options =
-            options.commit_interval(Duration::from_millis(200)).set("session.timeout.ms", "6000")?;
+        let options = options
+            .commit_interval(Duration::from_millis(200))
+            .set("session.timeout.ms", session_ms)?
+            .set("heartbeat.interval.ms", "200")?;
         let application = options.start(rules::topology(topic, &alerts_of(topic))?).await?;
         let (end, ended) = tokio::sync::oneshot::channel();
         std::thread::spawn(move || {
@@ -231,7 +235,9 @@ impl<'a> Stage<'a> {
     fn start_instance(&mut self, place: u32) -> Result<Process> {
         self.started += 1;
         let state = self.directory.join(format!("state-{place}"));
-        let arguments = [MEMBER, "spam", &self.server, &self.topic, &state.to_string_lossy()];
+        // The least that the demo's own node allows, or any cluster by default.
+        let session_ms = if self.node.is_some() { "2000" } else { "6000" };
+        let arguments = [MEMBER, "spam", &self.server, &self.topic, &state.to_string_lossy(), session_ms];
         Process::start(Who::Member(self.started), &arguments, &self.speaker)
     }
 

@@ -1,0 +1,54 @@
+//! Ports for the nodes and workers of a demo.
+//!
+//! Invariant: a port stays free while its process is killed. It lies below those that the system gives to outgoing connections, and
+//! the driver holds the UDP port of the same number until it ends, which keeps other demos away.
+
+use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
+use std::ops::Range;
+
+use crate::cluster::nodes::TO_CONTROLLER;
+use crate::failure::{Result, failed};
+
+const PORTS: Range<u16> = 27_000..32_000;
+
+/// An address of this machine for one listener.
+pub(super) fn free_address() -> Result<SocketAddr> {
+    Ok((Ipv4Addr::LOCALHOST, claim(&[0])?).into())
+}
+
+/// The port of the first of so many nodes; the others, and the controllers, take those above it.
+pub(super) fn first_port(nodes: u16) -> Result<u16> {
+    claim(&(0..nodes).flat_map(|place| [place, TO_CONTROLLER + place]).collect::<Vec<_>>())
+}
+
+/// Finds a port from which those at these distances are all free, and keeps them.
+fn claim(distances: &[u16]) -> Result<u16> {
+    let claim_one = |port| {
+        let claim = UdpSocket::bind((Ipv4Addr::LOCALHOST, port)).ok()?;
+        TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok().then_some(claim)
+    };
+    for first in PORTS.skip(std::process::id() as usize % PORTS.len()).chain(PORTS) {
+        let claims: Option<Vec<_>> = distances.iter().map(|distance| claim_one(first + distance)).collect();
+        if let Some(claims) = claims {
+            claims.leak();
+            return Ok(first);
+        }
+    }
+    failed(format!("No port from {} to {} is free.", PORTS.start, PORTS.end))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_port_is_given_twice_though_nothing_listens_there() {
+        let first = first_port(2).unwrap();
+        let mut given = vec![first, first + 1, first + TO_CONTROLLER, first + TO_CONTROLLER + 1];
+        for _ in 0..TO_CONTROLLER {
+            let port = free_address().unwrap().port();
+            assert!(!given.contains(&port), "{port}");
+            given.push(port);
+        }
+    }
+}
