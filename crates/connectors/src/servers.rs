@@ -1,13 +1,17 @@
 //! Real databases for tests: each is started once a process, on loopback, with a data folder of its own, and ends with the process.
 
+#[path = "../../streams/tests/it/ports.rs"]
+mod ports;
+
 use std::io::Write;
-use std::net::TcpListener;
 use std::os::unix::fs::chown;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::OnceLock;
 use std::time::{Duration, Instant};
+
+use ports::free_port;
 
 /// How long a server may take to be there on a loaded machine.
 const START: Duration = Duration::from_secs(90);
@@ -129,10 +133,6 @@ fn run(mut command: Command) -> Result<(), String> {
     let ran = command.output().map_err(|error| error.to_string())?;
     let said = String::from_utf8_lossy(&ran.stderr);
     if ran.status.success() { Ok(()) } else { Err(format!("{command:?}: {said}")) }
-}
-
-fn free_port() -> u16 {
-    TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port()
 }
 
 /// The program on the path, or where Debian keeps it.

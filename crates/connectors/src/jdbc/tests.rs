@@ -33,11 +33,8 @@ fn number() -> usize {
 impl Place {
     /// One of each database that can be had here.
     async fn all() -> Vec<Self> {
-        let mut all = vec![Self::sqlite()];
-        all.extend(Self::postgres().await);
-        all.extend(Self::mariadb().await);
-        all.extend(Self::mysql().await);
-        all
+        let (postgres, mariadb, mysql) = tokio::join!(Self::postgres(), Self::mariadb(), Self::mysql());
+        [Some(Self::sqlite()), postgres, mariadb, mysql].into_iter().flatten().collect()
     }
 
     fn sqlite() -> Self {

@@ -128,6 +128,8 @@ async fn rows_follow_their_header_at_once() {
         let answer = answer.into_body().collect().await.unwrap().to_bytes();
         if answer.ends_with(b"[\"a\",1]\n") {
             took.push(asked.elapsed());
+        } else {
+            tokio::time::sleep(Duration::from_millis(20)).await;
         }
     }
     // A connection that is new acknowledges everything at once; later on 40 ms may pass.

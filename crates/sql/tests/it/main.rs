@@ -3,5 +3,7 @@
 mod api;
 mod manual;
 mod node;
+#[path = "../../../streams/tests/it/ports.rs"]
+mod ports;
 mod prompt;
 mod servers;

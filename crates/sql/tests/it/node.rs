@@ -1,11 +1,12 @@
 //! An Ottla node for tests: its own process, its own port, its own data; SQL and the registry run in the test.
 
-use std::net::TcpListener;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use sql::Beside;
+
+use crate::ports::free_port;
 
 pub(crate) struct Node {
     pub(crate) program: PathBuf,
@@ -19,10 +20,6 @@ pub(crate) struct Node {
 fn program() -> Option<PathBuf> {
     let built = || Some(std::env::current_exe().ok()?.parent()?.parent()?.join("ottla"));
     std::env::var_os("OTTLA").map(PathBuf::from).or_else(built).filter(|program| program.is_file())
-}
-
-pub(crate) fn free_port() -> u16 {
-    TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port()
 }
 
 impl Node {
@@ -41,7 +38,7 @@ impl Node {
              controller.listener.names=CONTROLLER\ncontroller.quorum.voters=1@127.0.0.1:{controller}\n\
              log.dirs={}\noffsets.topic.replication.factor=1\noffsets.topic.num.partitions=3\n\
              transaction.state.log.replication.factor=1\ntransaction.state.log.min.isr=1\n\
-             group.initial.rebalance.delay.ms=0\n",
+             group.initial.rebalance.delay.ms=0\ngroup.min.session.timeout.ms=2000\nottla.http.address=127.0.0.1:0\n",
             data.path().join("data").display()
         );
         std::fs::write(&file, text).unwrap();
@@ -49,11 +46,11 @@ impl Node {
         let mut command = Command::new(&program);
         let child = command.arg("server").arg(&file).stdout(Stdio::null()).stderr(log).spawn().unwrap();
         let address = format!("127.0.0.1:{port}");
-        for _ in 0..300 {
+        for _ in 0..3000 {
             if std::net::TcpStream::connect(&address).is_ok() {
                 break;
             }
-            tokio::time::sleep(Duration::from_millis(100)).await;
+            tokio::time::sleep(Duration::from_millis(10)).await;
         }
         let any = "127.0.0.1:0".parse().unwrap();
         let beside = sql::beside_node(&address, data.path(), any, any).await.unwrap();

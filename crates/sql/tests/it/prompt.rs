@@ -8,7 +8,8 @@ use serde_json::json;
 use tokio::process::Command;
 
 use crate::api::ask;
-use crate::node::{Node, free_port};
+use crate::node::Node;
+use crate::ports::free_port;
 use crate::servers::Server;
 
 const PATIENCE: Duration = Duration::from_secs(60);

@@ -8,7 +8,8 @@ use client::{Producer, Record};
 use serde_json::{Value as Json, json};
 
 use crate::api::ask;
-use crate::node::{Node, free_port};
+use crate::node::Node;
+use crate::ports::free_port;
 
 const KILLS: usize = 10;
 const KEYS: usize = 20;
@@ -84,7 +85,9 @@ async fn whichever_server_dies_the_others_answer() {
     let statements = json!({
         "ksql": "CREATE STREAM sales (store STRING KEY, cents INT) WITH (kafka_topic='sales', value_format='JSON', partitions=4); \
                  CREATE TABLE totals AS SELECT store, COUNT(*) AS n, SUM(cents) AS cents FROM sales GROUP BY store;",
-        "streamsProperties": {"processing.guarantee": "exactly_once_v2", "session.timeout.ms": "6000"}
+        "streamsProperties": {
+            "processing.guarantee": "exactly_once_v2", "session.timeout.ms": "2000", "heartbeat.interval.ms": "200"
+        }
     });
     let (status, answer) = ask(servers[0].address, "POST", "/ksql", &statements.to_string()).await;
     assert_eq!(status, 200, "{answer}");

@@ -26,6 +26,8 @@ fn options(node: &Node, state: &std::path::Path) -> StreamsOptions {
         .commit_interval(Duration::from_millis(200))
         .set("session.timeout.ms", "10000")
         .unwrap()
+        .set("heartbeat.interval.ms", "100")
+        .unwrap()
 }
 
 /// Reads the newest count of each key until these are all there.

@@ -44,7 +44,8 @@ fn instance() {
     runtime.block_on(async {
         let options = Streams::builder("totals", &servers).state_dir(state).standby_replicas(1);
         let options = options.commit_interval(Duration::from_millis(100));
-        let options = options.set("session.timeout.ms", "6000").unwrap();
+        let options =
+            options.set("session.timeout.ms", "2000").unwrap().set("heartbeat.interval.ms", "200").unwrap();
         let streams = options.set("processing.guarantee", &guarantee).unwrap().start(totals()).await.unwrap();
         streams.wait().await.unwrap();
     });

@@ -5,4 +5,5 @@ mod handover;
 mod joins;
 mod kills;
 mod node;
+mod ports;
 mod topologies;

@@ -1,12 +1,13 @@
 //! Ottla nodes for tests against a cluster: each its own process, its own ports, its own data.
 
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use client::admin::NewTopic;
 use client::{Admin, AutoOffsetReset, ClientOptions, Consumer, IsolationLevel, Producer, Record};
+
+use crate::ports::free_port;
 
 /// A cluster; mostly one node.
 pub(crate) struct Node {
@@ -31,10 +32,6 @@ fn program() -> Option<PathBuf> {
         Some(tests.parent()?.parent()?.join("ottla"))
     };
     std::env::var_os("OTTLA").map(PathBuf::from).or_else(built).filter(|program| program.is_file())
-}
-
-fn free_port() -> u16 {
-    TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port()
 }
 
 impl Node {
@@ -63,7 +60,7 @@ impl Node {
                  default.replication.factor={factor}\noffsets.topic.replication.factor={factor}\n\
                  offsets.topic.num.partitions=3\ntransaction.state.log.replication.factor={factor}\n\
                  transaction.state.log.min.isr={}\ntransaction.state.log.num.partitions=3\n\
-                 group.initial.rebalance.delay.ms=0\nottla.http.address=127.0.0.1:0\n",
+                 group.initial.rebalance.delay.ms=0\ngroup.min.session.timeout.ms=2000\nottla.http.address=127.0.0.1:0\n",
                 data.path().join(format!("data-{id}")).display(),
                 factor.div_ceil(2)
             );
@@ -153,11 +150,11 @@ fn begin(program: &Path, file: &Path) -> Child {
 impl Broker {
     fn wait(&self) {
         let address = std::net::SocketAddr::from(([127, 0, 0, 1], self.port));
-        for _ in 0..300 {
+        for _ in 0..3000 {
             if std::net::TcpStream::connect_timeout(&address, Duration::from_secs(1)).is_ok() {
                 return;
             }
-            std::thread::sleep(Duration::from_millis(100));
+            std::thread::sleep(Duration::from_millis(10));
         }
         let log = std::fs::read_to_string(self.file.with_extension("log")).unwrap_or_default();
         panic!("the node does not listen: {log}");
