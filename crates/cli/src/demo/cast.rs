@@ -353,15 +353,21 @@ impl<'a> Cast<'a> {
         self.tell(format_args!("{members} members read {partitions} partitions: {readers}{after}"));
     }
 
-    /// Plays the next scene when its time has come.
+    /// Plays every scene whose time has come: once all is read, no member says anything that would call for the next.
     fn play(&mut self) -> Result<()> {
-        let Some(((hundredths, scene), rest)) = self.setup.script.split_first() else { return Ok(()) };
-        let due = self.board.records() * 100 >= self.setup.records * hundredths;
-        if !due || self.node_killed.is_some() || !self.board.is_settled(self.members.len()) {
-            return Ok(());
+        while let Some(((hundredths, scene), rest)) = self.setup.script.split_first() {
+            let due = self.board.records() * 100 >= self.setup.records * hundredths;
+            if !due || self.node_killed.is_some() || !self.board.is_settled(self.members.len()) {
+                break;
+            }
+            self.setup.script = rest;
+            self.late_before.get_or_insert_with(|| self.late.clone());
+            self.play_scene(scene)?;
         }
-        self.setup.script = rest;
-        self.late_before.get_or_insert_with(|| self.late.clone());
+        Ok(())
+    }
+
+    fn play_scene(&mut self, scene: &Scene) -> Result<()> {
         match scene {
             Scene::Join(members) => {
                 self.tell(format_args!("{members} more join"));
