@@ -2,8 +2,8 @@
 //! one that has passed is refused.
 //!
 //! What the coordinator has told of a generation before its assignment is written dies with it: another life may give the
-//! same number to another generation. So may a group whose end, or whose change into a consumer group, could not be written: it
-//! goes on from its record.
+//! same number to another generation. So may a group of which it could not be written that it ends, is empty or becomes a consumer
+//! group: it goes on from its record.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -36,6 +36,10 @@ pub(super) struct Generations {
     instances: BTreeMap<String, String>,
     /// Questions in the name of a generation that has passed.
     late: BTreeSet<CallId>,
+    /// Groups whose last assignment was not written.
+    unwritten: BTreeSet<String>,
+    /// The ids of all that were in a generation.
+    members: BTreeSet<String>,
 }
 
 /// The generation that somebody claims to be a member of.
@@ -84,6 +88,11 @@ impl Generations {
 
     fn joined(&mut self, group: Group, life: Life, response: &JoinGroupResponse) -> Result<(), String> {
         let generation = response.generation_id;
+        // A newcomer leads only where nobody was left.
+        if self.members.insert(response.leader.clone()) && self.unwritten.contains(&group.0) {
+            self.forget_unwritten(&group.0);
+        }
+        self.members.insert(response.member_id.clone());
         let synced = self.synced.get(&group).copied().unwrap_or(0);
         let least = match self.told.get(&group) {
             Some((same, told)) if *same == life => synced.max(*told),
@@ -150,6 +159,7 @@ impl Check for Generations {
                 if response.error_code.is_none() =>
             {
                 let (group, generation) = (group(), request.generation_id);
+                self.unwritten.remove(name);
                 let synced = self.synced.entry(group.clone()).or_default();
                 *synced = generation.max(*synced);
                 if self.consumer_groups.contains(name) {
@@ -169,6 +179,10 @@ impl Check for Generations {
             }
             (Question::Decide(Verb::ConsumerGroupHeartbeat(_) | Verb::DeleteGroups(_)), Err(_)) => {
                 self.forget_unwritten(name);
+                Ok(())
+            }
+            (Question::Decide(Verb::SyncGroup(_)), Err(_)) => {
+                self.unwritten.insert(name.to_owned());
                 Ok(())
             }
             _ => Ok(()),
