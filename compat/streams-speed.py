@@ -3,7 +3,7 @@
 
     SPEED=PROGRAM SQL_SPEED=PROGRAM [OTTLA=PROGRAM] [OTTLA_ORACLE=SCRIPT] streams-speed.py [WHAT…]
 
-SPEED and SQL_SPEED are the examples `speed` of streams and `queries` of sql, built with optimisations. WHAT: words windows join q3 q4 q5 q8
+SPEED and SQL_SPEED are the benches `speed` of streams and `queries` of sql, built with optimisations. WHAT: words windows join q3 q4 q5 q8
 restore, and of SQL filter sum rows hundred (all). The broker is a node of Ottla. Prints a table of records that went in for each second of
 processor time; restoring is in keys a second of time. Fails when two programs have written different results.
 """

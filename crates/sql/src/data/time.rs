@@ -341,7 +341,7 @@ impl Found {
     /// The moment; in the zone that the text names, or else in the given one.
     pub(crate) fn moment(&self, otherwise: Zone) -> Result<i64, String> {
         let local = i64::from(self.date()?) * DAY + i64::from(self.time()?);
-        Ok(self.zone.unwrap_or(otherwise).at_local(local))
+        Ok(self.zone.as_ref().unwrap_or(&otherwise).at_local(local))
     }
 }
 

@@ -1,15 +1,13 @@
 //! Time zones: a distance from Greenwich, or a place with its laws.
 
-use std::str::FromStr;
+use jiff::Timestamp;
+use jiff::tz::{AmbiguousOffset, Offset, TimeZone};
 
-use chrono::{DateTime, NaiveDateTime, Offset, TimeZone};
-use chrono_tz::{OffsetName, Tz};
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Zone {
     /// Seconds east of Greenwich.
     Fixed(i32),
-    Place(Tz),
+    Place(TimeZone),
 }
 
 pub(crate) const UTC: Zone = Zone::Fixed(0);
@@ -31,43 +29,45 @@ impl Zone {
                 None => {}
             }
         }
-        Tz::from_str(text).map(Self::Place).map_err(|_| format!("Unknown or invalid time zone: {text}"))
+        let place = TimeZone::get(text).ok().filter(|place| place.iana_name() == Some(text));
+        place.map(Self::Place).ok_or_else(|| format!("Unknown or invalid time zone: {text}"))
     }
 
     /// Seconds east of Greenwich at a moment, and the short name of that.
-    pub(crate) fn offset_at(self, millis: i64) -> (i32, String) {
+    pub(crate) fn offset_at(&self, millis: i64) -> (i32, String) {
         match self {
             Self::Fixed(0) => (0, "UTC".to_owned()),
-            Self::Fixed(seconds) => (seconds, shown(seconds, ":")),
+            Self::Fixed(seconds) => (*seconds, shown(*seconds, ":")),
             Self::Place(place) => {
-                let moment = DateTime::from_timestamp_millis(millis).unwrap_or_default().naive_utc();
-                let offset = place.offset_from_utc_datetime(&moment);
-                let seconds = offset.fix().local_minus_utc();
-                (seconds, offset.abbreviation().map_or_else(|| shown(seconds, ":"), str::to_owned))
+                let found =
+                    place.to_offset_info(Timestamp::from_millisecond(millis).unwrap_or(Timestamp::MAX));
+                let (seconds, name) = (found.offset().seconds(), found.abbreviation());
+                (seconds, if name.starts_with(['+', '-']) { shown(seconds, ":") } else { name.to_owned() })
             }
         }
     }
 
     /// What the clock on the wall shows at a moment, as if it were in Greenwich.
-    pub(crate) fn to_local(self, millis: i64) -> i64 {
+    pub(crate) fn to_local(&self, millis: i64) -> i64 {
         millis.saturating_add(i64::from(self.offset_at(millis).0) * 1000)
     }
 
     /// The moment at which the clock on the wall shows this. Of two the earlier one; what no clock shows is moved on.
-    pub(crate) fn at_local(self, local: i64) -> i64 {
-        match self {
-            Self::Fixed(seconds) => local.saturating_sub(i64::from(seconds) * 1000),
+    pub(crate) fn at_local(&self, local: i64) -> i64 {
+        let seconds = match self {
+            Self::Fixed(seconds) => *seconds,
             Self::Place(place) => {
-                let naive: NaiveDateTime =
-                    DateTime::from_timestamp_millis(local).unwrap_or_default().naive_utc();
-                let found = place.offset_from_local_datetime(&naive).earliest();
-                let seconds = match found {
-                    Some(offset) => offset.fix().local_minus_utc(),
-                    None => self.offset_at(local.saturating_sub(86_400_000)).0,
-                };
-                local.saturating_sub(i64::from(seconds) * 1000)
+                let clock =
+                    Offset::UTC.to_datetime(Timestamp::from_millisecond(local).unwrap_or(Timestamp::MAX));
+                match place.to_ambiguous_timestamp(clock).offset() {
+                    AmbiguousOffset::Unambiguous { offset } => offset.seconds(),
+                    AmbiguousOffset::Gap { before, .. } | AmbiguousOffset::Fold { before, .. } => {
+                        before.seconds()
+                    }
+                }
             }
-        }
+        };
+        local.saturating_sub(i64::from(seconds) * 1000)
     }
 }
 
@@ -112,7 +112,15 @@ mod tests {
         check("+0200", 0, 7_200_000, "+02:00");
         check("GMT-3", 0, -10_800_000, "-03:00");
         check("America/Los_Angeles", 1_526_075_913_000, -25_200_000, "PDT");
+        check("America/Los_Angeles", 4_118_000_000_000, -25_200_000, "PDT");
+        check("Asia/Dubai", 0, 14_400_000, "+04:00");
         check("Z", 5, 0, "UTC");
+        // In Berlin no clock showed 2:30 on 31 March 2024, and all did twice on 27 October.
+        let berlin = Zone::parse("Europe/Berlin").unwrap();
+        assert_eq!(
+            [1_711_852_200_000, 1_729_996_200_000].map(|local| local - berlin.at_local(local)),
+            [3_600_000, 7_200_000]
+        );
         assert!(Zone::parse("Nowhere/City").is_err());
     }
 }
