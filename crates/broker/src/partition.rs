@@ -225,19 +225,20 @@ impl PartitionShared {
     /// A read of its log failed. One of a file that is gone says nothing: its partition may have been deleted meanwhile.
     pub(crate) fn observe_read(&self, error: &storage::Error) {
         if !error.is_gone() {
-            self.log_dir().observe(error);
+            self.observe(error);
         }
     }
 
     /// An operation on its log failed; whether that is for want of the disk. Deleted topics' directories are renamed under the
-    /// hands of whoever writes or syncs there, who then finds nothing at the old place.
+    /// hands of whoever writes or syncs there, who then finds nothing at the old place, and the log offline from then on.
     pub fn observe(&self, error: &storage::Error) -> bool {
         let is_set_aside = || {
             let dir = self.reader.dir();
             let name = dir.file_name().unwrap_or_default().to_string_lossy();
             TopicPartition::parse_dir(&name).is_some_and(|(_, kind)| kind != DirKind::Current)
         };
-        let counts = !(error.is_gone() && is_set_aside());
+        let may_follow = error.is_gone() || matches!(error, storage::Error::Offline(_));
+        let counts = !(may_follow && is_set_aside());
         if counts {
             self.log_dir().observe(error);
         }

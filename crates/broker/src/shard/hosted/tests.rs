@@ -129,3 +129,19 @@ fn who_lags_counts_as_in_sync_until_the_controller_has_left_it_out() {
     hosted.stand(Standing { partition_epoch: 11, ..standing(10, lead(&[])) }, later, &mut Effects::default());
     assert_eq!(hosted.committed(Offset(3)), Some(Offset(3)));
 }
+
+#[test]
+fn a_topic_that_is_deleted_during_a_sync_does_not_fail_its_log_directory() {
+    let check = |name: &str, stays_online: bool| {
+        let (mut hosted, effects) = (follower(&[1], 0), &mut Effects::default());
+        hosted.log.roll(NOW).unwrap();
+        let job = hosted.log.sync_job().expect("a segment was closed");
+        hosted.shared.reader().rename_dir(&PathBuf::from("/data").join(name)).unwrap();
+        hosted.synced(SLOT, job.run(), NOW, effects);
+        hosted.settle(SLOT, NOW, effects);
+        assert_eq!(hosted.shared.log_dir().is_online(), stays_online, "{name}: {:?}", effects.failures);
+    };
+    check("t-0.16ab2ad37964a924e76a491585d1f7b0-delete", true);
+    // Files that vanish from a log that lives are a failure.
+    check("u-0", false);
+}
