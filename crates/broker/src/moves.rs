@@ -285,10 +285,13 @@ impl ReplicaMove {
         }
     }
 
-    fn fail(&self, error: &MoveError, broker: &Broker) {
+    pub(crate) fn fail(&self, error: &MoveError, broker: &Broker) {
+        // The copy of a cancelled move is set aside while its mover may still write or sync there.
+        if *self.outcome_slot().get_or_insert(Outcome::Failed) == Outcome::Cancelled {
+            return;
+        }
         let shared = &self.handle.shared;
         tracing::error!(topic = %shared.topic, partition = %shared.index, %error, "a replica cannot be moved");
-        self.outcome_slot().get_or_insert(Outcome::Failed);
         match error {
             MoveError::Source(error) => shared.observe_read(error),
             MoveError::Target(error) => self.target.observe(error),

@@ -18,12 +18,14 @@ use replication::leader::Fetched;
 use storage::append::Origin;
 use storage::disk::DirEntry;
 use storage::disk::memory::MemoryDisk;
+use storage::future::MoveError;
 use storage::partition_metadata;
 use wire::builder::BatchBuilder;
 use wire::compress::Compression;
 
 use super::*;
 use crate::apis::list_offsets::look_up;
+use crate::moves::Ask;
 use crate::shard::{Effects, Shard};
 use crate::testing::broker;
 
@@ -257,5 +259,22 @@ fn with_too_few_in_sync_nothing_is_committed() {
         node.publish([MetadataRecord::PartitionChange(joined)]);
         run(&mut shard, &handle);
         assert_eq!(committed(), 1);
+    }
+}
+
+#[test]
+fn a_mover_that_misses_the_copy_of_a_deleted_topic_does_not_fail_the_target() {
+    for is_deleted in [true, false] {
+        let mut node = Node::new();
+        node.publish([]);
+        node.publish(topic("t", 1));
+        let answer = Box::new(|codes: Vec<_>| assert_eq!(codes, [ErrorCode::NONE]));
+        node.broker.moves().ask(Ask { wanted: vec![("t".into(), 0, "/b".into())], answer });
+        node.hosting.begin_asked(NOW);
+        let moved = node.broker.moves().all().remove(0);
+        let (path, source) = (moved.future.dir().to_path_buf(), std::io::ErrorKind::NotFound.into());
+        node.publish(is_deleted.then(|| removal(1)));
+        moved.fail(&MoveError::Target(storage::Error::Io { action: "sync", path, source }), &node.broker);
+        assert_eq!(node.dirs[1].is_online(), is_deleted);
     }
 }
