@@ -113,9 +113,16 @@ log=__cluster_metadata-0/00000000000000000000.log
 size=$(stat -c %s "$home/2/$log")
 if cmp -n "$size" "$node/data/$log" "$home/2/$log"; then pass "the broker's metadata log is the controller's: $size bytes"; else fail "the metadata logs differ"; fi
 head -c "$size" "$node/data/$log" >"$home/00000000000000000000.log"
-# What it logs, with the time, is not the image.
-shell() { "$OTTLA_ORACLE" tool kafka-metadata-shell --snapshot "$1" tree /image 2>/dev/null | grep -v '^\['; }
-if [ "$(shell "$home/00000000000000000000.log")" = "$(shell "$home/2/$log")" ]; then
+# What it logs, with the time, is not the image. At times it prints before it has read anything.
+shell() {
+  local image
+  for _ in $(seq 10); do
+    image=$("$OTTLA_ORACLE" tool kafka-metadata-shell --snapshot "$1" tree /image 2>/dev/null | grep -v '^\[') || true
+    [[ $image != *spread* ]] || { echo "$image"; return; }
+  done
+  return 1
+}
+if theirs=$(shell "$home/00000000000000000000.log") && [ "$theirs" = "$(shell "$home/2/$log")" ]; then
   pass "kafka-metadata-shell prints the same of both"
 else
   fail "kafka-metadata-shell prints something else of the broker's log"
