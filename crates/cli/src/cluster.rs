@@ -58,13 +58,21 @@ enum What {
 
 /// `cluster …`: gives the exit code.
 pub fn run(arguments: &[String]) -> u8 {
+    run_with(arguments, &|_, _| Ok(Box::new(())))
+}
+
+/// Starts something beside a cluster, given its bootstrap servers and directory. The result is dropped before the nodes stop.
+pub type Companion = dyn Fn(&str, &std::path::Path) -> std::result::Result<Box<dyn std::any::Any>, String>;
+
+/// Like [`run`], and starts `companion` once the nodes are ready.
+pub fn run_with(arguments: &[String], companion: &Companion) -> u8 {
     let console = &mut Console::standard();
     let outcome = match arguments {
         [flag] if ["-h", "--help", "help"].contains(&flag.as_str()) => {
             console.line(format_args!("{USAGE}"));
             Ok(())
         }
-        arguments => parse(arguments).and_then(|wanted| carry_out(&wanted, console)),
+        arguments => parse(arguments).and_then(|wanted| carry_out(&wanted, companion, console)),
     };
     end(outcome, USAGE, console)
 }
@@ -111,7 +119,7 @@ fn parse(arguments: &[String]) -> Result<Wanted> {
     Ok(wanted)
 }
 
-fn carry_out(wanted: &Wanted, console: &mut Console) -> Result<()> {
+fn carry_out(wanted: &Wanted, companion: &Companion, console: &mut Console) -> Result<()> {
     match wanted.what {
         What::Tell(order) => {
             console.line(format_args!("{}", control::tell(&wanted.dir, order)?.trim_end()));
@@ -122,12 +130,17 @@ fn carry_out(wanted: &Wanted, console: &mut Console) -> Result<()> {
                 return failed(format!("A cluster runs already in {}.", wanted.dir.display()));
             }
             let mut nodes = Nodes::prepare(&wanted.dir, count, wanted.port, &[])?;
-            block_on(serve(&mut nodes, wanted, console))
+            block_on(serve(&mut nodes, wanted, companion, console))
         }
     }
 }
 
-async fn serve(nodes: &mut Nodes, wanted: &Wanted, console: &mut Console) -> Result<()> {
+async fn serve(
+    nodes: &mut Nodes,
+    wanted: &Wanted,
+    companion: &Companion,
+    console: &mut Console,
+) -> Result<()> {
     let (speaker, mut orders) = unbounded_channel();
     let begin = Instant::now();
     nodes.start_all()?;
@@ -146,6 +159,7 @@ async fn serve(nodes: &mut Nodes, wanted: &Wanted, console: &mut Console) -> Res
     ));
     console.line(format_args!("ottla cluster kill 2, start 2, status; Ctrl-C ends them all\n"));
     console.flush();
+    let companion = companion(&servers, &wanted.dir).or_else(failed)?;
     let is_watched = std::io::IsTerminal::is_terminal(&std::io::stdout());
     let (mut drawn, end) = (0, told_to_end());
     tokio::pin!(end);
@@ -166,6 +180,7 @@ async fn serve(nodes: &mut Nodes, wanted: &Wanted, console: &mut Console) -> Res
             () = sleep(Duration::from_secs(1)) => {}
         }
     }
+    drop(companion);
     nodes.stop_all().await;
     Ok(())
 }

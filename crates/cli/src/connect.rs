@@ -131,6 +131,22 @@ pub async fn beside_node(
     files: &[String],
     levels: Arc<dyn Levels>,
 ) -> std::result::Result<Worker, String> {
+    let mut properties = presets(address, folder)?;
+    properties.extend(settings.clone());
+    let worker =
+        standalone::start(&properties, surroundings(levels)).await.map_err(|error| error.to_string())?;
+    for file in files {
+        let connector = read_connector(Path::new(file)).map_err(|error| error.to_string())?;
+        standalone::add(&worker.herder, connector).await.map_err(|refusal| format!("{file}: {refusal}"))?;
+    }
+    Ok(worker)
+}
+
+/// The default settings of a worker beside the node at `address`, whose files are in `folder`.
+///
+/// # Errors
+/// If the folder is not writable.
+pub fn presets(address: &str, folder: &Path) -> std::result::Result<Properties, String> {
     let json = "org.apache.kafka.connect.json.JsonConverter";
     let offsets = folder.join("connect.offsets").display().to_string();
     let mut properties: Properties = [
@@ -149,21 +165,14 @@ pub async fn beside_node(
     if writes_readable_values(folder).map_err(|error| format!("{}: {error}", folder.display()))? {
         properties.insert("value.converter.logical.format".to_owned(), "text".to_owned());
     }
-    properties.extend(settings.clone());
-    let worker =
-        standalone::start(&properties, surroundings(levels)).await.map_err(|error| error.to_string())?;
-    for file in files {
-        let connector = read_connector(Path::new(file)).map_err(|error| error.to_string())?;
-        standalone::add(&worker.herder, connector).await.map_err(|refusal| format!("{file}: {refusal}"))?;
-    }
-    Ok(worker)
+    Ok(properties)
 }
 
 /// Whether values use `logical.format=text`. A directory whose sources have already written without it keeps that encoding,
 /// because their sinks' tables were created for it.
 fn writes_readable_values(folder: &Path) -> std::io::Result<bool> {
     let marker = folder.join("connect.logical-text");
-    if !folder.join("connect.offsets").exists() {
+    if !folder.join("connect.offsets").exists() && !folder.join("connect.offsets.imported").exists() {
         std::fs::create_dir_all(folder)?;
         std::fs::File::create(&marker)?;
     }

@@ -286,6 +286,11 @@ fn wrap(text: &str, width: usize) -> Vec<String> {
 
 impl Arguments {
     /// The same with one more flag.
+    /// Returns the arguments with a default for a flag.
+    pub(crate) fn or(&self, name: &'static str, default: &str) -> Self {
+        if self.has(name) { self.clone() } else { self.clone().with(name, Some(default.to_owned())) }
+    }
+
     fn with(mut self, name: &'static str, value: Option<String>) -> Self {
         self.values.entry(name).or_default().push(value);
         self

@@ -48,10 +48,10 @@ pub fn run_on(name: &str, arguments: &[String], console: &mut Console) -> u8 {
         "install-aliases" => aliases::run(arguments, console),
         "tools" => {
             for tool in tools::ALL {
-                console.line(format_args!("{:<32}{}", tool.name, tool.about));
+                console.line(format_args!("{:<36}{}", tool.name, tool.about));
             }
             for (name, about) in connect::WORKERS {
-                console.line(format_args!("{name:<32}{about}"));
+                console.line(format_args!("{name:<36}{about}"));
             }
             0
         }
@@ -105,7 +105,9 @@ fn run_tool(tool: &Tool, arguments: &[String], console: &mut Console) -> u8 {
         for (flag, instead) in parsed.deprecated().filter(|(_, instead)| !parsed.has(instead)) {
             let text = replaced(tool.name, flag, instead);
             // Kafka's tools do not know this one any more: no script expects a line about it.
-            if flag == "broker-list" {
+            if flag == "broker-list"
+                || tool.name.contains("-console-") && !tool.name.starts_with("kafka-console-")
+            {
                 console.error(format_args!("{text}"));
             } else {
                 console.line(format_args!("{text}"));

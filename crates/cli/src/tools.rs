@@ -27,6 +27,7 @@ mod producer_perf_test;
 mod reassign_partitions;
 mod records;
 mod replica_verification;
+mod schema_console;
 mod storage;
 mod streams_application_reset;
 mod table;
@@ -74,6 +75,12 @@ pub(crate) const ALL: &[Tool] = &[
     producer_perf_test::TOOL,
     reassign_partitions::TOOL,
     replica_verification::TOOL,
+    schema_console::AVRO_CONSUMER,
+    schema_console::AVRO_PRODUCER,
+    schema_console::JSON_CONSUMER,
+    schema_console::JSON_PRODUCER,
+    schema_console::PROTOBUF_CONSUMER,
+    schema_console::PROTOBUF_PRODUCER,
     storage::TOOL,
     streams_application_reset::TOOL,
     topics::TOOL,

@@ -5,6 +5,7 @@
 mod header;
 mod json;
 mod plain;
+mod registered;
 
 pub(crate) use header::parse as parse_literal;
 
@@ -58,6 +59,24 @@ pub const CONVERTERS: &[ConverterPlugin] = &[
     of("org.apache.kafka.connect.converters.ShortConverter", &[TYPE], plain::short),
     of("org.apache.kafka.connect.json.JsonConverter", json::KEYS, json::make),
     of("org.apache.kafka.connect.storage.StringConverter", plain::STRING_KEYS, plain::string),
+    ConverterPlugin {
+        header: false,
+        ..of("io.confluent.connect.avro.AvroConverter", registered::KEYS, |config| {
+            registered::make(formats::Kind::Avro, config)
+        })
+    },
+    ConverterPlugin {
+        header: false,
+        ..of("io.confluent.connect.json.JsonSchemaConverter", registered::KEYS, |config| {
+            registered::make(formats::Kind::Json, config)
+        })
+    },
+    ConverterPlugin {
+        header: false,
+        ..of("io.confluent.connect.protobuf.ProtobufConverter", registered::KEYS, |config| {
+            registered::make(formats::Kind::Protobuf, config)
+        })
+    },
     ConverterPlugin {
         value: false,
         ..of("org.apache.kafka.connect.storage.SimpleHeaderConverter", &[], header::make)

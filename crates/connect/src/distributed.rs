@@ -17,9 +17,9 @@ use tokio::sync::watch;
 
 use crate::config::{Config, ConfigKey, Importance, Properties, Type, Validator};
 use crate::error::Result;
-use crate::herder::{Assignment, Parts};
+use crate::herder::{Assignment, Parts, Share};
 use crate::providers::Providers;
-use crate::standalone::{Surroundings, Worker, cluster_id, listen, run};
+use crate::standalone::{Endpoint, Surroundings, Worker, cluster_id, listen, run};
 use crate::store::{Configs, Log, Offsets, Replay, Statuses, TopicLog, TopicSettings};
 use crate::worker::{WorkerConfig, admin_options};
 
@@ -79,10 +79,24 @@ const KEYS: &[ConfigKey] = &[
 /// # Errors
 /// A wrong configuration, a cluster that does not answer, a port that is taken.
 pub async fn start(properties: &Properties, surroundings: Surroundings) -> Result<Worker> {
+    start_on(properties, surroundings, None, false).await
+}
+
+/// A worker that `is_alone` joins no group, so it resumes at once after a crash.
+pub(crate) async fn start_on(
+    properties: &Properties,
+    surroundings: Surroundings,
+    endpoint: Option<Endpoint>,
+    is_alone: bool,
+) -> Result<Worker> {
     let worker = WorkerConfig::parse(properties)?;
     worker.check_unused(KEYS)?;
     let own = Config::parse(&[KEYS], properties)?;
-    let (listener, worker_id) = listen(&worker).await?;
+    let endpoint = match endpoint {
+        Some(endpoint) => endpoint,
+        None => listen(&worker).await?,
+    };
+    let worker_id = endpoint.worker_id.clone();
     let cluster_id = cluster_id(&worker).await?;
     let settings = |store: &str, partitions: i64| TopicSettings {
         topic: own.string(&format!("{store}.storage.topic")).to_owned(),
@@ -95,8 +109,19 @@ pub async fn start(properties: &Properties, surroundings: Surroundings) -> Resul
     let statuses = settings("status", own.int("status.storage.partitions"));
     let offsets = settings("offset", own.int("offset.storage.partitions"));
     let configs = Configs::open(async |replay| open(&worker, &configs, replay).await).await?;
-    let statuses = Statuses::open(async |replay| open(&worker, &statuses, replay).await).await?;
-    let offsets = Offsets::open(async |replay| open(&worker, &offsets, replay).await).await?;
+    let statuses = if is_alone {
+        Statuses::new(|replay| Box::new(crate::store::MemoryLog::new(replay)))
+    } else {
+        Statuses::open(async |replay| open(&worker, &statuses, replay).await).await?
+    };
+    let offsets = Offsets::open(async |replay| {
+        let log = open(&worker, &offsets, replay).await?;
+        if let Some(file) = properties.get("offset.storage.file.filename").filter(|_| is_alone) {
+            crate::embedded::import_offsets(file, &*log).await?;
+        }
+        Ok(log)
+    })
+    .await?;
 
     let cluster = Cluster::connect(admin_options(&worker, &Properties::new())?).await?;
     let options = MembershipOptions {
@@ -105,7 +130,11 @@ pub async fn start(properties: &Properties, surroundings: Surroundings) -> Resul
         session_timeout: own.millis("session.timeout.ms"),
         rebalance_timeout: own.millis("rebalance.timeout.ms"),
     };
-    let (assignment, assigned) = watch::channel(Assignment::default());
+    let (assignment, assigned) = watch::channel(if is_alone {
+        Assignment { generation: 0, leader: None, share: Share::Everything }
+    } else {
+        Assignment::default()
+    });
     let parts = Parts {
         providers: surroundings.providers.map_or_else(|| Providers::parse(properties), Ok)?,
         plugins: surroundings.plugins,
@@ -120,7 +149,10 @@ pub async fn start(properties: &Properties, surroundings: Surroundings) -> Resul
             .then(|| own.string("group.id").to_owned()),
         assignment: assigned,
     };
-    let mut worker = run(parts, listener, cluster_id, surroundings.levels);
+    let mut worker = run(parts, endpoint, cluster_id, surroundings.levels);
+    if is_alone {
+        return Ok(worker);
+    }
     let member = member::Member {
         heartbeat: own.millis("heartbeat.interval.ms").max(Duration::from_millis(1)),
         session: options.session_timeout,

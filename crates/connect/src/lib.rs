@@ -20,6 +20,7 @@ mod connector_keys;
 pub mod converter;
 pub mod data;
 pub mod distributed;
+pub mod embedded;
 mod error;
 pub mod files;
 pub mod herder;

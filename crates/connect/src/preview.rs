@@ -110,6 +110,9 @@ async fn sink(config: &Config, options: &PreviewOptions) -> Result<Records> {
         if config.optional(&format!("{part}.converter")).is_none() {
             settings.insert("schemas.enable".to_owned(), "false".to_owned());
         }
+        settings
+            .entry("schema.registry.url".to_owned())
+            .or_insert_with(|| "http://127.0.0.1:8081".to_owned());
         converter::make(class, &settings)
     };
     let (key, value) = (converter("key")?, converter("value")?);

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use axum::Router;
 use axum::middleware;
 use axum::routing::{delete, get, patch, post, put};
-use axum::serve::ListenerExt;
+use service::http::Access;
 use tokio::net::TcpListener;
 
 use crate::herder::Herder;
@@ -39,7 +39,8 @@ pub struct Service {
 /// # Errors
 /// The socket's own.
 pub async fn serve(listener: TcpListener, service: Service) -> io::Result<()> {
-    axum::serve(listener.tap_io(|stream| drop(stream.set_nodelay(true))), router(service)).await
+    let access = Access::from_properties(service.herder.worker().originals());
+    service::http::serve(listener, router(service), access).await
 }
 
 /// All routes.

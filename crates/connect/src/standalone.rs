@@ -3,11 +3,12 @@
 //! Connectors come from files and over REST, and are forgotten when it ends; the offsets of sources stay in
 //! `offset.storage.file.filename`.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use client::Admin;
+use service::http::Access;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -65,6 +66,14 @@ pub struct Surroundings {
 /// # Errors
 /// A wrong configuration, a cluster that does not answer, a port that is taken, a file of offsets that is none.
 pub async fn start(properties: &Properties, surroundings: Surroundings) -> Result<Worker> {
+    start_on(properties, surroundings, None).await
+}
+
+pub(crate) async fn start_on(
+    properties: &Properties,
+    surroundings: Surroundings,
+    endpoint: Option<Endpoint>,
+) -> Result<Worker> {
     let config = WorkerConfig::parse(properties)?;
     config.check_unused(&[])?;
     let file = properties.get("offset.storage.file.filename").filter(|file| !file.trim().is_empty());
@@ -73,7 +82,11 @@ pub async fn start(properties: &Properties, surroundings: Surroundings) -> Resul
             "Missing required configuration \"offset.storage.file.filename\" which has no default value.",
         )
     })?);
-    let (listener, worker_id) = listen(&config).await?;
+    let endpoint = match endpoint {
+        Some(endpoint) => endpoint,
+        None => listen(&config).await?,
+    };
+    let worker_id = endpoint.worker_id.clone();
     let cluster_id = cluster_id(&config).await?;
     let memory = |replay| Box::new(MemoryLog::new(replay)) as Box<dyn Log>;
     let mut opened = Ok(());
@@ -97,13 +110,13 @@ pub async fn start(properties: &Properties, surroundings: Surroundings) -> Resul
         exactly_once: None,
         assignment: watch::channel(assignment).1,
     };
-    Ok(run(parts, listener, cluster_id, surroundings.levels))
+    Ok(run(parts, endpoint, cluster_id, surroundings.levels))
 }
 
 /// Starts a worker's parts.
 pub(crate) fn run(
     parts: Parts,
-    listener: TcpListener,
+    Endpoint { listener, access, .. }: Endpoint,
     cluster_id: String,
     levels: Arc<dyn Levels>,
 ) -> Worker {
@@ -112,7 +125,7 @@ pub(crate) fn run(
     let key = move || keys.borrow().session_key.as_ref().map(|key| key.key.clone());
     let (herder, running) = Herder::start(parts, forward(key));
     let service = Service { herder: herder.clone(), cluster_id, levels };
-    let rest = tokio::spawn(rest::serve(listener, service));
+    let rest = tokio::spawn(service::http::serve(listener, rest::router(service), access));
     Worker { herder, address, running, rest, membership: None }
 }
 
@@ -136,8 +149,46 @@ pub async fn add(herder: &Herder, file: ConnectorFile) -> std::result::Result<()
     herder.create(&file.name, file.config, target).await.map(drop)
 }
 
-/// The socket of the REST API, and the address by which others find it.
-pub(crate) async fn listen(config: &WorkerConfig) -> Result<(TcpListener, String)> {
+/// Where the REST API is served.
+pub(crate) struct Endpoint {
+    listener: TcpListener,
+    access: Access,
+    /// The address by which other workers reach it.
+    pub(crate) worker_id: String,
+}
+
+impl Endpoint {
+    pub(crate) async fn bound(config: &WorkerConfig, listener: TcpListener, access: Access) -> Result<Self> {
+        let (values, bound) =
+            (config.values(), listener.local_addr().map_err(|error| Error::fatal(error.to_string()))?);
+        let configured = values.list("listeners").iter().find_map(|url| {
+            Some(
+                service::http::Url::parse(url)
+                    .ok()
+                    .filter(|url| url.scheme() == "http")?
+                    .domain()?
+                    .to_owned(),
+            )
+        });
+        let host = match values.optional("rest.advertised.host.name").filter(|host| !host.is_empty()) {
+            Some(advertised) => advertised.to_owned(),
+            None if bound.ip().is_unspecified() => way_to_cluster(config).await,
+            None => configured.unwrap_or_else(|| bound.ip().to_string()),
+        };
+        let port = u16::try_from(values.int("rest.advertised.port"))
+            .ok()
+            .filter(|port| *port != 0)
+            .unwrap_or(bound.port());
+        Ok(Self {
+            listener,
+            access,
+            worker_id: if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") },
+        })
+    }
+}
+
+/// Binds the first HTTP address of `listeners`.
+pub(crate) async fn listen(config: &WorkerConfig) -> Result<Endpoint> {
     let values = config.values();
     let listeners = values.list("listeners");
     let is_http = |url: &&String| url.get(..HTTP.len()).is_some_and(|it| it.eq_ignore_ascii_case(HTTP));
@@ -147,29 +198,15 @@ pub(crate) async fn listen(config: &WorkerConfig) -> Result<(TcpListener, String
             listeners.join(",")
         ))
     })?;
-    let (host, port) = url[HTTP.len()..].trim_end_matches('/').rsplit_once(':').unwrap_or(("", "8083"));
-    let port: u16 = port.parse().map_err(|_| Error::config(format!("listeners: {url} has no port")))?;
-    let host = host.trim_matches(['[', ']']);
-    let is_any = host.parse::<IpAddr>().map_or(host.is_empty(), |address| address.is_unspecified());
-    let listener = if is_any {
-        // The first means IPv4, too, where the system has both.
-        let any: [SocketAddr; 2] =
-            [(Ipv6Addr::UNSPECIFIED, port).into(), (Ipv4Addr::UNSPECIFIED, port).into()];
-        TcpListener::bind(&any[..]).await
+    let address = if url[HTTP.len()..].contains(':') {
+        url.clone()
     } else {
-        TcpListener::bind((host, port)).await
+        format!("{}:8083", url.trim_end_matches('/'))
     };
-    let listener =
-        listener.map_err(|error| Error::config(format!("the REST API cannot listen at {url}: {error}")))?;
-    let bound = listener.local_addr().map_or(port, |address| address.port());
-    let own = match values.optional("rest.advertised.host.name").filter(|host| !host.is_empty()) {
-        Some(advertised) => advertised.to_owned(),
-        None if is_any => way_to_cluster(config).await,
-        None => host.to_owned(),
-    };
-    let port =
-        u16::try_from(values.int("rest.advertised.port")).ok().filter(|port| *port != 0).unwrap_or(bound);
-    Ok((listener, if own.contains(':') { format!("[{own}]:{port}") } else { format!("{own}:{port}") }))
+    let listener = service::http::bind(&address)
+        .and_then(TcpListener::from_std)
+        .map_err(|error| Error::config(format!("the REST API cannot listen at {url}: {error}")))?;
+    Endpoint::bound(config, listener, Access::from_properties(config.originals())).await
 }
 
 /// The address that this machine has on its way to the cluster. Nothing is sent.
@@ -194,6 +231,7 @@ pub(crate) async fn cluster_id(config: &WorkerConfig) -> Result<String> {
 
 #[cfg(test)]
 mod tests {
+    use std::net::{Ipv4Addr, Ipv6Addr};
     use tokio::net::TcpStream;
 
     use super::*;
@@ -210,7 +248,7 @@ mod tests {
             ];
             let given = given.map(|(name, value)| (name.to_owned(), value.to_owned()));
             let config = WorkerConfig::parse(&given.into_iter().collect()).unwrap();
-            let (listener, told) = listen(&config).await.unwrap();
+            let Endpoint { listener, worker_id: told, .. } = listen(&config).await.unwrap();
             let port = listener.local_addr().unwrap().port();
             assert_eq!(told, format!("here:{port}"), "{listeners}");
             assert!(TcpStream::connect((Ipv4Addr::LOCALHOST, port)).await.is_ok(), "{listeners}");

@@ -15,8 +15,8 @@ use connect::{
     Connector, Error, OffsetChanges, Plugin, Result, SinkRecord, SinkTask, SinkTaskContext, Tasks, Value,
     async_trait,
 };
-use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
-use hyper::{Method, StatusCode};
+use service::http::header::{AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
+use service::http::{Method, StatusCode};
 
 use crate::http::Http;
 use crate::tls::Trust;

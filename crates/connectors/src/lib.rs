@@ -15,8 +15,7 @@ mod json;
 mod mirror;
 mod object_sink;
 #[cfg(test)]
-#[allow(dead_code, reason = "tests of other crates have this file, too, and each uses a part of it")]
-mod servers;
+use testkit::servers;
 mod tls;
 
 use connect::Plugin;

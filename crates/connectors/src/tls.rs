@@ -73,10 +73,7 @@ fn verifying(trust: &Trust) -> Result<rustls::ConfigBuilder<ClientConfig, rustls
 fn roots(file: Option<&str>) -> Result<RootCertStore> {
     let mut store = RootCertStore::empty();
     let Some(file) = file else {
-        store.extend(webpki_roots::TLS_SERVER_ROOTS.iter().cloned());
-        // Honors `SSL_CERT_FILE` and `SSL_CERT_DIR`.
-        store.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-        return Ok(store);
+        return Ok(service::http::system_roots());
     };
     let wrong = |error: &dyn std::fmt::Display| Error::config(format!("the certificates in {file}: {error}"));
     for certificate in CertificateDer::pem_file_iter(file).map_err(|error| wrong(&error))? {

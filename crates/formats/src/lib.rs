@@ -1,3 +1,20 @@
-//! Data formats and pattern languages shared by Connect, SQL and the schema registry.
+//! Record formats shared by Connect, Streams, SQL and the console tools: Avro, Protobuf and JSON Schema with a schema registry.
+//!
+//! Applications use [`SchemaSerde`] with a [`RegistryClient`]. The hidden modules are shared with other crates of this workspace
+//! and are not a stable API.
 
+mod client;
+#[doc(hidden)]
+pub mod codec;
+#[doc(hidden)]
+pub mod data;
+mod error;
 pub mod regex;
+mod schema_serde;
+#[doc(hidden)]
+pub mod text;
+
+pub use client::{RegisteredSchema, RegistryClient, SchemaChoice};
+pub use error::{Error, Result};
+pub use registry::{Definition, Kind};
+pub use schema_serde::SchemaSerde;

@@ -8,7 +8,7 @@ use base::text::nearest;
 pub const USAGE: &str = "\
 Ottla: Apache Kafka, whole, in one binary.
 
-  ottla                                      start a node on 127.0.0.1:9092 with its data in ./ottla-data
+  ottla                                      start broker, schema registry, Connect and SQL, with data in ./ottla-data
   ottla server [server.properties] [--override name=value]...
                                              start a node from a Kafka configuration
   ottla cluster [NUMBER]                     a cluster on this machine; ottla cluster --help says more
@@ -20,13 +20,25 @@ Ottla: Apache Kafka, whole, in one binary.
   ottla connect preview FILE                 show the first records that a connector would move
   ottla connect-standalone ...               a worker of Kafka Connect, as connect-standalone.sh
   ottla sql                                  ask the running data in SQL; ottla sql --help says more
+  ottla registry [FILE | HOST:PORT]          a schema registry alone; --listen HOST:PORT, --set NAME=VALUE
   ottla kafka-topics ...                     one of Kafka's tools; `ottla tools` lists them
   ottla install-aliases DIR                  make kafka-topics.sh and the others in DIR
   ottla --version | --help";
 
 /// The words that may stand first, besides the tools' names.
-const COMMANDS: [&str; 10] =
-    ["server", "cluster", "status", "demo", "sql", "storage", "install-aliases", "tools", "help", "version"];
+const COMMANDS: [&str; 11] = [
+    "server",
+    "registry",
+    "cluster",
+    "status",
+    "demo",
+    "sql",
+    "storage",
+    "install-aliases",
+    "tools",
+    "help",
+    "version",
+];
 
 /// What to do.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -43,6 +55,8 @@ pub enum Command {
     Demo(Vec<String>),
     /// Ask for SQL statements, or serve them.
     Sql(Vec<String>),
+    /// Run a schema registry alone.
+    Registry(Vec<String>),
     /// Run a worker of Kafka Connect, or what helps with its connectors.
     Connect {
         /// `connect`, or a worker's own name: `connect-standalone`.
@@ -94,6 +108,8 @@ impl Command {
             "--override" => server(&arguments[1..]).map(Self::Server),
             "cluster" => Ok(Self::Cluster(rest.to_vec())),
             "demo" => Ok(Self::Demo(rest.to_vec())),
+            "registry" if rest.iter().any(|flag| flag == "--help" || flag == "-h") => Ok(Self::Help),
+            "registry" => Ok(Self::Registry(rest.to_vec())),
             "sql" => Ok(Self::Sql(rest.to_vec())),
             "connect" => Ok(Self::Connect { name: first.clone(), arguments: rest.to_vec() }),
             "storage" => Ok(Self::Tool { name: "kafka-storage".to_owned(), arguments: rest.to_vec() }),

@@ -7,9 +7,11 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use base::config::{Properties, properties};
 use connect::rest::Levels;
+use serde_json::{Value as Json, json};
+use service::http::{self, Method};
 
 use crate::arguments::ServerArguments;
-use crate::node::{Node, Settings, logging};
+use crate::node::{Settings, logging, start_with_services};
 
 /// Runs what the first word names.
 pub fn run(name: &str, arguments: &[String]) -> ExitCode {
@@ -64,37 +66,92 @@ impl Arguments {
     }
 }
 
-/// A node that configures itself, and a worker on a runtime of its own, which ends before the node does.
+/// Submits the connectors to the `ottla` that runs on this machine, or else to a node that is started for them.
 fn with_node(arguments: &[String]) -> Result<(), String> {
-    let Arguments { node, worker: settings, files } = Arguments::parse(arguments)?;
-    let node = Node::start(Settings::of(&node)?)?;
-    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
-    let runtime = runtime.map_err(|error| format!("no threads can be had: {error}"))?;
-    let levels = Arc::new(LogLevels::default());
-    let data = Path::new(node.data());
-    let started = cli::connect::beside_node(node.address(), data, &settings, &files, levels);
-    let started = runtime.block_on(started);
-    let worker = match started {
-        Ok(worker) => worker,
-        Err(sentence) => {
-            node.stop();
-            return Err(sentence);
-        }
-    };
+    const RUNNING: &str = "127.0.0.1:8083";
+    let Arguments { node, worker, files } = Arguments::parse(arguments)?;
+    if node.overrides.is_empty()
+        && worker.is_empty()
+        && [crate::sql::KAFKA, RUNNING].into_iter().all(crate::sql::listens)
+    {
+        submit(&format!("http://{RUNNING}"), &files)?;
+        println!(
+            "Kafka Connect is already running on http://{RUNNING}; connectors submitted: {}",
+            files.len()
+        );
+        return Ok(());
+    }
+    let mut settings = Settings::of(&node)?;
+    settings.services.add_connect(worker);
+    settings.services.transient_connectors = true;
+    let (node, services) = start_with_services(settings)?;
+    let url = services.context.url("connect").expect("it was added");
+    if let Err(message) = submit(&url, &files) {
+        drop(services);
+        node.stop();
+        return Err(message);
+    }
     println!(
-        "Ottla {}, Apache Kafka on {} with Kafka Connect on http://{}; data in {}",
+        "Ottla {}, Apache Kafka on {} with Kafka Connect on {url}; data in {}",
         env!("CARGO_PKG_VERSION"),
         node.address(),
-        worker.address,
         node.data()
     );
-    runtime.block_on(cli::connect::run_until_told(worker));
-    node.stop();
+    services.print_addresses();
+    node.run_until_told(services);
     Ok(())
 }
 
+/// Creates or updates the connector of each file.
+fn submit(url: &str, files: &[String]) -> Result<(), String> {
+    let client = http::client();
+    let request = async |method, path: &str, body: String| {
+        let response = client
+            .request(method, format!("{url}/connectors{path}"))
+            .header("content-type", "application/json")
+            .body(body)
+            .send()
+            .await
+            .map_err(http::describe)?;
+        let status = response.status();
+        let body: Json =
+            serde_json::from_slice(&response.bytes().await.map_err(http::describe)?).unwrap_or_default();
+        if status.is_success() {
+            Ok(body)
+        } else {
+            Err(body["message"].as_str().map_or_else(|| status.to_string(), str::to_owned))
+        }
+    };
+    crate::sql::runtime()?.block_on(async {
+        let existing = request(Method::GET, "", String::new()).await?;
+        for file in files {
+            let connector =
+                connect::files::read_connector(Path::new(file)).map_err(|error| error.to_string())?;
+            let result = if existing.as_array().is_some_and(|names| names.contains(&json!(connector.name))) {
+                request(
+                    Method::PUT,
+                    &format!("/{}/config", http::encode_segment(&connector.name)),
+                    json!(connector.config).to_string(),
+                )
+                .await
+            } else {
+                let state = connector.initial_state.as_deref().unwrap_or("RUNNING").to_uppercase();
+                request(
+                    Method::POST,
+                    "",
+                    json!({"name": connector.name, "config": connector.config, "initial_state": state})
+                        .to_string(),
+                )
+                .await
+            };
+            result.map_err(|message| format!("{file}: {message}"))?;
+        }
+        Ok(())
+    })
+}
+
 /// The loggers that `/admin/loggers` sets.
-struct LogLevels(Mutex<BTreeMap<&'static str, &'static str>>);
+pub struct LogLevels(Mutex<BTreeMap<&'static str, &'static str>>);
 
 const LOGGERS: [&str; 5] = ["root", "client", "connect", "connectors", "ottla"];
 const LEVELS: [&str; 6] = ["DEBUG", "ERROR", "FATAL", "INFO", "TRACE", "WARN"];

@@ -17,6 +17,7 @@ mod arguments;
 mod connect;
 mod demo;
 mod node;
+mod services;
 mod sql;
 
 use std::ffi::OsString;
@@ -27,6 +28,7 @@ use arguments::Command;
 use base::text::decode;
 
 fn main() -> ExitCode {
+    service::panics::abort_by_default();
     // Typed in a terminal of another encoding: what is wrong with it is for the command to say.
     let text = |word: OsString| word.into_string().unwrap_or_else(|word| decode(word.as_bytes()));
     let arguments: Vec<String> = std::env::args_os().map(text).collect();
@@ -49,13 +51,17 @@ fn run(command: Command) -> ExitCode {
             println!("ottla {} (Apache Kafka 4.3.0)", env!("CARGO_PKG_VERSION"));
             ExitCode::SUCCESS
         }
-        Command::Server(server) => {
-            if server == arguments::ServerArguments::default() {
-                sql::offer_registry();
-            }
-            node::run(&server)
+        Command::Server(server) => node::run(&server),
+        Command::Cluster(arguments) => {
+            ExitCode::from(cli::cluster::run_with(&arguments, &services::beside_cluster))
         }
-        Command::Cluster(arguments) => ExitCode::from(cli::cluster::run(&arguments)),
+        Command::Registry(arguments) => match services::alone::registry(&arguments) {
+            Ok(()) => ExitCode::SUCCESS,
+            Err(message) => {
+                eprintln!("ottla: {message}");
+                ExitCode::FAILURE
+            }
+        },
         Command::Connect { name, arguments } => connect::run(&name, &arguments),
         Command::Sql(arguments) => sql::run(&arguments),
         Command::Demo(arguments) => demo::run(&arguments),

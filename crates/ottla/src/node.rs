@@ -32,6 +32,7 @@ use std::process::ExitCode;
 use base::config::{NodeConfig, Properties, properties, unbuilt_security};
 
 use crate::arguments::ServerArguments;
+use crate::services::{Context, Plan, Services};
 pub use start::Node;
 
 /// How a node is to run.
@@ -42,6 +43,8 @@ pub struct Settings {
     pub by_itself: bool,
     /// Where `/metrics` and `/healthz` are; `None` for the default address, which may be taken.
     pub http: Option<String>,
+    /// The services that run beside it.
+    pub services: Plan,
 }
 
 /// Runs a node until it is told to stop.
@@ -49,11 +52,12 @@ pub fn run(arguments: &ServerArguments) -> ExitCode {
     logging::start();
     let outcome = Settings::of(arguments).and_then(|settings| {
         let banner = settings.by_itself;
-        let node = Node::start(settings)?;
+        let (node, services) = start_with_services(settings)?;
         if banner {
             print!("{}", welcome(&node));
         }
-        node.run_until_told();
+        services.print_addresses();
+        node.run_until_told(services);
         Ok(())
     });
     match outcome {
@@ -61,6 +65,22 @@ pub fn run(arguments: &ServerArguments) -> ExitCode {
         Err(sentence) => {
             eprintln!("ottla: {sentence}");
             ExitCode::FAILURE
+        }
+    }
+}
+
+/// Starts a node and its services, which must be dropped before the node is stopped.
+///
+/// # Errors
+/// Why one of them cannot start.
+pub fn start_with_services(mut settings: Settings) -> Result<(Node, Services), String> {
+    let (plan, by_itself) = (std::mem::take(&mut settings.services), settings.by_itself);
+    let node = Node::start(settings)?;
+    match Services::start(plan, Context::new(node.address(), node.data(), by_itself)) {
+        Ok(services) => Ok((node, services)),
+        Err(message) => {
+            node.stop();
+            Err(message)
         }
     }
 }
@@ -79,11 +99,15 @@ impl Settings {
             let (name, value) = properties::parse_override(argument).map_err(|error| error.to_string())?;
             given.insert(name, value);
         }
+        let is_plain = arguments.file.is_none()
+            && !given.contains_key("listeners")
+            && !given.contains_key("process.roles");
+        let services = Plan::take(&mut given, is_plain)?;
         let set = given.keys().cloned().collect();
         let by_itself = !given.contains_key("process.roles");
         let (given, replaced) = NodeConfig::complete(given);
         replaced.iter().for_each(|sentence| tracing::warn!("{sentence}"));
-        Self::parse(given, &set, by_itself)
+        Ok(Self { services, ..Self::parse(given, &set, by_itself)? })
     }
 
     /// Checks properties. Somebody set those in `set`; of the others nobody is told.
@@ -109,11 +133,12 @@ impl Settings {
         if !idle.is_empty() {
             tracing::warn!(configs = idle.join(", "), "these configs are accepted and have no effect yet");
         }
-        Ok(Self { config, by_itself, http })
+        Ok(Self { config, by_itself, http, services: Plan::default() })
     }
 }
 
-fn read(path: &Path) -> Result<Properties, String> {
+/// Reads a properties file.
+pub fn read(path: &Path) -> Result<Properties, String> {
     let file = std::fs::read(path)
         .map_err(|error| format!("the configuration {} cannot be read: {error}", path.display()))?;
     properties::read(&file).map_err(|error| format!("{}: {error}", path.display()))

@@ -13,7 +13,7 @@
 mod canonical;
 mod compatibility;
 mod error;
-mod journal;
+
 mod log;
 mod protobuf;
 mod record;
@@ -24,8 +24,8 @@ mod subject;
 
 pub use compatibility::Level;
 pub use error::{Error, Result};
-pub use journal::{Entry, Journal, JournalOptions, Replay, Shared};
 pub use log::{Options, SchemaRegistry};
 pub use registry::{Registered, Registry};
 pub use rest::router;
 pub use schema::{Definition, Kind, Reference, Schema};
+pub use service::topic_log::{Entry, Journal, JournalOptions, Replay, Shared};

@@ -1,15 +1,14 @@
 //! The registry in its topic: reads come from memory, writes go through the journal.
 
 use std::sync::{Arc, PoisonError};
-use std::time::Duration;
 
 use bytes::Bytes;
 use client::ClientOptions;
 
 use crate::error::{Error, Result};
-use crate::journal::{Entry, Journal, JournalOptions, Shared};
 use crate::record::{Change, Key};
 use crate::registry::Registry;
+use crate::{Entry, Journal, JournalOptions, Shared};
 
 /// Where the schemas are.
 #[derive(Clone, Debug)]
@@ -36,9 +35,6 @@ pub struct SchemaRegistry {
     journal: Arc<Journal>,
 }
 
-/// How long a reader waits for a schema that another server may just have written.
-const LATE: Duration = Duration::from_millis(300);
-
 impl SchemaRegistry {
     /// Reads the topic. Lives on the current runtime.
     ///
@@ -63,19 +59,25 @@ impl SchemaRegistry {
         Ok(Self { state, journal: Arc::new(journal) })
     }
 
+    /// Sets the compatibility level that applies while none is stored.
+    pub fn set_default_level(&self, level: crate::Level) {
+        self.state.write().unwrap_or_else(PoisonError::into_inner).default_level = level;
+    }
+
     /// Asks the registry as it is.
     pub fn read<T>(&self, ask: impl FnOnce(&Registry) -> T) -> T {
         ask(&self.state.read().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Asks, and once more after a moment when something is missing.
+    /// Reads, and reads again at the end of the topic if something is not found.
     ///
     /// # Errors
     /// Those of `ask`.
     pub async fn read_soon<T>(&self, ask: impl Fn(&Registry) -> Result<T>) -> Result<T> {
         match self.read(&ask) {
             Err(error) if error.status() == 404 => {
-                self.journal.changed(LATE).await;
+                // A client skips a record whose schema is not found, so a stale replica must not say so.
+                self.journal.catch_up().await?;
                 self.read(&ask)
             }
             other => other,

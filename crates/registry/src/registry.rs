@@ -50,6 +50,7 @@ pub(crate) struct Stored {
 /// All subjects, schemas and settings.
 #[derive(Clone, Debug, Default)]
 pub struct Registry {
+    pub(crate) default_level: Level,
     pub(crate) subjects: BTreeMap<String, BTreeMap<i32, Registered>>,
     /// By id and context. New ids are unique across contexts; imported ones need not be.
     schemas: BTreeMap<(i32, String), Stored>,

@@ -17,6 +17,7 @@ pub fn router(registry: SchemaRegistry) -> Router {
     let mode = get(settings::mode).put(settings::put_mode).delete(settings::delete_mode);
     let routes = Router::new()
         .route("/", get(answers::nothing))
+        .route("/metrics", get(metrics))
         .route("/contexts", get(lookups::contexts))
         .route("/schemas", get(lookups::schemas))
         .route("/schemas/types", get(lookups::types))
@@ -45,4 +46,15 @@ pub fn router(registry: SchemaRegistry) -> Router {
         .with_state(registry);
     // The outer router lets the path be rewritten before it is matched.
     Router::new().fallback_service(routes).layer(axum::middleware::map_request(request::rewrite))
+}
+
+async fn metrics(registry: axum::extract::State<SchemaRegistry>) -> service::metrics::Page {
+    let mut page = service::metrics::Page::default();
+    page.gauge(
+        "schema_registry_last_schema_id",
+        "The highest schema id",
+        &[],
+        registry.read(crate::Registry::last_id).into(),
+    );
+    page
 }

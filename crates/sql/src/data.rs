@@ -1,9 +1,6 @@
-//! Values and their types, and how both are written: as text, as bytes of state stores, as times.
+//! Values, their types, and their encoding in state stores.
 
-pub(crate) mod cast;
 pub(crate) mod codec;
-pub(crate) mod decimal;
-pub(crate) mod time;
-pub(crate) mod types;
 pub(crate) mod value;
-pub(crate) mod zone;
+
+pub(crate) use formats::data::{cast, decimal, time, types, zone};

@@ -2,16 +2,17 @@
 //!
 //! Invariant: a codec reads what it wrote. What it cannot read is an error with a reason, never a wrong value.
 
-mod avro;
 pub(crate) mod delimited;
-mod expansion;
 pub(crate) mod json;
-mod json_schema;
 mod kafka;
-mod protobuf;
 pub(crate) mod registered;
 
+#[cfg(test)]
+mod codec_tests;
+
 use bytes::Bytes;
+pub(crate) use formats::codec::Nulls;
+use formats::codec::{avro, json_schema, protobuf};
 use registered::{Bare, Registered, SchemasRef};
 use registry::Kind;
 
@@ -120,18 +121,6 @@ pub(crate) struct Encoding {
     pub(crate) full_name: Option<String>,
     /// Of Protobuf.
     pub(crate) nulls: Nulls,
-}
-
-/// What Protobuf has in place of a null.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Nulls {
-    /// Zero, false or an empty text.
-    #[default]
-    Empty,
-    /// An `optional` field that is absent.
-    Optional,
-    /// An absent message around the value.
-    Wrapped,
 }
 
 impl Encoding {

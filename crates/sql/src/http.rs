@@ -2,43 +2,43 @@
 
 use std::fmt;
 
-use axum::body::Bytes;
-use http_body_util::{BodyExt, Full};
-use hyper::body::Incoming;
-use hyper::client::conn::http1;
-use hyper::{Method, Request, Response};
-use hyper_util::rt::TokioIo;
 use serde_json::Value as Json;
-use tokio::net::TcpStream;
+use service::http::{Client, Method, Response, describe};
 
-/// Where the server is: `host:port`.
-pub(crate) struct Address(String);
+/// For the response's header; its rows may take any time. ASSERT and DROP can wait for minutes.
+const TIMEOUT: std::time::Duration = std::time::Duration::from_secs(3600);
+
+/// A server's base URL, and the client for it.
+pub(crate) struct Address(String, Client);
 
 impl fmt::Display for Address {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "http://{}", self.0)
+        f.write_str(&self.0)
     }
 }
 
 impl Address {
     pub(crate) fn parse(url: &str) -> Result<Self, String> {
-        let host = url.strip_prefix("http://").unwrap_or(url).trim_end_matches('/');
-        if host.is_empty() || host.contains('/') {
+        let (scheme, host) =
+            url.trim_end_matches('/').split_once("://").unwrap_or(("http", url.trim_end_matches('/')));
+        if !["http", "https"].contains(&scheme) || host.is_empty() || host.contains('/') {
             return Err(format!("'{url}' is no address of a server: http://127.0.0.1:8088 is one"));
         }
-        Ok(Self(if host.contains(':') { host.to_owned() } else { format!("{host}:8088") }))
+        let port = if host.contains(':') || scheme == "https" { "" } else { ":8088" };
+        Ok(Self(format!("{scheme}://{host}{port}"), service::http::client()))
     }
 
-    async fn ask(&self, method: Method, path: &str, body: String) -> Result<Response<Incoming>, String> {
+    async fn ask(&self, method: Method, path: &str, body: String) -> Result<Response, String> {
         let unreachable = |error: &dyn fmt::Display| format!("{self} does not answer: {error}");
-        let stream = TcpStream::connect(&self.0).await.map_err(|error| unreachable(&error))?;
-        let (mut sender, connection) =
-            http1::handshake(TokioIo::new(stream)).await.map_err(|error| unreachable(&error))?;
-        tokio::spawn(connection);
-        let request = Request::builder().method(method).uri(path).header("host", &self.0);
-        let request = request.header("content-type", "application/json").body(Full::new(Bytes::from(body)));
-        let request = request.map_err(|error| error.to_string())?;
-        sender.send_request(request).await.map_err(|error| unreachable(&error))
+        let request = self
+            .1
+            .request(method, format!("{self}{path}"))
+            .header("content-type", "application/json")
+            .body(body);
+        tokio::time::timeout(TIMEOUT, request.send())
+            .await
+            .map_err(|error| unreachable(&error))?
+            .map_err(|error| unreachable(&describe(error)))
     }
 
     pub(crate) async fn get(&self, path: &str) -> Result<Json, String> {
@@ -69,17 +69,17 @@ impl Address {
             let answer = whole(response).await?;
             return Err(answer["message"].as_str().map_or_else(|| answer.to_string(), str::to_owned));
         }
-        Ok(Lines { body: response.into_body(), rest: Vec::new() })
+        Ok(Lines { body: response, rest: Vec::new() })
     }
 }
 
-async fn whole(response: Response<Incoming>) -> Result<Json, String> {
-    let bytes = response.into_body().collect().await.map_err(|error| error.to_string())?.to_bytes();
+async fn whole(response: Response) -> Result<Json, String> {
+    let bytes = response.bytes().await.map_err(describe)?;
     serde_json::from_slice(&bytes).map_err(|_| String::from_utf8_lossy(&bytes).into_owned())
 }
 
 pub(crate) struct Lines {
-    body: Incoming,
+    body: Response,
     rest: Vec<u8>,
 }
 
@@ -91,9 +91,8 @@ impl Lines {
                 let line: Vec<u8> = self.rest.drain(..=end).collect();
                 return Ok(Some(String::from_utf8_lossy(&line[..end]).into_owned()));
             }
-            match self.body.frame().await {
-                Some(Ok(frame)) => self.rest.extend(frame.into_data().unwrap_or_default()),
-                Some(Err(error)) => return Err(error.to_string()),
+            match self.body.chunk().await.map_err(describe)? {
+                Some(chunk) => self.rest.extend(chunk),
                 None => return Ok(None),
             }
         }

@@ -6,9 +6,9 @@ use std::sync::Arc;
 
 use axum::handler::Handler;
 use axum::response::IntoResponse;
-use axum::serve::ListenerExt;
 use client::ClientOptions;
 use registry::SchemaRegistry;
+use service::http::Access;
 use tokio::net::TcpListener;
 
 use crate::error::{Error, Result};
@@ -38,9 +38,11 @@ async fn serve(address: SocketAddr, router: axum::Router) -> Result<SocketAddr> 
     let taken = |error: std::io::Error| Error::server(format!("cannot bind {address}: {error}"));
     let listener = TcpListener::bind(address).await.map_err(taken)?;
     let address = listener.local_addr().map_err(taken)?;
-    // Rows follow their header in a piece of their own, which must not wait for the header's acknowledgement.
-    let listener = listener.tap_io(|stream| drop(stream.set_nodelay(true)));
-    tokio::spawn(async move { axum::serve(listener, router).await });
+    tokio::spawn(service::http::serve(
+        listener,
+        router,
+        Access::default().local_names_only(address.ip().is_loopback()),
+    ));
     Ok(address)
 }
 
@@ -106,5 +108,10 @@ pub async fn registry_on_demand(cluster: &str, listener: std::net::TcpListener) 
             Err(error) => (axum::http::StatusCode::SERVICE_UNAVAILABLE, error.message).into_response(),
         }
     };
-    axum::serve(TcpListener::from_std(listener)?, axum::Router::new().fallback(answer)).await
+    service::http::serve(
+        TcpListener::from_std(listener)?,
+        axum::Router::new().fallback(answer),
+        Access::default(),
+    )
+    .await
 }

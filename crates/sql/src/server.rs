@@ -50,6 +50,41 @@ pub struct Options {
 }
 
 impl Options {
+    /// The topic that stores this service's statements.
+    pub fn command_topic(&self) -> String {
+        format!("_ottla_sql_{}statements", self.service_id)
+    }
+
+    /// Returns a warning for each property that has no effect.
+    ///
+    /// # Errors
+    /// An invalid or unsupported property.
+    pub fn check(&self) -> Result<Vec<String>> {
+        let mut options = self.clone();
+        options.take_registry_client()?;
+        options
+            .properties
+            .iter()
+            .filter_map(|(name, value)| crate::settings::check::server(name, value).transpose())
+            .collect()
+    }
+
+    /// Removes the registry's settings, so that its credentials are neither shown nor stored with statements.
+    fn take_registry_client(&mut self) -> Result<Option<formats::RegistryClient>> {
+        const PREFIX: &str = "ksql.schema.registry.";
+        let taken = self.properties.extract_if(.., |(name, _)| {
+            name.strip_prefix(PREFIX).is_some_and(|name| formats::RegistryClient::SETTINGS.contains(&name))
+        });
+        let settings: std::collections::BTreeMap<_, _> = taken
+            .filter(|(_, value)| !value.is_empty())
+            .map(|(name, value)| (name[PREFIX.len()..].to_owned(), value))
+            .collect();
+        (!settings.is_empty())
+            .then(|| formats::RegistryClient::from_properties(&settings))
+            .transpose()
+            .map_err(schemas::failed)
+    }
+
     /// ksqlDB's defaults.
     pub fn new(client: ClientOptions) -> Self {
         Self {
@@ -67,7 +102,7 @@ struct Inner {
     cluster_id: String,
     admin: Admin,
     producer: Producer,
-    registry: SchemaRegistry,
+    registry: schemas::Registry,
     state: Shared<State>,
     statements: Statements,
     replicas: Replicas,
@@ -85,11 +120,22 @@ impl Server {
     /// # Errors
     /// When the cluster does not answer.
     pub async fn open(options: Options, registry: SchemaRegistry) -> Result<Self> {
-        for (name, value) in &options.properties {
-            if let Some(warning) = crate::settings::check::server(name, value)? {
-                tracing::warn!("{warning}");
-            }
+        Self::start(options, schemas::Registry::Embedded(registry)).await
+    }
+
+    /// Like [`Self::open`], with the schema registry of the property `ksql.schema.registry.url`, if any.
+    ///
+    /// # Errors
+    /// An invalid property, or an unavailable cluster.
+    pub async fn connect(options: Options) -> Result<Self> {
+        Self::start(options, schemas::Registry::Absent).await
+    }
+
+    async fn start(mut options: Options, mut registry: schemas::Registry) -> Result<Self> {
+        if let Some(client) = options.take_registry_client()? {
+            registry = schemas::Registry::Remote(client);
         }
+        options.check()?.iter().for_each(|warning| tracing::warn!("{warning}"));
         let admin = Admin::connect(options.client.clone()).await.map_err(unreachable)?;
         let cluster_id = admin.describe_cluster().await.map_err(unreachable)?.cluster_id;
         let mut producer = ProducerOptions::new("");
@@ -97,8 +143,7 @@ impl Server {
         let producer = producer.build().await.map_err(unreachable)?;
         let mut properties = Properties::default();
         properties.overlay(options.properties.clone());
-        let state =
-            Shared::new(std::sync::RwLock::new(State::new(schemas::of(&registry), properties.clone())));
+        let state = Shared::new(std::sync::RwLock::new(State::new(registry.schemas(), properties.clone())));
         let statements = Statements::open(&options, state.clone()).await?;
         let replicas = Replicas::start(&options.client).await.map_err(unreachable)?;
         let queries = Queries::start(&options, state.clone(), replicas.clone());

@@ -163,6 +163,7 @@ impl Streams {
             let (runtime, done) = (tokio::runtime::Handle::current(), done.clone());
             let name = format!("{}-StreamThread-{number}", started.shared().application_id());
             let thread = std::thread::Builder::new().name(name).spawn(move || {
+                service::panics::unwind_on_this_thread();
                 let shared = worker.shared();
                 let run = std::panic::AssertUnwindSafe(|| runtime.block_on(worker.run()));
                 if let Err(panic) = std::panic::catch_unwind(run) {

@@ -100,6 +100,24 @@ impl<T: Serialize + DeserializeOwned> Serde<T> for Json {
     }
 }
 
+impl<T: Serialize + DeserializeOwned> Serde<T> for formats::SchemaSerde {
+    fn serialize(&self, topic: &str, data: &T) -> Result<Bytes, BoxError> {
+        Ok(self.encode(topic, data)?)
+    }
+
+    /// Waits for an unavailable registry, because an error here may skip the record.
+    fn deserialize(&self, _topic: &str, bytes: &Bytes) -> Result<T, BoxError> {
+        loop {
+            match self.decode(bytes) {
+                Err(formats::Error::Unavailable(_)) => {
+                    std::thread::sleep(std::time::Duration::from_millis(100))
+                }
+                result => return Ok(result?),
+            }
+        }
+    }
+}
+
 /// Makes JSON the default format of types that have serde's two derives.
 ///
 /// ```

@@ -5,6 +5,7 @@ mod ports;
 mod proxy;
 mod random;
 mod require;
+pub mod servers;
 
 pub use node::SingleNode;
 pub use ports::free_port;

@@ -117,7 +117,7 @@ enum Begin {
     At(i64),
 }
 
-fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
+pub(super) fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
     check(arguments)?;
     let options = options(arguments, console)?;
     let work = work(arguments, console)?;

@@ -8,6 +8,7 @@ use client::{Producer, ProducerOptions};
 use super::Tool;
 use super::exceptions::printed;
 use super::line_reader::LineReader;
+use super::schema_console::{Encoder, Schemas, format_of};
 use crate::configuration::{BOOTSTRAP, COMMAND_CONFIG, apply, block_on, properties, split_property};
 use crate::console::Console;
 use crate::failure::{Failure, Result, failed, usage};
@@ -68,7 +69,7 @@ pub(crate) const TOOL: Tool = Tool {
 /// Kafka's name of the only line reader there is.
 const LINE_READER: &str = "LineMessageReader";
 
-fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
+pub(super) fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
     for (new, old) in [
         ("reader-property", "property"),
         ("command-property", "producer-property"),
@@ -79,7 +80,10 @@ fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
         }
     }
     let topic = arguments.get("topic").unwrap_or_default();
-    if let Some(class) = arguments.get("line-reader").filter(|class| !class.ends_with(LINE_READER)) {
+    if let Some(class) = arguments
+        .get("line-reader")
+        .filter(|class| !class.ends_with(LINE_READER) && format_of(class).is_none())
+    {
         return failed(format!("The line reader {class} is not supported; there is only {LINE_READER}."));
     }
     let mut reading = properties(arguments, &["reader-config"], &[])?;
@@ -87,11 +91,15 @@ fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
         reading.extend(arguments.each(flag).map(split_property).collect::<Result<Vec<_>>>()?);
     }
     let mut reader = LineReader::new(topic, &reading)?;
+    let encoder = match arguments.get("line-reader").and_then(format_of) {
+        Some(kind) => Schemas::new(&reading)?.encoder(kind, topic)?,
+        None => Encoder::default(),
+    };
     let mut options = options(arguments, console)?;
     block_on(async {
         reach(&mut options.client, console).await?;
         let producer = options.build().await?;
-        let sent = send_lines(&producer, &mut reader, arguments.has("sync"), console).await;
+        let sent = send_lines(&producer, &mut reader, &encoder, arguments.has("sync"), console).await;
         producer.close().await?;
         sent
     })
@@ -135,6 +143,7 @@ fn options(arguments: &Arguments, console: &mut Console) -> Result<ProducerOptio
 async fn send_lines(
     producer: &Producer,
     reader: &mut LineReader,
+    encoder: &Encoder,
     sync: bool,
     console: &mut Console,
 ) -> Result<()> {
@@ -144,7 +153,7 @@ async fn send_lines(
         console.prompt(">");
         let line = console.read_line().map_err(|error| Failure::Error(format!("standard input: {error}")))?;
         let Some(line) = line else { break };
-        let record = reader.record(line)?;
+        let record = encoder.encode(reader.record(line)?)?;
         if sync {
             producer.send(record).await?.await?;
             continue;

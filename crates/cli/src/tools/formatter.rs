@@ -9,6 +9,7 @@ use protocol::coordinator_record::CoordinatorLog;
 use super::records::coordinator::{self, NoRecord};
 use super::records::framed;
 use super::records::mirror::MirrorRecord;
+use super::schema_console::{Schemas, format_of};
 use crate::console::Console;
 use crate::failure::{Failure, Result, usage};
 use columns::Columns;
@@ -18,6 +19,8 @@ use columns::Columns;
 pub(super) enum Formatter {
     /// Columns (`DefaultMessageFormatter`, and `LoggingMessageFormatter`, whose log nobody sees).
     Columns(Box<Columns>),
+    /// Columns of records with registered schemas.
+    Registered(Box<(Columns, Schemas)>),
     /// Records of a coordinator as JSON; only these types when there are any.
     Coordinator(CoordinatorLog, &'static [i16]),
     /// Records about segments in remote storage.
@@ -52,6 +55,12 @@ impl Formatter {
         if ["DefaultMessageFormatter", "LoggingMessageFormatter"].contains(&name) {
             return Ok(Self::Columns(Box::new(Columns::new(properties, console))));
         }
+        if format_of(name).is_some() {
+            return Ok(Self::Registered(Box::new((
+                Columns::new(properties, console),
+                Schemas::new(properties)?,
+            ))));
+        }
         match FORMATTERS.into_iter().find(|(known, _)| *known == name) {
             Some((_, formatter)) => Ok(formatter),
             None => usage(class),
@@ -65,6 +74,7 @@ impl Formatter {
     pub(super) fn append(&self, record: &ConsumerRecord, out: &mut Vec<u8>) -> Result<()> {
         let text = match self {
             Self::Columns(columns) => return columns.append(record, out),
+            Self::Registered(parts) => return parts.0.append(&parts.1.decode(record)?, out),
             Self::Nothing => return Ok(()),
             Self::Coordinator(log, types) => coordinator_record(*log, types, record)?,
             Self::RemoteLogMetadata => {

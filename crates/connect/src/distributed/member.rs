@@ -252,8 +252,8 @@ impl Member {
 }
 
 fn random_key() -> Result<Vec<u8>> {
-    use std::io::Read;
+    use ring::rand::SecureRandom;
     let mut key = vec![0; 32];
-    let read = std::fs::File::open("/dev/urandom").and_then(|mut source| source.read_exact(&mut key));
+    let read = ring::rand::SystemRandom::new().fill(&mut key);
     read.map(|()| key).map_err(|error| Error::fatal(format!("no random numbers can be had: {error}")))
 }

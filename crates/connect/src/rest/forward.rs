@@ -13,10 +13,9 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use http_body_util::{BodyExt, Full};
-use hyper_util::rt::TokioIo;
-use sha2::{Digest, Sha256};
-use tokio::net::TcpStream;
+use ring::hmac;
+pub(super) use service::http::encode_segment as escape;
+use service::http::{client, describe, read_body};
 
 use super::Service;
 use super::answers::Answer;
@@ -74,42 +73,27 @@ pub(super) async fn pass_on(
         )
     };
     let ask = async {
-        let stream = TcpStream::connect(address(worker)).await.map_err(|error| away(&error))?;
-        let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream))
-            .await
-            .map_err(|error| away(&error))?;
-        tokio::spawn(connection);
-        let mut request = Request::builder()
-            .method(method)
-            .uri(path)
-            .header(header::HOST, address(worker))
+        let method = method.parse().map_err(|error| away(&error))?;
+        let mut request = client()
+            .request(method, format!("http://{}{path}", address(worker)))
             .header(header::CONTENT_TYPE, "application/json")
             .header(PASSED_ON, "1");
         if let Some(signature) = signature {
             request = request.header(SIGNATURE, signature).header(ALGORITHM, "HmacSHA256");
         }
-        let request = request.body(Full::new(body)).map_err(|error| away(&error))?;
-        let answer = sender.send_request(request).await.map_err(|error| away(&error))?;
-        let (parts, body) = answer.into_parts();
-        let bytes = body.collect().await.map_err(|error| away(&error))?.to_bytes();
-        let mut response = Response::new(Body::from(bytes));
-        *response.status_mut() = parts.status;
+        let answer = request.body(body).send().await.map_err(|error| away(&describe(error)))?;
+        let (status, headers) = (answer.status(), answer.headers().clone());
+        let mut response =
+            Response::new(Body::from(read_body(answer, BODY_MAX).await.map_err(|error| away(&error))?));
+        *response.status_mut() = status;
         for name in [header::CONTENT_TYPE, header::LOCATION] {
-            if let Some(value) = parts.headers.get(&name) {
+            if let Some(value) = headers.get(&name) {
                 response.headers_mut().insert(name, value.clone());
             }
         }
         Ok(response)
     };
     tokio::time::timeout(TIMEOUT, ask).await.unwrap_or_else(|_| Err(Refusal::new(500, "Request timed out")))
-}
-
-/// A name as a part of a path.
-pub(super) fn escape(name: &str) -> String {
-    let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~".contains(&byte);
-    name.bytes()
-        .map(|byte| if plain(byte) { char::from(byte).to_string() } else { format!("%{byte:02X}") })
-        .collect()
 }
 
 /// Asks the leader, signed.
@@ -140,12 +124,8 @@ pub fn forward(configs: impl Fn() -> Option<Vec<u8>> + Send + Sync + 'static) ->
 pub(super) fn check_signature(herder: &Herder, headers: &HeaderMap, body: &Bytes) -> Answer<()> {
     let Some(key) = herder.session_key() else { return Ok(()) };
     let given = headers.get(SIGNATURE).and_then(|value| STANDARD.decode(value.as_bytes()).ok());
-    let expect = sign(&key, body);
-    // In constant time: all bytes are looked at.
-    let same = given.is_some_and(|given| {
-        given.len() == expect.len()
-            && given.iter().zip(&expect).fold(0, |different, (a, b)| different | (a ^ b)) == 0
-    });
+    let same = given
+        .is_some_and(|given| hmac::verify(&hmac::Key::new(hmac::HMAC_SHA256, &key), body, &given).is_ok());
     same.then_some(()).ok_or_else(|| {
         Refusal::new(StatusCode::FORBIDDEN.as_u16(), "Internal request contained invalid signature.")
     })
@@ -153,14 +133,7 @@ pub(super) fn check_signature(herder: &Herder, headers: &HeaderMap, body: &Bytes
 
 /// HMAC with SHA-256 (RFC 2104).
 fn sign(key: &[u8], body: &[u8]) -> Vec<u8> {
-    let mut block = [0; 64];
-    match key.len() {
-        0..=64 => block[..key.len()].copy_from_slice(key),
-        _ => block[..32].copy_from_slice(&Sha256::digest(key)),
-    }
-    let padded = |with: u8| block.map(|byte| byte ^ with);
-    let inner = Sha256::new().chain_update(padded(0x36)).chain_update(body).finalize();
-    Sha256::new().chain_update(padded(0x5C)).chain_update(inner).finalize().to_vec()
+    hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, key), body).as_ref().to_vec()
 }
 
 #[cfg(test)]

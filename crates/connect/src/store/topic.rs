@@ -1,13 +1,11 @@
 //! A log in a compacted topic that all workers of a cluster read.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use client::{Admin, Consumer, IsolationLevel, OffsetSpec, Producer, Record, TopicPartition};
-use tokio::sync::{Notify, watch};
-use tokio::task::AbortHandle;
+use client::{Admin, OffsetSpec, Producer, Record, TopicPartition};
+use service::topic_log::{Positions, Reader};
 
 use super::{Entry, Log, Replay};
 use crate::config::Properties;
@@ -25,23 +23,13 @@ pub struct TopicSettings {
     pub replication_factor: i16,
 }
 
-/// How far each partition was replayed.
-type Positions = HashMap<TopicPartition, i64>;
-
 /// Writes to the topic, and replays it from its first record on.
 pub struct TopicLog {
     topic: Arc<str>,
     producer: Producer,
     admin: Admin,
-    positions: watch::Receiver<Positions>,
-    /// Somebody waits for the end.
-    waited_for: Arc<Notify>,
-    reader: AbortHandle,
+    reader: Reader,
 }
-
-/// How long one waits for records before the reader looks whether there is anything else: the marks at the end of transactions, which
-/// other writers have, are no records.
-const LOOK: Duration = Duration::from_millis(20);
 
 impl TopicLog {
     /// Opens the topic and replays what is in it. Lives on the current runtime.
@@ -57,78 +45,21 @@ impl TopicLog {
         let compact = [("cleanup.policy".to_owned(), "compact".to_owned())];
         make_topic(&admin, &settings.topic, settings.partitions, settings.replication_factor, &compact)
             .await?;
-        let mut options = consumer_options(worker, &none, "", "connect-store")?;
-        options.group.group_id = None;
-        options.isolation_level = IsolationLevel::ReadCommitted;
-        let mut consumer = options.build().await?;
-        let partitions = consumer.partitions_of(&settings.topic).await?;
-        consumer.assign(partitions)?;
-        consumer.seek_to_beginning(&[])?;
-        let (told, positions) = watch::channel(Positions::new());
-        let waited_for = Arc::new(Notify::new());
-        let reader = tokio::spawn(read(consumer, replay, told, waited_for.clone())).abort_handle();
+        let options = consumer_options(worker, &none, "", "connect-store")?;
+        let reader =
+            Reader::start(options, &settings.topic, Box::new(move |_, key, value| replay(key, value)))
+                .await?;
         let topic = settings.topic.as_str().into();
-        let log = Self { topic, producer, admin, positions, waited_for, reader };
+        let log = Self { topic, producer, admin, reader };
         log.catch_up().await?;
         Ok(log)
     }
 
     async fn wait_for(&self, ends: Positions) -> Result<()> {
-        let mut positions = self.positions.clone();
-        loop {
-            let reached = positions.wait_for(|now| {
-                ends.iter().all(|(partition, end)| {
-                    *end <= 0 || now.get(partition).is_some_and(|position| position >= end)
-                })
-            });
-            match tokio::time::timeout(LOOK, reached).await {
-                Ok(Ok(_)) => return Ok(()),
-                Ok(Err(_)) => {
-                    return Err(Error::fatal(format!("the topic {} is not read any more", self.topic)));
-                }
-                Err(_) => self.waited_for.notify_one(),
-            }
-        }
-    }
-}
-
-impl Drop for TopicLog {
-    fn drop(&mut self) {
-        self.reader.abort();
-    }
-}
-
-async fn read(
-    mut consumer: Consumer,
-    replay: Replay,
-    told: watch::Sender<Positions>,
-    waited_for: Arc<Notify>,
-) {
-    loop {
-        let polled = tokio::select! {
-            polled = consumer.poll(Duration::from_secs(3600)) => Some(polled),
-            () = waited_for.notified() => None,
-        };
-        let polled = match polled {
-            Some(polled) => polled,
-            None => consumer.poll(Duration::ZERO).await,
-        };
-        match polled {
-            Ok(records) => {
-                for record in &records {
-                    if let Some(key) = &record.key {
-                        replay(key, record.value.as_ref());
-                    }
-                }
-                let positions =
-                    consumer.consumed().into_iter().map(|(partition, one)| (partition, one.offset.0));
-                told.send_replace(positions.collect());
-            }
-            Err(error) => {
-                tracing::warn!(%error, "what other workers wrote cannot be read");
-                tokio::time::sleep(Duration::from_millis(500)).await;
-            }
-        }
+        self.reader
+            .wait_for(&ends)
+            .await
+            .map_err(|_| Error::fatal(format!("the reader of the topic {} has stopped", self.topic)))
     }
 }
 

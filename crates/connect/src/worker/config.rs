@@ -34,6 +34,29 @@ const KEYS: &[ConfigKey] = &[
     .default("org.apache.kafka.connect.storage.SimpleHeaderConverter"),
     ConfigKey::new("listeners", Type::List, Low, "Where the REST API listens.").default("http://:8083"),
     ConfigKey::new(
+        "access.control.allow.origin",
+        Type::String,
+        Low,
+        "The origins whose web pages may call the REST API.",
+    )
+    .default(""),
+    ConfigKey::new(
+        "access.control.allow.methods",
+        Type::String,
+        Low,
+        "The methods that they may use; by default GET, POST and HEAD.",
+    )
+    .default(""),
+    ConfigKey::new("access.control.allow.headers", Type::String, Low, "The headers that they may send.")
+        .default(""),
+    ConfigKey::new(
+        "schema.registry.url",
+        Type::String,
+        Medium,
+        "The schema registry of converters that name none.",
+    )
+    .null(),
+    ConfigKey::new(
         "rest.advertised.host.name",
         Type::String,
         Low,

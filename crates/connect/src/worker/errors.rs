@@ -111,7 +111,11 @@ impl Errors {
                 place.map(|(partition, offset)| format!(" of {partition}@{offset}")).unwrap_or_default();
             tracing::error!(task = %self.task, stage = stage.name(), %error, "a record{place} cannot be handled");
         }
-        if !self.tolerate {
+        // An unavailable schema registry says nothing about the record.
+        if !self.tolerate
+            || matches!(stage, Stage::KeyConverter | Stage::ValueConverter)
+                && error.kind() == crate::ErrorKind::Retriable
+        {
             return Err(error);
         }
         TaskMetrics::add(&metrics.records_skipped, 1);

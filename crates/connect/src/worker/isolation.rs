@@ -33,6 +33,7 @@ impl Heart {
     /// Waits for a call of the connector; [`Isolated::ended`] notices when it takes too long.
     pub(super) async fn call<T>(&self, name: &'static str, call: impl Future<Output = T>) -> T {
         *lock(&self.call) = Some((name, Instant::now()));
+        service::panics::failpoint("connector");
         let result = call.await;
         *lock(&self.call) = None;
         result
@@ -138,7 +139,7 @@ impl Drop for Isolated {
     }
 }
 
-/// From now on a panic on a task's thread is that task's end. Where panics abort the process, as in what is released, such a thread
+/// From now on a panic on a task's thread is that task's end. Where panics abort the process, such a thread
 /// sleeps for ever instead of coming to that point; what it had in memory is lost to the process.
 fn listen_for_panics() {
     static ONCE: Once = Once::new();

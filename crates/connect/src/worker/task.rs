@@ -207,9 +207,13 @@ impl Task {
 /// The connector's converter with its own settings, or else the worker's with the worker's.
 pub(super) fn converter(worker: &WorkerConfig, connector: &Config, part: &str) -> Result<Box<dyn Converter>> {
     let key = format!("{part}.converter");
-    let (class, settings) = match connector.originals().get(&key) {
+    let (class, mut settings) = match connector.originals().get(&key) {
         Some(class) => (class.clone(), connector.with_prefix(&format!("{key}."))),
         None => (worker.values().string(&key).to_owned(), worker.values().with_prefix(&format!("{key}."))),
     };
+    settings.insert("converter.type".to_owned(), part.to_owned());
+    if let Some(url) = worker.values().optional("schema.registry.url") {
+        settings.entry("schema.registry.url".to_owned()).or_insert_with(|| url.to_owned());
+    }
     converter::make(class.trim(), &settings).map_err(|error| Error::config(format!("{key}: {error}")))
 }

@@ -3,12 +3,10 @@
 use std::fs::File;
 use std::io::Write;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
-use bytes::Bytes;
 use connect::config::Config;
 use connect::{Error, Result};
-use http_body_util::{BodyExt, Full};
+use http_body_util::BodyExt;
 use object_store::aws::AmazonS3Builder;
 use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpResponseBody,
@@ -16,9 +14,6 @@ use object_store::client::{
 };
 use object_store::path::Path as Key;
 use object_store::{ClientOptions, ObjectStore, PutOptions};
-
-use crate::http::dial;
-use crate::tls::{self, Trust};
 
 /// Where objects go.
 pub(super) enum Store {
@@ -121,44 +116,28 @@ struct Connector;
 
 impl HttpConnector for Connector {
     fn connect(&self, _options: &ClientOptions) -> object_store::Result<HttpClient> {
-        let tls = tls::client(&Trust::Signed(None));
-        let tls =
-            tls.map_err(|error| object_store::Error::Generic { store: "S3", source: Box::new(error) })?;
-        Ok(HttpClient::new(Service { tls: Arc::new(tls) }))
+        Ok(HttpClient::new(Service(service::http::client())))
     }
 }
 
-/// A connection for each request: they are few and large.
-struct Service {
-    tls: Arc<rustls::ClientConfig>,
-}
-
-impl std::fmt::Debug for Service {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Service")
-    }
-}
+#[derive(Debug)]
+struct Service(service::http::Client);
 
 #[async_trait::async_trait]
 impl HttpService for Service {
     async fn call(&self, request: HttpRequest) -> std::result::Result<HttpResponse, HttpError> {
-        let (mut parts, body) = request.into_parts();
-        let secure = parts.uri.scheme_str() == Some("https");
-        let dialed = dial(&parts.uri, secure.then_some(&self.tls)).await;
-        let mut connection = dialed.map_err(|error| HttpError::new(HttpErrorKind::Connect, error))?;
-        let broken = |error: hyper::Error| HttpError::new(HttpErrorKind::Request, error);
-        if !parts.headers.contains_key(hyper::header::HOST)
-            && let Some(host) = parts.uri.authority().and_then(|host| host.as_str().parse().ok())
-        {
-            parts.headers.insert(hyper::header::HOST, host);
-        }
-        // To a server only the path is said.
-        let path = parts.uri.path_and_query().map_or("/", |path| path.as_str());
-        parts.uri = path.parse().unwrap_or_default();
-        let body = body.collect().await?.to_bytes();
-        let request = hyper::Request::from_parts(parts, Full::new(body));
-        let (parts, body) = connection.send_request(request).await.map_err(broken)?.into_parts();
-        let bytes: Bytes = body.collect().await.map_err(broken)?.to_bytes();
-        Ok(HttpResponse::from_parts(parts, HttpResponseBody::from(bytes)))
+        let (parts, body) = request.into_parts();
+        let broken =
+            |error| HttpError::new(HttpErrorKind::Request, Error::retriable(service::http::describe(error)));
+        let request = self
+            .0
+            .request(parts.method, parts.uri.to_string())
+            .headers(parts.headers)
+            .body(body.collect().await?.to_bytes());
+        let received = request.send().await.map_err(broken)?;
+        let head = (received.status(), received.headers().clone());
+        let mut response = HttpResponse::new(HttpResponseBody::from(received.bytes().await.map_err(broken)?));
+        (*response.status_mut(), *response.headers_mut()) = head;
+        Ok(response)
     }
 }

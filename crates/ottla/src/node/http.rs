@@ -51,7 +51,9 @@ pub async fn serve(listener: TcpListener, observed: Observed) -> io::Result<()> 
         .route("/readyz", get(readiness))
         .route("/metrics", get(metrics))
         .with_state(observed);
-    axum::serve(listener, router).await
+    let access = service::http::Access::default()
+        .local_names_only(listener.local_addr()?.to_string() == super::start::HTTP);
+    service::http::serve(listener, router, access).await
 }
 
 async fn health(State(observed): State<Observed>) -> (StatusCode, &'static str) {

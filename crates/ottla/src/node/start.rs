@@ -36,7 +36,7 @@ use super::scrubber::ScrubberThread;
 use super::shards::ShardThreads;
 
 /// `/metrics` and `/healthz` when nothing else is said; another process may have the port.
-const HTTP: &str = "127.0.0.1:9644";
+pub(super) const HTTP: &str = "127.0.0.1:9644";
 /// Memory for large requests of all connections together when `queued.max.request.bytes` sets no limit.
 const REQUEST_MEMORY: usize = 64 << 20;
 /// How long a node that stops waits for others to take over what it leads.
@@ -131,11 +131,12 @@ impl Node {
     }
 
     /// Serves until SIGTERM or SIGINT, then stops cleanly.
-    pub fn run_until_told(self) {
+    pub fn run_until_told(self, services: crate::services::Services) {
         let told = self.runtime.block_on(told());
         if let Err(error) = told {
             tracing::error!(%error, "signals cannot be received; stopping");
         }
+        drop(services);
         self.stop();
     }
 

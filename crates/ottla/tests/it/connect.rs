@@ -1,6 +1,6 @@
 //! Kafka Connect from outside: workers as their own processes, against a node.
 
-mod databases;
+pub mod databases;
 mod docs;
 mod errors;
 mod exactly_once;

@@ -20,5 +20,6 @@ mod node;
 mod operations;
 mod quorum;
 mod refusals;
+mod services;
 mod tools;
 mod wire;

@@ -3,7 +3,7 @@
 use serde_json::Value as Json;
 
 use super::Registry;
-use crate::compatibility::Level;
+
 use crate::error::{Error, Result};
 use crate::record::{ConfigValue, Mode};
 use crate::subject::{qualified, split};
@@ -24,7 +24,7 @@ impl Registry {
 
     /// The effective config, as a JSON object.
     pub(crate) fn config(&self, subject: Option<&str>) -> Json {
-        let mut config = serde_json::json!({ "compatibilityLevel": Level::default() });
+        let mut config = serde_json::json!({ "compatibilityLevel": self.default_level });
         for (name, value) in scopes(subject).iter().filter_map(|scope| self.configs.get(scope)).flatten() {
             if !value.is_null() {
                 config[name] = value.clone();

@@ -1,8 +1,6 @@
 //! Formats whose schemas stand in a registry.
 //!
-//! ```text
-//! 0 | schema id i32 | [message indexes, Protobuf alone] | data
-//! ```
+//! The codecs are in `formats`.
 //! A language says which SQL type its schema is, and reads and writes values of just that type; what differs from the declared
 //! columns is adapted here, for all languages alike.
 //!
@@ -11,12 +9,15 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
-use bytes::{Buf, BufMut, Bytes};
+use bytes::Bytes;
+use formats::codec::adapt::{adapt, expressible, fits};
+pub(crate) use formats::codec::prepared::infer;
+use formats::codec::prepared::{Prepared, take_id};
 use registry::{Kind, Schema};
 
 use super::{Codec, Encoding, Nulls, avro, json, json_schema, protobuf};
 use crate::catalog::Source;
-use crate::data::cast::cast;
+
 use crate::data::types::{Field, SqlType};
 use crate::data::value::Value;
 use crate::error::{Error, Result};
@@ -86,87 +87,6 @@ pub(crate) fn subject(topic: &str, is_key: bool) -> String {
     format!("{topic}-{}", if is_key { "key" } else { "value" })
 }
 
-/// The columns that a schema gives: its type without the fields that SQL cannot express. `name` chooses one of several messages.
-pub(crate) fn infer(schema: &Arc<Schema>, name: Option<&str>) -> Result<SqlType, String> {
-    let kind = match &**schema {
-        Schema::Json(schema, named) => json_schema::infer(schema, named)?,
-        Schema::Protobuf(file) => protobuf::infer(&protobuf::message(file, name)?)?,
-        Schema::Avro(..) => Prepared::new(schema.clone()).kind(None)?,
-    };
-    expressible(&kind).ok_or_else(|| format!("{kind} has no type in SQL"))
-}
-
-/// The names of BIGINT types that hold a time.
-pub(super) const MICROS: &str = "microseconds";
-pub(super) const NANOS: &str = "nanoseconds";
-
-fn units_per_milli(kind: &SqlType) -> Option<i64> {
-    match kind {
-        SqlType::Named(name) if name == MICROS => Some(1000),
-        SqlType::Named(name) if name == NANOS => Some(1_000_000),
-        _ => None,
-    }
-}
-
-pub(super) fn to_float(number: f64) -> Result<f32, String> {
-    Some(number as f32)
-        .filter(|float| float.is_finite() == number.is_finite())
-        .ok_or_else(|| format!("{number:e} is out of range for float"))
-}
-
-fn expressible(kind: &SqlType) -> Option<SqlType> {
-    Some(match kind {
-        SqlType::Named(_) => units_per_milli(kind).map(|_| SqlType::Bigint)?,
-        SqlType::Array(item) => SqlType::array(expressible(item)?),
-        SqlType::Map(key, value) => SqlType::map(expressible(key)?, expressible(value)?),
-        SqlType::Struct(fields) => {
-            let kept: Vec<_> = fields
-                .iter()
-                .filter_map(|field| Some(Field { name: field.name.clone(), kind: expressible(&field.kind)? }))
-                .collect();
-            if kept.is_empty() && !fields.is_empty() {
-                return None;
-            }
-            SqlType::Struct(kept.into())
-        }
-        other => other.clone(),
-    })
-}
-
-/// A schema with what is derived from it once instead of for each record.
-struct Prepared {
-    schema: Arc<Schema>,
-    names: avro::Names,
-    /// By Protobuf message name; Avro has one entry.
-    kinds: Mutex<HashMap<String, Result<SqlType, String>>>,
-}
-
-impl Prepared {
-    fn new(schema: Arc<Schema>) -> Self {
-        let names = match &*schema {
-            Schema::Avro(own, referenced) => {
-                referenced.iter().chain([&**own]).flat_map(avro::names).collect()
-            }
-            _ => avro::Names::new(),
-        };
-        Self { schema, names, kinds: Mutex::default() }
-    }
-
-    fn kind(&self, message: Option<&prost_reflect::MessageDescriptor>) -> Result<SqlType, String> {
-        let name = message.map_or("", |message| message.full_name());
-        let mut kinds = self.kinds.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(known) = kinds.get(name) {
-            return known.clone();
-        }
-        let kind = match (&*self.schema, message) {
-            (_, Some(message)) => protobuf::infer(message),
-            (Schema::Avro(schema, _), _) => avro::infer_with_units(schema, &self.names),
-            _ => infer(&self.schema, None),
-        };
-        kinds.entry(name.to_owned()).or_insert(kind).clone()
-    }
-}
-
 /// Decodes records by the schema ids in them.
 pub(crate) struct Readers {
     schemas: SchemasRef,
@@ -180,10 +100,7 @@ impl Readers {
 
     /// Consumes the prefix and returns its schema.
     fn schema(&self, bytes: &mut Bytes) -> Result<Arc<Prepared>, String> {
-        if bytes.len() < 5 || bytes.get_u8() != 0 {
-            return Err("the data does not begin with a schema id".to_owned());
-        }
-        let (id, known) = (bytes.get_i32(), || self.known.lock().unwrap_or_else(PoisonError::into_inner));
+        let (id, known) = (take_id(bytes)?, || self.known.lock().unwrap_or_else(PoisonError::into_inner));
         if let Some(known) = known().get(&id) {
             return Ok(known.clone());
         }
@@ -195,20 +112,7 @@ impl Readers {
     /// Returns the value and its type. JSON is read as `wanted`, the others as their schemas say.
     fn read(&self, bytes: &Bytes, wanted: &SqlType) -> Result<(Value, SqlType), String> {
         let mut bytes = bytes.clone();
-        let prepared = self.schema(&mut bytes)?;
-        match &*prepared.schema {
-            Schema::Avro(schema, _) => {
-                Ok((avro::read(&mut bytes, schema, &prepared.names)?, prepared.kind(None)?))
-            }
-            Schema::Protobuf(file) => {
-                let message = protobuf::take_indexes(&mut bytes, file)?;
-                Ok((protobuf::read(bytes, &message)?, prepared.kind(Some(&message))?))
-            }
-            Schema::Json(..) => Ok((
-                json::read_value(std::str::from_utf8(&bytes).map_err(|error| error.to_string())?, wanted)?,
-                wanted.clone(),
-            )),
-        }
+        self.schema(&mut bytes)?.read(bytes, Some(wanted))
     }
 
     /// The record as JSON text, if it has a registered schema.
@@ -223,83 +127,9 @@ impl Readers {
     }
 }
 
-/// Whether every value of type `ours` can be written as `theirs` without losing a field or a fraction.
-fn fits(ours: &SqlType, theirs: &SqlType) -> bool {
-    use SqlType::{Array, Bigint, Date, Decimal, Double, Integer, Map, Struct, Time, Timestamp};
-    match (ours, theirs) {
-        (Struct(ours), Struct(theirs)) => ours.iter().all(|one| {
-            theirs
-                .iter()
-                .any(|other| one.name.eq_ignore_ascii_case(&other.name) && fits(&one.kind, &other.kind))
-        }),
-        (Array(ours), Array(theirs)) | (Map(_, ours), Map(_, theirs)) => fits(ours, theirs),
-        (Decimal { scale: ours, .. }, Decimal { scale: theirs, .. }) => ours <= theirs,
-        (Integer | Timestamp, Bigint)
-        | (Bigint | Date | Time, Integer)
-        | (Bigint, Timestamp)
-        | (Integer, Double | Date | Time) => true,
-        _ => ours == theirs,
-    }
-}
-
 /// Whether a source's keys or values can be written with this schema.
 pub(crate) fn covers(source: &Source, is_key: bool, schema: &Arc<Schema>) -> bool {
     Registered::of(source, is_key).is_some_and(|format| format.can_write(schema))
-}
-
-/// What a column's value is in the type of the schema, or the other way round. Fields meet by name, whatever its case.
-fn adapt(value: &Value, from: &SqlType, to: &SqlType) -> Result<Value, String> {
-    if from == to || value.is_null() {
-        return Ok(value.clone());
-    }
-    if let (Some(units), Value::Bigint(time)) = (units_per_milli(from), value) {
-        return match to {
-            SqlType::Timestamp => Ok(Value::Timestamp(time.div_euclid(units))),
-            SqlType::Time => Ok(Value::Time((time / units).rem_euclid(86_400_000) as i32)),
-            _ => adapt(value, &SqlType::Bigint, to),
-        };
-    }
-    if let Some(units) = units_per_milli(to) {
-        return match from {
-            SqlType::Timestamp | SqlType::Time => value
-                .as_i64()
-                .and_then(|millis| millis.checked_mul(units))
-                .map(Value::Bigint)
-                .ok_or_else(|| format!("the time is out of range for {to}")),
-            _ => adapt(value, from, &SqlType::Bigint),
-        };
-    }
-    match (value, from, to) {
-        (Value::Struct(values), SqlType::Struct(own), SqlType::Struct(wanted)) => {
-            let field = |wanted: &Field| {
-                let exact = own.iter().position(|own| own.name == wanted.name);
-                let found =
-                    exact.or_else(|| own.iter().position(|own| own.name.eq_ignore_ascii_case(&wanted.name)));
-                found.map_or(Ok(Value::Null), |place| adapt(&values[place], &own[place].kind, &wanted.kind))
-            };
-            wanted.iter().map(field).collect::<Result<Vec<_>, _>>().map(|all| Value::Struct(all.into()))
-        }
-        (Value::Array(items), SqlType::Array(from), SqlType::Array(to)) => {
-            let items = items.iter().map(|item| adapt(item, from, to));
-            items.collect::<Result<Vec<_>, _>>().map(|all| Value::Array(all.into()))
-        }
-        (Value::Map(entries), SqlType::Map(k1, v1), SqlType::Map(k2, v2)) => {
-            let entry = |(key, value): &(Value, Value)| Ok((adapt(key, k1, k2)?, adapt(value, v1, v2)?));
-            entries.iter().map(entry).collect::<Result<Vec<_>, String>>().map(|all| Value::Map(all.into()))
-        }
-        (_, SqlType::Named(name), _) | (_, _, SqlType::Named(name)) => {
-            Err(format!("{name} has no type in SQL"))
-        }
-        (Value::Bigint(number), _, SqlType::Integer) => i32::try_from(*number)
-            .map(Value::Integer)
-            .map_err(|_| format!("{number} is out of range for INTEGER")),
-        (Value::Integer(number), _, SqlType::Date) => Ok(Value::Date(*number)),
-        (Value::Integer(number), _, SqlType::Time) => Ok(Value::Time(*number)),
-        (Value::Bigint(number), _, SqlType::Timestamp) => Ok(Value::Timestamp(*number)),
-        (Value::Timestamp(number), _, SqlType::Bigint) => Ok(Value::Bigint(*number)),
-        (Value::Date(number) | Value::Time(number), _, SqlType::Integer) => Ok(Value::Integer(*number)),
-        _ => cast(from, to).ok_or_else(|| format!("{from} cannot be read as {to}"))?(value),
-    }
 }
 
 /// The schema that a source's records have to be registered with, unless that is somebody else's matter.
@@ -415,29 +245,7 @@ impl Codec for Registered {
             return Ok(None);
         }
         let (id, prepared) = self.writer()?;
-        let mut out = vec![0];
-        out.put_i32(*id);
-        let (row, kind) = (self.row(values), self.row_type());
-        match &*prepared.schema {
-            Schema::Avro(schema, _) => {
-                avro::write(&mut out, &adapt(&row, &kind, &prepared.kind(None)?)?, schema, &prepared.names)?
-            }
-            Schema::Protobuf(file) => {
-                let message = protobuf::message(file, self.encoding.full_name.as_deref())?;
-                protobuf::put_indexes(&mut out, file, &message);
-                let row = adapt(&row, &kind, &prepared.kind(Some(&message))?)?;
-                protobuf::write(&mut out, &row, &message)?;
-            }
-            Schema::Json(..) => {
-                let mut text = String::new();
-                // The schema decides the letter case of names.
-                let spelled =
-                    prepared.kind(None).map_or_else(|_| kind.clone(), |theirs| spelled_as(&kind, &theirs));
-                json::write_value(&mut text, &row, &spelled, false);
-                out.put_slice(text.as_bytes());
-            }
-        }
-        Ok(Some(out.into()))
+        prepared.write(*id, self.encoding.full_name.as_deref(), &self.row(values), &self.row_type()).map(Some)
     }
 
     fn read(&self, bytes: &Bytes) -> Result<Vec<Value>, String> {
@@ -452,30 +260,6 @@ impl Codec for Registered {
 
     fn is_null(&self, values: &[Value]) -> bool {
         !self.wrapped && values[0].is_null()
-    }
-}
-
-/// `ours` with the field names of `theirs`.
-fn spelled_as(ours: &SqlType, theirs: &SqlType) -> SqlType {
-    match (ours, theirs) {
-        _ if ours == theirs => ours.clone(),
-        (SqlType::Struct(ours), SqlType::Struct(theirs)) => SqlType::Struct(
-            ours.iter()
-                .map(|one| {
-                    let other = theirs
-                        .iter()
-                        .filter(|other| other.name.eq_ignore_ascii_case(&one.name))
-                        .max_by_key(|other| other.name == one.name)
-                        .unwrap_or(one);
-                    Field { name: other.name.clone(), kind: spelled_as(&one.kind, &other.kind) }
-                })
-                .collect(),
-        ),
-        (SqlType::Array(ours), SqlType::Array(theirs)) => SqlType::array(spelled_as(ours, theirs)),
-        (SqlType::Map(key, ours), SqlType::Map(_, theirs)) => {
-            SqlType::map((**key).clone(), spelled_as(ours, theirs))
-        }
-        _ => ours.clone(),
     }
 }
 

@@ -124,16 +124,13 @@ async fn assert(
                 (found, "assert_topic", vec![("topicName", json!(topic))], format!("Topic {topic}"))
             }
             Assert::Schema { subject, id } => {
-                let found = server.0.registry.read(|registry| {
-                    let of_subject = subject.as_ref().map(|subject| registry.latest(subject));
-                    let id = id.map(|id| id as i32);
-                    match (of_subject, id) {
-                        (Some(found), Some(id)) => found.is_some_and(|found| found.id == id),
-                        (Some(found), None) => found.is_some(),
-                        (None, Some(id)) => registry.schema(id).is_ok(),
-                        (None, None) => false,
-                    }
-                });
+                let schemas = server.0.registry.schemas().0;
+                let found = match subject {
+                    Some(subject) => schemas
+                        .latest(subject)?
+                        .is_some_and(|(found, _)| id.is_none_or(|id| id as i32 == found)),
+                    None => id.is_some_and(|id| schemas.schema(id as i32).is_ok()),
+                };
                 let shown = format!("Schema with subject {subject:?} id {id:?}");
                 (found, "assert_schema", vec![("subject", json!(subject)), ("id", json!(id))], shown)
             }

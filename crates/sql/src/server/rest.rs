@@ -16,6 +16,7 @@ pub(super) fn router(server: Server) -> Router {
     Router::new()
         .route("/", get(info::home))
         .route("/info", get(info::info))
+        .route("/metrics", get(metrics))
         .route("/healthcheck", get(info::health))
         .route("/status", get(info::statuses))
         .route("/status/{kind}/{name}/{action}", get(info::status))
@@ -34,4 +35,17 @@ pub(super) fn router(server: Server) -> Router {
         .fallback(answers::no_such_route)
         .method_not_allowed_fallback(answers::no_such_method)
         .with_state(server)
+}
+
+async fn metrics(axum::extract::State(server): axum::extract::State<Server>) -> service::metrics::Page {
+    let mut page = service::metrics::Page::default();
+    for id in server.read(|state| state.engine.queries.keys().cloned().collect::<Vec<_>>()) {
+        page.gauge(
+            "ksql_query_status",
+            "The state of a persistent query",
+            &[("query", &id), ("status", server.0.queries.health(&id).state)],
+            1,
+        );
+    }
+    page
 }

@@ -1,4 +1,4 @@
-//! The registry of this process, as formats ask it.
+//! The schema registry, in this process or behind a URL.
 //!
 //! Formats run on the threads of queries and cannot wait for the cluster: schemas are registered before a query begins.
 
@@ -6,6 +6,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use formats::{RegistryClient, SchemaChoice};
 use registry::{Definition, Kind, Schema, SchemaRegistry};
 
 use crate::catalog::Source;
@@ -15,8 +16,79 @@ use crate::formats::registered::{Schemas, SchemasRef, covers, definition, subjec
 /// The registry, and when a wait for each unknown id last failed.
 struct Local(SchemaRegistry, Mutex<HashMap<i32, Instant>>);
 
-pub(super) fn of(registry: &SchemaRegistry) -> SchemasRef {
-    SchemasRef(Arc::new(Local(registry.clone(), Mutex::default())))
+/// Where schemas are registered.
+pub(super) enum Registry {
+    Embedded(SchemaRegistry),
+    Remote(RegistryClient),
+    Absent,
+}
+
+impl Registry {
+    pub(super) fn schemas(&self) -> SchemasRef {
+        match self {
+            Self::Embedded(registry) => SchemasRef(Arc::new(Local(registry.clone(), Mutex::default()))),
+            Self::Remote(client) => SchemasRef(Arc::new(Remote(client.clone()))),
+            Self::Absent => SchemasRef::default(),
+        }
+    }
+
+    async fn register(&self, subject: &str, definition: Definition) -> Result<()> {
+        match self {
+            Self::Embedded(registry) => {
+                registry.register(subject, &definition).await.map(drop).map_err(refused)
+            }
+            Self::Remote(client) => {
+                client.resolve(subject, &SchemaChoice::Register(definition)).map(drop).map_err(failed)
+            }
+            Self::Absent => self.schemas().0.latest(subject).map(drop),
+        }
+    }
+
+    async fn delete_subject(&self, subject: &str) -> Result<()> {
+        match self {
+            Self::Embedded(registry) => registry.delete_subject(subject).await.map_err(refused),
+            Self::Remote(client) => client.delete_subject(subject).map_err(failed),
+            Self::Absent => Ok(()),
+        }
+    }
+}
+
+struct Remote(RegistryClient);
+
+impl Remote {
+    /// For queries and replay, where an error would skip a record or a statement.
+    fn waiting(&self) -> RegistryClient {
+        self.0.clone().retry_for(Duration::MAX)
+    }
+}
+
+impl Schemas for Remote {
+    fn schema(&self, id: i32) -> Result<Arc<Schema>> {
+        Ok(self.waiting().schema(id).map_err(failed)?.codec.schema.clone())
+    }
+
+    fn latest(&self, subject: &str) -> Result<Option<(i32, Arc<Schema>)>> {
+        match self.0.resolve(subject, &SchemaChoice::Latest) {
+            Ok(found) => Ok(Some((found.id, found.codec.schema.clone()))),
+            Err(formats::Error::NotFound(_)) => Ok(None),
+            Err(error) => Err(failed(error)),
+        }
+    }
+
+    fn register(&self, subject: &str, kind: Kind, text: &str) -> Result<(i32, Arc<Schema>)> {
+        let choice =
+            SchemaChoice::Lookup(Definition { kind, schema: text.to_owned(), references: Vec::new() });
+        let found = self.waiting().resolve(subject, &choice).map_err(failed)?;
+        Ok((found.id, found.codec.schema.clone()))
+    }
+}
+
+pub(super) fn failed(error: formats::Error) -> Error {
+    if matches!(error, formats::Error::Unavailable(_)) {
+        Error::server(error.to_string())
+    } else {
+        Error::statement(error.to_string())
+    }
 }
 
 fn refused(error: registry::Error) -> Error {
@@ -69,7 +141,7 @@ impl Schemas for Local {
 
 /// Registers the schemas of a source. A declared source leaves an existing subject alone, unless SQL `writes` columns that the
 /// subject's newest schema lacks.
-pub(super) async fn register(registry: &SchemaRegistry, source: &Source, writes: bool) -> Result<()> {
+pub(super) async fn register(registry: &Registry, source: &Source, writes: bool) -> Result<()> {
     for is_key in [true, false] {
         let Some((kind, schema)) = definition(source, is_key)? else { continue };
         let existing = source.schemas.0.current(&subject(&source.topic, is_key))?;
@@ -79,16 +151,16 @@ pub(super) async fn register(registry: &SchemaRegistry, source: &Source, writes:
             continue;
         }
         let wanted = Definition { kind, schema, references: Vec::new() };
-        registry.register(&subject(&source.topic, is_key), &wanted).await.map_err(refused)?;
+        registry.register(&subject(&source.topic, is_key), wanted).await?;
     }
     Ok(())
 }
 
 /// Soft-deletes the subjects of a source whose topic is deleted.
-pub(super) async fn delete(registry: &SchemaRegistry, source: &Source) -> Result<()> {
+pub(super) async fn delete(registry: &Registry, source: &Source) -> Result<()> {
     for (encoding, is_key) in [(&source.key, true), (&source.value, false)] {
         if encoding.format.registers().is_some() {
-            registry.delete_subject(&subject(&source.topic, is_key)).await.map_err(refused)?;
+            registry.delete_subject(&subject(&source.topic, is_key)).await?;
         }
     }
     Ok(())

@@ -43,7 +43,7 @@ impl Statements {
         };
         let options = JournalOptions {
             client: options.client.clone(),
-            topic: format!("_ottla_sql_{}statements", options.service_id),
+            topic: options.command_topic(),
             replication_factor: None,
             compacted: false,
             mark: (MARK.into(), "{}".into()),

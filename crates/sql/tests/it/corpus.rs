@@ -217,7 +217,7 @@ async fn a_server_does_not_start_with_unsafe_settings() {
     for setting in [
         "authentication.method=BASIC",
         "ksql.queries.file=a.sql",
-        "ksql.schema.registry.url=http://127.0.0.1:1",
+        "ksql.schema.registry.ssl.keystore.location=a.jks",
     ] {
         let mut command = tokio::process::Command::new(&run.node.program);
         command.args([

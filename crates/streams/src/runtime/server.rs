@@ -19,14 +19,13 @@ use axum::extract::{Path, Query, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
-use axum::serve::ListenerExt;
+
 use axum::{Json, Router};
-use http_body_util::{BodyExt, Empty};
-use hyper_util::rt::TokioIo;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use tokio::net::{TcpListener, TcpStream};
+use service::http::{Access, describe, encode_segment as escape};
+use tokio::net::TcpListener;
 
 use super::queries::Instance;
 use super::settings::StreamsOptions;
@@ -102,9 +101,9 @@ pub(crate) async fn serve(listener: TcpListener, instance: Instance) {
         .route("/stores/{store}", get(all))
         .route("/stores/{store}/{key}", get(one))
         .with_state(instance);
-    let listener = listener.tap_io(|stream| drop(stream.set_nodelay(true)));
+
     tokio::select! {
-        served = axum::serve(listener, router) => if let Err(error) = served {
+        served = service::http::serve(listener, router, Access::default()) => if let Err(error) = served {
             tracing::error!(%error, "questions are no longer answered");
         },
         _ = stop.wait_for(|stop| *stop) => {}
@@ -204,23 +203,12 @@ async fn find(
 }
 
 async fn ask(server: &str, path: &str) -> Result<Vec<Value>, crate::error::BoxError> {
-    let stream = TcpStream::connect(server).await?;
-    let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
-    tokio::spawn(connection);
-    let request = hyper::Request::get(path).header("host", server).body(Empty::<bytes::Bytes>::new())?;
-    let answer = sender.send_request(request).await?;
+    let answer =
+        service::http::client().get(format!("http://{server}{path}")).send().await.map_err(describe)?;
     let status = answer.status();
-    let body = answer.into_body().collect().await?.to_bytes();
+    let body = answer.bytes().await.map_err(describe)?;
     if !status.is_success() {
         return Err(format!("{status} {}", String::from_utf8_lossy(&body)).into());
     }
     Ok(serde_json::from_slice(&body)?)
-}
-
-/// A text as a part of a path.
-fn escape(text: &str) -> String {
-    let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~".contains(&byte);
-    text.bytes()
-        .map(|byte| if plain(byte) { char::from(byte).to_string() } else { format!("%{byte:02X}") })
-        .collect()
 }

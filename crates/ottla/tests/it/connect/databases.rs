@@ -1,8 +1,6 @@
 //! Databases on both sides of a cluster: both are equal, whatever is killed on the way.
 
-#[path = "../../../../connectors/src/servers.rs"]
-#[allow(dead_code, reason = "tests of several crates have this file, and each uses a part of it")]
-pub mod servers;
+pub use testkit::servers;
 
 use std::time::{Duration, Instant};
 
@@ -32,7 +30,7 @@ pub async fn open(port: u16, database: &str) -> Client {
     }
 }
 
-async fn rows(client: &Client, sql: &str) -> Vec<String> {
+pub async fn rows(client: &Client, sql: &str) -> Vec<String> {
     let answer = client.simple_query(sql).await.unwrap_or_default();
     let row = |message: &tokio_postgres::SimpleQueryMessage| match message {
         tokio_postgres::SimpleQueryMessage::Row(row) => {

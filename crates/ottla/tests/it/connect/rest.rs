@@ -27,10 +27,12 @@ fn normal(json: Value) -> Value {
                         })
                         .collect::<Map<_, _>>()
                         .into(),
-                    // Ours has one transform more than Apache's.
+                    // Apache's lacks Debezium's transform and Confluent's converters.
                     ("recommended_values", Value::Array(mut values)) => {
                         values.retain(|value| {
-                            !value.as_str().is_some_and(|name| name.starts_with("io.debezium."))
+                            !value.as_str().is_some_and(|name| {
+                                name.starts_with("io.debezium.") || name.starts_with("io.confluent.")
+                            })
                         });
                         normal(values.into())
                     }

@@ -4,8 +4,8 @@
 
 use std::time::Duration;
 
-use hyper::Method;
 use serde_json::{Map, Value as Json, json};
+use service::http::Method;
 
 use super::super::Server;
 use super::entity;
@@ -44,7 +44,7 @@ async fn get(server: &Server, path: &str) -> Result<Json> {
 
 /// Whatever is in the name stays a part of it.
 fn path_of(name: &str) -> String {
-    name.bytes().fold("/connectors/".to_owned(), |path, byte| path + &format!("%{byte:02X}"))
+    format!("/connectors/{}", service::http::encode_segment(name))
 }
 
 fn warning(text: &str, message: String) -> Json {

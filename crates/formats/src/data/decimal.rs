@@ -10,16 +10,16 @@ use num_bigint::{BigInt, Sign};
 
 /// `unscaled` · 10^-`scale`. Numbers are equal whatever their scale.
 #[derive(Clone, Debug)]
-pub(crate) struct Decimal {
-    pub(crate) unscaled: BigInt,
-    pub(crate) scale: u32,
+pub struct Decimal {
+    pub unscaled: BigInt,
+    pub scale: u32,
 }
 
 /// More digits than any type has. Without a limit `1e999999999` would fill the memory.
 const DIGITS_MAX: u32 = 10_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Rounding {
+pub enum Rounding {
     /// Away from zero at the middle.
     HalfUp,
     /// Towards positive infinity at the middle.
@@ -57,12 +57,12 @@ fn divided(value: &BigInt, by: &BigInt, rounding: Rounding) -> BigInt {
 }
 
 impl Decimal {
-    pub(crate) fn new(unscaled: impl Into<BigInt>, scale: u32) -> Self {
+    pub fn new(unscaled: impl Into<BigInt>, scale: u32) -> Self {
         Self { unscaled: unscaled.into(), scale }
     }
 
     /// The same number, or the nearest one, with another scale.
-    pub(crate) fn rescaled(&self, scale: u32, rounding: Rounding) -> Self {
+    pub fn rescaled(&self, scale: u32, rounding: Rounding) -> Self {
         let unscaled = match scale.cmp(&self.scale) {
             Ordering::Equal => self.unscaled.clone(),
             Ordering::Greater => &self.unscaled * power(scale - self.scale),
@@ -72,7 +72,7 @@ impl Decimal {
     }
 
     /// Rounded at a place left of the point, when `places` is negative.
-    pub(crate) fn rounded(&self, places: i32, rounding: Rounding) -> Self {
+    pub fn rounded(&self, places: i32, rounding: Rounding) -> Self {
         match u32::try_from(places) {
             Ok(places) if places >= self.scale => self.clone(),
             Ok(places) => self.rescaled(places, rounding).rescaled(self.scale, rounding),
@@ -86,17 +86,17 @@ impl Decimal {
     }
 
     /// How many digits it has.
-    pub(crate) fn precision(&self) -> u32 {
+    pub fn precision(&self) -> u32 {
         self.unscaled.magnitude().to_string().len() as u32
     }
 
     /// As a value of the type; nothing when it has too many digits.
-    pub(crate) fn fitted(&self, precision: u32, scale: u32) -> Option<Self> {
+    pub fn fitted(&self, precision: u32, scale: u32) -> Option<Self> {
         let fitted = self.rescaled(scale, Rounding::HalfUp);
         (fitted.precision() <= precision).then_some(fitted)
     }
 
-    pub(crate) fn divide(&self, by: &Self, scale: u32) -> Option<Self> {
+    pub fn divide(&self, by: &Self, scale: u32) -> Option<Self> {
         if by.unscaled.sign() == Sign::NoSign {
             return None;
         }
@@ -110,47 +110,47 @@ impl Decimal {
         (align(self), align(other), scale)
     }
 
-    pub(crate) fn plus(&self, other: &Self) -> Self {
+    pub fn plus(&self, other: &Self) -> Self {
         let (a, b, scale) = self.aligned(other);
         Self::new(a + b, scale)
     }
 
-    pub(crate) fn minus(&self, other: &Self) -> Self {
+    pub fn minus(&self, other: &Self) -> Self {
         let (a, b, scale) = self.aligned(other);
         Self::new(a - b, scale)
     }
 
-    pub(crate) fn times(&self, other: &Self) -> Self {
+    pub fn times(&self, other: &Self) -> Self {
         Self::new(&self.unscaled * &other.unscaled, self.scale + other.scale)
     }
 
-    pub(crate) fn modulus(&self, other: &Self) -> Option<Self> {
+    pub fn modulus(&self, other: &Self) -> Option<Self> {
         let (a, b, scale) = self.aligned(other);
         (b.sign() != Sign::NoSign).then(|| Self::new(a % b, scale))
     }
 
-    pub(crate) fn negated(&self) -> Self {
+    pub fn negated(&self) -> Self {
         Self::new(-&self.unscaled, self.scale)
     }
 
-    pub(crate) fn is_negative(&self) -> bool {
+    pub fn is_negative(&self) -> bool {
         self.unscaled.sign() == Sign::Minus
     }
 
     /// The nearest floating-point number.
-    pub(crate) fn to_f64(&self) -> f64 {
+    pub fn to_f64(&self) -> f64 {
         format!("{}e-{}", self.unscaled, self.scale).parse().unwrap_or(f64::NAN)
     }
 
     /// The whole part; it wraps around as Java's does.
-    pub(crate) fn to_i64(&self) -> i64 {
+    pub fn to_i64(&self) -> i64 {
         let whole = self.rescaled(0, Rounding::Down).unscaled;
         let digits = whole.iter_u64_digits().next().unwrap_or(0) as i64;
         if whole.sign() == Sign::Minus { digits.wrapping_neg() } else { digits }
     }
 
     /// The shortest decimal number that is this one when it is read; nothing for what is no number.
-    pub(crate) fn from_f64(number: f64) -> Option<Self> {
+    pub fn from_f64(number: f64) -> Option<Self> {
         number.is_finite().then(|| format!("{number}").parse().ok()).flatten()
     }
 }

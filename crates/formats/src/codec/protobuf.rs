@@ -13,13 +13,13 @@ use prost_reflect::{
 };
 
 use super::expansion::Expansion;
+use crate::codec::Nulls;
 use crate::data::decimal::Decimal;
 use crate::data::types::{Field, SqlType};
 use crate::data::value::Value;
-use crate::formats::Nulls;
 
 /// The message of this name, or the first one.
-pub(crate) fn message(file: &FileDescriptor, name: Option<&str>) -> Result<MessageDescriptor, String> {
+pub fn message(file: &FileDescriptor, name: Option<&str>) -> Result<MessageDescriptor, String> {
     let fits = |message: &MessageDescriptor| {
         name.is_none_or(|name| message.name() == name || message.full_name() == name)
     };
@@ -37,7 +37,7 @@ fn put_varint(out: &mut Vec<u8>, number: usize) {
 }
 
 /// The place of the message in its file; the first one is a single zero.
-pub(crate) fn put_indexes(out: &mut Vec<u8>, file: &FileDescriptor, message: &MessageDescriptor) {
+pub fn put_indexes(out: &mut Vec<u8>, file: &FileDescriptor, message: &MessageDescriptor) {
     match file.messages().position(|one| one.full_name() == message.full_name()) {
         None | Some(0) => out.push(0),
         Some(place) => {
@@ -47,7 +47,7 @@ pub(crate) fn put_indexes(out: &mut Vec<u8>, file: &FileDescriptor, message: &Me
     }
 }
 
-pub(crate) fn take_indexes(bytes: &mut Bytes, file: &FileDescriptor) -> Result<MessageDescriptor, String> {
+pub fn take_indexes(bytes: &mut Bytes, file: &FileDescriptor) -> Result<MessageDescriptor, String> {
     let mut number = || -> Result<usize, String> {
         let (mut number, mut shift) = (0_u64, 0);
         loop {
@@ -92,20 +92,21 @@ fn known(message: &MessageDescriptor) -> Option<SqlType> {
     })
 }
 
-/// The precision and scale that Confluent's `field_meta` option gives a decimal field.
-fn declared_decimal(field: &FieldDescriptor) -> Option<SqlType> {
+/// The `params` of Confluent's `field_meta` option.
+pub fn parameters(field: &FieldDescriptor) -> Option<std::collections::BTreeMap<String, String>> {
     let options = field.options();
     let (_, meta) = options.extensions().find(|(option, _)| option.full_name() == "confluent.field_meta")?;
-    let parameters = meta.as_message()?.get_field_by_name("params")?;
-    let number = |name: &str| {
-        parameters
-            .as_map()?
-            .get(&MapKey::String(name.to_owned()))?
-            .as_str()?
-            .parse()
-            .ok()
-            .filter(|digits| *digits <= 1000)
-    };
+    meta.as_message()?
+        .get_field_by_name("params")?
+        .as_map()?
+        .iter()
+        .map(|(key, value)| Some((key.as_str()?.to_owned(), value.as_str()?.to_owned())))
+        .collect()
+}
+
+fn declared_decimal(field: &FieldDescriptor) -> Option<SqlType> {
+    let parameters = parameters(field)?;
+    let number = |name: &str| parameters.get(name)?.parse().ok().filter(|digits| *digits <= 1000);
     Some(SqlType::decimal(number("precision").unwrap_or(64), number("scale")?))
 }
 
@@ -149,7 +150,7 @@ fn field_type(field: &FieldDescriptor, expansion: &mut Expansion) -> Result<SqlT
     Ok(if field.is_list() { SqlType::array(one) } else { one })
 }
 
-pub(crate) fn infer(message: &MessageDescriptor) -> Result<SqlType, String> {
+pub fn infer(message: &MessageDescriptor) -> Result<SqlType, String> {
     expand(message, &mut Expansion::default())
 }
 
@@ -162,7 +163,7 @@ fn expand(message: &MessageDescriptor, expansion: &mut Expansion) -> Result<SqlT
     })
 }
 
-pub(crate) fn read(bytes: Bytes, message: &MessageDescriptor) -> Result<Value, String> {
+pub fn read(bytes: Bytes, message: &MessageDescriptor) -> Result<Value, String> {
     let found = DynamicMessage::decode(message.clone(), bytes).map_err(|error| error.to_string())?;
     from_message(&found)
 }
@@ -220,7 +221,7 @@ fn from_message(message: &DynamicMessage) -> Result<Value, String> {
         let value = message.get_field(&field);
         match (&*value, entry(&field)) {
             // Absent bytes are none.
-            (Proto::Bytes(bytes), _) if bytes.is_empty() => Ok(Value::Null),
+            (Proto::Bytes(bytes), _) if bytes.is_empty() && !field.supports_presence() => Ok(Value::Null),
             (Proto::Map(entries), Some((key, inner))) => {
                 let entry =
                     |(k, v): (&MapKey, &Proto)| Ok((from_key(k, &key.kind()), from_proto(v, &inner.kind())?));
@@ -272,7 +273,7 @@ fn from_proto(value: &Proto, kind: &Kind) -> Result<Value, String> {
 }
 
 /// Writes a value of just the type that [`infer`] gives.
-pub(crate) fn write(out: &mut Vec<u8>, value: &Value, message: &MessageDescriptor) -> Result<(), String> {
+pub fn write(out: &mut Vec<u8>, value: &Value, message: &MessageDescriptor) -> Result<(), String> {
     to_message(value, message)?.encode(out).map_err(|error| error.to_string())
 }
 
@@ -355,7 +356,7 @@ fn to_proto(value: &Value, kind: &Kind) -> Result<Proto, String> {
         (Kind::Bool, Value::Boolean(truth)) => Proto::Bool(*truth),
         (Kind::String, Value::String(text)) => Proto::String(text.to_string()),
         (Kind::Bytes, Value::Bytes(bytes)) => Proto::Bytes(bytes.clone()),
-        (Kind::Float, value) => Proto::F32(super::registered::to_float(value.as_f64().unwrap_or(0.0))?),
+        (Kind::Float, value) => Proto::F32(super::adapt::to_float(value.as_f64().unwrap_or(0.0))?),
         (Kind::Double, value) => Proto::F64(value.as_f64().unwrap_or(0.0)),
         (Kind::Enum(symbols), Value::String(text)) => {
             let symbol =
@@ -373,12 +374,12 @@ fn to_proto(value: &Value, kind: &Kind) -> Result<Proto, String> {
 }
 
 /// A file with a message for a type, as ksqlDB names it.
-pub(crate) fn define(kind: &SqlType, name: Option<&str>, nulls: Nulls) -> Result<String, String> {
+pub fn define(kind: &SqlType, name: Option<&str>, nulls: Nulls) -> Result<String, String> {
     define_with(kind, name, nulls, false)
 }
 
 /// With `annotated`, decimal fields declare their precision and scale.
-pub(crate) fn define_with(
+pub fn define_with(
     kind: &SqlType,
     name: Option<&str>,
     nulls: Nulls,
@@ -486,35 +487,4 @@ fn body(
         imports.extend((!options.is_empty()).then_some("confluent/meta.proto"));
     }
     Ok(format!("message {name} {{\n{lines}{inner}}}\n"))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn values_come_back_from_their_bytes() {
-        let text = "STRUCT<A INT, B ARRAY<STRUCT<C DOUBLE>>, D MAP<STRING, BOOLEAN>, E DATE, F TIME, G TIMESTAMP, H STRING>";
-        let kind = crate::text::parser::kind(text).unwrap();
-        let text = define(&kind, None, Nulls::Empty).unwrap();
-        let schema = registry::Schema::parse(registry::Kind::Protobuf, &text, &[]).unwrap();
-        let registry::Schema::Protobuf(file) = schema else { unreachable!() };
-        let message = message(&file, None).unwrap();
-        assert_eq!(infer(&message).unwrap(), kind);
-        let value = Value::Struct(
-            [
-                Value::Integer(-5),
-                Value::Array([Value::Struct([Value::Double(1.5)].into())].into()),
-                Value::Map([(Value::text("x"), Value::Boolean(true))].into()),
-                Value::Date(-400),
-                Value::Time(3_723_004),
-                Value::Timestamp(-1),
-                Value::text(""),
-            ]
-            .into(),
-        );
-        let mut out = Vec::new();
-        write(&mut out, &value, &message).unwrap();
-        assert_eq!(read(out.into(), &message).unwrap(), value);
-    }
 }

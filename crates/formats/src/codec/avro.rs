@@ -9,15 +9,15 @@ use num_bigint::BigInt;
 use serde_json::{Value as Json, json};
 
 use super::expansion::Expansion;
+use crate::codec::json::read_value;
 use crate::data::decimal::Decimal;
 use crate::data::types::{Field, SqlType};
 use crate::data::value::Value;
-use crate::formats::json::read_value;
 
 /// The types that a schema names once and refers to later.
-pub(crate) type Names = HashMap<Name, Schema>;
+pub type Names = HashMap<Name, Schema>;
 
-pub(crate) fn names(schema: &Schema) -> Names {
+pub fn names(schema: &Schema) -> Names {
     fn collect(schema: &Schema, names: &mut Names) {
         if let Some(name) = schema.name().filter(|_| !matches!(schema, Schema::Ref { .. })) {
             names.insert(name.clone(), schema.clone());
@@ -35,7 +35,7 @@ pub(crate) fn names(schema: &Schema) -> Names {
     all
 }
 
-fn target<'a>(schema: &'a Schema, names: &'a Names) -> Result<&'a Schema, String> {
+pub(super) fn target<'a>(schema: &'a Schema, names: &'a Names) -> Result<&'a Schema, String> {
     match schema {
         Schema::Ref { name } => names.get(name).ok_or_else(|| format!("the type {name:?} is unknown")),
         other => Ok(other),
@@ -55,7 +55,7 @@ fn entry<'a>(schema: &'a Schema, names: &'a Names) -> Option<(&'a Schema, &'a Sc
 }
 
 /// The branches that are not null. Several of them make a struct with a field for each.
-fn branches(union: &apache_avro::schema::UnionSchema) -> impl Iterator<Item = &Schema> {
+pub(super) fn branches(union: &apache_avro::schema::UnionSchema) -> impl Iterator<Item = &Schema> {
     union.variants().iter().filter(|one| !matches!(one, Schema::Null))
 }
 
@@ -66,7 +66,7 @@ fn branch_name(schema: &Schema) -> String {
     )
 }
 
-pub(crate) fn infer(schema: &Schema, names: &Names) -> Result<SqlType, String> {
+pub fn infer(schema: &Schema, names: &Names) -> Result<SqlType, String> {
     expand(schema, names, &mut Expansion::default())
 }
 
@@ -82,10 +82,10 @@ fn expand(schema: &Schema, names: &Names, expansion: &mut Expansion) -> Result<S
         Schema::TimeMicros | Schema::TimestampMicros | Schema::LocalTimestampMicros
             if expansion.keeps_units =>
         {
-            return Ok(SqlType::Named(super::registered::MICROS.to_owned()));
+            return Ok(SqlType::Named(super::adapt::MICROS.to_owned()));
         }
         Schema::TimestampNanos | Schema::LocalTimestampNanos if expansion.keeps_units => {
-            return Ok(SqlType::Named(super::registered::NANOS.to_owned()));
+            return Ok(SqlType::Named(super::adapt::NANOS.to_owned()));
         }
         _ => {}
     }
@@ -197,7 +197,7 @@ fn take_blocks<T>(
 
 const DEPTH_MAX: usize = 200;
 
-pub(crate) fn read(bytes: &mut Bytes, schema: &Schema, names: &Names) -> Result<Value, String> {
+pub fn read(bytes: &mut Bytes, schema: &Schema, names: &Names) -> Result<Value, String> {
     // Nulls and empty records take no bytes, so the input's length alone does not bound the work.
     let budget = std::cell::Cell::new(100_000 + 16 * bytes.len());
     read_nested(bytes, schema, names, 0, &budget)
@@ -294,7 +294,7 @@ fn read_nested(
 }
 
 /// Writes a value of just the type that [`infer`] gives.
-pub(crate) fn write(out: &mut Vec<u8>, value: &Value, schema: &Schema, names: &Names) -> Result<(), String> {
+pub fn write(out: &mut Vec<u8>, value: &Value, schema: &Schema, names: &Names) -> Result<(), String> {
     match (target(schema, names)?, value) {
         (Schema::Null, Value::Null) => {}
         (Schema::Union(union), Value::Struct(values)) if branches(union).count() > 1 => {
@@ -314,7 +314,7 @@ pub(crate) fn write(out: &mut Vec<u8>, value: &Value, schema: &Schema, names: &N
         }
         (_, Value::Null) => return Err("a null where none is allowed".to_owned()),
         (Schema::Boolean, Value::Boolean(truth)) => out.push(u8::from(*truth)),
-        (Schema::Float, Value::Double(number)) => out.put_f32_le(super::registered::to_float(*number)?),
+        (Schema::Float, Value::Double(number)) => out.put_f32_le(super::adapt::to_float(*number)?),
         (Schema::Double, Value::Double(number)) => out.put_f64_le(*number),
         (Schema::Bytes, Value::Bytes(bytes)) => put_bytes(out, bytes),
         (Schema::Fixed(fixed), Value::Bytes(bytes)) if bytes.len() == fixed.size => out.put_slice(bytes),
@@ -388,7 +388,7 @@ pub(crate) fn write(out: &mut Vec<u8>, value: &Value, schema: &Schema, names: &N
 }
 
 /// The schema of a type, as ksqlDB names its parts.
-pub(crate) fn define(kind: &SqlType, name: Option<&str>) -> Result<String, String> {
+pub fn define(kind: &SqlType, name: Option<&str>) -> Result<String, String> {
     let full = name.unwrap_or("io.confluent.ksql.avro_schemas.KsqlDataSourceSchema");
     let (namespace, name) = full.rsplit_once('.').unwrap_or(("", full));
     let mut schema = plain(kind, name)?;
@@ -444,36 +444,4 @@ fn plain(kind: &SqlType, name: &str) -> Result<Json, String> {
         }
         SqlType::Named(name) => return Err(format!("the type {name} is unknown")),
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn values_come_back_from_their_bytes() {
-        let text = "STRUCT<A INT, B ARRAY<STRUCT<C DECIMAL(6,2)>>, D MAP<INT, BOOLEAN>, E MAP<STRING, TIMESTAMP>, F DOUBLE>";
-        let kind = crate::text::parser::kind(text).unwrap();
-        let schema = Schema::parse_str(&define(&kind, None).unwrap()).unwrap();
-        let names = names(&schema);
-        assert_eq!(infer(&schema, &names).unwrap(), kind);
-        let number = Value::decimal("-12.5".parse().unwrap());
-        let value = Value::Struct(
-            [
-                Value::Integer(-5),
-                Value::Array([Value::Struct([number].into()), Value::Null].into()),
-                Value::Map([(Value::Integer(1), Value::Boolean(true))].into()),
-                Value::Map([(Value::text("x"), Value::Timestamp(7))].into()),
-                Value::Null,
-            ]
-            .into(),
-        );
-        let mut out = Vec::new();
-        write(&mut out, &value, &schema, &names).unwrap();
-        let bytes = Bytes::from(out);
-        assert_eq!(read(&mut bytes.clone(), &schema, &names).unwrap(), value);
-        for end in 0..bytes.len() {
-            assert!(read(&mut bytes.slice(..end), &schema, &names).is_err(), "{end}");
-        }
-    }
 }

@@ -13,7 +13,7 @@ const TIME: &str = "org.apache.kafka.connect.data.Time";
 const TIMESTAMP: &str = "org.apache.kafka.connect.data.Timestamp";
 
 /// The type of what a schema allows. `root` is the document that references point into.
-pub(crate) fn infer(root: &Json, named: &BTreeMap<String, Json>) -> Result<SqlType, String> {
+pub fn infer(root: &Json, named: &BTreeMap<String, Json>) -> Result<SqlType, String> {
     expand(root, root, named, &mut Expansion::default())
 }
 
@@ -96,7 +96,7 @@ fn sql_type(
 }
 
 /// The schema of a type.
-pub(crate) fn define(kind: &SqlType) -> String {
+pub fn define(kind: &SqlType) -> String {
     plain(kind).to_string()
 }
 
@@ -141,18 +141,5 @@ fn plain(kind: &SqlType) -> Json {
             let properties: serde_json::Map<String, Json> = fields.iter().enumerate().map(property).collect();
             json!({"type": "object", "properties": properties})
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_type_survives_its_schema() {
-        let text = "STRUCT<B INT, A ARRAY<STRUCT<C DECIMAL(6,2)>>, D MAP<STRING, DATE>, E BYTES>";
-        let kind = crate::text::parser::kind(text).unwrap();
-        let schema: Json = serde_json::from_str(&define(&kind)).unwrap();
-        assert_eq!(infer(&schema, &BTreeMap::new()).unwrap(), kind);
     }
 }

@@ -11,11 +11,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use client::admin::NewTopic;
 use client::{
-    Admin, ClientOptions, Consumer, ConsumerOptions, Error, IsolationLevel, ProducerOptions, Record,
-    TopicPartition, TransactionError, TransactionalProducer,
+    Admin, ClientOptions, ConsumerOptions, Error, ProducerOptions, Record, TopicPartition, TransactionError,
+    TransactionalProducer,
 };
-use tokio::sync::{Mutex, watch};
-use tokio::task::AbortHandle;
+use tokio::sync::Mutex;
+
+use super::Reader;
 
 /// A key and its value; nothing deletes it.
 pub type Entry = (Bytes, Option<Bytes>);
@@ -42,15 +43,8 @@ pub struct JournalOptions {
 pub struct Journal {
     options: JournalOptions,
     writer: Mutex<Option<TransactionalProducer>>,
-    /// The offset after the last record that was read.
-    read: watch::Receiver<i64>,
-    reader: AbortHandle,
-}
-
-impl Drop for Journal {
-    fn drop(&mut self) {
-        self.reader.abort();
-    }
+    reader: Reader,
+    admin: Admin,
 }
 
 const ALREADY_EXISTS: i16 = 36;
@@ -80,14 +74,8 @@ impl Journal {
         }
         let mut consumer = ConsumerOptions::new("");
         consumer.client = options.client.clone();
-        consumer.isolation_level = IsolationLevel::ReadCommitted;
-        let mut consumer = consumer.build().await?;
-        let partition = TopicPartition::new(options.topic.as_str(), 0);
-        consumer.assign([partition])?;
-        consumer.seek_to_beginning(&[])?;
-        let (told, read) = watch::channel(0);
-        let reader = tokio::spawn(follow(consumer, replay, told)).abort_handle();
-        let journal = Self { options, writer: Mutex::new(None), read, reader };
+        let reader = Reader::start(consumer, &options.topic, replay).await?;
+        let journal = Self { options, writer: Mutex::new(None), reader, admin };
         journal.write(|| Ok::<_, Error>(((), vec![journal.mark()]))).await?;
         Ok(journal)
     }
@@ -163,20 +151,30 @@ impl Journal {
     }
 
     async fn reached(&self, end: i64) -> Result<(), Error> {
-        let mut read = self.read.clone();
-        let reached = read.wait_for(|now| *now >= end);
-        match tokio::time::timeout(self.options.client.api_timeout, reached).await {
-            Ok(Ok(_)) => Ok(()),
-            Ok(Err(_)) => Err(Error::Closed),
+        let ends = [(TopicPartition::new(self.options.topic.as_str(), 0), end)].into();
+        match tokio::time::timeout(self.options.client.api_timeout, self.reader.wait_for(&ends)).await {
+            Ok(reached) => reached,
             Err(_) => {
                 Err(Error::TimedOut(format!("{} was written, but not read in time", self.options.topic)))
             }
         }
     }
 
+    /// Waits until all that other processes have written is replayed.
+    ///
+    /// # Errors
+    /// If the cluster is unavailable.
+    pub async fn catch_up(&self) -> Result<(), Error> {
+        let partition = TopicPartition::new(self.options.topic.as_str(), 0);
+        for (_, end) in self.admin.list_offsets(&[(partition, client::OffsetSpec::Latest)]).await? {
+            self.reached(end?.offset.0).await?;
+        }
+        Ok(())
+    }
+
     /// Waits a moment for something new, for those who miss what another process may just have written.
     pub async fn changed(&self, most: Duration) {
-        let mut read = self.read.clone();
+        let mut read = self.reader.positions.clone();
         read.mark_unchanged();
         let _ = tokio::time::timeout(most, read.changed()).await;
     }
@@ -234,27 +232,6 @@ async fn commit(
         }
     }
     Ok(end)
-}
-
-async fn follow(mut consumer: Consumer, mut replay: Replay, told: watch::Sender<i64>) {
-    loop {
-        match consumer.poll(Duration::from_secs(3600)).await {
-            Ok(records) => {
-                for record in &records {
-                    if let Some(key) = &record.key {
-                        replay(record.offset.0, key, record.value.as_ref());
-                    }
-                }
-                if let Some(last) = records.last() {
-                    told.send_replace(last.offset.0 + 1);
-                }
-            }
-            Err(error) => {
-                tracing::warn!(%error, "what other servers wrote cannot be read");
-                tokio::time::sleep(Duration::from_millis(500)).await;
-            }
-        }
-    }
 }
 
 /// Shares a journal's state between its replay and those who decide.

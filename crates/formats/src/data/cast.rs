@@ -8,10 +8,10 @@ use super::types::SqlType;
 use super::value::Value;
 
 /// Turns values of one type into those of another. Nulls stay nulls.
-pub(crate) type Cast = Arc<dyn Fn(&Value) -> Result<Value, String> + Send + Sync>;
+pub type Cast = Arc<dyn Fn(&Value) -> Result<Value, String> + Send + Sync>;
 
 /// How a CAST goes; nothing when there is none between these types.
-pub(crate) fn cast(from: &SqlType, to: &SqlType) -> Option<Cast> {
+pub fn cast(from: &SqlType, to: &SqlType) -> Option<Cast> {
     if from == to {
         return Some(Arc::new(|value| Ok(value.clone())));
     }
@@ -68,7 +68,7 @@ pub(crate) fn cast(from: &SqlType, to: &SqlType) -> Option<Cast> {
 }
 
 /// How values of one type become those of a wider one without being asked.
-pub(crate) fn widen(from: &SqlType, to: &SqlType) -> Option<Cast> {
+pub fn widen(from: &SqlType, to: &SqlType) -> Option<Cast> {
     let fits = match (from, to) {
         (from, to) if from == to => true,
         (SqlType::Integer, SqlType::Bigint | SqlType::Double) | (SqlType::Bigint, SqlType::Double) => true,
@@ -97,7 +97,7 @@ fn is_allowed(from: &SqlType, to: &SqlType) -> bool {
 }
 
 /// A value as one of a simple type.
-pub(crate) fn convert(value: &Value, to: &SqlType) -> Result<Value, String> {
+pub fn convert(value: &Value, to: &SqlType) -> Result<Value, String> {
     let wrong = || format!("{} is no {to}", display(value));
     if let Value::String(text) = value {
         return parse(text, to);
@@ -122,14 +122,14 @@ pub(crate) fn convert(value: &Value, to: &SqlType) -> Result<Value, String> {
     })
 }
 
-pub(crate) fn fitted(number: &Decimal, precision: u32, scale: u32) -> Result<Value, String> {
+pub fn fitted(number: &Decimal, precision: u32, scale: u32) -> Result<Value, String> {
     let overflow =
         || format!("Numeric field overflow: {number} does not fit into DECIMAL({precision}, {scale})");
     number.fitted(precision, scale).map(Value::decimal).ok_or_else(overflow)
 }
 
 /// Text as a value of a simple type.
-pub(crate) fn parse(text: &str, to: &SqlType) -> Result<Value, String> {
+pub fn parse(text: &str, to: &SqlType) -> Result<Value, String> {
     let trimmed = text.trim();
     let wrong = || format!("invalid input syntax for type {}: \"{text}\"", to.base());
     Ok(match to {
@@ -162,7 +162,7 @@ fn boolean(text: &str) -> Option<bool> {
 }
 
 /// Java's words for what is no number, too.
-pub(crate) fn double(text: &str) -> Option<f64> {
+pub fn double(text: &str) -> Option<f64> {
     match text {
         "NaN" => Some(f64::NAN),
         "Infinity" | "+Infinity" => Some(f64::INFINITY),
@@ -173,7 +173,7 @@ pub(crate) fn double(text: &str) -> Option<f64> {
 }
 
 /// A floating-point number as Java writes it: `1.0`, `1.0E10`.
-pub(crate) fn show_double(number: f64) -> String {
+pub fn show_double(number: f64) -> String {
     let size = number.abs();
     if number.is_nan() {
         "NaN".to_owned()
@@ -195,7 +195,7 @@ pub(crate) fn show_double(number: f64) -> String {
 }
 
 /// A value as CAST writes it; those inside of others, too.
-pub(crate) fn text(value: &Value, kind: &SqlType) -> String {
+pub fn text(value: &Value, kind: &SqlType) -> String {
     match (value, kind) {
         (Value::Array(items), SqlType::Array(item)) => {
             format!("[{}]", items.iter().map(|one| text(one, item)).collect::<Vec<_>>().join(", "))
@@ -216,7 +216,7 @@ pub(crate) fn text(value: &Value, kind: &SqlType) -> String {
 }
 
 /// A value without the names of its fields.
-pub(crate) fn display(value: &Value) -> String {
+pub fn display(value: &Value) -> String {
     match value {
         Value::Null => "null".to_owned(),
         Value::Boolean(truth) => truth.to_string(),
@@ -240,51 +240,6 @@ pub(crate) fn display(value: &Value) -> String {
 }
 
 /// Rounds to a whole number as Java does: up at the middle.
-pub(crate) fn round_half_up(number: &Decimal) -> i64 {
+pub fn round_half_up(number: &Decimal) -> i64 {
     number.rescaled(0, Rounding::HalfCeiling).to_i64()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::text::parser::kind;
-
-    #[test]
-    fn values_change_their_types() {
-        let check = |value: Value, from: &str, to: &str, expect: &str| {
-            let to = kind(to).unwrap();
-            let changed = cast(&kind(from).unwrap(), &to).unwrap()(&value);
-            assert_eq!(changed.map_or_else(|error| error, |value| text(&value, &to)), expect);
-        };
-        check(Value::text("0.99"), "STRING", "DECIMAL(2,1)", "1.0");
-        check(
-            Value::text("9.99"),
-            "STRING",
-            "DECIMAL(2,1)",
-            "Numeric field overflow: 9.99 does not fit into DECIMAL(2, 1)",
-        );
-        check(Value::Double(1.9), "DOUBLE", "INT", "1");
-        check(Value::Bigint(2_147_483_648), "BIGINT", "INT", "-2147483648");
-        check(Value::Timestamp(-2000), "TIMESTAMP", "TIME", "23:59:58");
-        check(Value::text("yes"), "STRING", "BOOLEAN", "true");
-        check(Value::Array([Value::Integer(1), Value::Null].into()), "ARRAY<INT>", "STRING", "[1, null]");
-        check(
-            Value::Struct([Value::Integer(1)].into()),
-            "STRUCT<a INT>",
-            "STRUCT<b INT, a STRING>",
-            "Struct{A=1}",
-        );
-        assert!(cast(&SqlType::String, &kind("ARRAY<INT>").unwrap()).is_none());
-    }
-
-    #[test]
-    fn doubles_look_like_javas() {
-        let check = |number: f64, expect: &str| assert_eq!(show_double(number), expect);
-        check(1.0, "1.0");
-        check(0.001, "0.001");
-        check(1e7, "1.0E7");
-        check(4.9e-324, "4.9E-324");
-        check(f64::MAX, "1.7976931348623157E308");
-        check(-0.0, "-0.0");
-    }
 }

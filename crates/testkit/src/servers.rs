@@ -8,17 +8,18 @@ use std::process::{Child, Command, Stdio};
 use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
-use testkit::free_port;
+use crate::free_port;
 
 /// How long a server may take to be there on a loaded machine.
 const START: Duration = Duration::from_secs(90);
 
 /// The password of `tester` everywhere.
-pub(crate) const PASSWORD: &str = "it's a se cret&";
+pub const PASSWORD: &str = "it's a se cret&";
 
 /// A server that listens on 127.0.0.1.
-pub(crate) struct Server {
-    pub(crate) port: u16,
+pub struct Server {
+    /// Its port on 127.0.0.1.
+    pub port: u16,
     folder: PathBuf,
     arguments: Vec<String>,
     program: PathBuf,
@@ -50,7 +51,7 @@ impl Server {
     }
 
     /// Ends it as a power cut would, and starts it again.
-    pub(crate) fn crash(&mut self) {
+    pub fn crash(&mut self) {
         let pid = std::fs::read_to_string(self.folder.join("pid")).unwrap();
         assert!(Command::new("kill").args(["-9", pid.trim()]).status().unwrap().success());
         // A wait would close it, which ends the server for good, its folder too.
@@ -150,7 +151,7 @@ fn find_that(program: &str, is_right: impl Fn(&Path) -> bool) -> Result<PathBuf,
 }
 
 /// PostgreSQL of its own, whose log can be decoded.
-pub(crate) fn start_postgres() -> Result<Server, String> {
+pub fn start_postgres() -> Result<Server, String> {
     let (initdb, program) = (find("initdb")?, find("postgres")?);
     let (folder, port) = (folder("postgres"), free_port());
     let password = folder.join("password");
@@ -185,7 +186,7 @@ pub(crate) fn start_postgres() -> Result<Server, String> {
 }
 
 /// MariaDB of its own.
-pub(crate) fn start_mariadb() -> Result<Server, String> {
+pub fn start_mariadb() -> Result<Server, String> {
     let (install, program) = (find("mariadb-install-db")?, find("mariadbd")?);
     let (folder, port) = (folder("mariadb"), free_port());
     let path = |name: &str| folder.join(name).display().to_string();
@@ -198,7 +199,7 @@ pub(crate) fn start_mariadb() -> Result<Server, String> {
 }
 
 /// MySQL of its own. Debian's program of that name is MariaDB's.
-pub(crate) fn start_mysql() -> Result<Server, String> {
+pub fn start_mysql() -> Result<Server, String> {
     let is_mysql = |program: &Path| {
         let ran = Command::new(program).arg("--version").output();
         ran.is_ok_and(|ran| ran.status.success() && !String::from_utf8_lossy(&ran.stdout).contains("MariaDB"))
@@ -235,23 +236,23 @@ fn serving(folder: &Path, port: u16) -> Vec<String> {
 }
 
 /// One for all tests of this process that do not hurt it.
-pub(crate) fn postgres() -> Option<&'static Server> {
+pub fn postgres() -> Option<&'static Server> {
     static SERVER: OnceLock<Result<Server, String>> = OnceLock::new();
     shown(SERVER.get_or_init(start_postgres))
 }
 
 /// One for all tests of this process that do not hurt it.
-pub(crate) fn mariadb() -> Option<&'static Server> {
+pub fn mariadb() -> Option<&'static Server> {
     static SERVER: OnceLock<Result<Server, String>> = OnceLock::new();
     shown(SERVER.get_or_init(start_mariadb))
 }
 
 /// One for all tests of this process that do not hurt it.
-pub(crate) fn mysql() -> Option<&'static Server> {
+pub fn mysql() -> Option<&'static Server> {
     static SERVER: OnceLock<Result<Server, String>> = OnceLock::new();
     shown(SERVER.get_or_init(start_mysql))
 }
 
 fn shown(server: &'static Result<Server, String>) -> Option<&'static Server> {
-    testkit::require(server.as_ref())
+    crate::require(server.as_ref())
 }

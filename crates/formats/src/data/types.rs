@@ -3,8 +3,6 @@
 use std::fmt;
 use std::sync::Arc;
 
-use crate::text::print::quoted;
-
 /// A field of a struct.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Field {
@@ -68,12 +66,14 @@ impl SqlType {
         Self::Struct(fields.into_iter().map(|(name, kind)| Field { name: name.into(), kind }).collect())
     }
 
-    pub(crate) fn decimal(precision: u32, scale: u32) -> Self {
+    #[doc(hidden)]
+    pub fn decimal(precision: u32, scale: u32) -> Self {
         Self::Decimal { precision, scale }
     }
 
     /// A type that is one word.
-    pub(crate) fn simple(word: &str) -> Option<Self> {
+    #[doc(hidden)]
+    pub fn simple(word: &str) -> Option<Self> {
         Some(match word {
             "BOOLEAN" => Self::Boolean,
             "INT" | "INTEGER" => Self::Integer,
@@ -88,16 +88,19 @@ impl SqlType {
         })
     }
 
-    pub(crate) fn is_number(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_number(&self) -> bool {
         matches!(self, Self::Integer | Self::Bigint | Self::Double | Self::Decimal { .. })
     }
 
-    pub(crate) fn is_time(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_time(&self) -> bool {
         matches!(self, Self::Date | Self::Time | Self::Timestamp)
     }
 
     /// Whole numbers as exact ones.
-    pub(crate) fn as_decimal(&self) -> Option<(u32, u32)> {
+    #[doc(hidden)]
+    pub fn as_decimal(&self) -> Option<(u32, u32)> {
         match self {
             Self::Integer => Some((10, 0)),
             Self::Bigint => Some((19, 0)),
@@ -107,7 +110,8 @@ impl SqlType {
     }
 
     /// The type that holds the numbers of both.
-    pub(crate) fn wider_number(&self, other: &Self) -> Option<Self> {
+    #[doc(hidden)]
+    pub fn wider_number(&self, other: &Self) -> Option<Self> {
         if !self.is_number() || !other.is_number() {
             return None;
         }
@@ -124,7 +128,8 @@ impl SqlType {
     }
 
     /// Whether it is or holds a map.
-    pub(crate) fn has_map(&self) -> bool {
+    #[doc(hidden)]
+    pub fn has_map(&self) -> bool {
         match self {
             Self::Map(..) => true,
             Self::Array(item) => item.has_map(),
@@ -160,7 +165,7 @@ impl fmt::Display for SqlType {
             Self::Array(item) => write!(f, "ARRAY<{item}>"),
             Self::Map(key, value) => write!(f, "MAP<{key}, {value}>"),
             Self::Struct(fields) => {
-                let field = |field: &Field| format!("{} {}", quoted(&field.name), field.kind);
+                let field = |field: &Field| format!("`{}` {}", field.name.replace('`', "``"), field.kind);
                 write!(f, "STRUCT<{}>", fields.iter().map(field).collect::<Vec<_>>().join(", "))
             }
             Self::Named(name) => f.write_str(name),
@@ -170,34 +175,6 @@ impl fmt::Display for SqlType {
 }
 
 /// The type that an expression has; a bare NULL has none.
-pub(crate) fn shown(kind: Option<&SqlType>) -> String {
+pub fn shown(kind: Option<&SqlType>) -> String {
     kind.map_or_else(|| "null".to_owned(), SqlType::to_string)
-}
-
-#[cfg(test)]
-mod tests {
-    use crate::text::parser::kind;
-
-    #[test]
-    fn types_read_as_they_are_shown() {
-        let check = |sql: &str, expect: &str| {
-            let parsed = kind(sql).unwrap();
-            assert_eq!(parsed.to_string(), expect);
-            assert_eq!(kind(expect).unwrap(), parsed);
-        };
-        check("int", "INTEGER");
-        check("array<struct<a map<varchar, decimal(4,2)>>>", "ARRAY<STRUCT<`A` MAP<STRING, DECIMAL(4, 2)>>>");
-        assert!(kind("ARRAY<NULL>").is_err());
-        assert!(kind("DECIMAL(2,3)").is_err());
-    }
-
-    #[test]
-    fn the_wider_number_holds_both() {
-        let check = |a: &str, b: &str, expect: &str| {
-            assert_eq!(kind(a).unwrap().wider_number(&kind(b).unwrap()).unwrap().to_string(), expect);
-        };
-        check("INT", "BIGINT", "BIGINT");
-        check("DECIMAL(4,2)", "INT", "DECIMAL(12, 2)");
-        check("DECIMAL(4,2)", "DOUBLE", "DOUBLE");
-    }
 }

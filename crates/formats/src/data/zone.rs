@@ -4,17 +4,17 @@ use jiff::Timestamp;
 use jiff::tz::{AmbiguousOffset, Offset, TimeZone};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Zone {
+pub enum Zone {
     /// Seconds east of Greenwich.
     Fixed(i32),
     Place(TimeZone),
 }
 
-pub(crate) const UTC: Zone = Zone::Fixed(0);
+pub const UTC: Zone = Zone::Fixed(0);
 
 impl Zone {
     /// `Europe/Paris`, `+0200`, `+02:00`, `GMT+2`, `Z`.
-    pub(crate) fn parse(text: &str) -> Result<Self, String> {
+    pub fn parse(text: &str) -> Result<Self, String> {
         if let Some(seconds) = fixed(text) {
             return Ok(Self::Fixed(seconds));
         }
@@ -34,7 +34,7 @@ impl Zone {
     }
 
     /// A zone in parsed text, where a common abbreviation stands for its offset.
-    pub(crate) fn parse_in_text(text: &str) -> Option<Self> {
+    pub fn parse_in_text(text: &str) -> Option<Self> {
         let hours = match text {
             "HST" => -10,
             "AKST" => -9,
@@ -55,7 +55,7 @@ impl Zone {
     }
 
     /// Seconds east of Greenwich at a moment, and the short name of that.
-    pub(crate) fn offset_at(&self, millis: i64) -> (i32, String) {
+    pub fn offset_at(&self, millis: i64) -> (i32, String) {
         match self {
             Self::Fixed(0) => (0, "UTC".to_owned()),
             Self::Fixed(seconds) => (*seconds, shown(*seconds, ":")),
@@ -69,12 +69,12 @@ impl Zone {
     }
 
     /// What the clock on the wall shows at a moment, as if it were in Greenwich.
-    pub(crate) fn to_local(&self, millis: i64) -> i64 {
+    pub fn to_local(&self, millis: i64) -> i64 {
         millis.saturating_add(i64::from(self.offset_at(millis).0) * 1000)
     }
 
     /// The moment at which the clock on the wall shows this. Of two the earlier one; what no clock shows is moved on.
-    pub(crate) fn at_local(&self, local: i64) -> i64 {
+    pub fn at_local(&self, local: i64) -> i64 {
         let seconds = match self {
             Self::Fixed(seconds) => *seconds,
             Self::Place(place) => {
@@ -93,14 +93,14 @@ impl Zone {
 }
 
 /// `+02:00` with the given separator.
-pub(crate) fn shown(seconds: i32, separator: &str) -> String {
+pub fn shown(seconds: i32, separator: &str) -> String {
     let sign = if seconds < 0 { '-' } else { '+' };
     let minutes = seconds.unsigned_abs() / 60;
     format!("{sign}{:02}{separator}{:02}", minutes / 60, minutes % 60)
 }
 
 /// `Z`, `+2`, `+02`, `+0200`, `+02:00`
-pub(crate) fn fixed(text: &str) -> Option<i32> {
+pub fn fixed(text: &str) -> Option<i32> {
     if text.eq_ignore_ascii_case("z") {
         return Some(0);
     }

@@ -10,7 +10,7 @@ use chrono::{DateTime, Datelike, NaiveDate, Timelike, Utc};
 
 use super::zone::{self, UTC, Zone};
 
-pub(crate) const DAY: i64 = 86_400_000;
+pub const DAY: i64 = 86_400_000;
 
 const MONTHS: [&str; 12] = [
     "January",
@@ -41,13 +41,13 @@ enum Part {
 
 /// A pattern such as `yyyy-MM-dd'T'HH:mm:ss.SSSX`.
 #[derive(Debug)]
-pub(crate) struct Pattern(Vec<Part>);
+pub struct Pattern(Vec<Part>);
 
 const LETTERS: &str = "GuyYQqMLwWdDFEecaBhKkHmsSAnNVvzOXxZgp";
 
 impl Pattern {
     /// The pattern of this text; the last ones are remembered.
-    pub(crate) fn of(text: &str) -> Result<Rc<Self>, String> {
+    pub fn of(text: &str) -> Result<Rc<Self>, String> {
         thread_local! {
             static KNOWN: RefCell<HashMap<String, Rc<Pattern>>> = RefCell::default();
         }
@@ -76,7 +76,7 @@ impl Pattern {
     }
 
     /// A moment, as the clocks of the zone show it.
-    pub(crate) fn format(&self, millis: i64, zone: Zone) -> Result<String, String> {
+    pub fn format(&self, millis: i64, zone: Zone) -> Result<String, String> {
         let (seconds, name) = zone.offset_at(millis);
         let local = millis.saturating_add(i64::from(seconds) * 1000);
         let local = DateTime::from_timestamp_millis(local).ok_or("the time is out of range")?;
@@ -87,14 +87,14 @@ impl Pattern {
     }
 
     /// What a text says at its beginning.
-    pub(crate) fn read_start(&self, text: &str) -> Result<Found, String> {
+    pub fn read_start(&self, text: &str) -> Result<Found, String> {
         let mut found = Found::default();
         read_parts(&mut found, &self.0, text).ok_or_else(|| format!("Text '{text}' could not be parsed"))?;
         Ok(found)
     }
 
     /// What a text says; it must be used up.
-    pub(crate) fn read(&self, text: &str) -> Result<Found, String> {
+    pub fn read(&self, text: &str) -> Result<Found, String> {
         let mut found = Found::default();
         let wrong = |at: usize| format!("Text '{text}' could not be parsed at index {at}");
         let rest = read_parts(&mut found, &self.0, text).ok_or_else(|| wrong(0))?;
@@ -266,7 +266,7 @@ fn write_field(out: &mut String, letter: char, count: usize, local: DateTime<Utc
 
 /// What a text said about a moment.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Found {
+pub struct Found {
     year: Option<i32>,
     month: Option<u32>,
     day: Option<u32>,
@@ -381,7 +381,7 @@ impl Found {
     }
 
     /// Days since the epoch. What the text did not say is the beginning: of the year, of the month.
-    pub(crate) fn date(&self) -> Result<i32, String> {
+    pub fn date(&self) -> Result<i32, String> {
         let year = self.year.unwrap_or(1970);
         let date = match self.ordinal {
             Some(ordinal) => NaiveDate::from_yo_opt(year, ordinal),
@@ -392,7 +392,7 @@ impl Found {
     }
 
     /// Milliseconds of the day.
-    pub(crate) fn time(&self) -> Result<i32, String> {
+    pub fn time(&self) -> Result<i32, String> {
         let hour = self.hour.unwrap_or(0);
         let hour = hour + if self.afternoon == Some(true) && hour < 12 { 12 } else { 0 };
         let (minute, second) = (self.minute.unwrap_or(0), self.second.unwrap_or(0));
@@ -402,16 +402,16 @@ impl Found {
         Ok(((hour * 60 + minute) * 60 + second) as i32 * 1000 + (self.nanos.unwrap_or(0) / 1_000_000) as i32)
     }
 
-    pub(crate) fn has_time(&self) -> bool {
+    pub fn has_time(&self) -> bool {
         self.hour.is_some() || self.minute.is_some() || self.second.is_some()
     }
 
-    pub(crate) fn has_date(&self) -> bool {
+    pub fn has_date(&self) -> bool {
         self.year.is_some() || self.month.is_some() || self.day.is_some()
     }
 
     /// The moment; in the zone that the text names, or else in the given one.
-    pub(crate) fn moment(&self, otherwise: Zone) -> Result<i64, String> {
+    pub fn moment(&self, otherwise: Zone) -> Result<i64, String> {
         let local = i64::from(self.date()?) * DAY + i64::from(self.time()?);
         Ok(self.zone.as_ref().unwrap_or(&otherwise).at_local(local))
     }
@@ -427,7 +427,7 @@ fn one_of<'a>(text: &'a str, names: &[&str], whole: bool) -> Option<(u32, &'a st
 }
 
 /// A moment from as much of `2018-01-01T00:00:00.000+0100` as is there, the year at least. Without a zone it is UTC.
-pub(crate) fn timestamp(text: &str) -> Result<i64, String> {
+pub fn timestamp(text: &str) -> Result<i64, String> {
     let wrong =
         || format!("Failed to parse timestamp '{text}': use the form yyyy-MM-dd'T'HH:mm:ss.SSS[+hhmm]");
     let (date, time) = text.split_once(['T', 't', ' ']).unwrap_or((text, ""));
@@ -446,7 +446,7 @@ pub(crate) fn timestamp(text: &str) -> Result<i64, String> {
 }
 
 /// Days from `2018-01-31`, `2018-01` or `2018`.
-pub(crate) fn date(text: &str) -> Result<i32, String> {
+pub fn date(text: &str) -> Result<i32, String> {
     let wrong = || format!("Failed to parse date '{text}': use the form yyyy-MM-dd");
     let mut parts = text.splitn(3, '-');
     let mut number = |length: usize| match parts.next() {
@@ -462,7 +462,7 @@ pub(crate) fn date(text: &str) -> Result<i32, String> {
 }
 
 /// Milliseconds from `13:05:00.123`, or its beginning.
-pub(crate) fn time_of_day(text: &str) -> Result<i32, String> {
+pub fn time_of_day(text: &str) -> Result<i32, String> {
     let wrong = || format!("Failed to parse time '{text}': use the form HH:mm:ss.SSS");
     let (clock, fraction) = text.split_once('.').unwrap_or((text, ""));
     let mut found = Found::default();
@@ -481,13 +481,13 @@ pub(crate) fn time_of_day(text: &str) -> Result<i32, String> {
 }
 
 /// `1970-01-01`
-pub(crate) fn show_date(days: i32) -> String {
+pub fn show_date(days: i32) -> String {
     let moment = DateTime::from_timestamp_millis(i64::from(days) * DAY).unwrap_or_default();
     moment.format("%Y-%m-%d").to_string()
 }
 
 /// `00:00`, with seconds and milliseconds only where there are any, as Java has it.
-pub(crate) fn show_time(millis: i32) -> String {
+pub fn show_time(millis: i32) -> String {
     let (seconds, rest) = (millis / 1000, millis % 1000);
     let (hour, minute, second) = (seconds / 3600, seconds / 60 % 60, seconds % 60);
     match (second, rest) {
@@ -498,7 +498,7 @@ pub(crate) fn show_time(millis: i32) -> String {
 }
 
 /// `1970-01-01T00:00:00.000`
-pub(crate) fn show_timestamp(millis: i64) -> String {
+pub fn show_timestamp(millis: i64) -> String {
     DateTime::from_timestamp_millis(millis).unwrap_or_default().format("%Y-%m-%dT%H:%M:%S%.3f").to_string()
 }
 

@@ -1,0 +1,239 @@
+//! `AvroConverter`, `ProtobufConverter` and `JsonSchemaConverter`, with Confluent's settings and schema annotations.
+//!
+//! The codecs are in `formats`. The modules here translate schemas and values to and from Connect's.
+//!
+//! Invariant: an unavailable registry is a retriable error, never a bad record.
+
+mod annotations;
+mod avro;
+mod json_schema;
+mod protobuf;
+mod values;
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use bytes::Bytes;
+use formats::codec::adapt::{check_finite, fits};
+use formats::codec::prepared::{infer, take_id};
+use formats::data::types::SqlType;
+use formats::{Definition, Kind, RegisteredSchema, RegistryClient, SchemaChoice};
+
+use super::{Converter, TYPE};
+use crate::config::{Config, ConfigKey, Importance, Type, Validator};
+use crate::data::{Schema, SchemaAndValue, SchemaRef};
+use crate::error::{Error, Result};
+
+const fn key(name: &'static str, kind: Type, default: &'static str, about: &'static str) -> ConfigKey {
+    ConfigKey::new(name, kind, Importance::Medium, about).default(default)
+}
+
+const fn strategy(name: &'static str) -> ConfigKey {
+    key(name, Type::String, "TopicNameStrategy", "How subjects are named.")
+        .validator(Validator::Check(|class| subject(class, "", "", Some("")).map(drop)))
+}
+
+pub(super) const KEYS: &[ConfigKey] = &[
+    TYPE,
+    key("schema.registry.url", Type::String, "", "The registry's URLs; by default the worker's."),
+    key("basic.auth.credentials.source", Type::String, "URL", "URL or USER_INFO."),
+    key("basic.auth.user.info", Type::Password, "", "USER:PASSWORD for the registry."),
+    key("schema.registry.basic.auth.user.info", Type::Password, "", "An older name of basic.auth.user.info."),
+    key("bearer.auth.credentials.source", Type::String, "STATIC_TOKEN", "Only STATIC_TOKEN."),
+    key("bearer.auth.token", Type::Password, "", "A token for the registry."),
+    key("auto.register.schemas", Type::Boolean, "true", "Whether new schemas are registered."),
+    key(
+        "use.latest.version",
+        Type::Boolean,
+        "false",
+        "Without auto.register.schemas: write with the subject's latest schema.",
+    ),
+    key("use.schema.id", Type::Int, "-1", "Without auto.register.schemas: write with this schema."),
+    key("normalize.schemas", Type::Boolean, "false", "Whether the registry normalizes schemas."),
+    strategy("key.subject.name.strategy"),
+    strategy("value.subject.name.strategy"),
+    key("connect.meta.data", Type::Boolean, "true", "Avro: whether schemas have connect.* annotations."),
+    key(
+        "scrub.invalid.names",
+        Type::Boolean,
+        "false",
+        "Avro and Protobuf: replace invalid characters of field names.",
+    ),
+    key(
+        "object.additional.properties",
+        Type::Boolean,
+        "true",
+        "JSON Schema: set to false to be able to add fields later.",
+    ),
+    key(
+        "optional.for.nullables",
+        Type::Boolean,
+        "true",
+        "Protobuf: keep nulls. If false they become zero or empty.",
+    ),
+];
+
+/// Bounds the cache of a topic whose records keep changing their schema.
+const WRITERS_MAX: usize = 100;
+
+pub(super) fn make(format: Kind, config: &Config) -> Result<Box<dyn Converter>> {
+    let client = RegistryClient::from_properties(config.originals())
+        .map_err(|error| Error::config(error.to_string()))?;
+    Ok(Box::new(RegistryConverter {
+        format,
+        client,
+        config: config.clone(),
+        writers: Mutex::default(),
+        readers: Mutex::default(),
+    }))
+}
+
+/// A Connect schema with the type of its values in the codecs.
+struct Mapping {
+    schema: SchemaRef,
+    kind: SqlType,
+    registered: Arc<RegisteredSchema>,
+}
+
+struct RegistryConverter {
+    format: Kind,
+    client: RegistryClient,
+    config: Config,
+    /// By topic.
+    writers: Mutex<HashMap<String, Vec<Mapping>>>,
+    /// By schema id and Protobuf message name.
+    readers: Mutex<HashMap<(i32, String), SchemaRef>>,
+}
+
+fn failed(error: formats::Error) -> Error {
+    if matches!(error, formats::Error::Unavailable(_)) {
+        Error::retriable(error.to_string())
+    } else {
+        Error::data(error.to_string())
+    }
+}
+
+fn subject(
+    strategy: &str,
+    topic: &str,
+    part: &str,
+    record: Option<&str>,
+) -> std::result::Result<String, String> {
+    let record = record.ok_or("this subject name strategy needs a named schema");
+    match strategy.rsplit('.').next() {
+        Some("TopicNameStrategy") => Ok(format!("{topic}-{part}")),
+        Some("RecordNameStrategy") => Ok(record?.to_owned()),
+        Some("TopicRecordNameStrategy") => Ok(format!("{topic}-{}", record?)),
+        _ => Err("use TopicNameStrategy, RecordNameStrategy or TopicRecordNameStrategy".to_owned()),
+    }
+}
+
+impl RegistryConverter {
+    fn writer(&self, topic: &str, schema: &SchemaRef) -> Result<Mapping> {
+        let config = &self.config;
+        let field_name = |name: &str| match annotations::identifier(name) {
+            _ if self.format == Kind::Json => Ok(name.to_owned()),
+            valid if valid == name || config.boolean("scrub.invalid.names") => Ok(valid),
+            _ => Err(Error::data(format!(
+                "'{name}' is not a valid field name in {}: rename it, or set the converter's scrub.invalid.names=true",
+                self.format.name()
+            ))),
+        };
+        let kind = values::kind_of(schema, &field_name)?;
+        let choice = match (config.boolean("auto.register.schemas"), config.int("use.schema.id")) {
+            (true, _) => SchemaChoice::Register(self.define(schema)?),
+            (_, id @ 0..) => SchemaChoice::Id(id as i32),
+            _ if config.boolean("use.latest.version") => SchemaChoice::Latest,
+            _ => SchemaChoice::Lookup(self.define(schema)?),
+        };
+        let part = if config.string(TYPE.name) == "key" { "key" } else { "value" };
+        let subject = subject(
+            config.string(&format!("{part}.subject.name.strategy")),
+            topic,
+            part,
+            schema.name.as_deref(),
+        )
+        .map_err(Error::data)?;
+        let registered = self.client.resolve(&subject, &choice).map_err(failed)?;
+        if registered.definition.kind != self.format
+            || !fits(&kind, &infer(&registered.codec.schema, None).map_err(Error::data)?)
+        {
+            return Err(Error::data(format!(
+                "schema {} of {subject} is not {} for {kind}",
+                registered.id,
+                self.format.name()
+            )));
+        }
+        Ok(Mapping { schema: schema.clone(), kind, registered })
+    }
+
+    fn define(&self, schema: &Schema) -> Result<Definition> {
+        let schema = match self.format {
+            Kind::Avro => avro::define(schema, self.config.boolean("connect.meta.data")).to_string(),
+            Kind::Json => {
+                let mut node = json_schema::define(schema);
+                if !self.config.boolean("object.additional.properties") {
+                    json_schema::close(&mut node);
+                }
+                node.to_string()
+            }
+            Kind::Protobuf => protobuf::define(schema, self.config.boolean("optional.for.nullables"))?,
+        };
+        Ok(Definition { kind: self.format, schema, references: Vec::new() })
+    }
+
+    fn reader(
+        &self,
+        registered: &RegisteredSchema,
+        kind: &SqlType,
+        mut bytes: Bytes,
+    ) -> std::result::Result<SchemaRef, String> {
+        let message = registered.codec.message(&mut bytes)?;
+        let key = (registered.id, message.as_ref().map_or("", |message| message.full_name()).to_owned());
+        let mut readers = self.readers.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(known) = readers.get(&key) {
+            return Ok(known.clone());
+        }
+        check_finite(kind)?;
+        let schema = match (message, registered.definition.kind) {
+            (Some(message), _) => protobuf::describe(&message, kind),
+            (_, Kind::Avro) => avro::describe(registered, kind),
+            _ => json_schema::describe(registered, kind)?,
+        };
+        Ok(readers.entry(key).or_insert(schema.into()).clone())
+    }
+}
+
+impl Converter for RegistryConverter {
+    fn write(&self, topic: &str, data: &SchemaAndValue) -> Result<Option<Bytes>> {
+        if data.value.is_null() {
+            return Ok(None);
+        }
+        if self.format == Kind::Protobuf && values::has_null_element(&data.value) {
+            return Err(Error::data("Protobuf cannot hold a null in an array or map"));
+        }
+        let schema = data.schema.clone().map_or_else(|| values::schema_of(&data.value), Ok)?;
+        let mut writers = self.writers.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = writers.entry(topic.to_owned()).or_default();
+        let index =
+            known.iter().position(|known| Arc::ptr_eq(&known.schema, &schema) || known.schema == schema);
+        if index.is_none() {
+            known.insert(0, self.writer(topic, &schema)?);
+            known.truncate(WRITERS_MAX);
+        }
+        let Mapping { kind, registered, .. } = &known[index.unwrap_or(0)];
+        registered
+            .codec
+            .write(registered.id, None, &values::export(&data.value, &schema)?, kind)
+            .map(Some)
+            .map_err(Error::data)
+    }
+
+    fn read(&self, _topic: &str, bytes: Option<&Bytes>) -> Result<SchemaAndValue> {
+        let Some(mut bytes) = bytes.cloned() else { return Ok(SchemaAndValue::NULL) };
+        let registered = self.client.schema(take_id(&mut bytes).map_err(Error::data)?).map_err(failed)?;
+        let (value, kind) = registered.codec.read(bytes.clone(), None).map_err(Error::data)?;
+        let schema = self.reader(&registered, &kind, bytes).map_err(Error::data)?;
+        Ok(SchemaAndValue { value: values::import(&value, &schema)?, schema: Some(schema) })
+    }
+}

@@ -1,0 +1,180 @@
+//! Connect schemas to and from Avro schemas.
+
+use std::collections::HashMap;
+
+use formats::RegisteredSchema;
+use formats::data::types::SqlType;
+use serde_json::{Value as Json, json};
+
+use super::annotations::{self, full_name, identifier};
+use super::values::{Child, digits, schema_for};
+use crate::data::{Kind, Logical, Schema};
+
+const NAMESPACE: &str = "io.confluent.connect.avro";
+
+pub(super) fn define(schema: &Schema, annotate: bool) -> Json {
+    Definer { annotate, records: HashMap::new() }.required(schema)
+}
+
+struct Definer {
+    annotate: bool,
+    /// Avro defines each name once.
+    records: HashMap<String, Kind>,
+}
+
+impl Definer {
+    fn nullable(&mut self, schema: &Schema) -> Json {
+        let node = self.required(schema);
+        if schema.optional { json!(["null", node]) } else { node }
+    }
+
+    fn required(&mut self, schema: &Schema) -> Json {
+        let mut node = match (schema.logical(), &schema.kind) {
+            (Some(Logical::Decimal(scale)), _) => {
+                let (precision, scale) = digits(schema, scale);
+                json!({"type": "bytes", "scale": scale, "precision": precision, "logicalType": "decimal"})
+            }
+            (Some(Logical::Date), _) => json!({"type": "int", "logicalType": "date"}),
+            (Some(Logical::Time), _) => json!({"type": "int", "logicalType": "time-millis"}),
+            (Some(Logical::Timestamp), _) => json!({"type": "long", "logicalType": "timestamp-millis"}),
+            (_, Kind::Int8 | Kind::Int16 | Kind::Int32) => json!({"type": "int"}),
+            (_, Kind::Int64) => json!({"type": "long"}),
+            (_, Kind::Float32) => json!({"type": "float"}),
+            (_, Kind::Float64) => json!({"type": "double"}),
+            (_, Kind::Boolean | Kind::String | Kind::Bytes) => {
+                json!({"type": schema.kind.to_string().to_lowercase()})
+            }
+            (_, Kind::Array(item)) => json!({"type": "array", "items": self.nullable(item)}),
+            (_, Kind::Map(key, value)) if key.kind == Kind::String && !key.optional => {
+                json!({"type": "map", "values": self.nullable(value)})
+            }
+            (_, Kind::Map(key, value)) => {
+                let entry = Schema::structure([("key", key.clone()), ("value", value.clone())]);
+                json!({"type": "array", "items": self.record(&entry, NAMESPACE, ".MapEntry")})
+            }
+            (_, Kind::Struct(_)) => self.record(
+                schema,
+                &schema.name.as_deref().map_or_else(|| format!("{NAMESPACE}.ConnectDefault"), full_name),
+                "",
+            ),
+        };
+        if self.annotate && node.is_object() {
+            annotations::write(schema, "connect.name", &mut node);
+        }
+        if node.as_object().is_some_and(|keys| keys.len() == 1) { node["type"].take() } else { node }
+    }
+
+    /// Different records of one name are numbered between `stem` and `suffix`.
+    fn record(&mut self, schema: &Schema, stem: &str, suffix: &str) -> Json {
+        let mut full = format!("{stem}{suffix}");
+        for number in 2.. {
+            match self.records.get(&full) {
+                None => break,
+                // A name without a namespace would be looked up in the enclosing one.
+                Some(known) if *known == schema.kind && full.contains('.') => return full.into(),
+                Some(_) => full = format!("{stem}{number}{suffix}"),
+            }
+        }
+        self.records.insert(full.clone(), schema.kind.clone());
+        let mut node = match full.rsplit_once('.') {
+            Some((namespace, name)) => json!({"type": "record", "name": name, "namespace": namespace}),
+            None => json!({"type": "record", "name": full}),
+        };
+        let fields = schema.fields().iter().map(|(name, schema)| {
+            let mut field = json!({"name": identifier(name), "type": self.nullable(schema)});
+            if let Some(default) =
+                if schema.optional { Some(Json::Null) } else { annotations::default(schema) }
+            {
+                field["default"] = default;
+            }
+            field
+        });
+        node["fields"] = fields.collect();
+        node
+    }
+}
+
+/// Reads the schema's text, because the Avro parser drops the annotations of primitive types.
+pub(super) fn describe(registered: &RegisteredSchema, kind: &SqlType) -> Schema {
+    let texts =
+        [&registered.definition.schema].into_iter().chain(registered.references.iter().map(|(_, text)| text));
+    let documents: Vec<Json> = texts.map(|text| text.parse().unwrap_or_default()).collect();
+    let mut named = Named::default();
+    documents.iter().for_each(|document| named.collect(document, ""));
+    named.describe(&documents[0], "", kind, false)
+}
+
+/// Named types by their full names.
+#[derive(Default)]
+struct Named<'a>(HashMap<String, &'a Json>);
+
+/// The full name that a node defines or refers to.
+fn name_of(node: &Json, enclosing: &str) -> Option<String> {
+    let (name, namespace) =
+        (node.as_str().or(node["name"].as_str())?, node["namespace"].as_str().unwrap_or(enclosing));
+    Some(if name.contains('.') || namespace.is_empty() {
+        name.to_owned()
+    } else {
+        format!("{namespace}.{name}")
+    })
+}
+
+fn namespace_of<'a>(name: Option<&'a str>, enclosing: &'a str) -> &'a str {
+    name.map_or(enclosing, |name| name.rsplit_once('.').unwrap_or_default().0)
+}
+
+impl<'a> Named<'a> {
+    fn collect(&mut self, node: &'a Json, enclosing: &str) {
+        let name = name_of(node, enclosing).filter(|_| node.is_object());
+        let fields = node["fields"].as_array().into_iter().flatten().map(|field| &field["type"]);
+        for inner in fields
+            .chain(node.as_array().into_iter().flatten())
+            .chain(node.get("items"))
+            .chain(node.get("values"))
+        {
+            self.collect(inner, namespace_of(name.as_deref(), enclosing));
+        }
+        self.0.extend(name.map(|name| (name, node)));
+    }
+
+    fn describe(&self, node: &Json, enclosing: &str, kind: &SqlType, optional: bool) -> Schema {
+        if let Json::Array(all) = node {
+            let branches: Vec<_> =
+                all.iter().filter(|branch| branch.get("type").unwrap_or(branch) != "null").collect();
+            let optional = branches.len() < all.len();
+            if let [branch] = branches[..] {
+                return self.describe(branch, enclosing, kind, optional);
+            }
+            let branch = |child: Child<'_>, kind: &SqlType| {
+                let branch =
+                    if let Child::Field(index, _) = child { branches.get(index).copied() } else { None };
+                self.describe(branch.unwrap_or(&Json::Null), enclosing, kind, true)
+            };
+            return Schema { optional, ..schema_for(kind, &branch).named(format!("{NAMESPACE}.Union")) };
+        }
+        let name = name_of(node, enclosing).filter(|name| self.0.contains_key(name));
+        let (node, namespace) =
+            (name.as_ref().map_or(node, |name| self.0[name]), namespace_of(name.as_deref(), enclosing));
+        let mut schema = schema_for(kind, &|child, kind| {
+            let inner = |node| self.describe(node, namespace, kind, false);
+            let entry = name_of(&node["items"], namespace).and_then(|name| self.0.get(&name));
+            match (child, entry) {
+                (Child::Item, _) => inner(&node["items"]),
+                (Child::Key, None) => Schema::string(),
+                (Child::Value, None) => inner(&node["values"]),
+                (Child::Key, Some(entry)) => inner(&entry["fields"][0]["type"]),
+                (Child::Value, Some(entry)) => inner(&entry["fields"][1]["type"]),
+                (Child::Field(index, _), _) => annotations::with_default(
+                    inner(&node["fields"][index]["type"]),
+                    &node["fields"][index]["default"],
+                ),
+            }
+        });
+        schema.optional = optional || node.is_null();
+        schema.name = schema.name.or(name.filter(|name| !name.starts_with(NAMESPACE)));
+        if node.get("type").unwrap_or(node) == "float" {
+            schema.kind = Kind::Float32;
+        }
+        annotations::read(schema, "connect.name", node)
+    }
+}

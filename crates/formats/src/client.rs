@@ -1,0 +1,199 @@
+//! A client of any schema registry that has Confluent's REST API.
+
+mod transport;
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use registry::{Definition, Schema};
+use serde_json::{Value as Json, json};
+use service::http::{Method, encode_segment};
+
+use crate::codec::prepared::Prepared;
+use crate::{Error, Result};
+use transport::Transport;
+
+const REFERENCES_MAX: usize = 500;
+
+/// A schema from the registry, parsed.
+#[non_exhaustive]
+pub struct RegisteredSchema {
+    /// Its id.
+    pub id: i32,
+    /// Its text.
+    pub definition: Definition,
+    /// The names and texts of all schemas that it references, dependencies first.
+    pub references: Vec<(String, String)>,
+    #[doc(hidden)]
+    pub codec: Prepared,
+}
+
+/// Which schema a serializer writes with.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub enum SchemaChoice {
+    /// This one, registered if necessary (`auto.register.schemas=true`).
+    Register(Definition),
+    /// This one, which the subject must already have.
+    Lookup(Definition),
+    /// The subject's latest version (`use.latest.version`).
+    Latest,
+    /// The one with this id (`use.schema.id`).
+    Id(i32),
+}
+
+/// A blocking client that caches schemas by id. It can be called on any thread, also inside a Tokio runtime.
+#[derive(Clone)]
+pub struct RegistryClient {
+    transport: Transport,
+    by_id: Arc<Mutex<HashMap<i32, Arc<RegisteredSchema>>>>,
+    normalize: bool,
+}
+
+impl std::fmt::Debug for RegistryClient {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("RegistryClient").finish_non_exhaustive()
+    }
+}
+
+impl RegistryClient {
+    /// The settings that [`Self::from_properties`] reads.
+    pub const SETTINGS: [&str; 6] = [
+        "url",
+        "basic.auth.credentials.source",
+        "basic.auth.user.info",
+        "bearer.auth.credentials.source",
+        "bearer.auth.token",
+        "normalize.schemas",
+    ];
+
+    /// A client of these comma-separated URLs, which are tried in turn.
+    ///
+    /// # Errors
+    /// An invalid URL.
+    pub fn new(urls: &str) -> Result<Self> {
+        Self::from_properties(&[("url".to_owned(), urls.to_owned())].into())
+    }
+
+    /// Reads [`Self::SETTINGS`], each with or without the prefix `schema.registry.`.
+    ///
+    /// # Errors
+    /// An invalid URL, or an unsupported way to authenticate.
+    pub fn from_properties(properties: &BTreeMap<String, String>) -> Result<Self> {
+        if let Some((name, _)) = properties
+            .iter()
+            .find(|(name, value)| name.starts_with("schema.registry.ssl.") && !value.is_empty())
+        {
+            return Err(format!("{name} is not supported: name the registry's CA in SSL_CERT_FILE").into());
+        }
+        let get = |name: &str| {
+            properties
+                .get(&format!("schema.registry.{name}"))
+                .or(properties.get(name))
+                .map_or("", |value| value.trim())
+        };
+        Ok(Self {
+            transport: Transport::new(&get)?,
+            by_id: Arc::default(),
+            normalize: get("normalize.schemas").eq_ignore_ascii_case("true"),
+        })
+    }
+
+    /// Sets how long a request is retried while the registry is unavailable; 5 seconds by default.
+    pub fn retry_for(mut self, duration: Duration) -> Self {
+        self.transport.retry_for = duration;
+        self
+    }
+
+    /// Returns the schema with this id.
+    ///
+    /// # Errors
+    /// An unknown id, or an unavailable registry.
+    pub fn schema(&self, id: i32) -> Result<Arc<RegisteredSchema>> {
+        let cache = || self.by_id.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(known) = cache().get(&id) {
+            return Ok(known.clone());
+        }
+        let (definition, mut references) = (self.definition(&format!("/schemas/ids/{id}"))?, Vec::new());
+        self.fetch_references(&definition, &mut Vec::new(), &mut references)?;
+        let parsed = Schema::parse(definition.kind, &definition.schema, &references)
+            .map_err(|error| format!("schema id {id}: {error}"))?;
+        let schema =
+            Arc::new(RegisteredSchema { id, definition, references, codec: Prepared::new(Arc::new(parsed)) });
+        cache().insert(id, schema.clone());
+        Ok(schema)
+    }
+
+    /// Returns the schema to write a subject's records with.
+    ///
+    /// # Errors
+    /// A missing or incompatible schema, or an unavailable registry.
+    pub fn resolve(&self, subject: &str, choice: &SchemaChoice) -> Result<Arc<RegisteredSchema>> {
+        let (path, normalize) = (
+            format!("/subjects/{}", encode_segment(subject)),
+            if self.normalize { "?normalize=true" } else { "" },
+        );
+        let response = match choice {
+            SchemaChoice::Id(id) => return self.schema(*id),
+            SchemaChoice::Latest => {
+                self.transport.request(Method::GET, &format!("{path}/versions/latest"), None)
+            }
+            SchemaChoice::Lookup(definition) => {
+                self.transport.request(Method::POST, &format!("{path}{normalize}"), Some(json!(definition)))
+            }
+            SchemaChoice::Register(definition) => self.transport.request(
+                Method::POST,
+                &format!("{path}/versions{normalize}"),
+                Some(json!(definition)),
+            ),
+        };
+        self.schema(parse(response?["id"].clone())?)
+    }
+
+    /// Soft-deletes a subject if it exists.
+    ///
+    /// # Errors
+    /// A read-only or referenced subject, or an unavailable registry.
+    pub fn delete_subject(&self, subject: &str) -> Result<()> {
+        match self.transport.request(Method::DELETE, &format!("/subjects/{}", encode_segment(subject)), None)
+        {
+            Ok(_) | Err(Error::NotFound(_)) => Ok(()),
+            Err(error) => Err(error),
+        }
+    }
+
+    fn definition(&self, path: &str) -> Result<Definition> {
+        parse(self.transport.request(Method::GET, path, None)?)
+    }
+
+    fn fetch_references(
+        &self,
+        definition: &Definition,
+        seen: &mut Vec<String>,
+        texts: &mut Vec<(String, String)>,
+    ) -> Result<()> {
+        for reference in &definition.references {
+            if seen.contains(&reference.name) {
+                continue;
+            }
+            if seen.len() == REFERENCES_MAX {
+                return Err(format!("the schema has more than {REFERENCES_MAX} references").into());
+            }
+            seen.push(reference.name.clone());
+            let inner = self.definition(&format!(
+                "/subjects/{}/versions/{}?deleted=true",
+                encode_segment(&reference.subject),
+                reference.version
+            ))?;
+            self.fetch_references(&inner, seen, texts)?;
+            texts.push((reference.name.clone(), inner.schema));
+        }
+        Ok(())
+    }
+}
+
+fn parse<T: serde::de::DeserializeOwned>(response: Json) -> Result<T> {
+    serde_json::from_value(response)
+        .map_err(|error| Error::Unavailable(format!("unexpected response: {error}")))
+}

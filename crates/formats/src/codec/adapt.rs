@@ -1,0 +1,151 @@
+//! Converts between the type of a schema and the type that a reader or writer has.
+
+use crate::data::cast::cast;
+use crate::data::types::{Field, SqlType};
+use crate::data::value::Value;
+
+/// The names of BIGINT types that hold a time.
+pub(super) const MICROS: &str = "microseconds";
+pub(super) const NANOS: &str = "nanoseconds";
+
+fn units_per_milli(kind: &SqlType) -> Option<i64> {
+    match kind {
+        SqlType::Named(name) if name == MICROS => Some(1000),
+        SqlType::Named(name) if name == NANOS => Some(1_000_000),
+        _ => None,
+    }
+}
+
+pub(super) fn to_float(number: f64) -> Result<f32, String> {
+    Some(number as f32)
+        .filter(|float| float.is_finite() == number.is_finite())
+        .ok_or_else(|| format!("{number:e} is out of range for float"))
+}
+
+/// The type without its recursive fields.
+pub fn expressible(kind: &SqlType) -> Option<SqlType> {
+    Some(match kind {
+        SqlType::Named(_) => units_per_milli(kind).map(|_| SqlType::Bigint)?,
+        SqlType::Array(item) => SqlType::array(expressible(item)?),
+        SqlType::Map(key, value) => SqlType::map(expressible(key)?, expressible(value)?),
+        SqlType::Struct(fields) => {
+            let kept: Vec<_> = fields
+                .iter()
+                .filter_map(|field| Some(Field { name: field.name.clone(), kind: expressible(&field.kind)? }))
+                .collect();
+            if kept.is_empty() && !fields.is_empty() {
+                return None;
+            }
+            SqlType::Struct(kept.into())
+        }
+        other => other.clone(),
+    })
+}
+
+/// Whether every value of type `ours` can be written as `theirs` without losing a field or a fraction.
+pub fn fits(ours: &SqlType, theirs: &SqlType) -> bool {
+    use SqlType::{Array, Bigint, Date, Decimal, Double, Integer, Map, Struct, Time, Timestamp};
+    match (ours, theirs) {
+        (Struct(ours), Struct(theirs)) => ours.iter().all(|one| {
+            theirs
+                .iter()
+                .any(|other| one.name.eq_ignore_ascii_case(&other.name) && fits(&one.kind, &other.kind))
+        }),
+        (Array(ours), Array(theirs)) | (Map(_, ours), Map(_, theirs)) => fits(ours, theirs),
+        (Decimal { scale: ours, .. }, Decimal { scale: theirs, .. }) => ours <= theirs,
+        (Integer | Timestamp, Bigint)
+        | (Bigint | Date | Time, Integer)
+        | (Bigint, Timestamp)
+        | (Integer, Double | Date | Time) => true,
+        _ => ours == theirs,
+    }
+}
+
+/// What a column's value is in the type of the schema, or the other way round. Fields meet by name, whatever its case.
+pub fn adapt(value: &Value, from: &SqlType, to: &SqlType) -> Result<Value, String> {
+    if from == to || value.is_null() {
+        return Ok(value.clone());
+    }
+    if let (Some(units), Value::Bigint(time)) = (units_per_milli(from), value) {
+        return match to {
+            SqlType::Timestamp => Ok(Value::Timestamp(time.div_euclid(units))),
+            SqlType::Time => Ok(Value::Time((time / units).rem_euclid(86_400_000) as i32)),
+            _ => adapt(value, &SqlType::Bigint, to),
+        };
+    }
+    if let Some(units) = units_per_milli(to) {
+        return match from {
+            SqlType::Timestamp | SqlType::Time => value
+                .as_i64()
+                .and_then(|millis| millis.checked_mul(units))
+                .map(Value::Bigint)
+                .ok_or_else(|| format!("the time is out of range for {to}")),
+            _ => adapt(value, from, &SqlType::Bigint),
+        };
+    }
+    match (value, from, to) {
+        (Value::Struct(values), SqlType::Struct(own), SqlType::Struct(wanted)) => {
+            let field = |wanted: &Field| {
+                let exact = own.iter().position(|own| own.name == wanted.name);
+                let found =
+                    exact.or_else(|| own.iter().position(|own| own.name.eq_ignore_ascii_case(&wanted.name)));
+                found.map_or(Ok(Value::Null), |place| adapt(&values[place], &own[place].kind, &wanted.kind))
+            };
+            wanted.iter().map(field).collect::<Result<Vec<_>, _>>().map(|all| Value::Struct(all.into()))
+        }
+        (Value::Array(items), SqlType::Array(from), SqlType::Array(to)) => {
+            let items = items.iter().map(|item| adapt(item, from, to));
+            items.collect::<Result<Vec<_>, _>>().map(|all| Value::Array(all.into()))
+        }
+        (Value::Map(entries), SqlType::Map(k1, v1), SqlType::Map(k2, v2)) => {
+            let entry = |(key, value): &(Value, Value)| Ok((adapt(key, k1, k2)?, adapt(value, v1, v2)?));
+            entries.iter().map(entry).collect::<Result<Vec<_>, String>>().map(|all| Value::Map(all.into()))
+        }
+        (_, SqlType::Named(name), _) | (_, _, SqlType::Named(name)) => {
+            Err(format!("{name} has no type in SQL"))
+        }
+        (Value::Bigint(number), _, SqlType::Integer) => i32::try_from(*number)
+            .map(Value::Integer)
+            .map_err(|_| format!("{number} is out of range for INTEGER")),
+        (Value::Integer(number), _, SqlType::Date) => Ok(Value::Date(*number)),
+        (Value::Integer(number), _, SqlType::Time) => Ok(Value::Time(*number)),
+        (Value::Bigint(number), _, SqlType::Timestamp) => Ok(Value::Timestamp(*number)),
+        (Value::Timestamp(number), _, SqlType::Bigint) => Ok(Value::Bigint(*number)),
+        (Value::Date(number) | Value::Time(number), _, SqlType::Integer) => Ok(Value::Integer(*number)),
+        _ => cast(from, to).ok_or_else(|| format!("{from} cannot be read as {to}"))?(value),
+    }
+}
+
+/// `ours` with the field names of `theirs`.
+pub fn spelled_as(ours: &SqlType, theirs: &SqlType) -> SqlType {
+    match (ours, theirs) {
+        _ if ours == theirs => ours.clone(),
+        (SqlType::Struct(ours), SqlType::Struct(theirs)) => SqlType::Struct(
+            ours.iter()
+                .map(|one| {
+                    let other = theirs
+                        .iter()
+                        .filter(|other| other.name.eq_ignore_ascii_case(&one.name))
+                        .max_by_key(|other| other.name == one.name)
+                        .unwrap_or(one);
+                    Field { name: other.name.clone(), kind: spelled_as(&one.kind, &other.kind) }
+                })
+                .collect(),
+        ),
+        (SqlType::Array(ours), SqlType::Array(theirs)) => SqlType::array(spelled_as(ours, theirs)),
+        (SqlType::Map(key, ours), SqlType::Map(_, theirs)) => {
+            SqlType::map((**key).clone(), spelled_as(ours, theirs))
+        }
+        _ => ours.clone(),
+    }
+}
+
+/// Refuses a type with a recursive field, for readers that must not omit it.
+pub fn check_finite(kind: &SqlType) -> Result<(), String> {
+    match kind {
+        SqlType::Named(name) => Err(format!("{name} is not supported")),
+        SqlType::Array(inner) | SqlType::Map(_, inner) => check_finite(inner),
+        SqlType::Struct(fields) => fields.iter().try_for_each(|field| check_finite(&field.kind)),
+        _ => Ok(()),
+    }
+}

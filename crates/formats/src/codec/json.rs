@@ -1,0 +1,232 @@
+//! Typed values as JSON text.
+//!
+//! Numbers that must be exact go by their digits and never through a floating-point number.
+
+use std::borrow::Cow;
+use std::fmt::Write as _;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use serde::Deserializer as _;
+use serde::de::{MapAccess, Visitor};
+use serde_json::value::RawValue;
+
+use crate::data::cast::{self, fitted, show_double};
+use crate::data::decimal::Decimal;
+use crate::data::types::{Field, SqlType};
+use crate::data::value::Value;
+
+/// The fields of an object, each as its text.
+struct Object<'a>(Vec<(Cow<'a, str>, &'a RawValue)>);
+
+/// It is copied only when it has escapes.
+#[derive(serde::Deserialize)]
+struct Text<'a>(#[serde(borrow)] Cow<'a, str>);
+
+struct Fields;
+
+impl<'de> Visitor<'de> for Fields {
+    type Value = Object<'de>;
+
+    fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("a JSON object")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Object<'de>, A::Error> {
+        let mut fields = Vec::new();
+        while let Some((Text(name), value)) = map.next_entry::<Text<'de>, &'de RawValue>()? {
+            fields.push((name, value));
+        }
+        Ok(Object(fields))
+    }
+}
+
+fn object(text: &str) -> Result<Object<'_>, String> {
+    let mut deserializer = serde_json::Deserializer::from_str(text);
+    let object = deserializer.deserialize_map(Fields).map_err(|error| error.to_string())?;
+    deserializer.end().map_err(|error| error.to_string())?;
+    Ok(object)
+}
+
+/// Names are compared exactly first, then whatever their case.
+pub fn read_fields(text: &str, columns: &[Field]) -> Result<Vec<Value>, String> {
+    let Object(fields) = object(text)?;
+    let mut values = vec![Value::Null; columns.len()];
+    for (place, column) in columns.iter().enumerate() {
+        let exact = fields.iter().rfind(|(name, _)| *name == column.name);
+        let found =
+            exact.or_else(|| fields.iter().rfind(|(name, _)| name.eq_ignore_ascii_case(&column.name)));
+        if let Some((_, raw)) = found {
+            let wrong = |error| format!("the field {}: {error}", column.name);
+            values[place] = read_value(raw.get(), &column.kind).map_err(wrong)?;
+        }
+    }
+    Ok(values)
+}
+
+/// A value without its quotes, if it has some.
+fn plain(raw: &str) -> Result<Cow<'_, str>, String> {
+    if !raw.starts_with('"') {
+        return Ok(raw.into());
+    }
+    serde_json::from_str(raw).map(|Text(text)| text).map_err(|error| error.to_string())
+}
+
+/// A value of this type from its text.
+pub fn read_value(raw: &str, kind: &SqlType) -> Result<Value, String> {
+    let raw = raw.trim();
+    if raw == "null" {
+        return Ok(Value::Null);
+    }
+    let wrong = || format!("{raw} is no {}", kind.base());
+    match kind {
+        SqlType::String => {
+            if raw.starts_with('"') {
+                return plain(raw).map(Value::text);
+            }
+            // What is no text is shown as it would be written without blanks.
+            let value: serde_json::Value = serde_json::from_str(raw).map_err(|error| error.to_string())?;
+            Ok(Value::text(if value.is_number() { raw.to_owned() } else { value.to_string() }))
+        }
+        SqlType::Boolean => match plain(raw)?.to_lowercase().as_str() {
+            "true" => Ok(Value::Boolean(true)),
+            "false" => Ok(Value::Boolean(false)),
+            _ => Err(wrong()),
+        },
+        SqlType::Integer => whole(&plain(raw)?)
+            .and_then(|number| number.try_into().ok())
+            .map(Value::Integer)
+            .ok_or_else(wrong),
+        SqlType::Bigint => whole(&plain(raw)?).map(Value::Bigint).ok_or_else(wrong),
+        SqlType::Date => match whole(&plain(raw)?) {
+            Some(days) => Ok(Value::Date(days as i32)),
+            None => cast::parse(&plain(raw)?, kind),
+        },
+        SqlType::Time => match whole(&plain(raw)?) {
+            Some(millis) => Ok(Value::Time(millis as i32)),
+            None => cast::parse(&plain(raw)?, kind),
+        },
+        SqlType::Timestamp => match whole(&plain(raw)?) {
+            Some(millis) => Ok(Value::Timestamp(millis)),
+            None => cast::parse(&plain(raw)?, kind),
+        },
+        SqlType::Double => cast::double(plain(raw)?.trim()).map(Value::Double).ok_or_else(wrong),
+        SqlType::Decimal { precision, scale } => {
+            let number: Decimal = plain(raw)?.trim().parse()?;
+            fitted(&number, *precision, *scale)
+        }
+        SqlType::Bytes => BASE64
+            .decode(&*plain(raw)?)
+            .map(|bytes| Value::Bytes(bytes.into()))
+            .map_err(|error| error.to_string()),
+        SqlType::Array(item) => {
+            let items: Vec<&RawValue> = serde_json::from_str(raw).map_err(|_| wrong())?;
+            items
+                .into_iter()
+                .map(|one| read_value(one.get(), item))
+                .collect::<Result<Vec<_>, _>>()
+                .map(|all| Value::Array(all.into()))
+        }
+        SqlType::Map(key, value) => {
+            let Object(fields) = object(raw).map_err(|_| wrong())?;
+            let entry = |(name, one): (Cow<'_, str>, &RawValue)| {
+                let key = if **key == SqlType::String { Value::text(name) } else { cast::parse(&name, key)? };
+                Ok((key, read_value(one.get(), value)?))
+            };
+            fields
+                .into_iter()
+                .map(entry)
+                .collect::<Result<Vec<_>, String>>()
+                .map(|all| Value::Map(all.into()))
+        }
+        SqlType::Struct(fields) => read_fields(raw, fields).map(|values| Value::Struct(values.into())),
+        SqlType::Named(_) => Err(wrong()),
+    }
+}
+
+/// What stands behind the point is cut off.
+fn whole(text: &str) -> Option<i64> {
+    let text = text.trim();
+    text.parse().ok().or_else(|| {
+        let number =
+            text.starts_with(|c: char| c.is_ascii_digit() || c == '-').then(|| text.parse::<f64>().ok());
+        number.flatten().filter(|number| number.abs() < i64::MAX as f64).map(|number| number as i64)
+    })
+}
+
+fn write_text(out: &mut String, text: &str) {
+    out.push_str(&serde_json::to_string(text).expect("text is JSON"));
+}
+
+pub fn write_fields(out: &mut String, fields: &[Field], values: &[Value], readable: bool) {
+    out.push('{');
+    for (place, (field, value)) in fields.iter().zip(values).enumerate() {
+        if place > 0 {
+            out.push(',');
+        }
+        write_text(out, &field.name);
+        out.push(':');
+        write_value(out, value, &field.kind, readable);
+    }
+    out.push('}');
+}
+
+/// `readable` has dates as text instead of numbers.
+pub fn write_value(out: &mut String, value: &Value, kind: &SqlType, readable: bool) {
+    let written = match value {
+        Value::Null => out.write_str("null"),
+        Value::Boolean(truth) => write!(out, "{truth}"),
+        Value::Integer(number) => write!(out, "{number}"),
+        Value::Bigint(number) => write!(out, "{number}"),
+        Value::Double(number) if !number.is_finite() => write!(out, "\"{}\"", show_double(*number)),
+        Value::Double(number) => out.write_str(&show_double(*number)),
+        Value::Decimal(number) => write!(out, "{number}"),
+        Value::Date(_) | Value::Time(_) | Value::Timestamp(_) if readable => {
+            write!(out, "\"{}\"", cast::display(value))
+        }
+        Value::Date(number) | Value::Time(number) => write!(out, "{number}"),
+        Value::Timestamp(number) => write!(out, "{number}"),
+        Value::String(text) => {
+            write_text(out, text);
+            Ok(())
+        }
+        Value::Bytes(bytes) => write!(out, "\"{}\"", BASE64.encode(bytes)),
+        Value::Array(items) => {
+            let SqlType::Array(item) = kind else { return out.push_str("null") };
+            out.push('[');
+            for (place, one) in items.iter().enumerate() {
+                if place > 0 {
+                    out.push(',');
+                }
+                write_value(out, one, item, readable);
+            }
+            out.write_str("]")
+        }
+        Value::Map(entries) => {
+            let SqlType::Map(_, inner) = kind else { return out.push_str("null") };
+            out.push('{');
+            for (place, (key, one)) in entries.iter().enumerate() {
+                if place > 0 {
+                    out.push(',');
+                }
+                write_text(out, &cast::display(key));
+                out.push(':');
+                write_value(out, one, inner, readable);
+            }
+            out.write_str("}")
+        }
+        Value::Struct(values) => {
+            let SqlType::Struct(fields) = kind else { return out.push_str("null") };
+            write_fields(out, fields, values, readable);
+            Ok(())
+        }
+    };
+    written.expect("a string takes everything");
+}
+
+/// A value as JSON.
+pub fn to_json(value: &Value, kind: &SqlType) -> serde_json::Value {
+    let mut text = String::new();
+    write_value(&mut text, value, kind, false);
+    serde_json::from_str(&text).expect("what was written is JSON")
+}

@@ -1,0 +1,133 @@
+//! The schema registry's wire format.
+//!
+//! ```text
+//! 0 | schema id i32 | [message indexes, Protobuf only] | data
+//! ```
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use bytes::{Buf, BufMut, Bytes};
+use registry::Schema;
+
+use super::adapt::{adapt, expressible, spelled_as};
+use super::{avro, json, json_schema, protobuf};
+use crate::data::types::SqlType;
+use crate::data::value::Value;
+
+/// Consumes the prefix of a record and returns its schema id.
+pub fn take_id(bytes: &mut Bytes) -> Result<i32, String> {
+    if bytes.len() < 5 || bytes.get_u8() != 0 {
+        return Err("Unknown magic byte: the data does not begin with a schema id".to_owned());
+    }
+    Ok(bytes.get_i32())
+}
+
+pub(crate) fn prefix(id: i32) -> Vec<u8> {
+    let mut out = Vec::with_capacity(128);
+    out.put_u8(0);
+    out.put_i32(id);
+    out
+}
+
+/// The columns that a schema gives: its type without the fields that SQL cannot express. `name` chooses one of several messages.
+pub fn infer(schema: &Arc<Schema>, name: Option<&str>) -> Result<SqlType, String> {
+    let kind = match &**schema {
+        Schema::Json(schema, named) => json_schema::infer(schema, named)?,
+        Schema::Protobuf(file) => protobuf::infer(&protobuf::message(file, name)?)?,
+        Schema::Avro(..) => Prepared::new(schema.clone()).kind(None)?,
+    };
+    expressible(&kind).ok_or_else(|| format!("{kind} has no type in SQL"))
+}
+
+/// A schema with what is derived from it once instead of for each record.
+pub struct Prepared {
+    pub schema: Arc<Schema>,
+    pub(crate) names: avro::Names,
+    with_units: std::sync::OnceLock<Result<SqlType, String>>,
+    /// By Protobuf message name; Avro has one entry.
+    kinds: Mutex<HashMap<String, Result<SqlType, String>>>,
+}
+
+impl Prepared {
+    pub fn new(schema: Arc<Schema>) -> Self {
+        let names = match &*schema {
+            Schema::Avro(own, referenced) => {
+                referenced.iter().chain([&**own]).flat_map(avro::names).collect()
+            }
+            _ => avro::Names::new(),
+        };
+        Self { schema, names, with_units: Default::default(), kinds: Mutex::default() }
+    }
+
+    fn with_units(&self, schema: &apache_avro::Schema) -> Result<SqlType, String> {
+        self.with_units.get_or_init(|| avro::infer_with_units(schema, &self.names)).clone()
+    }
+
+    pub fn kind(&self, message: Option<&prost_reflect::MessageDescriptor>) -> Result<SqlType, String> {
+        let name = message.map_or("", |message| message.full_name());
+        let mut kinds = self.kinds.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(known) = kinds.get(name) {
+            return known.clone();
+        }
+        let kind = match (&*self.schema, message) {
+            (_, Some(message)) => protobuf::infer(message),
+            (Schema::Avro(schema, _), _) => avro::infer(schema, &self.names),
+            _ => infer(&self.schema, None),
+        };
+        kinds.entry(name.to_owned()).or_insert(kind).clone()
+    }
+
+    /// Decodes what follows the schema id into a value and its type. JSON is read as `wanted`, by default as its schema says.
+    pub fn read(&self, mut bytes: Bytes, wanted: Option<&SqlType>) -> Result<(Value, SqlType), String> {
+        match &*self.schema {
+            Schema::Avro(schema, _) => Ok((
+                avro::read(&mut bytes, schema, &self.names)?,
+                if wanted.is_some() { self.with_units(schema) } else { self.kind(None) }?,
+            )),
+            Schema::Protobuf(file) => {
+                let message = protobuf::take_indexes(&mut bytes, file)?;
+                Ok((protobuf::read(bytes, &message)?, self.kind(Some(&message))?))
+            }
+            Schema::Json(..) => {
+                let kind = wanted.cloned().map_or_else(|| self.kind(None), Ok)?;
+                Ok((
+                    json::read_value(std::str::from_utf8(&bytes).map_err(|error| error.to_string())?, &kind)?,
+                    kind,
+                ))
+            }
+        }
+    }
+
+    /// The message of a Protobuf record, from what follows its schema id.
+    pub fn message(&self, bytes: &mut Bytes) -> Result<Option<prost_reflect::MessageDescriptor>, String> {
+        match &*self.schema {
+            Schema::Protobuf(file) => protobuf::take_indexes(bytes, file).map(Some),
+            _ => Ok(None),
+        }
+    }
+
+    /// Encodes a whole record. `name` chooses one of several Protobuf messages.
+    pub fn write(&self, id: i32, name: Option<&str>, value: &Value, kind: &SqlType) -> Result<Bytes, String> {
+        let mut out = prefix(id);
+        match &*self.schema {
+            Schema::Avro(schema, _) => {
+                avro::write(&mut out, &adapt(value, kind, &self.with_units(schema)?)?, schema, &self.names)?
+            }
+            Schema::Protobuf(file) => {
+                let message = protobuf::message(file, name)?;
+                protobuf::put_indexes(&mut out, file, &message);
+                protobuf::write(&mut out, &adapt(value, kind, &self.kind(Some(&message))?)?, &message)?;
+            }
+            Schema::Json(..) => {
+                let mut text = String::new();
+                // The schema decides the letter case of names.
+                let spelled =
+                    self.kind(None).map_or_else(|_| kind.clone(), |theirs| spelled_as(kind, &theirs));
+                json::write_value(&mut text, value, &spelled, false);
+                out.put_slice(text.as_bytes());
+            }
+        }
+        Ok(out.into())
+    }
+}

@@ -1,0 +1,8 @@
+//! Positional values and their types, which the codecs read and write.
+
+pub mod cast;
+pub mod decimal;
+pub mod time;
+pub mod types;
+pub mod value;
+pub mod zone;

@@ -1,0 +1,102 @@
+//! Serializes an application's own types with registered schemas.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use bytes::Bytes;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::Value as Json;
+
+use crate::codec::json;
+use crate::codec::prepared::{infer, take_id};
+use crate::data::types::SqlType;
+use crate::{Kind, RegisteredSchema, RegistryClient, Result, SchemaChoice};
+
+/// A serde for Avro, Protobuf and JSON Schema, for producers, consumers and Streams.
+///
+/// A type maps to a schema by its JSON form: fields by name, `Option` for null, dates and times as numbers, bytes as Base64.
+/// Recursive Avro and Protobuf types are not supported.
+pub struct SchemaSerde {
+    client: RegistryClient,
+    choice: SchemaChoice,
+    suffix: &'static str,
+    by_topic: Mutex<HashMap<String, (Arc<RegisteredSchema>, SqlType)>>,
+}
+
+impl SchemaSerde {
+    /// A serde for the subjects `TOPIC-value`. It reads any schema, and writes the chosen one.
+    pub fn values(client: RegistryClient, choice: SchemaChoice) -> Self {
+        Self { client, choice, suffix: "value", by_topic: Mutex::default() }
+    }
+
+    /// A serde for the subjects `TOPIC-key`.
+    pub fn keys(client: RegistryClient, choice: SchemaChoice) -> Self {
+        Self { suffix: "key", ..Self::values(client, choice) }
+    }
+
+    /// Serializes a value for a topic.
+    ///
+    /// # Errors
+    /// A value that does not fit the schema, or an error of the registry.
+    pub fn encode<T: Serialize>(&self, topic: &str, value: &T) -> Result<Bytes> {
+        self.encode_json(topic, &serde_json::to_value(value).map_err(|error| error.to_string())?)
+    }
+
+    /// Deserializes a record with the schema that wrote it.
+    ///
+    /// # Errors
+    /// A record that is invalid or does not fit `T`, or an error of the registry.
+    pub fn decode<T: DeserializeOwned>(&self, bytes: &Bytes) -> Result<T> {
+        Ok(serde_json::from_str(&self.decode_json(bytes.clone())?).map_err(|error| error.to_string())?)
+    }
+
+    fn encode_json(&self, topic: &str, value: &Json) -> Result<Bytes> {
+        let (schema, kind) = self.writer(topic)?;
+        if schema.definition.kind == Kind::Json {
+            return crate::text::encode(&schema, &value.to_string());
+        }
+        check_lossless(value, &kind)?;
+        Ok(schema.codec.write(schema.id, None, &json::read_value(&value.to_string(), &kind)?, &kind)?)
+    }
+
+    fn writer(&self, topic: &str) -> Result<(Arc<RegisteredSchema>, SqlType)> {
+        let mut by_topic = self.by_topic.lock().unwrap_or_else(PoisonError::into_inner);
+        if !by_topic.contains_key(topic) {
+            let schema = self.client.resolve(&format!("{topic}-{}", self.suffix), &self.choice)?;
+            by_topic.insert(topic.to_owned(), (schema.clone(), infer(&schema.codec.schema, None)?));
+        }
+        Ok(by_topic[topic].clone())
+    }
+
+    fn decode_json(&self, mut bytes: Bytes) -> Result<String> {
+        let schema = self.client.schema(take_id(&mut bytes)?)?;
+        if schema.definition.kind == Kind::Json {
+            return crate::text::decode(&schema, bytes);
+        }
+        let ((value, kind), mut text) = (schema.codec.read(bytes, None)?, String::new());
+        crate::codec::adapt::check_finite(&kind)?;
+        json::write_value(&mut text, &value, &kind, false);
+        Ok(text)
+    }
+}
+
+/// Refuses a field or a fraction that the schema would drop.
+fn check_lossless(value: &Json, kind: &SqlType) -> Result<(), String> {
+    match (value, kind) {
+        (Json::Object(values), SqlType::Struct(fields)) => values.iter().try_for_each(|(name, value)| {
+            let field = fields.iter().find(|field| field.name.eq_ignore_ascii_case(name));
+            check_lossless(value, &field.ok_or_else(|| format!("the schema has no field {name}"))?.kind)
+        }),
+        (Json::Object(values), SqlType::Map(_, inner)) => {
+            values.values().try_for_each(|value| check_lossless(value, inner))
+        }
+        (Json::Array(values), SqlType::Array(inner)) => {
+            values.iter().try_for_each(|value| check_lossless(value, inner))
+        }
+        (Json::Number(number), SqlType::Integer | SqlType::Bigint) if !number.is_i64() => {
+            Err(format!("{number} does not fit {kind}"))
+        }
+        _ => Ok(()),
+    }
+}

@@ -1,0 +1,62 @@
+//! Records in the JSON encoding that their own format defines, for the console tools.
+
+use bytes::Bytes;
+use prost_reflect::DynamicMessage;
+use prost_reflect::prost::Message as _;
+use registry::Schema;
+use serde_json::Value as Json;
+
+use crate::codec::prepared::prefix;
+use crate::codec::{avro, avro_json, json, protobuf};
+use crate::{RegisteredSchema, Result};
+
+/// Returns a whole record. Of a JSON schema, only the types and the top-level `required` are checked.
+pub fn encode(schema: &RegisteredSchema, text: &str) -> Result<Bytes> {
+    let (mut out, codec) = (prefix(schema.id), &schema.codec);
+    let parsed: Json = serde_json::from_str(text).map_err(|error| format!("invalid JSON: {error}"))?;
+    match &*codec.schema {
+        Schema::Avro(schema, _) => {
+            avro::write(&mut out, &avro_json::parse(&parsed, schema, &codec.names)?, schema, &codec.names)?
+        }
+        Schema::Protobuf(file) => {
+            let message = protobuf::message(file, None)?;
+            protobuf::put_indexes(&mut out, file, &message);
+            out.extend(
+                DynamicMessage::deserialize(message, parsed)
+                    .map_err(|error| error.to_string())?
+                    .encode_to_vec(),
+            );
+        }
+        Schema::Json(root, _) => {
+            json::read_value(text, &codec.kind(None)?)?;
+            if let Some(name) = root["required"]
+                .as_array()
+                .into_iter()
+                .flatten()
+                .filter_map(Json::as_str)
+                .find(|name| parsed.get(name).is_none())
+            {
+                return Err(format!("the required field {name} is missing").into());
+            }
+            out.extend(text.trim().bytes());
+        }
+    }
+    Ok(out.into())
+}
+
+/// Decodes what follows the schema id.
+pub fn decode(schema: &RegisteredSchema, mut bytes: Bytes) -> Result<String> {
+    let codec = &schema.codec;
+    Ok(match &*codec.schema {
+        Schema::Avro(schema, _) => {
+            avro_json::print(&avro::read(&mut bytes, schema, &codec.names)?, schema, &codec.names)?
+                .to_string()
+        }
+        Schema::Protobuf(file) => {
+            let message = DynamicMessage::decode(protobuf::take_indexes(&mut bytes, file)?, bytes)
+                .map_err(|error| error.to_string())?;
+            serde_json::to_string(&message).map_err(|error| error.to_string())?
+        }
+        Schema::Json(..) => String::from_utf8(bytes.into()).map_err(|error| error.to_string())?,
+    })
+}

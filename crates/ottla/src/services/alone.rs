@@ -1,0 +1,120 @@
+//! `ottla registry` and `ottla sql server`: services without a node, for any Kafka cluster. A failed start ends the process.
+
+use std::path::Path;
+
+use base::config::Properties;
+use base::config::node::DATA;
+
+use super::{Context, Kind, registry, sql};
+
+/// Runs `ottla registry [FILE | HOST:PORT] [--listen HOST:PORT] [--set NAME=VALUE]…`.
+///
+/// # Errors
+/// Why it cannot start.
+pub fn registry(arguments: &[String]) -> Result<(), String> {
+    let (properties, _) = parse(arguments, "kafkastore.bootstrap.servers", registry::KIND.port)?;
+    run(vec![(&registry::KIND, properties)])
+}
+
+/// Runs `ottla sql server`, with a registry of its own unless `ksql.schema.registry.url` names another.
+///
+/// # Errors
+/// Why it cannot start.
+pub fn sql(arguments: &[String]) -> Result<(), String> {
+    let (properties, listen) = parse(arguments, "bootstrap.servers", sql::KIND.port)?;
+
+    let mut services = Vec::new();
+    if listen.is_some() || !properties.contains_key("ksql.schema.registry.url") {
+        let servers = properties
+            .get("bootstrap.servers")
+            .map(|servers| ("kafkastore.bootstrap.servers".to_owned(), servers.clone()));
+        services.push((
+            &registry::KIND,
+            servers.into_iter().chain(listen.map(|address| ("listeners".to_owned(), address))).collect(),
+        ));
+    }
+    services.push((&sql::KIND, properties));
+    run(services)
+}
+
+/// Returns the properties and the value of `--registry`.
+fn parse(
+    arguments: &[String],
+    servers_key: &str,
+    default_port: u16,
+) -> Result<(Properties, Option<String>), String> {
+    let (mut properties, mut overrides, mut registry, mut rest) =
+        (Properties::new(), Vec::new(), None, arguments.iter());
+    while let Some(argument) = rest.next() {
+        let mut address =
+            || rest.next().cloned().ok_or_else(|| format!("{argument} needs an address, HOST:PORT"));
+        match argument.as_str() {
+            "--listen" => overrides.push(("listeners".to_owned(), address()?)),
+            "--registry" if default_port == sql::KIND.port => registry = Some(address()?),
+            "--set" => {
+                let (name, value) =
+                    rest.next().and_then(|pair| pair.split_once('=')).ok_or("--set needs NAME=VALUE")?;
+                overrides.push((name.to_owned(), value.to_owned()));
+            }
+            flag if flag.starts_with('-') => {
+                return Err(format!(
+                    "unknown option {flag}; there are --listen and --set, and --registry for sql server"
+                ));
+            }
+            file if file.ends_with(".properties") || Path::new(file).is_file() => {
+                properties.extend(crate::node::read(Path::new(file))?)
+            }
+            servers => overrides.push((servers_key.to_owned(), servers.to_owned())),
+        }
+    }
+    properties.extend(overrides);
+    if !properties.contains_key("listeners") {
+        service::http::bind(&format!("127.0.0.1:{default_port}"))
+            .map_err(|error| format!("cannot bind 127.0.0.1:{default_port}: {error}"))?;
+    }
+    Ok((properties, registry))
+}
+
+fn run(services: Vec<(&'static Kind, Properties)>) -> Result<(), String> {
+    crate::node::logging::start();
+    let mut context = Context::new("127.0.0.1:9092", DATA, false);
+    let cluster = services
+        .iter()
+        .flat_map(|(_, properties)| properties)
+        .find(|(name, _)| name.ends_with("bootstrap.servers"))
+        .map_or("127.0.0.1:9092", |(_, servers)| servers)
+        .to_owned();
+    let prepared = services
+        .into_iter()
+        .map(|(kind, properties)| context.prepare(kind, properties))
+        .collect::<Result<Vec<_>, _>>()?;
+    let runtime = crate::sql::runtime()?;
+    let result = runtime.block_on(async {
+        let mut running = Vec::new();
+        for (listener, service) in prepared {
+            running.push(
+                service
+                    .start(tokio::net::TcpListener::from_std(listener).map_err(|error| error.to_string())?)
+                    .await?,
+            );
+        }
+        let addresses: String = context
+            .bound
+            .iter()
+            .rev()
+            .map(|(kind, address)| {
+                format!("{} on http://{address}, ", kind.title.replace("Schema", "schema"))
+            })
+            .collect();
+        println!("{addresses}cluster {cluster}");
+        cli::connect::told_to_end().await;
+        for stop in running.into_iter().rev() {
+            tokio::time::timeout(std::time::Duration::from_secs(30), stop)
+                .await
+                .map_err(|_| "the service did not stop in time")?;
+        }
+        Ok(())
+    });
+    runtime.shutdown_background();
+    result
+}

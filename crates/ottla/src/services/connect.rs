@@ -1,0 +1,84 @@
+//! A Connect worker as a service.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use base::config::Properties;
+use client::ClientOptions;
+use connect::standalone::Surroundings;
+use service::http::Access;
+use service::supervisor::{Service, Step};
+
+use super::{Context, Kind};
+use crate::connect::LogLevels;
+
+pub const KIND: Kind = Kind { name: "connect", title: "Kafka Connect", port: 8083, build };
+
+const CONFIG_TOPIC: &str = "_ottla_connect_configs";
+
+/// The defaults of a worker that stores its state in topics.
+const STORAGE: [(&str, &str); 9] = [
+    ("config.storage.topic", CONFIG_TOPIC),
+    ("config.storage.replication.factor", "-1"),
+    ("offset.storage.topic", "_ottla_connect_offsets"),
+    ("offset.storage.partitions", "1"),
+    ("offset.storage.replication.factor", "-1"),
+    ("status.storage.topic", "_ottla_connect_status"),
+    ("status.storage.partitions", "1"),
+    ("status.storage.replication.factor", "-1"),
+    ("consumer.isolation.level", "read_committed"),
+];
+
+struct Connect {
+    client: ClientOptions,
+    data: PathBuf,
+    properties: Properties,
+    access: Access,
+    is_transient: bool,
+}
+
+fn build(context: &Context, mut properties: Properties, access: Access) -> Result<Box<dyn Service>, String> {
+    if let Some(url) = context.url("registry") {
+        properties.entry("schema.registry.url".to_owned()).or_insert(url);
+    }
+    if !context.is_only {
+        properties.entry("group.id".to_owned()).or_insert_with(|| "ottla-connect".to_owned());
+        // In a configured cluster, connectors read files and the environment only if the operator says so.
+        properties.entry("config.providers".to_owned()).or_default();
+    }
+    Ok(Box::new(Connect {
+        client: context.client.clone(),
+        data: context.data.clone(),
+        properties,
+        access,
+        is_transient: context.transient_connectors,
+    }))
+}
+
+impl Service for Connect {
+    fn has_work(&self) -> Step<'_, bool> {
+        let topic = self.properties.get("config.storage.topic").map_or(CONFIG_TOPIC, String::as_str);
+        Box::pin(async {
+            self.properties.contains_key("group.id") || super::topic_exists(&self.client, topic).await
+        })
+    }
+
+    fn start(&self, listener: tokio::net::TcpListener) -> Step<'_, Result<Step<'static, ()>, String>> {
+        Box::pin(async {
+            let mut properties = cli::connect::presets(&self.client.bootstrap_servers.join(","), &self.data)?;
+            if !self.is_transient || self.has_work().await {
+                properties.extend(STORAGE.map(|(name, value)| (name.to_owned(), value.to_owned())));
+            }
+            properties.extend(self.properties.clone());
+            let surroundings = Surroundings {
+                plugins: connectors::PLUGINS,
+                providers: None,
+                levels: Arc::new(LogLevels::default()),
+            };
+            let worker = connect::embedded::start(&properties, surroundings, listener, self.access.clone())
+                .await
+                .map_err(|error| error.to_string())?;
+            Ok(Box::pin(worker.stop()) as Step<'static, ()>)
+        })
+    }
+}

@@ -1,0 +1,64 @@
+//! The schema registry as a service, configured like `schema-registry.properties`.
+
+use base::config::Properties;
+use registry::{Level, Options, SchemaRegistry};
+use service::http::{self, Access};
+use service::supervisor::{Service, Step};
+
+use super::{Context, Kind};
+
+pub const KIND: Kind = Kind { name: "registry", title: "Schema registry", port: 8081, build };
+
+struct Registry {
+    options: Options,
+    level: Option<Level>,
+    access: Access,
+}
+
+fn build(context: &Context, mut properties: Properties, access: Access) -> Result<Box<dyn Service>, String> {
+    let (mut options, mut level) =
+        (Options::new(super::take_client(context, &mut properties, "kafkastore.")?), None);
+    for (name, value) in properties {
+        let invalid = || format!("invalid value {value} for {name}");
+        let restricts = [
+            "authentication.",
+            "ssl.client.auth",
+            "resource.extension",
+            "rest.servlet.",
+            "confluent.schema.registry.auth",
+        ]
+        .iter()
+        .any(|part| name.contains(part));
+        match name.as_str() {
+            "kafkastore.topic" => options.topic = value,
+            "kafkastore.topic.replication.factor" => {
+                options.replication_factor = Some(value.parse().map_err(|_| invalid())?)
+            }
+            "schema.compatibility.level" | "avro.compatibility.level" => {
+                level = Some(serde_json::from_value(value.to_uppercase().into()).map_err(|_| invalid())?)
+            }
+            _ if restricts && !["", "none", "false"].contains(&&*value.to_lowercase()) => {
+                return Err(format!("{name} is not supported and cannot be ignored safely"));
+            }
+            _ => tracing::warn!("the schema registry's setting {name} has no effect"),
+        }
+    }
+    Ok(Box::new(Registry { options, level, access }))
+}
+
+impl Service for Registry {
+    fn has_work(&self) -> Step<'_, bool> {
+        Box::pin(async { false })
+    }
+
+    fn start(&self, listener: tokio::net::TcpListener) -> Step<'_, Result<Step<'static, ()>, String>> {
+        Box::pin(async {
+            let registry = SchemaRegistry::open(self.options.clone()).await.map_err(|error| error.message)?;
+            if let Some(level) = self.level {
+                registry.set_default_level(level);
+            }
+            let server = tokio::spawn(http::serve(listener, registry::router(registry), self.access.clone()));
+            Ok(Box::pin(async move { server.abort() }) as Step<'static, ()>)
+        })
+    }
+}

@@ -1,0 +1,62 @@
+//! The SQL server as a service, configured like `ksql-server.properties`.
+
+use base::config::Properties;
+use service::http::{self, Access};
+use service::supervisor::{Service, Step};
+use sql::{Options, Server};
+
+use super::{Context, Kind};
+
+pub const KIND: Kind = Kind { name: "sql", title: "SQL", port: 8088, build };
+
+struct Sql {
+    options: Options,
+    access: Access,
+    is_only: bool,
+}
+
+fn build(context: &Context, mut properties: Properties, access: Access) -> Result<Box<dyn Service>, String> {
+    let mut options = Options::new(super::take_client(context, &mut properties, "")?);
+    // A log directory may not contain other directories.
+    options.state_dir = format!("{}-sql", context.data.display()).into();
+    let defaults = [
+        ("ksql.streams.auto.offset.reset", Some("earliest".to_owned())),
+        ("ksql.streams.processing.guarantee", context.is_only.then(|| "exactly_once_v2".to_owned())),
+        // After a crash, queries wait this long for their previous group members to expire.
+        ("ksql.streams.session.timeout.ms", context.is_only.then(|| "10000".to_owned())),
+        ("ksql.schema.registry.url", context.url("registry")),
+        ("ksql.connect.url", context.url("connect")),
+    ];
+    for (name, value) in defaults {
+        if let Some(value) =
+            value.filter(|_| !properties.contains_key(name.trim_start_matches("ksql.streams.")))
+        {
+            properties.entry(name.to_owned()).or_insert(value);
+        }
+    }
+    if let Some(id) = properties.get("ksql.service.id") {
+        options.service_id.clone_from(id);
+    }
+    options.properties.extend(properties);
+    options.check().map_err(|error| error.to_string())?;
+    Ok(Box::new(Sql { options, access, is_only: context.is_only }))
+}
+
+impl Service for Sql {
+    fn has_work(&self) -> Step<'_, bool> {
+        Box::pin(async {
+            !self.is_only || super::topic_exists(&self.options.client, &self.options.command_topic()).await
+        })
+    }
+
+    fn start(&self, listener: tokio::net::TcpListener) -> Step<'_, Result<Step<'static, ()>, String>> {
+        Box::pin(async {
+            let server = Server::connect(self.options.clone()).await.map_err(|error| error.to_string())?;
+            let rest = tokio::spawn(http::serve(listener, server.router(), self.access.clone()));
+            Ok(Box::pin(async move {
+                rest.abort();
+                server.close().await
+            }) as Step<'static, ()>)
+        })
+    }
+}

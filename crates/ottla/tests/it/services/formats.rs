@@ -1,0 +1,149 @@
+//! Converters, serdes and console tools against a running registry.
+
+use connect::data::Decimal;
+use connect::{Schema, SchemaAndValue, SchemaRef, Struct, Value};
+use formats::{RegistryClient, SchemaChoice, SchemaSerde};
+use serde_json::json;
+
+use super::{Platform, request, until};
+
+#[tokio::test]
+async fn converters_keep_every_type_and_null() {
+    let platform = Platform::start(&[]).await;
+    let point: SchemaRef = Schema::structure([("x", Schema::int8())]).named("shop.Point").optional().into();
+    let at = Value::from(Struct::of(point.clone(), vec![1_i8.into()]).unwrap());
+    let columns: Vec<(Schema, Value)> = vec![
+        (Schema::int16(), (-3_i16).into()),
+        (Schema::int64().named("io.debezium.time.MicroTimestamp"), i64::MAX.into()),
+        (Schema::float32(), 1.1_f32.into()),
+        (Schema::boolean().optional(), Value::Null),
+        (Schema::string().optional().default("x"), Value::Null),
+        (Schema::string().optional(), "".into()),
+        (Schema::bytes(), vec![0_u8, 255].into()),
+        (Schema::decimal(2), Decimal::new(i128::MIN, 2).into()),
+        (Schema::date(), Value::Date(-1)),
+        (Schema::time(), Value::Time(1)),
+        (Schema::timestamp(), Value::Timestamp(-1)),
+        ((*point).clone(), at.clone()),
+        (Schema::array(point), vec![at].into()),
+        (Schema::map(Schema::string(), Schema::int32()), Value::map([("a", 1)])),
+    ];
+    let schema: SchemaRef = Schema::structure(
+        columns.iter().enumerate().map(|(index, (schema, _))| (format!("c{index}"), schema.clone())),
+    )
+    .named("my-db.Row")
+    .into();
+    let data = SchemaAndValue {
+        value: Struct::of(schema.clone(), columns.into_iter().map(|column| column.1).collect())
+            .unwrap()
+            .into(),
+        schema: Some(schema),
+    };
+    let summary = |data: &SchemaAndValue| {
+        (
+            data.value.to_string(),
+            data.schema
+                .as_ref()
+                .unwrap()
+                .fields()
+                .iter()
+                .map(|(_, field)| (field.kind.to_string(), field.name.clone()))
+                .collect::<Vec<_>>(),
+        )
+    };
+    for class in ["AvroConverter", "ProtobufConverter", "JsonSchemaConverter"] {
+        let make = |register: &str| {
+            connect::converter::make(
+                class,
+                &[
+                    ("schema.registry.url".into(), platform.registry.clone()),
+                    ("auto.register.schemas".into(), register.into()),
+                ]
+                .into(),
+            )
+            .unwrap()
+        };
+        assert!(make("false").write(class, &data).is_err());
+        let bytes = make("true").write(class, &data).unwrap();
+        assert_eq!(make("false").write(class, &data).unwrap(), bytes);
+        assert_eq!(summary(&make("true").read(class, bytes.as_ref()).unwrap()), summary(&data), "{class}");
+        let list = Struct::new(Schema::structure([("items", Schema::array(Schema::int32().optional()))]))
+            .with("items", vec![Value::Null])
+            .unwrap();
+        assert_eq!(
+            make("true")
+                .write(&format!("{class}-list"), &SchemaAndValue::schemaless(Value::from(list)))
+                .is_err(),
+            class == "ProtobufConverter"
+        );
+    }
+}
+
+#[tokio::test]
+async fn console_tools_and_serdes_read_each_other() {
+    let platform = Platform::start(&[]).await;
+    for (format, schema, line) in [
+        (
+            "avro",
+            r#"{"type":"record","name":"R","fields":[{"name":"n","type":["null","long"]}]}"#,
+            r#"{"n":{"long":7}}"#,
+        ),
+        ("protobuf", r#"syntax = "proto3"; message R { int64 n = 1; }"#, r#"{"n":"7"}"#),
+        ("json-schema", r#"{"type":"object","properties":{"n":{"type":"integer"}}}"#, r#"{"n":7}"#),
+    ] {
+        std::fs::write(platform.path("schema"), format!("\u{feff}{schema}\r\n")).unwrap();
+        let tool = |rest: &str, input| {
+            platform.tool(
+                &format!(
+                    "kafka-{format}-console-{rest} --topic {format} --property schema.registry.url={}",
+                    platform.registry
+                ),
+                input,
+            )
+        };
+        tool("producer --property value.schema.file=schema", line).unwrap();
+        tool("producer --property value.schema.file=schema", r#"{"n":"seven"}"#).unwrap_err();
+        let serde =
+            SchemaSerde::values(RegistryClient::new(&platform.registry).unwrap(), SchemaChoice::Latest);
+        let bytes = serde.encode(format, &json!({"n": 7})).unwrap();
+        assert_eq!(serde.decode::<serde_json::Value>(&bytes).unwrap(), json!({"n": 7}));
+        let producer = client::Producer::builder(&platform.kafka).build().await.unwrap();
+        producer.send(client::Record::new(format).value(bytes)).await.unwrap().await.unwrap();
+        assert_eq!(
+            tool("consumer --from-beginning --max-messages 2", "").unwrap(),
+            format!("{line}\n{line}\n")
+        );
+    }
+}
+
+#[tokio::test]
+async fn no_record_is_skipped_while_an_external_registry_is_down() {
+    let external = format!("127.0.0.1:{}", testkit::free_port());
+    let platform = Platform::start(&[&format!("ottla.sql.ksql.schema.registry.url=http://{external}")]).await;
+    let start_registry = || {
+        tokio::process::Command::new(super::OTTLA)
+            .args(["registry", &platform.kafka, "--listen", &external])
+            .kill_on_drop(true)
+            .spawn()
+            .unwrap()
+    };
+    let mut registry = start_registry();
+    until(200, async || request("GET", &format!("http://{external}"), &[], json!(null)).await.0).await;
+    platform.execute("CREATE STREAM s (v INT) WITH (KAFKA_TOPIC='s', VALUE_FORMAT='AVRO', WRAP_SINGLE_VALUE=false, PARTITIONS=1); CREATE STREAM t WITH (VALUE_FORMAT='JSON') AS SELECT * FROM s;").await;
+    registry.kill().await.unwrap();
+    platform.tool(&format!("kafka-avro-console-producer --topic s --property value.schema=\"long\" --property schema.registry.url={}", platform.registry), "7").unwrap();
+    platform.connector("out", json!({
+                "connector.class": "FileStreamSink", "file": "out", "topics": "s", "errors.tolerance": "all",
+                "value.converter": "AvroConverter", "value.converter.schema.registry.url": format!("http://{external}"),
+            })).await;
+    until(true, async || {
+        request("GET", &format!("{}/connectors/out/status", platform.connect), &[], json!(null))
+            .await
+            .1
+            .contains("unavailable")
+    })
+    .await;
+    let _registry = start_registry();
+    until("7\n", async || platform.read("out")).await;
+    until("[7]", async || platform.row("SELECT v FROM t;").await).await;
+}

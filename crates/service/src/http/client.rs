@@ -1,0 +1,73 @@
+//! The HTTP client. It follows no redirects and uses no proxy: a request goes only to the configured server.
+
+use std::sync::{Arc, LazyLock};
+use std::time::Duration;
+
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use reqwest::{Client, Response};
+use rustls::{ClientConfig, RootCertStore};
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Returns a client that trusts [`system_roots`]. Its pooled connections belong to the runtime that opened them.
+pub fn client() -> Client {
+    static TLS: LazyLock<ClientConfig> = LazyLock::new(|| {
+        #[expect(deprecated, reason = "the other provider costs five times its build")]
+        let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
+        builder
+            .with_safe_default_protocol_versions()
+            .expect("ring supports them")
+            .with_root_certificates(system_roots())
+            .with_no_client_auth()
+    });
+    client_with(TLS.clone())
+}
+
+/// Returns a client with these TLS settings.
+pub fn client_with(tls: ClientConfig) -> Client {
+    Client::builder()
+        .tls_backend_preconfigured(tls)
+        .connect_timeout(CONNECT_TIMEOUT)
+        .redirect(reqwest::redirect::Policy::none())
+        .no_proxy()
+        .build()
+        .expect("reqwest uses the same rustls")
+}
+
+/// The public CAs and those that the system trusts. Honors `SSL_CERT_FILE` and `SSL_CERT_DIR`.
+pub fn system_roots() -> RootCertStore {
+    let mut store: RootCertStore = webpki_roots::TLS_SERVER_ROOTS.iter().cloned().collect();
+    store.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+    store
+}
+
+/// The root cause of a failed request, without the URL, which may hold a secret.
+pub fn describe(error: reqwest::Error) -> String {
+    let error = error.without_url();
+    let mut cause: &dyn std::error::Error = &error;
+    while let Some(source) = cause.source() {
+        cause = source;
+    }
+    cause.to_string()
+}
+
+/// Reads a whole response body.
+///
+/// # Errors
+/// A broken connection, or a body of more than `limit` bytes.
+pub async fn read_body(mut response: Response, limit: usize) -> Result<Vec<u8>, String> {
+    let mut body = Vec::new();
+    while let Some(chunk) = response.chunk().await.map_err(describe)? {
+        if body.len() + chunk.len() > limit {
+            return Err(format!("the response is larger than {limit} bytes"));
+        }
+        body.extend_from_slice(&chunk);
+    }
+    Ok(body)
+}
+
+/// Percent-encodes one segment of a path.
+pub fn encode_segment(text: &str) -> String {
+    const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+    utf8_percent_encode(text, RESERVED).to_string()
+}

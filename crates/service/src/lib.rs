@@ -1,0 +1,7 @@
+//! What Connect, Streams, SQL and the schema registry share: HTTP, topic-backed logs, metrics and supervision.
+
+pub mod http;
+pub mod metrics;
+pub mod panics;
+pub mod supervisor;
+pub mod topic_log;
