@@ -83,7 +83,8 @@ impl Plan {
 
 /// What services know about their surroundings.
 pub struct Context {
-    client: ClientOptions,
+    /// The Kafka client settings that every service starts from.
+    client: Properties,
     /// Connect's files are in this directory, and SQL's state beside it.
     data: PathBuf,
     /// Whether this process runs the only services of its cluster.
@@ -96,7 +97,7 @@ impl Context {
     /// `data` is a list of log directories.
     pub fn new(bootstrap_servers: &str, data: &str, is_only: bool) -> Self {
         Self {
-            client: ClientOptions::new(bootstrap_servers),
+            client: [("bootstrap.servers".to_owned(), bootstrap_servers.to_owned())].into(),
             data: data.split(',').next().unwrap_or(data).trim_end_matches('/').into(),
             is_only,
             transient_connectors: false,
@@ -211,21 +212,31 @@ async fn topic_exists(client: &ClientOptions, topic: &str) -> bool {
     }
 }
 
-/// Moves the settings of the Kafka client, which have this prefix, from `properties` into its options.
+/// Builds a service's Kafka client options: the context's settings, then those of `properties` with this prefix, which are removed.
 fn take_client(
     context: &Context,
     properties: &mut Properties,
     prefix: &str,
 ) -> Result<ClientOptions, String> {
-    let mut client = context.client.clone();
-    let is_client = |name: &str| {
-        ["bootstrap.servers", "security.protocol", "sasl."].iter().any(|known| name.starts_with(known))
-    };
-    for (name, value) in properties.extract_if(.., |name, _| name.strip_prefix(prefix).is_some_and(is_client))
-    {
-        client
-            .set(&name[prefix.len()..], &value.replace("PLAINTEXT://", ""))
-            .map_err(|error| format!("{name}: {error}"))?;
+    let mut client = ClientOptions::new("");
+    for (name, value) in &context.client {
+        client.set(name, value).map_err(|error| format!("{name}: {error}"))?;
+    }
+    for (name, value) in properties.clone() {
+        let Some(key) = name.strip_prefix(prefix) else { continue };
+        let value = if key == "bootstrap.servers" { without_protocols(&value) } else { value };
+        if client.set(key, &value).map_err(|error| format!("{name}: {error}"))? {
+            properties.remove(&name);
+        }
     }
     Ok(client)
+}
+
+/// Turns `PLAINTEXT://a:9092,SSL://b:9093` into `a:9092,b:9093`.
+fn without_protocols(servers: &str) -> String {
+    servers
+        .split(',')
+        .map(|server| server.split_once("://").map_or(server, |(_, address)| address))
+        .collect::<Vec<_>>()
+        .join(",")
 }

@@ -25,12 +25,13 @@ pub fn sql(arguments: &[String]) -> Result<(), String> {
 
     let mut services = Vec::new();
     if listen.is_some() || !properties.contains_key("ksql.schema.registry.url") {
-        let servers = properties
-            .get("bootstrap.servers")
-            .map(|servers| ("kafkastore.bootstrap.servers".to_owned(), servers.clone()));
+        let client = properties
+            .iter()
+            .filter(|(name, value)| client::ClientOptions::new("").set(name, value) != Ok(false))
+            .map(|(name, value)| (format!("kafkastore.{name}"), value.clone()));
         services.push((
             &registry::KIND,
-            servers.into_iter().chain(listen.map(|address| ("listeners".to_owned(), address))).collect(),
+            client.chain(listen.map(|address| ("listeners".to_owned(), address))).collect(),
         ));
     }
     services.push((&sql::KIND, properties));

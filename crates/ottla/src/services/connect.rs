@@ -46,8 +46,9 @@ fn build(context: &Context, mut properties: Properties, access: Access) -> Resul
         // In a configured cluster, connectors read files and the environment only if the operator says so.
         properties.entry("config.providers".to_owned()).or_default();
     }
+    let properties: Properties = context.client.clone().into_iter().chain(properties).collect();
     Ok(Box::new(Connect {
-        client: context.client.clone(),
+        client: super::take_client(context, &mut properties.clone(), "")?,
         data: context.data.clone(),
         properties,
         access,

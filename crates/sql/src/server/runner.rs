@@ -282,8 +282,8 @@ pub(super) async fn start(
     problems: &Arc<Problems>,
 ) -> streams::Result<Streams> {
     let (problems, late) = (problems.clone(), problems.clone());
-    let servers = options.client.bootstrap_servers.join(",");
-    let mut builder: StreamsOptions = Streams::builder(id, &servers)
+    let mut builder: StreamsOptions = Streams::builder(id, "")
+        .client(options.client.clone())
         .threads(1)
         .state_dir(&options.state_dir)
         .commit_interval(Duration::from_secs(2))

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::{ConsumerOptions, IsolationLevel, ProducerOptions};
+use client::{ClientOptions, ConsumerOptions, IsolationLevel, ProducerOptions};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -39,7 +39,8 @@ pub(crate) enum Guarantee {
 #[derive(Clone)]
 pub struct StreamsOptions {
     pub(crate) application_id: String,
-    pub(crate) bootstrap_servers: String,
+    /// The base of all its clients.
+    client: ClientOptions,
     pub(crate) threads: usize,
     pub(crate) guarantee: Guarantee,
     /// Nothing: as the guarantee needs it.
@@ -72,7 +73,7 @@ impl fmt::Debug for StreamsOptions {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("StreamsOptions")
             .field("application_id", &self.application_id)
-            .field("bootstrap_servers", &self.bootstrap_servers)
+            .field("bootstrap_servers", &self.client.bootstrap_servers)
             .field("threads", &self.threads)
             .finish_non_exhaustive()
     }
@@ -88,7 +89,7 @@ impl StreamsOptions {
     pub(crate) fn new(application_id: &str, bootstrap_servers: &str) -> Self {
         Self {
             application_id: application_id.to_owned(),
-            bootstrap_servers: bootstrap_servers.to_owned(),
+            client: ClientOptions::new(bootstrap_servers),
             threads: 1,
             guarantee: Guarantee::default(),
             commit_interval: None,
@@ -110,6 +111,19 @@ impl StreamsOptions {
             clients: Vec::new(),
             topic_configs: BTreeMap::new(),
         }
+    }
+
+    /// Replaces the options that all clients of the application start from, including the bootstrap servers. The client id
+    /// remains the application id, and [`set`](Self::set) takes precedence.
+    pub fn client(mut self, client: ClientOptions) -> Self {
+        self.client = client;
+        self
+    }
+
+    fn base_client(&self) -> ClientOptions {
+        let mut client = self.client.clone();
+        client.client_id.clone_from(&self.application_id);
+        client
     }
 
     /// Runs tasks on so many threads (`num.stream.threads`).
@@ -283,8 +297,8 @@ impl StreamsOptions {
     }
 
     pub(crate) fn consumer(&self) -> Result<ConsumerOptions> {
-        let mut options = ConsumerOptions::new(&self.bootstrap_servers);
-        options.client.client_id.clone_from(&self.application_id);
+        let mut options = ConsumerOptions::new("");
+        options.client = self.base_client();
         options.max_poll_records = 1000;
         options.auto_offset_reset = client::AutoOffsetReset::Earliest;
         for (name, value) in &self.clients {
@@ -297,8 +311,8 @@ impl StreamsOptions {
     }
 
     pub(crate) fn producer(&self) -> Result<ProducerOptions> {
-        let mut options = ProducerOptions::new(&self.bootstrap_servers);
-        options.client.client_id.clone_from(&self.application_id);
+        let mut options = ProducerOptions::new("");
+        options.client = self.base_client();
         options.linger = Duration::from_millis(100);
         // Whoever takes over from an instance that died waits for the end of what it left open.
         options.transaction_timeout = Duration::from_secs(10);
