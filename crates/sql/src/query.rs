@@ -101,6 +101,8 @@ pub(crate) enum Target<'a> {
 #[derive(Clone)]
 pub(crate) struct Planned {
     pub(crate) topology: Topology,
+    /// A stream that other queries read stays in timestamp order.
+    pub(crate) output_order: streams::OutputOrder,
     /// The source that the statement makes.
     pub(crate) creates: Option<Source>,
     /// The columns of the results.
@@ -174,6 +176,13 @@ impl Planner<'_> {
             _ => {}
         }
         let (schema, windowing) = (projection.schema(), relation.windowing);
+        let output_order = if relation.is_table() || matches!(target, Target::Client(_)) {
+            streams::OutputOrder::Task
+        } else if relation.is_partitioned {
+            streams::OutputOrder::Application
+        } else {
+            streams::OutputOrder::Thread
+        };
         let creates = self.sink(relation, projection, target)?;
         let topology = self.builder.build().map_err(|error| Error::statement(error.to_string()))?;
         let schema = creates.as_ref().map_or(schema, |source| source.schema.clone());
@@ -190,7 +199,16 @@ impl Planner<'_> {
                 .collect::<std::collections::BTreeSet<_>>(),
         );
         state.extend(reads.iter().map(|source| source.topic.clone()));
-        Ok(Planned { topology, state, creates, schema, windowing, reads, problems: self.problems.clone() })
+        Ok(Planned {
+            topology,
+            output_order,
+            state,
+            creates,
+            schema,
+            windowing,
+            reads,
+            problems: self.problems.clone(),
+        })
     }
 
     /// All steps up to the columns of the result. `named` are the queries of WITH clauses around this one.

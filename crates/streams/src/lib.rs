@@ -62,7 +62,8 @@ pub use self::dsl::windowed::{IntoWindowed, TimeWindowedKStream};
 pub use self::error::{BoxError, Error, RecordPlace, Result};
 pub use self::errors::{Failed, OnError, Stage};
 pub use self::runtime::{
-    DefaultStore, Metric, ReadOnlyKeyValueStore, ReadOnlyWindowStore, Streams, StreamsOptions, StreamsState,
+    DefaultStore, Metric, OutputOrder, ReadOnlyKeyValueStore, ReadOnlyWindowStore, Streams, StreamsOptions,
+    StreamsState,
 };
 pub use self::serdes::{
     DefaultSerde, Json, Plain, Serde, SerdeRef, session_windowed_serde, time_windowed_serde,

@@ -9,8 +9,10 @@
 //! After a crash records may be processed again, but none is missed; with exactly once, each counts once.
 
 mod assignor;
+mod gate;
 mod globals;
 mod group;
+mod in_flight;
 mod layout;
 mod metrics;
 mod output;
@@ -20,8 +22,8 @@ mod restore;
 mod resume;
 mod server;
 mod settings;
+mod stages;
 mod topics;
-mod under_way;
 mod worker;
 
 use std::collections::BTreeSet;
@@ -42,7 +44,7 @@ use process::Process;
 use queries::Instance;
 pub use queries::{ReadOnlyKeyValueStore, ReadOnlyWindowStore};
 use settings::Guarantee;
-pub use settings::{DefaultStore, StreamsOptions};
+pub use settings::{DefaultStore, OutputOrder, StreamsOptions};
 use worker::Worker;
 
 /// What an application is doing.

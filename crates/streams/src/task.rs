@@ -169,6 +169,13 @@ struct Queue {
     consumed: Option<i64>,
 }
 
+/// The record that [`Task::process`] takes next.
+pub(crate) struct Next {
+    pub(crate) timestamp: i64,
+    pub(crate) input: usize,
+    pub(crate) offset: i64,
+}
+
 pub(crate) struct Task {
     pub(crate) plan: Arc<Plan>,
     pub(crate) nodes: Vec<Option<Box<dyn Node>>>,
@@ -364,10 +371,16 @@ impl Task {
         }
     }
 
-    /// The inputs of which no record waits.
-    pub(crate) fn empty_inputs(&self) -> impl Iterator<Item = (&Arc<str>, i32)> {
-        let empty = self.queues.iter().filter(|queue| queue.head.is_none());
-        empty.map(|queue| (&queue.topic, queue.partition))
+    /// The offsets that the queue of the n-th input spans, unless it is empty.
+    pub(crate) fn buffered_offsets(&self, input: usize) -> Option<std::ops::Range<i64>> {
+        let queue = &self.queues[input];
+        let (_, head) = queue.head.as_ref()?;
+        Some(head.offset..queue.waiting.back().unwrap_or(head).offset + 1)
+    }
+
+    pub(crate) fn peek(&self) -> Option<Next> {
+        let &(timestamp, input) = self.ready.0.first()?;
+        Some(Next { timestamp, input, offset: self.queues[input].head.as_ref()?.1.offset })
     }
 
     /// How many records wait, of each input.

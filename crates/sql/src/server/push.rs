@@ -134,13 +134,7 @@ impl Server {
                 && engine.properties.get("auto.offset.reset").is_some();
             runner::skip_history(&self.0.options, &application, &planned, tables_too).await?;
         }
-        let started = runner::start(
-            &self.0.options,
-            &application,
-            &engine.properties,
-            &planned.topology,
-            &planned.problems,
-        );
+        let started = runner::start(&self.0.options, &application, &engine.properties, &planned);
         let streams = started.await.map_err(|error| Error::server(error.to_string()))?;
         let (server, schema, problems) =
             (self.clone(), planned.schema.without_roles(), planned.problems.clone());

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use base::error_code::ErrorCode;
 use client::Admin;
 use registry::Shared;
-use streams::{OnError, Streams, StreamsOptions, StreamsState, Topology};
+use streams::{OnError, Streams, StreamsOptions, StreamsState};
 use tokio::sync::watch;
 
 use super::replicas::Replicas;
@@ -19,7 +19,6 @@ use super::state::State;
 use super::{Options, topics};
 use crate::catalog::Source;
 use crate::engine::Persistent;
-use crate::problems::Problems;
 use crate::query::Planned;
 use crate::settings::Properties;
 
@@ -224,9 +223,7 @@ impl Runner {
             return health;
         }
         let id = application(&self.options, &query.id);
-        match start(&self.options, &id, &query.properties, &query.planned.topology, &query.planned.problems)
-            .await
-        {
+        match start(&self.options, &id, &query.properties, &query.planned).await {
             Ok(streams) => {
                 self.running.insert(query.id.clone(), (query.planned.clone(), streams));
                 health
@@ -278,13 +275,14 @@ pub(super) async fn start(
     options: &Options,
     id: &str,
     properties: &Properties,
-    topology: &Topology,
-    problems: &Arc<Problems>,
+    planned: &Planned,
 ) -> streams::Result<Streams> {
-    let (problems, late) = (problems.clone(), problems.clone());
+    let (problems, late) = (planned.problems.clone(), planned.problems.clone());
     let mut builder: StreamsOptions = Streams::builder(id, "")
         .client(options.client.clone())
         .threads(1)
+        .task_colocation(true)
+        .output_order(planned.output_order)
         .state_dir(&options.state_dir)
         .commit_interval(Duration::from_secs(2))
         .on_late_records(move |count| {
@@ -298,5 +296,5 @@ pub(super) async fn start(
     for (name, value) in properties.0.iter().filter(|(name, _)| !is_own(name)) {
         builder = builder.set(name.strip_prefix("ksql.streams.").unwrap_or(name), value)?;
     }
-    builder.start(topology.clone()).await
+    builder.start(planned.topology.clone()).await
 }

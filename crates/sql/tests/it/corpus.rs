@@ -9,6 +9,7 @@
 //! | `GET /path`, `POST /path JSON` … | a registry request; backticks enclose a JSON string that needs no escapes |
 //! | `HTTP /path JSON` | a POST to the SQL server |
 //! | `PRODUCE topic key \| value` | a record; `0x…` is binary |
+//! | `SERIES topic 60 5 key \| value` | 60 records with `{n}` from 0, at n seconds and 5 ms |
 //! | `CONFIG topic name`, `TOPICS`, `RESTART` | a topic's config, all topics, `kill -9` of the server |
 //! | `= text`, `~ text`, `!~ text` | the result is, contains or lacks the text; a read is repeated until it does |
 
@@ -91,6 +92,25 @@ impl Run {
                 self.producer.send(record).await.unwrap().await.unwrap();
                 (200, String::new())
             }
+            "SERIES" => {
+                let [count, shift, key, _, value] = rest.splitn(5, ' ').collect::<Vec<_>>()[..] else {
+                    panic!("{line}")
+                };
+                for n in 0..count.parse::<i64>().unwrap() {
+                    let [key, value] = [key, value].map(|text| text.replace("{n}", &n.to_string()));
+                    self.producer
+                        .send(
+                            Record::new(name)
+                                .key(key)
+                                .value(value)
+                                .timestamp(n * 1000 + shift.parse::<i64>().unwrap()),
+                        )
+                        .await
+                        .unwrap();
+                }
+                self.producer.flush().await;
+                (200, String::new())
+            }
             "CONFIG" => {
                 let entries =
                     admin.describe_config(client::admin::ResourceType::Topic, name, false).await.unwrap();
@@ -168,6 +188,20 @@ corpus! {
     functions: "functions.txt", "4";
     registry: "registry.txt", "1";
     warnings: "warnings.txt", "4";
+    order_on_one_partition: "order.txt", "1";
+    order_on_four_partitions: "order.txt", "4";
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn order_on_two_servers_with_exactly_once() {
+    let Some(mut run) = Run::start().await else { return };
+    let _second = Server::start(&run.node, &["--registry", "127.0.0.1:0", "--set", "ksql.service.id=corpus"]);
+    let script = include_str!("../../testdata/corpus/order.txt").replace("{p}", "4");
+    run.play(&script.replace(
+        "\nCREATE",
+        "\nSET 'processing.guarantee'='exactly_once_v2'; SET 'num.stream.threads'='2'; CREATE",
+    ))
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -97,6 +97,30 @@ pub(crate) fn assign(
     shares
 }
 
+/// Like [`assign`], but the `colocated` tasks count as one, and stay together.
+pub(crate) fn assign_colocated(
+    members: &BTreeMap<String, Info>,
+    tasks: &BTreeSet<TaskId>,
+    stateful: &BTreeSet<TaskId>,
+    copies: usize,
+    colocated: &BTreeSet<TaskId>,
+) -> BTreeMap<String, Share> {
+    let Some(proxy) = colocated.intersection(stateful).chain(colocated).next() else {
+        return assign(members, tasks, stateful, copies);
+    };
+    let units = tasks.difference(colocated).chain([proxy]).copied().collect();
+    let mut shares = assign(members, &units, stateful, copies);
+    for share in shares.values_mut() {
+        if share.active.contains(proxy) {
+            share.active.extend(colocated);
+        }
+        if share.standby.contains(proxy) {
+            share.standby.extend(colocated.intersection(stateful));
+        }
+    }
+    shares
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -26,7 +26,7 @@ use wire::output::Output;
 use wire::reader::Reader;
 
 use super::Shared;
-use super::assignor::{Info, Share, assign};
+use super::assignor::{Info, Share, assign, assign_colocated};
 use super::layout::Layout;
 use super::topics;
 use crate::error::{Error, Result};
@@ -164,11 +164,8 @@ impl Membership {
                 let subscription: ConsumerProtocolSubscription = decode(metadata)?;
                 members.insert(id, read(subscription.user_data.as_ref()));
             }
-            let tasks: BTreeSet<TaskId> = layout.tasks.keys().copied().collect();
-            let stateful = layout.tasks.iter().filter(|(_, task)| !task.stores.is_empty());
-            let stateful = stateful.map(|(id, _)| *id).collect();
-            for (id, share) in assign(&members, &tasks, &stateful, shared.options.standbys) {
-                let share = Share { tasks: tasks.len(), ..share };
+            for (id, share) in assign_tasks(shared, &members, &layout) {
+                let share = Share { tasks: layout.tasks.len(), ..share };
                 decided.push((id, encode(&assignment_of(&share, &layout))?));
             }
         }
@@ -243,6 +240,32 @@ async fn beat(
         };
         standing.store(now as u8, Ordering::Relaxed);
     }
+}
+
+fn assign_tasks(
+    shared: &Shared,
+    members: &BTreeMap<String, Info>,
+    layout: &Layout,
+) -> BTreeMap<String, Share> {
+    let options = &shared.options;
+    let tasks: BTreeSet<TaskId> = layout.tasks.keys().copied().collect();
+    let stateful = tasks.iter().copied().filter(|id| !layout.tasks[id].stores.is_empty()).collect();
+    let stages = super::stages::plan(&layout.subtopologies, options.output_order);
+    let mut ordered = tasks.clone();
+    ordered.retain(|id| {
+        stages.iter().any(|stage| stage.subtopology == id.subtopology && stage.needs_one_thread)
+    });
+    if options.task_colocation {
+        return assign_colocated(members, &tasks, &stateful, options.standbys, &ordered);
+    }
+    let shares = assign(members, &tasks, &stateful, options.standbys);
+    if !shares.values().any(|share| ordered.is_subset(&share.active)) {
+        tracing::warn!(
+            application = shared.application_id(),
+            "several threads repartition for a window or a join, so a backlog arrives out of order: see task.colocation"
+        );
+    }
+    shares
 }
 
 /// Whether a share was made for these tasks, and for a member at this address.

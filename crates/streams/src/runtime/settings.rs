@@ -27,6 +27,19 @@ pub enum DefaultStore {
     Memory,
 }
 
+/// Among which input partitions records are merged by timestamp before they are written to output topics.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
+#[non_exhaustive]
+pub enum OutputOrder {
+    /// Those of one task, as in Kafka Streams.
+    #[default]
+    Task,
+    /// Those of all tasks on a thread.
+    Thread,
+    /// All of them. Needs [`StreamsOptions::task_colocation`].
+    Application,
+}
+
 /// How often a record counts (`processing.guarantee`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub(crate) enum Guarantee {
@@ -48,6 +61,8 @@ pub struct StreamsOptions {
     pub(crate) state_dir: PathBuf,
     pub(crate) default_store: DefaultStore,
     pub(crate) standbys: usize,
+    pub(crate) output_order: OutputOrder,
+    pub(crate) task_colocation: bool,
     pub(crate) replication_factor: Option<i16>,
     pub(crate) max_task_idle: Option<Duration>,
     /// How often closed windows are looked for, in milliseconds.
@@ -96,6 +111,8 @@ impl StreamsOptions {
             state_dir: std::env::temp_dir().join("kafka-streams"),
             default_store: DefaultStore::Disk,
             standbys: 0,
+            output_order: OutputOrder::default(),
+            task_colocation: false,
             replication_factor: None,
             max_task_idle: Some(Duration::ZERO),
             emit_interval: 1000,
@@ -178,6 +195,19 @@ impl StreamsOptions {
         self
     }
 
+    /// Assigns to one thread the tasks whose order a window or a join after a repartition depends on (`task.colocation`). Results on
+    /// a backlog are then the same with any number of threads and instances, but those tasks do not scale out.
+    pub fn task_colocation(mut self, is_enabled: bool) -> Self {
+        self.task_colocation = is_enabled;
+        self
+    }
+
+    /// Keeps output topics in timestamp order, for windows and joins of other applications.
+    pub fn output_order(mut self, order: OutputOrder) -> Self {
+        self.output_order = order;
+        self
+    }
+
     /// Decides what becomes of records that cannot be read, processed or written. Without it the application stops at the first.
     pub fn on_error(mut self, handler: impl Fn(&Failed<'_>) -> OnError + Send + Sync + 'static) -> Self {
         self.errors.handler = Some(Arc::new(handler));
@@ -224,6 +254,9 @@ impl StreamsOptions {
                     "exactly_once_v2" => Guarantee::ExactlyOnce,
                     _ => return Err(invalid()),
                 }
+            }
+            "task.colocation" => {
+                self.task_colocation = value.to_ascii_lowercase().parse().map_err(|_| invalid())?
             }
             "state.dir" => self.state_dir = value.into(),
             "application.server" => self.server = Some(value.to_owned()),

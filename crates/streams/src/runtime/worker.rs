@@ -8,7 +8,9 @@
 //! Invariant: offsets are committed when all that was sent before is acknowledged, or together with it (`output.rs`); stores on disk
 //! follow, so that they are never ahead of their changelogs.
 
-use std::collections::{BTreeMap, HashMap};
+mod scheduler;
+
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
@@ -19,14 +21,16 @@ use tokio::sync::Notify;
 
 use super::Shared;
 use super::assignor::Info;
+use super::gate::Arrivals;
 use super::globals::input;
 use super::group::{Membership, Standing};
+use super::in_flight::InFlight;
 use super::layout::Layout;
 use super::output::{Output, is_transient};
 use super::queries::Questions;
 use super::restore::Restorer;
 use super::resume::Times;
-use super::under_way::UnderWay;
+use super::stages::{self, Stage};
 use crate::error::{Error, Result};
 use crate::task::{Task, TaskId};
 use crate::topology::{Kind, OffsetReset, Topics, matches};
@@ -34,18 +38,19 @@ use crate::topology::{Kind, OffsetReset, Topics, matches};
 /// Nothing waits longer than this for its turn.
 const TURN: Duration = Duration::from_millis(100);
 
-/// So many records leave a task before they are sent.
-const OUTBOX: usize = 1000;
+/// How often a buffered record checks whether its wait is over.
+const RECHECK: Duration = Duration::from_millis(20);
 
 /// A task at work.
 struct Running {
     id: TaskId,
     task: Task,
+    /// In the order of the task's queues.
     inputs: Vec<TopicPartition>,
     /// The end of each store's changelog, as far as it is acknowledged; -1 before the first record.
     ends: Arc<Vec<AtomicI64>>,
-    /// Since when it waits for records of an input, while others have some.
-    idle: Option<Instant>,
+    /// One for each input.
+    arrivals: Vec<Arrivals>,
     /// The dropped records that the metrics know of.
     dropped: Vec<u64>,
     /// Whether it has done anything since the last commit.
@@ -66,8 +71,12 @@ pub(crate) struct Worker {
     news: Arc<Notify>,
     committed: Instant,
     /// The topics that only this application reads, and when what is done with was deleted from them last.
-    own: BTreeMap<String, Arc<UnderWay>>,
+    own: BTreeMap<String, InFlight>,
     purged: Instant,
+    stages: Arc<[Stage]>,
+    /// By sub-topology.
+    progress: Vec<scheduler::Progress>,
+    paused: HashSet<TopicPartition>,
     runs: bool,
 }
 
@@ -90,6 +99,9 @@ impl Worker {
             news: Arc::default(),
             committed: Instant::now(),
             own: BTreeMap::new(),
+            stages: Arc::default(),
+            progress: Vec::new(),
+            paused: HashSet::new(),
             purged: Instant::now(),
             runs: false,
             shared,
@@ -186,7 +198,10 @@ impl Worker {
         );
         self.shared.servers.lock().unwrap_or_else(PoisonError::into_inner).clone_from(&share.servers);
         let own = layout.subtopologies.iter().flat_map(|group| group.repartition.keys());
-        self.own = own.map(|topic| (topic.clone(), Arc::default())).collect();
+        self.own = own.map(|topic| (topic.clone(), InFlight::default())).collect();
+        self.stages = stages::plan(&layout.subtopologies, self.shared.options.output_order).into();
+        self.progress.resize_with(layout.subtopologies.len(), Default::default);
+        self.consumer.resume(&self.paused.drain().collect::<Vec<_>>())?;
         let gone = self.tasks.extract_if(.., |id, _| !share.active.contains(id)).count();
         self.shared.metrics.tasks_closed.fetch_add(gone as u64, Ordering::Relaxed);
         self.restorer.keep(|id| share.active.contains(id) || share.standby.contains(id))?;
@@ -285,9 +300,12 @@ impl Worker {
         task.start(now())?;
         Ok(Running {
             id,
-            inputs,
+            inputs: task
+                .waiting()
+                .map(|(topic, partition, _)| TopicPartition::new(topic.clone(), partition))
+                .collect(),
             ends: Arc::new(task.state.stores.iter().map(|_| AtomicI64::new(-1)).collect()),
-            idle: None,
+            arrivals: task.waiting().map(|_| Arrivals::default()).collect(),
             dropped: vec![0; nodes.len()],
             changed: true,
             task,
@@ -332,11 +350,8 @@ impl Worker {
 
     /// Reads, processes and sends once.
     async fn work(&mut self) -> Result<()> {
-        let wait = if self.tasks.values().any(|running| self.is_ready(running)) {
-            Duration::ZERO
-        } else {
-            TURN.min(self.shared.options.commits_every().saturating_sub(self.committed.elapsed()))
-        };
+        let wait = if self.tasks.values().any(|running| running.task.has_records()) { RECHECK } else { TURN };
+        let wait = wait.min(self.shared.options.commits_every().saturating_sub(self.committed.elapsed()));
         let records = tokio::select! {
             biased;
             question = self.questions.recv() => {
@@ -352,10 +367,7 @@ impl Worker {
         self.membership.came_back();
         self.shared.metrics.polls.fetch_add(1, Ordering::Relaxed);
         self.receive(records)?;
-        let ids: Vec<_> = self.tasks.keys().copied().collect();
-        for id in ids {
-            self.process(id).await?;
-        }
+        self.process_stages().await?;
         self.output.check_deliveries().await?;
         self.pause_full_inputs()?;
         self.restorer.read(Duration::ZERO, &HashMap::new()).await?;
@@ -369,8 +381,8 @@ impl Worker {
     fn receive(&mut self, records: Vec<client::ConsumerRecord>) -> Result<()> {
         for of_one in records.chunk_by(|a, b| a.partition == b.partition && a.topic == b.topic) {
             let last = of_one.last().expect("chunks have records");
-            if let Some(way) = self.own.get(&*last.topic) {
-                way.read(last.partition.0, last.offset);
+            if let Some(sent) = self.own.get_mut(&*last.topic) {
+                sent.mark_read(last.partition.0, last.offset);
             }
         }
         let mut last: Option<(TopicPartition, TaskId)> = None;
@@ -392,106 +404,25 @@ impl Worker {
         Ok(())
     }
 
-    /// Whether a record may be taken: of no input that has none here is one on its way, so that records come in the order of their
-    /// times.
-    fn is_ready(&self, running: &Running) -> bool {
-        let task = &running.task;
-        if !task.has_records() {
-            return false;
-        }
-        let Some(idle) = self.shared.options.max_task_idle else { return true };
-        let mut empty = task.empty_inputs().peekable();
-        if empty.peek().is_none() {
-            return true;
-        }
-        let waited = idle.is_zero() || running.idle.is_some_and(|since| since.elapsed() >= idle);
-        waited
-            && empty.all(|(topic, partition)| {
-                let way = self.own.get(&**topic);
-                let is_coming = way.is_some_and(|way| way.is_coming(partition));
-                !is_coming && self.consumer.lag(&TopicPartition::new(topic.clone(), partition)) == Some(0)
-            })
-    }
-
-    async fn process(&mut self, id: TaskId) -> Result<()> {
-        let now = now();
-        let mut running = self.tasks.remove(&id).expect("the task runs");
-        let mut processed = 0;
-        let mut empty = None;
-        let result = loop {
-            let empty_now = running.task.empty_inputs().count();
-            if empty != Some(empty_now) && !self.is_ready(&running) {
-                break Ok(());
-            }
-            empty = Some(empty_now);
-            match running.task.process(now) {
-                Ok(true) => processed += 1,
-                Ok(false) => break Ok(()),
-                Err(error) => break Err(error),
-            }
-            if running.task.state.outbox.len() >= OUTBOX
-                && let Err(error) = self.send(&mut running).await
-            {
-                break Err(error);
-            }
-        };
-        let result = result.and_then(|()| running.task.settle(false));
-        let result = result.and_then(|()| running.task.advance_clock(now));
-        let waits = running.task.has_records();
-        running.idle = if waits { running.idle.or_else(|| Some(Instant::now())) } else { None };
-        running.changed |= processed > 0 || !running.task.state.outbox.is_empty();
-        self.shared.metrics.processed.fetch_add(processed, Ordering::Relaxed);
-        if running.task.state.late > 0 {
-            (self.shared.options.on_late)(std::mem::take(&mut running.task.state.late));
-        }
-        for (node, dropped) in running.task.state.dropped.iter().enumerate() {
-            if *dropped != running.dropped[node] {
-                self.shared.metrics.dropped(&running.task.plan.names[node], dropped - running.dropped[node]);
-                running.dropped[node] = *dropped;
-            }
-        }
-        let sent = if result.is_ok() { self.send(&mut running).await } else { Ok(()) };
-        self.tasks.insert(id, running);
-        result.and(sent)
-    }
-
     /// Sends what a task has written.
     async fn send(&mut self, running: &mut Running) -> Result<()> {
-        for record in std::mem::take(&mut running.task.state.outbox) {
+        for record in running.task.state.outbox.drain(..) {
             let stores = &running.task.state.stores;
             let store = stores.iter().position(|store| Arc::ptr_eq(&store.log().topic, &record.topic));
             let changelog = store.map(|store| (running.ends.clone(), store));
-            let way = if changelog.is_none() { self.own.get(&*record.topic).cloned() } else { None };
-            if let Some(way) = &way {
-                way.sent();
-            }
+            let repartition = if changelog.is_none() { self.own.get_mut(&*record.topic) } else { None };
+            let receipt = repartition.map(|topic| topic.send(record.timestamp.unwrap_or(0)));
             let is_letter = self.shared.options.errors.dead_letter_topic.as_ref() == Some(&record.topic);
-            let result_of = (changelog.is_none() && way.is_none() && !is_letter).then_some(running.id);
+            let result_of = (changelog.is_none() && receipt.is_none() && !is_letter).then_some(running.id);
             let delivered = move |metadata: &RecordMetadata| {
                 if let Some((ends, store)) = changelog {
                     ends[store].fetch_max(metadata.offset.0 + 1, Ordering::Relaxed);
                 }
-                if let Some(way) = way {
-                    way.arrived(metadata.partition.partition.0, metadata.offset);
+                if let Some(receipt) = receipt {
+                    receipt.acknowledge(metadata.partition.partition.0, metadata.offset);
                 }
             };
             self.output.send(record, result_of, delivered).await?;
-        }
-        Ok(())
-    }
-
-    /// Reads no more of inputs of which enough waits.
-    fn pause_full_inputs(&mut self) -> Result<()> {
-        let limit = self.shared.options.buffered_records;
-        for running in self.tasks.values() {
-            // Whoever has one input only is never behind.
-            if running.inputs.len() < 2 {
-                continue;
-            }
-            for (topic, partition, waiting) in running.task.waiting() {
-                let input = [TopicPartition::new(topic.clone(), partition)];
-                if waiting > limit { self.consumer.pause(&input)? } else { self.consumer.resume(&input)? }
-            }
         }
         Ok(())
     }

@@ -1,0 +1,78 @@
+//! Tracks the records that a thread has sent to a repartition topic and not yet read back.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use base::ids::Offset;
+
+/// The last acknowledged offset of each partition.
+type Acknowledged = Arc<Mutex<HashMap<i32, Offset>>>;
+
+/// One repartition topic, since the last rebalance.
+#[derive(Debug, Default)]
+pub(super) struct InFlight {
+    /// The first timestamp of each batch of sends. Every unacknowledged record holds its batch's receipt.
+    batches: Vec<(i64, Arc<Receipt>)>,
+    is_batch_open: bool,
+    acknowledged: Acknowledged,
+    read: HashMap<i32, Offset>,
+}
+
+#[derive(Debug)]
+pub(super) struct Receipt(Acknowledged);
+
+impl Receipt {
+    pub(super) fn acknowledge(self: Arc<Self>, partition: i32, offset: Offset) {
+        let mut acknowledged = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let last = acknowledged.entry(partition).or_insert(offset);
+        *last = offset.max(*last);
+    }
+}
+
+impl InFlight {
+    pub(super) fn send(&mut self, timestamp: i64) -> Arc<Receipt> {
+        if !std::mem::replace(&mut self.is_batch_open, true) {
+            self.batches.push((timestamp, Arc::new(Receipt(self.acknowledged.clone()))));
+        }
+        self.batches.last().expect("a batch is open").1.clone()
+    }
+
+    /// Ends the current batch and forgets the acknowledged ones.
+    pub(super) fn end_batch(&mut self) {
+        self.is_batch_open = false;
+        self.batches.retain_mut(|(_, receipt)| Arc::get_mut(receipt).is_none());
+    }
+
+    pub(super) fn mark_read(&mut self, partition: i32, offset: Offset) {
+        self.read.insert(partition, offset);
+    }
+
+    /// The timestamp from which unacknowledged records may follow, in any partition.
+    pub(super) fn watermark(&self) -> i64 {
+        self.batches.iter().map(|(timestamp, _)| *timestamp).min().unwrap_or(i64::MAX)
+    }
+
+    pub(super) fn has_unread(&self, partition: i32) -> bool {
+        self.acknowledged.lock().unwrap_or_else(PoisonError::into_inner).get(&partition)
+            > self.read.get(&partition)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_record_is_in_flight_until_it_is_read() {
+        let mut topic = InFlight::default();
+        let first = topic.send(10);
+        topic.end_batch();
+        let _second = topic.send(20);
+        assert_eq!((topic.watermark(), topic.has_unread(0)), (10, false));
+        first.acknowledge(0, Offset(7));
+        topic.end_batch();
+        assert_eq!((topic.watermark(), topic.has_unread(0), topic.has_unread(1)), (20, true, false));
+        topic.mark_read(0, Offset(7));
+        assert!(!topic.has_unread(0));
+    }
+}
