@@ -45,4 +45,8 @@ pub mod health_keys {
     pub const CLUSTER: &str = "ottla.health.cluster";
     /// Facts that need attention but harm no client.
     pub const NOTICES: &str = "ottla.health.notices";
+    /// `super.users`, which Kafka does not describe.
+    pub const SUPER_USERS: &str = "ottla.authorizer.super.users";
+    /// `allow.everyone.if.no.acl.found`, which Kafka does not describe.
+    pub const ALLOW_EVERYONE: &str = "ottla.authorizer.allow.everyone";
 }

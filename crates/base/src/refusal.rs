@@ -19,6 +19,11 @@ impl Refusal {
         Self { code, message: Some(message.into()) }
     }
 
+    /// INVALID_REQUEST with this message.
+    pub fn invalid_request(message: impl Into<String>) -> Self {
+        Self::new(ErrorCode::INVALID_REQUEST, message)
+    }
+
     /// A refusal in the code's own words.
     pub fn of(code: ErrorCode) -> Self {
         Self::new(code, code.message())

@@ -21,6 +21,7 @@ use metadata::image::Image;
 use protocol::messages::produce_request::TopicProduceData;
 use replication::fetch_session::FetchSessions;
 
+use crate::access::AccessControl;
 use crate::auto_create::AutoCreation;
 use crate::configs::{Configs, OnConfigured};
 use crate::controller::ControllerHandle;
@@ -30,6 +31,7 @@ use crate::loggers::Loggers;
 use crate::metrics::Metrics;
 use crate::others::Others;
 use crate::producer_ids::ProducerIds;
+use crate::quotas::Quotas;
 use crate::refused_batches::RefusedBatches;
 use crate::throttled::Throttled;
 use crate::transactions::{TransactionCoordinators, TransactionQueue};
@@ -72,6 +74,8 @@ pub struct Broker {
     others: Others,
     random: Random,
     failover: Failover,
+    access: AccessControl,
+    quotas: Quotas,
     metrics: Metrics,
     pub(crate) refused_batches: RefusedBatches,
 }
@@ -90,6 +94,8 @@ impl Broker {
         let slots = usize::try_from(config.max_incremental_fetch_session_cache_slots).unwrap_or(0);
         Self {
             node,
+            access: AccessControl::new(&config, &layers),
+            quotas: Quotas::default(),
             configs: Configs::new(config, Arc::new(layers)),
             loggers: Loggers::default(),
             directories: Directories::default(),
@@ -154,6 +160,16 @@ impl Broker {
     pub fn surroundings(&self) -> Surroundings {
         let (config, layers) = self.configs.both();
         Surroundings { image: self.image(), config, layers }
+    }
+
+    /// The authorizer's settings and the audit log.
+    pub fn access(&self) -> &AccessControl {
+        &self.access
+    }
+
+    /// The usage of client quotas.
+    pub fn quotas(&self) -> &Quotas {
+        &self.quotas
     }
 
     /// Recent crashes of other brokers.
@@ -225,6 +241,12 @@ impl Broker {
 
     /// The image changes; the caller keeps the order of the type's invariant.
     pub fn set_image(&self, image: Arc<Image>) {
-        *self.image.write().unwrap_or_else(PoisonError::into_inner) = image;
+        let before = std::mem::replace(
+            &mut *self.image.write().unwrap_or_else(PoisonError::into_inner),
+            image.clone(),
+        );
+        if image.has_other_quotas(&before) {
+            self.quotas.follow(&image);
+        }
     }
 }

@@ -10,20 +10,24 @@ use base::ids::{BrokerEpoch, NodeId};
 use base::time::Now;
 use base::uuid::Uuid;
 use groups::{Reply as GroupReply, Verb};
-use metadata::controller::{AllowAll, Client, ControllerReply, ControllerRequest, ControllerVerb, Principal};
+use metadata::controller::{Client, ControllerReply, ControllerRequest, ControllerVerb};
 use net::permits::Permit;
 use net::session::Close;
 use protocol::api::ApiKey;
 use protocol::downgrade::downgrade;
-use protocol::request::encode_response_header;
+use protocol::request::{Request, RequestHeader, Response, encode_response_header};
 use protocol::{DecodeError, EncodeError, Message};
+use security::sasl::Login;
 use wire::output::Output;
 use wire::reader::Reader;
 
+use crate::access::login::LoginState;
+use crate::access::{Caller, ControllerAccess, Rights};
 use crate::apis::fetch::ParkedFetch;
 use crate::broker::Broker;
-use crate::context::RequestContext;
+use crate::context::{ConnectionContext, RequestContext};
 use crate::controller::{Answer, Submission};
+use crate::quotas::Throttle;
 use crate::replies::{Replies, Reply, Ticket, Tickets};
 use crate::shard::{Op, ShardOps, ShardQueue};
 
@@ -49,9 +53,14 @@ pub struct Call<'a> {
     pub now: Now,
 }
 
-/// What a connection has for others when it has read all its input.
+/// The state of a connection that handlers use: its caller, and what it passes on when it has read all its input.
 pub struct Gathered {
     pub(crate) ops: ShardOps,
+    pub(crate) caller: Arc<Caller>,
+    /// Present on a SASL listener.
+    pub(crate) login: Option<Box<LoginState>>,
+    /// Present while the cluster has client quotas.
+    pub(crate) throttle: Option<Box<Throttle>>,
     /// The broker that beats by this connection.
     pub heard: Option<(NodeId, BrokerEpoch)>,
     /// The fetch that waits for bytes or its time.
@@ -65,9 +74,52 @@ impl Gathered {
     pub fn push(&mut self, shard: &Arc<ShardQueue>, op: Op) {
         self.ops.push(shard, op);
     }
+
+    pub(crate) fn log_in(
+        &mut self,
+        broker: &Broker,
+        connection: &ConnectionContext,
+        login: &Login,
+        mechanism: &str,
+    ) {
+        self.caller = broker.access().caller(
+            login.principal.clone(),
+            connection.peer,
+            &connection.listener.name,
+            !login.by_delegation_token,
+        );
+        broker.access().audit_login(&self.caller, mechanism, Ok(()));
+    }
+
+    /// Exempts the current request from quotas, because it comes from another node.
+    pub(crate) fn exempt_from_quotas(&mut self) {
+        if let Some(throttle) = &mut self.throttle {
+            throttle.exempt();
+        }
+    }
+
+    pub(crate) fn is_logged_in(&self) -> bool {
+        self.login.as_ref().is_none_or(|login| login.is_established())
+    }
 }
 
 impl Call<'_> {
+    pub(crate) fn caller(&self) -> &Arc<Caller> {
+        &self.gathered.caller
+    }
+
+    /// What the caller may do.
+    #[inline]
+    pub fn rights(&self) -> Rights {
+        Rights::new(self.broker, self.caller(), || self.context.header.api_key.name().unwrap_or_default())
+    }
+
+    /// Reads a copy of the body as the request of any API.
+    pub(crate) fn decode_any(&self) -> Result<Request, Close> {
+        let RequestHeader { api_key, api_version, .. } = self.context.header;
+        Request::decode(api_key, api_version, &mut self.body.clone())
+            .map_err(|error| unreadable(api_key, &error))
+    }
     /// Reads the body.
     ///
     /// # Errors
@@ -106,25 +158,27 @@ impl Call<'_> {
         verb: ControllerVerb,
         respond: impl FnOnce(&RequestContext, Answer) -> Reply + Send + 'static,
     ) {
-        self.ask_controller_in(self.context.header.api_version, verb, respond);
+        self.ask_controller_as(self.caller(), &self.context.header, verb, respond);
     }
 
-    /// The same of a request that came in another one, in a version of its own.
-    pub(crate) fn ask_controller_in(
+    /// Like [`Call::ask_controller`], with the caller and header of a request inside an Envelope.
+    pub(crate) fn ask_controller_as(
         &self,
-        api_version: i16,
+        caller: &Arc<Caller>,
+        header: &RequestHeader,
         verb: ControllerVerb,
         respond: impl FnOnce(&RequestContext, Answer) -> Reply + Send + 'static,
     ) {
         let (context, ticket, replies) = (self.context.clone(), self.ticket, self.replies.clone());
         let connection = &self.context.connection;
         let client = Client {
-            principal: Principal::anonymous(),
-            id: context.header.client_id.clone(),
-            address: connection.peer,
+            principal: caller.principal.clone(),
+            id: header.client_id.clone(),
+            address: caller.address,
         };
+        let access = Arc::new(ControllerAccess::new(self.broker, caller, header, &verb, self.now.mono));
         let request =
-            ControllerRequest { api_version, verb, access: Arc::new(AllowAll), client: Some(client) };
+            ControllerRequest { api_version: header.api_version, verb, access, client: Some(client) };
         let on_reply = Box::new(move |answer| replies.answer(ticket, respond(&context, answer)));
         // Who asks a controller means that one.
         let submission = match connection.listener.is_controller {
@@ -218,6 +272,13 @@ pub fn frame_of(
     let size = output.len() - 4;
     output.patch_i32(0, i32::try_from(size).map_err(|_| Close(format!("a response of {size} bytes")))?);
     Ok(output)
+}
+
+/// Like [`reply`], for the response of any API.
+pub(crate) fn reply_any(context: &RequestContext, response: &Response) -> Reply {
+    let version = context.header.api_version;
+    frame_of(context, version, |output| response.encode(version, output))
+        .map_or_else(|Close(reason)| Reply::Close(reason), Reply::Send)
 }
 
 /// The reply of a response that is ready outside of a handler.

@@ -62,7 +62,7 @@ pub struct RequestContext {
 impl ConnectionContext {
     /// A connection of the client at `peer`, who dialled `dialled`.
     pub fn new(listener: Arc<ListenerContext>, dialled: SocketAddr, peer: IpAddr) -> Self {
-        Self { listener, dialled, peer, host: host_of(peer).into() }
+        Self { listener, dialled, peer, host: format!("/{}", security::acl::java_address(peer)).into() }
     }
 
     /// Host and port under which this client reaches this node.
@@ -71,17 +71,6 @@ impl ConnectionContext {
         // An IPv4 client on a dual-stack socket is told an IPv4 address.
         let host = host.clone().unwrap_or_else(|| self.dialled.ip().to_canonical().to_string());
         (host, i32::from(port.unwrap_or(self.dialled.port())))
-    }
-}
-
-/// An address as Java writes it.
-fn host_of(address: IpAddr) -> String {
-    match address.to_canonical() {
-        IpAddr::V4(address) => format!("/{address}"),
-        IpAddr::V6(address) => {
-            let segments: Vec<_> = address.segments().iter().map(|segment| format!("{segment:x}")).collect();
-            format!("/{}", segments.join(":"))
-        }
     }
 }
 

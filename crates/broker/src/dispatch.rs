@@ -1,118 +1,244 @@
-//! The tables of apis that are built, one for the listeners of brokers and one for those of controllers: key → handler. What
+//! The tables of apis that are built, one for the listeners of brokers and one for those of controllers: key → permission and
+//! handler. What
 //! is not in them is not advertised.
 //!
 //! Invariant: an api is here only if every version that Apache Kafka 4.3.0 serves is.
 
 use net::session::Close;
 use protocol::api::{Api, ApiKey};
+use security::acl::Operation::{
+    self, Alter, AlterConfigs, ClusterAction, Create, Delete, Describe, DescribeConfigs, IdempotentWrite,
+    Read, Write,
+};
+use security::acl::ResourceType::{self, Cluster, DelegationToken, Group, Topic, TransactionalId};
 
+use self::Permission::{AnyUser, BeforeLogin, Each, Filtered, OnCluster, TokenOwner};
 use crate::apis;
 pub use crate::call::{Call, frame, frame_as, frame_of, reply};
 
 type Handler = fn(Call<'_>) -> Result<(), Close>;
+type Row = (ApiKey, Permission, Handler);
+
+/// What a caller needs in order to use an API.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Permission {
+    /// Nothing, not even a login.
+    BeforeLogin,
+    /// A login.
+    AnyUser,
+    /// One of these operations on the cluster. Checked before the handler runs.
+    OnCluster(&'static [Operation]),
+    /// A login that may hold delegation tokens, and CreateTokens on any other owner. Checked before the handler runs.
+    TokenOwner,
+    /// These operations on the resources that the request names. The handler checks them and responds per resource.
+    Each(&'static [(Operation, ResourceType)]),
+    /// The handler leaves out the resources that the caller may not describe.
+    Filtered(ResourceType),
+}
+
+const NODES_ONLY: Permission = OnCluster(&[ClusterAction]);
+const DESCRIBE_CONFIGS: Permission =
+    Each(&[(DescribeConfigs, Topic), (DescribeConfigs, Group), (DescribeConfigs, Cluster)]);
+const ALTER_CONFIGS: Permission =
+    Each(&[(AlterConfigs, Topic), (AlterConfigs, Group), (AlterConfigs, Cluster)]);
+
+impl Permission {
+    /// Whether the API changes the cluster administratively, which the audit log records.
+    pub(crate) fn is_administrative(self) -> bool {
+        matches!(
+            self,
+            TokenOwner
+                | OnCluster([Alter | AlterConfigs])
+                | Each([(Create | Delete | Alter | AlterConfigs, _), ..])
+        )
+    }
+}
 
 /// Sorted by key, as ApiVersions lists them.
-static HANDLERS: [(ApiKey, Handler); 48] = [
-    (ApiKey::PRODUCE, apis::produce::handle),
-    (ApiKey::FETCH, apis::fetch::handle),
-    (ApiKey::LIST_OFFSETS, apis::list_offsets::handle),
-    (ApiKey::METADATA, apis::metadata::handle),
-    (ApiKey::OFFSET_COMMIT, apis::offset_commit::handle),
-    (ApiKey::OFFSET_FETCH, apis::offset_fetch::handle),
-    (ApiKey::FIND_COORDINATOR, apis::find_coordinator::handle),
-    (ApiKey::JOIN_GROUP, apis::join_group::handle),
-    (ApiKey::HEARTBEAT, apis::heartbeat::handle),
-    (ApiKey::LEAVE_GROUP, apis::leave_group::handle),
-    (ApiKey::SYNC_GROUP, apis::sync_group::handle),
-    (ApiKey::DESCRIBE_GROUPS, apis::describe_groups::handle),
-    (ApiKey::LIST_GROUPS, apis::list_groups::handle),
-    (ApiKey::API_VERSIONS, apis::api_versions::handle),
-    (ApiKey::CREATE_TOPICS, apis::create_topics::handle),
-    (ApiKey::DELETE_TOPICS, apis::delete_topics::handle),
-    (ApiKey::DELETE_RECORDS, apis::delete_records::handle),
-    (ApiKey::INIT_PRODUCER_ID, apis::init_producer_id::handle),
-    (ApiKey::OFFSET_FOR_LEADER_EPOCH, apis::offset_for_leader_epoch::handle),
-    (ApiKey::ADD_PARTITIONS_TO_TXN, apis::add_partitions_to_txn::handle),
-    (ApiKey::ADD_OFFSETS_TO_TXN, apis::add_offsets_to_txn::handle),
-    (ApiKey::END_TXN, apis::end_txn::handle),
-    (ApiKey::WRITE_TXN_MARKERS, apis::write_txn_markers::handle),
-    (ApiKey::TXN_OFFSET_COMMIT, apis::txn_offset_commit::handle),
-    (ApiKey::DESCRIBE_CONFIGS, apis::describe_configs::handle),
-    (ApiKey::ALTER_CONFIGS, apis::alter_configs::replace::handle),
-    (ApiKey::ALTER_REPLICA_LOG_DIRS, apis::alter_replica_log_dirs::handle),
-    (ApiKey::DESCRIBE_LOG_DIRS, apis::describe_log_dirs::handle),
-    (ApiKey::CREATE_PARTITIONS, apis::create_partitions::handle),
-    (ApiKey::DELETE_GROUPS, apis::delete_groups::handle),
-    (ApiKey::ELECT_LEADERS, apis::elect_leaders::handle),
-    (ApiKey::INCREMENTAL_ALTER_CONFIGS, apis::alter_configs::incremental::handle),
-    (ApiKey::ALTER_PARTITION_REASSIGNMENTS, apis::alter_partition_reassignments::handle),
-    (ApiKey::LIST_PARTITION_REASSIGNMENTS, apis::list_partition_reassignments::handle),
-    (ApiKey::OFFSET_DELETE, apis::offset_delete::handle),
-    (ApiKey::DESCRIBE_QUORUM, apis::describe_quorum::handle),
-    (ApiKey::UPDATE_FEATURES, apis::of_brokers::handle),
-    (ApiKey::DESCRIBE_CLUSTER, apis::describe_cluster::handle),
-    (ApiKey::DESCRIBE_PRODUCERS, apis::describe_producers::handle),
-    (ApiKey::UNREGISTER_BROKER, apis::of_brokers::handle),
-    (ApiKey::DESCRIBE_TRANSACTIONS, apis::describe_transactions::handle),
-    (ApiKey::LIST_TRANSACTIONS, apis::list_transactions::handle),
-    (ApiKey::CONSUMER_GROUP_HEARTBEAT, apis::consumer_group_heartbeat::handle),
-    (ApiKey::CONSUMER_GROUP_DESCRIBE, apis::consumer_group_describe::handle),
-    (ApiKey::LIST_CONFIG_RESOURCES, apis::list_config_resources::handle),
-    (ApiKey::DESCRIBE_TOPIC_PARTITIONS, apis::describe_topic_partitions::handle),
-    (ApiKey::ADD_RAFT_VOTER, apis::of_brokers::handle),
-    (ApiKey::REMOVE_RAFT_VOTER, apis::of_brokers::handle),
+static HANDLERS: &[Row] = &[
+    (ApiKey::PRODUCE, Each(&[(Write, Topic), (Write, TransactionalId)]), apis::produce::handle),
+    (ApiKey::FETCH, Each(&[(Read, Topic), (ClusterAction, Cluster)]), apis::fetch::handle),
+    (ApiKey::LIST_OFFSETS, Each(&[(Describe, Topic)]), apis::list_offsets::handle),
+    (ApiKey::METADATA, Each(&[(Describe, Topic)]), apis::metadata::handle),
+    (ApiKey::OFFSET_COMMIT, Each(&[(Read, Group), (Read, Topic)]), apis::offset_commit::handle),
+    (ApiKey::OFFSET_FETCH, Each(&[(Describe, Group), (Describe, Topic)]), apis::offset_fetch::handle),
+    (
+        ApiKey::FIND_COORDINATOR,
+        Each(&[(Describe, Group), (Describe, TransactionalId)]),
+        apis::find_coordinator::handle,
+    ),
+    (ApiKey::JOIN_GROUP, Each(&[(Read, Group)]), apis::join_group::handle),
+    (ApiKey::HEARTBEAT, Each(&[(Read, Group)]), apis::heartbeat::handle),
+    (ApiKey::LEAVE_GROUP, Each(&[(Read, Group)]), apis::leave_group::handle),
+    (ApiKey::SYNC_GROUP, Each(&[(Read, Group)]), apis::sync_group::handle),
+    (ApiKey::DESCRIBE_GROUPS, Each(&[(Describe, Group)]), apis::describe_groups::handle),
+    (ApiKey::LIST_GROUPS, Filtered(Group), apis::list_groups::handle),
+    (ApiKey::SASL_HANDSHAKE, BeforeLogin, apis::sasl::handshake),
+    (ApiKey::API_VERSIONS, BeforeLogin, apis::api_versions::handle),
+    (ApiKey::CREATE_TOPICS, Each(&[(Create, Topic)]), apis::create_topics::handle),
+    (ApiKey::DELETE_TOPICS, Each(&[(Delete, Topic)]), apis::delete_topics::handle),
+    (ApiKey::DELETE_RECORDS, Each(&[(Delete, Topic)]), apis::delete_records::handle),
+    (
+        ApiKey::INIT_PRODUCER_ID,
+        Each(&[(Write, TransactionalId), (IdempotentWrite, Cluster)]),
+        apis::init_producer_id::handle,
+    ),
+    (ApiKey::OFFSET_FOR_LEADER_EPOCH, Each(&[(Describe, Topic)]), apis::offset_for_leader_epoch::handle),
+    (
+        ApiKey::ADD_PARTITIONS_TO_TXN,
+        Each(&[(Write, TransactionalId), (Write, Topic), (ClusterAction, Cluster)]),
+        apis::add_partitions_to_txn::handle,
+    ),
+    (
+        ApiKey::ADD_OFFSETS_TO_TXN,
+        Each(&[(Write, TransactionalId), (Read, Group)]),
+        apis::add_offsets_to_txn::handle,
+    ),
+    (ApiKey::END_TXN, Each(&[(Write, TransactionalId)]), apis::end_txn::handle),
+    (ApiKey::WRITE_TXN_MARKERS, OnCluster(&[Alter, ClusterAction]), apis::write_txn_markers::handle),
+    (
+        ApiKey::TXN_OFFSET_COMMIT,
+        Each(&[(Write, TransactionalId), (Read, Group), (Read, Topic)]),
+        apis::txn_offset_commit::handle,
+    ),
+    (ApiKey::DESCRIBE_ACLS, OnCluster(&[Describe]), apis::describe_acls::handle),
+    (ApiKey::CREATE_ACLS, OnCluster(&[Alter]), apis::of_brokers::handle),
+    (ApiKey::DELETE_ACLS, OnCluster(&[Alter]), apis::of_brokers::handle),
+    (ApiKey::DESCRIBE_CONFIGS, DESCRIBE_CONFIGS, apis::describe_configs::handle),
+    (ApiKey::ALTER_CONFIGS, ALTER_CONFIGS, apis::alter_configs::replace::handle),
+    (ApiKey::ALTER_REPLICA_LOG_DIRS, OnCluster(&[Alter]), apis::alter_replica_log_dirs::handle),
+    (ApiKey::DESCRIBE_LOG_DIRS, OnCluster(&[Describe]), apis::describe_log_dirs::handle),
+    (ApiKey::SASL_AUTHENTICATE, BeforeLogin, apis::sasl::authenticate),
+    (ApiKey::CREATE_PARTITIONS, Each(&[(Alter, Topic)]), apis::create_partitions::handle),
+    (ApiKey::CREATE_DELEGATION_TOKEN, TokenOwner, apis::of_brokers::handle),
+    (ApiKey::RENEW_DELEGATION_TOKEN, TokenOwner, apis::of_brokers::handle),
+    (ApiKey::EXPIRE_DELEGATION_TOKEN, TokenOwner, apis::of_brokers::handle),
+    (ApiKey::DESCRIBE_DELEGATION_TOKEN, Filtered(DelegationToken), apis::delegation_tokens::describe),
+    (ApiKey::DELETE_GROUPS, Each(&[(Delete, Group)]), apis::delete_groups::handle),
+    (ApiKey::ELECT_LEADERS, OnCluster(&[Alter]), apis::elect_leaders::handle),
+    (ApiKey::INCREMENTAL_ALTER_CONFIGS, ALTER_CONFIGS, apis::alter_configs::incremental::handle),
+    (ApiKey::ALTER_PARTITION_REASSIGNMENTS, OnCluster(&[Alter]), apis::alter_partition_reassignments::handle),
+    (
+        ApiKey::LIST_PARTITION_REASSIGNMENTS,
+        OnCluster(&[Describe]),
+        apis::list_partition_reassignments::handle,
+    ),
+    (ApiKey::OFFSET_DELETE, Each(&[(Delete, Group), (Read, Topic)]), apis::offset_delete::handle),
+    (ApiKey::DESCRIBE_CLIENT_QUOTAS, OnCluster(&[DescribeConfigs]), apis::describe_client_quotas::handle),
+    (ApiKey::ALTER_CLIENT_QUOTAS, OnCluster(&[AlterConfigs]), apis::of_brokers::handle),
+    (
+        ApiKey::DESCRIBE_USER_SCRAM_CREDENTIALS,
+        OnCluster(&[Describe]),
+        apis::describe_user_scram_credentials::handle,
+    ),
+    (ApiKey::ALTER_USER_SCRAM_CREDENTIALS, OnCluster(&[Alter]), apis::of_brokers::handle),
+    (ApiKey::DESCRIBE_QUORUM, OnCluster(&[Describe]), apis::describe_quorum::handle),
+    (ApiKey::UPDATE_FEATURES, OnCluster(&[Alter]), apis::of_brokers::handle),
+    (ApiKey::DESCRIBE_CLUSTER, AnyUser, apis::describe_cluster::handle),
+    (ApiKey::DESCRIBE_PRODUCERS, Each(&[(Read, Topic)]), apis::describe_producers::handle),
+    (ApiKey::UNREGISTER_BROKER, OnCluster(&[Alter]), apis::of_brokers::handle),
+    (
+        ApiKey::DESCRIBE_TRANSACTIONS,
+        Each(&[(Describe, TransactionalId)]),
+        apis::describe_transactions::handle,
+    ),
+    (ApiKey::LIST_TRANSACTIONS, Filtered(TransactionalId), apis::list_transactions::handle),
+    (
+        ApiKey::CONSUMER_GROUP_HEARTBEAT,
+        Each(&[(Read, Group), (Describe, Topic)]),
+        apis::consumer_group_heartbeat::handle,
+    ),
+    (
+        ApiKey::CONSUMER_GROUP_DESCRIBE,
+        Each(&[(Describe, Group), (Describe, Topic)]),
+        apis::consumer_group_describe::handle,
+    ),
+    (ApiKey::LIST_CONFIG_RESOURCES, OnCluster(&[DescribeConfigs]), apis::list_config_resources::handle),
+    (ApiKey::DESCRIBE_TOPIC_PARTITIONS, Each(&[(Describe, Topic)]), apis::describe_topic_partitions::handle),
+    (ApiKey::ADD_RAFT_VOTER, OnCluster(&[Alter]), apis::of_brokers::handle),
+    (ApiKey::REMOVE_RAFT_VOTER, OnCluster(&[Alter]), apis::of_brokers::handle),
 ];
 
 /// The same for the listeners of controllers.
-static CONTROLLER_HANDLERS: [(ApiKey, Handler); 29] = [
-    (ApiKey::FETCH, apis::metadata_log::fetch),
-    (ApiKey::API_VERSIONS, apis::api_versions::handle),
-    (ApiKey::CREATE_TOPICS, apis::create_topics::handle),
-    (ApiKey::DELETE_TOPICS, apis::delete_topics::handle),
-    (ApiKey::DESCRIBE_CONFIGS, apis::describe_configs::handle),
-    (ApiKey::ALTER_CONFIGS, apis::alter_configs::replace::handle),
-    (ApiKey::CREATE_PARTITIONS, apis::create_partitions::handle),
-    (ApiKey::ELECT_LEADERS, apis::elect_leaders::handle),
-    (ApiKey::INCREMENTAL_ALTER_CONFIGS, apis::alter_configs::incremental::handle),
-    (ApiKey::ALTER_PARTITION_REASSIGNMENTS, apis::alter_partition_reassignments::handle),
-    (ApiKey::LIST_PARTITION_REASSIGNMENTS, apis::list_partition_reassignments::handle),
-    (ApiKey::VOTE, apis::metadata_log::vote),
-    (ApiKey::BEGIN_QUORUM_EPOCH, apis::metadata_log::begin_epoch),
-    (ApiKey::END_QUORUM_EPOCH, apis::metadata_log::end_epoch),
-    (ApiKey::DESCRIBE_QUORUM, apis::describe_quorum::handle),
-    (ApiKey::ALTER_PARTITION, apis::of_brokers::handle),
-    (ApiKey::UPDATE_FEATURES, apis::of_brokers::handle),
-    (ApiKey::ENVELOPE, apis::envelope::handle),
-    (ApiKey::FETCH_SNAPSHOT, apis::metadata_log::fetch_snapshot),
-    (ApiKey::DESCRIBE_CLUSTER, apis::describe_cluster::handle),
-    (ApiKey::BROKER_REGISTRATION, apis::of_brokers::handle),
-    (ApiKey::BROKER_HEARTBEAT, apis::of_brokers::handle),
-    (ApiKey::UNREGISTER_BROKER, apis::of_brokers::handle),
-    (ApiKey::ALLOCATE_PRODUCER_IDS, apis::of_brokers::handle),
-    (ApiKey::CONTROLLER_REGISTRATION, apis::of_brokers::handle),
-    (ApiKey::ASSIGN_REPLICAS_TO_DIRS, apis::of_brokers::handle),
-    (ApiKey::ADD_RAFT_VOTER, apis::of_brokers::handle),
-    (ApiKey::REMOVE_RAFT_VOTER, apis::of_brokers::handle),
-    (ApiKey::UPDATE_RAFT_VOTER, apis::of_brokers::handle),
+static CONTROLLER_HANDLERS: &[Row] = &[
+    (ApiKey::FETCH, NODES_ONLY, apis::metadata_log::fetch),
+    (ApiKey::SASL_HANDSHAKE, BeforeLogin, apis::sasl::handshake),
+    (ApiKey::API_VERSIONS, BeforeLogin, apis::api_versions::handle),
+    (ApiKey::CREATE_TOPICS, Each(&[(Create, Topic)]), apis::create_topics::handle),
+    (ApiKey::DELETE_TOPICS, Each(&[(Delete, Topic)]), apis::delete_topics::handle),
+    (ApiKey::DESCRIBE_ACLS, OnCluster(&[Describe]), apis::describe_acls::handle),
+    (ApiKey::CREATE_ACLS, OnCluster(&[Alter]), apis::of_brokers::handle),
+    (ApiKey::DELETE_ACLS, OnCluster(&[Alter]), apis::of_brokers::handle),
+    (ApiKey::DESCRIBE_CONFIGS, DESCRIBE_CONFIGS, apis::describe_configs::handle),
+    (ApiKey::ALTER_CONFIGS, ALTER_CONFIGS, apis::alter_configs::replace::handle),
+    (ApiKey::SASL_AUTHENTICATE, BeforeLogin, apis::sasl::authenticate),
+    (ApiKey::CREATE_PARTITIONS, Each(&[(Alter, Topic)]), apis::create_partitions::handle),
+    (ApiKey::CREATE_DELEGATION_TOKEN, TokenOwner, apis::of_brokers::handle),
+    (ApiKey::RENEW_DELEGATION_TOKEN, TokenOwner, apis::of_brokers::handle),
+    (ApiKey::EXPIRE_DELEGATION_TOKEN, TokenOwner, apis::of_brokers::handle),
+    (ApiKey::DESCRIBE_DELEGATION_TOKEN, Filtered(DelegationToken), apis::delegation_tokens::describe),
+    (ApiKey::ELECT_LEADERS, OnCluster(&[Alter]), apis::elect_leaders::handle),
+    (ApiKey::INCREMENTAL_ALTER_CONFIGS, ALTER_CONFIGS, apis::alter_configs::incremental::handle),
+    (ApiKey::ALTER_PARTITION_REASSIGNMENTS, OnCluster(&[Alter]), apis::alter_partition_reassignments::handle),
+    (
+        ApiKey::LIST_PARTITION_REASSIGNMENTS,
+        OnCluster(&[Describe]),
+        apis::list_partition_reassignments::handle,
+    ),
+    (ApiKey::ALTER_CLIENT_QUOTAS, OnCluster(&[AlterConfigs]), apis::of_brokers::handle),
+    (
+        ApiKey::DESCRIBE_USER_SCRAM_CREDENTIALS,
+        OnCluster(&[Describe]),
+        apis::describe_user_scram_credentials::handle,
+    ),
+    (ApiKey::ALTER_USER_SCRAM_CREDENTIALS, OnCluster(&[Alter]), apis::of_brokers::handle),
+    (ApiKey::VOTE, NODES_ONLY, apis::metadata_log::vote),
+    (ApiKey::BEGIN_QUORUM_EPOCH, NODES_ONLY, apis::metadata_log::begin_epoch),
+    (ApiKey::END_QUORUM_EPOCH, NODES_ONLY, apis::metadata_log::end_epoch),
+    (ApiKey::DESCRIBE_QUORUM, OnCluster(&[Describe]), apis::describe_quorum::handle),
+    (ApiKey::ALTER_PARTITION, NODES_ONLY, apis::of_brokers::handle),
+    (ApiKey::UPDATE_FEATURES, OnCluster(&[Alter]), apis::of_brokers::handle),
+    (ApiKey::ENVELOPE, NODES_ONLY, apis::envelope::handle),
+    (ApiKey::FETCH_SNAPSHOT, NODES_ONLY, apis::metadata_log::fetch_snapshot),
+    (ApiKey::DESCRIBE_CLUSTER, OnCluster(&[Alter]), apis::describe_cluster::handle),
+    (ApiKey::BROKER_REGISTRATION, NODES_ONLY, apis::of_brokers::handle),
+    (ApiKey::BROKER_HEARTBEAT, NODES_ONLY, apis::of_brokers::handle),
+    (ApiKey::UNREGISTER_BROKER, OnCluster(&[Alter]), apis::of_brokers::handle),
+    (ApiKey::ALLOCATE_PRODUCER_IDS, NODES_ONLY, apis::of_brokers::handle),
+    (ApiKey::CONTROLLER_REGISTRATION, NODES_ONLY, apis::of_brokers::handle),
+    (ApiKey::ASSIGN_REPLICAS_TO_DIRS, NODES_ONLY, apis::of_brokers::handle),
+    (ApiKey::ADD_RAFT_VOTER, OnCluster(&[Alter]), apis::of_brokers::handle),
+    (ApiKey::REMOVE_RAFT_VOTER, OnCluster(&[Alter]), apis::of_brokers::handle),
+    (ApiKey::UPDATE_RAFT_VOTER, NODES_ONLY, apis::of_brokers::handle),
 ];
 
-fn table(is_controller: bool) -> &'static [(ApiKey, Handler)] {
-    if is_controller { &CONTROLLER_HANDLERS } else { &HANDLERS }
+fn table(is_controller: bool) -> &'static [Row] {
+    if is_controller { CONTROLLER_HANDLERS } else { HANDLERS }
+}
+
+/// The permission that an API needs on the listeners of controllers, or of brokers.
+pub fn permission(is_controller: bool, key: ApiKey) -> Option<Permission> {
+    table(is_controller).iter().find(|row| row.0 == key).map(|row| row.1)
 }
 
 /// The apis that are built for the listeners of controllers, or of brokers.
 pub fn built(is_controller: bool) -> impl Iterator<Item = &'static Api> {
-    table(is_controller).iter().filter_map(|(key, _)| key.api())
+    table(is_controller).iter().filter_map(|(key, ..)| key.api())
 }
 
 /// The handler of an api and version, or why there is none.
 pub fn handler(is_controller: bool, key: ApiKey, version: i16) -> Result<Handler, Close> {
+    route(is_controller, key, version).map(|row| row.2)
+}
+
+pub(crate) fn route(is_controller: bool, key: ApiKey, version: i16) -> Result<&'static Row, Close> {
     let refused = || Close(format!("unsupported request: {key} version {version}"));
-    let found = table(is_controller).iter().find(|(built, _)| *built == key);
-    let (_, handler) = found.ok_or_else(refused)?;
+    let found = table(is_controller).iter().find(|(built, ..)| *built == key);
+    let row = found.ok_or_else(refused)?;
     // An ApiVersions of an unknown version is answered, so that the client learns which one to use.
     let answered = key == ApiKey::API_VERSIONS || key.api().is_some_and(|api| api.serves(version));
-    if answered { Ok(*handler) } else { Err(refused()) }
+    if answered { Ok(row) } else { Err(refused()) }
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@
 //! ```
 //! The roof brings threads and time; the simulator brings its own.
 
+pub mod access;
 pub mod apis;
 mod auto_create;
 pub mod broker;
@@ -31,6 +32,7 @@ pub mod others;
 pub mod partition;
 pub mod producer_ids;
 pub mod queue;
+pub mod quotas;
 mod refused_batches;
 mod repair;
 pub mod replies;

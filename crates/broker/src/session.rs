@@ -17,17 +17,24 @@ use base::time::{MonoTime, Now};
 use net::session::{Close, Frame, Session};
 use protocol::api::ApiKey;
 use protocol::request::RequestHeader;
+use security::Principal;
+use security::acl::Operation;
+use security::sasl::Login;
 use wire::output::Output;
 use wire::reader::Reader;
 
+use crate::access::SaslListener;
+use crate::access::audit::Change;
+use crate::access::login::LoginState;
 use crate::apis::api_versions::last_version;
 use crate::apis::fetch::ParkedFetch;
+use crate::apis::{delegation_tokens, error_response};
 use crate::broker::Broker;
 use crate::call::Call;
 pub use crate::call::Gathered;
 use crate::context::{ConnectionContext, RequestContext};
 use crate::controller::Submission;
-use crate::dispatch;
+use crate::dispatch::{self, Permission};
 use crate::replies::{Replies, Reply, Tickets};
 use crate::shard::ShardOps;
 
@@ -49,11 +56,15 @@ pub struct BrokerSession {
     held: Option<(RequestHeader, Reader, Frame)>,
     /// The request under way is a barrier.
     exclusive: bool,
+    /// The request in flight, if it is for the audit log.
+    change: Option<Box<Change>>,
 }
 
 impl BrokerSession {
     /// A new connection; `waker` makes its driver look again.
     pub fn new(broker: Arc<Broker>, connection: ConnectionContext, waker: Waker) -> Self {
+        let caller =
+            broker.access().caller(Principal::anonymous(), connection.peer, &connection.listener.name, false);
         Self {
             broker,
             connection: Arc::new(connection),
@@ -61,24 +72,105 @@ impl BrokerSession {
             tickets: Tickets::default(),
             ready: VecDeque::new(),
             must_look: false,
-            gathered: Gathered { ops: ShardOps::default(), heard: None, parked: None, waker },
+            gathered: Gathered {
+                ops: ShardOps::default(),
+                heard: None,
+                parked: None,
+                waker,
+                caller,
+                login: None,
+                throttle: None,
+            },
             held: None,
             exclusive: false,
+            change: None,
+        }
+    }
+
+    /// Sets the principal of the client's verified certificate.
+    pub fn authenticate_by_certificate(&mut self, principal: Principal) {
+        self.gathered.log_in(&self.broker, &self.connection, &Login::new(principal), "TLS");
+    }
+
+    /// Requires a SASL login before any other request.
+    pub fn require_sasl(&mut self, listener: SaslListener, now: Now) {
+        self.gathered.login = Some(Box::new(LoginState::new(listener, now)));
+    }
+
+    /// Checks that the connection may send this request at all.
+    fn admit(&mut self, header: &RequestHeader, permission: Permission, now: Now) -> Result<(), Close> {
+        let (access, caller) = (self.broker.access(), &self.gathered.caller);
+        if let Some(login) = &mut self.gathered.login {
+            login
+                .admit(header, now)
+                .inspect_err(|cause| access.audit_login(caller, "SASL", Err(cause)))
+                .map_err(Close)?;
+        }
+        if caller.is_restricted && !access.is_loaded() && permission != Permission::BeforeLogin {
+            let cause = format!(
+                "only super users are served until the ACLs are loaded; if {} is a node, add it to super.users",
+                caller.principal
+            );
+            access.audit_login(caller, "early start", Err(&cause));
+            return Err(Close(cause));
+        }
+        Ok(())
+    }
+
+    fn count_against_quotas(
+        &mut self,
+        header: &RequestHeader,
+        permission: Permission,
+        size: usize,
+        now: Now,
+    ) {
+        if self.broker.quotas().generation() == 0 {
+            self.gathered.throttle = None;
+        } else if self.gathered.is_logged_in()
+            && (permission != Permission::BeforeLogin || header.api_key == ApiKey::API_VERSIONS)
+        {
+            self.gathered.throttle.get_or_insert_default().on_request(
+                &self.broker,
+                &self.gathered.caller,
+                header,
+                size,
+                now.mono,
+            );
+        }
+    }
+
+    fn muted_until(&self) -> Option<MonoTime> {
+        self.gathered.throttle.as_ref()?.muted_until
+    }
+
+    fn login_deadline(&self) -> Option<MonoTime> {
+        self.gathered.login.as_ref()?.deadline
+    }
+
+    /// Completes the response to the last request that was started.
+    fn finish_last(&mut self, response: &mut Output) {
+        if let Some(throttle) = &mut self.gathered.throttle {
+            throttle.on_response(response);
+        }
+        if let Some(change) = self.change.take() {
+            change.finish(response);
         }
     }
 
     fn start(&mut self, header: RequestHeader, body: Reader, frame: Frame, now: Now) -> Result<(), Close> {
-        let handler = {
+        let &(_, permission, handler) = {
             let is_controller = self.connection.listener.is_controller;
             // An api has one handler, for a version that is not stable too.
             let api =
                 header.api_key.api().filter(|api| header.api_version == last_version(&self.broker, api));
-            dispatch::handler(is_controller, header.api_key, api.map_or(header.api_version, |api| api.max))?
+            dispatch::route(is_controller, header.api_key, api.map_or(header.api_version, |api| api.max))?
         };
+        self.admit(&header, permission, now)?;
+        self.count_against_quotas(&header, permission, frame.bytes.len(), now);
         self.exclusive = header.api_key != ApiKey::PRODUCE;
         self.broker.metrics().count_request(header.api_key);
         self.stay_awake();
-        handler(Call {
+        let call = Call {
             broker: &self.broker,
             context: RequestContext { connection: self.connection.clone(), header },
             body,
@@ -88,7 +180,25 @@ impl BrokerSession {
             replies: &self.replies,
             gathered: &mut self.gathered,
             now,
-        })
+        };
+        if self.exclusive && permission.is_administrative() && self.broker.access().is_auditing() {
+            self.change = Some(Change::of(&call));
+        }
+        let allowed = match permission {
+            Permission::OnCluster(operations) => call.rights().cluster_any(operations).inspect(|()| {
+                if operations.contains(&Operation::ClusterAction) {
+                    call.gathered.exempt_from_quotas();
+                }
+            }),
+            Permission::TokenOwner => {
+                delegation_tokens::authorize(call.caller(), &call.rights(), &call.decode_any()?)
+            }
+            _ => Ok(()),
+        };
+        match allowed {
+            Ok(()) => handler(call),
+            Err(code) => error_response::send(&call, code),
+        }
     }
 
     /// What is answered until [`BrokerSession::look`] need not wake this connection.
@@ -107,11 +217,23 @@ impl BrokerSession {
 impl Session for BrokerSession {
     fn accepts(&self) -> bool {
         let outstanding = self.tickets.outstanding();
-        self.held.is_none() && (outstanding == 0 || (!self.exclusive && outstanding < PIPELINE))
+        self.held.is_none()
+            && self.change.is_none()
+            && self.muted_until().is_none()
+            && (outstanding == 0 || (!self.exclusive && outstanding < PIPELINE))
     }
 
     fn on_frame(&mut self, frame: Frame, now: Now) -> Result<(), Close> {
         let mut body = Reader::new(frame.bytes.clone());
+        if self.gathered.login.as_ref().is_some_and(|login| login.is_raw()) {
+            let header = RequestHeader {
+                api_key: ApiKey::SASL_AUTHENTICATE,
+                api_version: 0,
+                correlation_id: 0,
+                client_id: None,
+            };
+            return self.start(header, body, frame, now);
+        }
         let header = RequestHeader::decode(&mut body)
             .map_err(|error| Close(format!("unreadable request header: {error}")))?;
         if header.api_key != ApiKey::PRODUCE && self.tickets.outstanding() > 0 {
@@ -126,6 +248,12 @@ impl Session for BrokerSession {
     }
 
     fn advance(&mut self, now: Now) -> Result<(), Close> {
+        if self.login_deadline().is_some_and(|at| at <= now.mono) {
+            return Err(Close("the login timed out".to_owned()));
+        }
+        if let Some(throttle) = &mut self.gathered.throttle {
+            throttle.advance(now.mono);
+        }
         if self.tickets.next_expiry().is_some_and(|at| at <= now.mono) {
             self.stay_awake();
             self.tickets.expire(now.mono);
@@ -146,7 +274,12 @@ impl Session for BrokerSession {
     fn next_output(&mut self) -> Option<Result<Output, Close>> {
         loop {
             match self.ready.pop_front() {
-                Some(Reply::Send(output)) => return Some(Ok(output)),
+                Some(Reply::Send(mut output)) => {
+                    if self.ready.is_empty() && self.tickets.outstanding() == 0 {
+                        self.finish_last(&mut output);
+                    }
+                    return Some(Ok(output));
+                }
                 Some(Reply::Silent) => {}
                 Some(Reply::Close(reason)) => return Some(Err(Close(reason))),
                 None if self.must_look => self.look(),
@@ -162,7 +295,28 @@ impl Session for BrokerSession {
 
     fn next_timeout(&self) -> Option<MonoTime> {
         let parked = self.gathered.parked.as_ref().map(ParkedFetch::deadline);
-        [parked, self.tickets.next_expiry()].into_iter().flatten().min()
+        [parked, self.tickets.next_expiry(), self.muted_until(), self.login_deadline()]
+            .into_iter()
+            .flatten()
+            .min()
+    }
+
+    fn login_frame_max(&self) -> Option<usize> {
+        self.gathered
+            .login
+            .as_ref()
+            .filter(|login| !login.is_established())
+            .map(|login| login.server().frame_max)
+    }
+
+    fn is_timed(&self) -> bool {
+        self.gathered.throttle.as_ref().is_some_and(|throttle| throttle.is_timed())
+    }
+
+    fn charge(&mut self, time: std::time::Duration, now: Now) {
+        if let Some(throttle) = &self.gathered.throttle {
+            throttle.charge(time, now.mono);
+        }
     }
 }
 

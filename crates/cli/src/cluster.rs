@@ -15,11 +15,11 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use base::ids::NodeId;
-use client::{Admin, ClientOptions};
+use client::{Admin, ClientOptions, Secured};
 use tokio::sync::mpsc::unbounded_channel;
 use tokio::time::{sleep, timeout};
 
-use crate::configuration::{block_on, told_to_end};
+use crate::configuration::{block_on, read_properties, told_to_end};
 use crate::console::Console;
 use crate::failure::{Result, end, failed, usage};
 use crate::status::{self, Node};
@@ -33,6 +33,7 @@ ottla cluster kill ID      kill -9 of a node of the cluster that runs
 ottla cluster stop ID      let it hand over and stop
 ottla cluster start ID     start it again
   --dir DIR                where the cluster lies (./ottla-cluster)
+  --secure                 create it with TLS, SASL and ACLs; the client files are in DIR/security
   --port PORT              the first node's port (9092); the others have the next ones, controllers those 100 above";
 
 /// Where the cluster lies if nothing is said.
@@ -46,6 +47,7 @@ struct Wanted {
     dir: PathBuf,
     port: u16,
     what: What,
+    is_secure: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -78,7 +80,7 @@ pub fn run_with(arguments: &[String], companion: &Companion) -> u8 {
 }
 
 fn parse(arguments: &[String]) -> Result<Wanted> {
-    let mut wanted = Wanted { dir: DIR.into(), port: 9092, what: What::Run(None) };
+    let mut wanted = Wanted { dir: DIR.into(), port: 9092, what: What::Run(None), is_secure: false };
     let (mut words, mut rest) = (Vec::new(), arguments.iter());
     while let Some(argument) = rest.next() {
         let (flag, value) = match argument.split_once('=') {
@@ -87,6 +89,7 @@ fn parse(arguments: &[String]) -> Result<Wanted> {
         };
         let mut value = || value.clone().or_else(|| rest.next().cloned());
         match flag {
+            "--secure" if argument == flag => wanted.is_secure = true,
             "--dir" => match value() {
                 Some(dir) => wanted.dir = dir.into(),
                 None => return usage("--dir needs a directory."),
@@ -129,6 +132,9 @@ fn carry_out(wanted: &Wanted, companion: &Companion, console: &mut Console) -> R
             if control::is_served(&wanted.dir) {
                 return failed(format!("A cluster runs already in {}.", wanted.dir.display()));
             }
+            if wanted.is_secure {
+                nodes::secure(&wanted.dir, wanted.port, count)?;
+            }
             let mut nodes = Nodes::prepare(&wanted.dir, count, wanted.port, &[])?;
             block_on(serve(&mut nodes, wanted, companion, console))
         }
@@ -145,8 +151,12 @@ async fn serve(
     let begin = Instant::now();
     nodes.start_all()?;
     let servers = nodes.servers();
-    let admin = tokio::select! {
-        admin = ready(&servers, nodes.len()) => admin?,
+    let (mut options, admin_file) = (Secured::from(ClientOptions::new("")), admin_file(&wanted.dir));
+    for (name, value) in admin_file.as_deref().map(read_properties).transpose()?.unwrap_or_default() {
+        options.set(&name, &value)?;
+    }
+    options.set("bootstrap.servers", &servers)?;
+    let admin = tokio::select! { admin = ready_with(options, nodes.len()) => admin?,
         () = told_to_end() => return Ok(()),
         () = nodes.ended() => return failed(nodes.why_ended()),
     };
@@ -157,6 +167,9 @@ async fn serve(
         begin.elapsed().as_secs_f64(),
         wanted.dir.display()
     ));
+    admin_file.iter().for_each(|file| {
+        console.line(format_args!("TLS, SASL and ACLs are on; tools need --command-config {file}"))
+    });
     console.line(format_args!("ottla cluster kill 2, start 2, status; Ctrl-C ends them all\n"));
     console.flush();
     let companion = companion(&servers, &wanted.dir).or_else(failed)?;
@@ -187,12 +200,22 @@ async fn serve(
 
 /// Waits until all nodes know each other.
 pub(crate) async fn ready(servers: &str, count: usize) -> Result<Admin> {
-    let mut options = ClientOptions::new(servers);
+    ready_with(ClientOptions::new(servers).into(), count).await
+}
+
+/// The client file of the admin user, if the cluster in `dir` is secured.
+pub fn admin_file(dir: &std::path::Path) -> Option<String> {
+    Some(dir.join(nodes::SECURITY).join(crate::security_command::bundle::ADMIN_FILE))
+        .filter(|file| file.exists())
+        .map(|file| file.display().to_string())
+}
+
+async fn ready_with(mut options: Secured, count: usize) -> Result<Admin> {
     options.reconnect_backoff = Duration::from_millis(20);
     options.reconnect_backoff_max = Duration::from_millis(100);
     options.retry_backoff = Duration::from_millis(20);
     let all_known = async {
-        let admin = Admin::connect(options).await?;
+        let admin = options.admin().await?;
         while admin.describe_cluster().await?.brokers.len() < count {
             sleep(Duration::from_millis(10)).await;
         }

@@ -4,7 +4,8 @@ use std::future::Future;
 use std::hash::{BuildHasher, Hasher, RandomState};
 
 use base::text::decode;
-use client::ClientOptions;
+use client::{ClientOptions, Secured};
+use security::providers::{self, resolve_file};
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::console::Console;
@@ -44,6 +45,11 @@ pub(crate) fn properties(
             all.push(split_property(property)?);
         }
     }
+    let resolved = resolve_file(&all.iter().cloned().collect(), net::system::SYSTEM)?;
+    all.retain(|(name, _)| !name.starts_with(providers::SETTING));
+    all.iter_mut()
+        .filter(|(_, value)| value.contains("${"))
+        .for_each(|(name, value)| value.clone_from(&resolved[name]));
     Ok(all)
 }
 
@@ -87,8 +93,8 @@ pub(crate) fn apply(
 }
 
 /// Options of an admin client.
-pub(crate) fn client_options(arguments: &Arguments, console: &mut Console) -> Result<ClientOptions> {
-    let mut options = ClientOptions::new("");
+pub(crate) fn client_options(arguments: &Arguments, console: &mut Console) -> Result<Secured> {
+    let mut options = Secured::from(ClientOptions::new(""));
     let properties = properties(arguments, &["command-config"], &[])?;
     // `add-controller` takes a node's own file, most of which is not meant for a client.
     let is_node_file = properties.iter().any(|(name, _)| name == "process.roles");

@@ -72,3 +72,9 @@ impl From<Error> for Failure {
         Self::Error(error.to_string())
     }
 }
+
+impl From<security::Error> for Failure {
+    fn from(error: security::Error) -> Self {
+        Self::Error(error.to_string())
+    }
+}

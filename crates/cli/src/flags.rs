@@ -100,6 +100,8 @@ pub(crate) struct Arguments {
     /// Words that belong to no flag.
     pub(crate) words: Vec<String>,
     values: BTreeMap<&'static str, Vec<Option<String>>>,
+    /// The flags in the order of the command line.
+    order: Vec<&'static str>,
     deprecated: BTreeMap<&'static str, &'static str>,
 }
 
@@ -197,6 +199,7 @@ impl Flags {
                 }
                 _ => {}
             }
+            parsed.order.push(flag.name);
             let values = parsed.values.entry(flag.name).or_default();
             values.push(given);
             if let Takes::Several(_) = flag.takes {
@@ -309,6 +312,17 @@ impl Arguments {
     /// All values of a flag that may be repeated.
     pub(crate) fn each(&self, name: &str) -> impl Iterator<Item = &str> {
         self.values.get(name).into_iter().flatten().filter_map(Option::as_deref)
+    }
+
+    /// The values of these flags in the order of the command line; `None` for a switch.
+    pub(crate) fn in_order(&self, names: &[&str]) -> Vec<Option<&str>> {
+        let mut values: BTreeMap<_, _> =
+            self.values.iter().map(|(name, values)| (name, values.iter())).collect();
+        self.order
+            .iter()
+            .filter(|name| names.contains(name))
+            .filter_map(|name| Some(values.get_mut(name)?.next()?.as_deref()))
+            .collect()
     }
 
     /// The flag's value as something else than text.

@@ -19,6 +19,7 @@ mod hints;
 mod lines;
 mod progress;
 mod reach;
+mod security_command;
 mod statistics;
 mod status;
 mod time;
@@ -55,6 +56,7 @@ pub fn run_on(name: &str, arguments: &[String], console: &mut Console) -> u8 {
             }
             0
         }
+        "security" => security_command::run(arguments, console),
         "status" => run_tool(&status::TOOL, arguments, console),
         name => match tools::find(name.strip_suffix(".sh").unwrap_or(name)) {
             Some(tool) => run_tool(tool, arguments, console),

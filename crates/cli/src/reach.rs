@@ -7,8 +7,7 @@ use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use client::cluster::Cluster;
-use client::{Admin, ClientOptions};
+use client::{Admin, ClientOptions, Secured};
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -29,9 +28,9 @@ const PAUSE: Duration = Duration::from_millis(200);
 ///
 /// # Errors
 /// Those of [`reach`], and what the client says.
-pub(crate) async fn connect(mut options: ClientOptions, console: &mut Console) -> Result<Admin> {
+pub(crate) async fn connect(mut options: Secured, console: &mut Console) -> Result<Admin> {
     reach(&mut options, console).await?;
-    Ok(Admin::connect(options).await?)
+    Ok(options.admin().await?)
 }
 
 /// The same, or that of its controllers where `--bootstrap-controller` names some.
@@ -40,7 +39,7 @@ pub(crate) async fn connect(mut options: ClientOptions, console: &mut Console) -
 /// Those of [`connect`]; brokers and controllers are named.
 pub(crate) async fn connect_as_told(
     arguments: &Arguments,
-    mut options: ClientOptions,
+    mut options: Secured,
     console: &mut Console,
 ) -> Result<Admin> {
     let Some(controllers) = arguments.get("bootstrap-controller") else {
@@ -51,7 +50,7 @@ pub(crate) async fn connect_as_told(
     }
     options.set("bootstrap.servers", controllers)?;
     reach(&mut options, console).await?;
-    Ok(Admin::of(Cluster::connect_to_controllers(options).await?))
+    Ok(Admin::of(options.connect_to_controllers().await?))
 }
 
 /// Makes sure that the options name a server, and that one of those does not refuse connections.

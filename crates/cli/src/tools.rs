@@ -1,5 +1,6 @@
 //! The tools, one file each, and the list of them.
 
+mod acls;
 mod broker_api_versions;
 mod client_metrics;
 mod cluster;
@@ -8,6 +9,7 @@ mod console_consumer;
 mod console_producer;
 mod consumer_groups;
 mod consumer_perf_test;
+mod delegation_tokens;
 mod delete_records;
 mod dump_log;
 mod events;
@@ -28,6 +30,7 @@ mod reassign_partitions;
 mod records;
 mod replica_verification;
 mod schema_console;
+mod scram;
 mod storage;
 mod streams_application_reset;
 mod table;
@@ -55,6 +58,7 @@ pub(crate) struct Tool {
 
 /// All tools, by name.
 pub(crate) const ALL: &[Tool] = &[
+    acls::TOOL,
     broker_api_versions::TOOL,
     client_metrics::TOOL,
     cluster::TOOL,
@@ -63,6 +67,7 @@ pub(crate) const ALL: &[Tool] = &[
     console_producer::TOOL,
     consumer_groups::TOOL,
     consumer_perf_test::TOOL,
+    delegation_tokens::TOOL,
     delete_records::TOOL,
     dump_log::TOOL,
     features::TOOL,

@@ -3,14 +3,17 @@
 //! Each call is tried until it succeeds, is refused for good, or `api_timeout` is over. Where a call takes many items,
 //! each has its own result; what the caller gets as `Err` of the call itself concerns all of them.
 
+mod acls;
 mod configs;
 mod coordinators;
+mod credentials;
 mod elections;
 mod features;
 mod groups;
 mod log_dirs;
 mod offsets;
 mod quorum;
+mod quotas;
 mod records;
 mod topics;
 mod transactions;
@@ -22,6 +25,7 @@ use protocol::api::ApiKey;
 use protocol::messages::describe_cluster_response::DescribeClusterBroker;
 
 pub use configs::{ConfigChange, ConfigEntry, ConfigSource, ConfigSynonym, ResourceType};
+pub use credentials::DelegationToken;
 pub use elections::{ElectionType, Reassignment, is_not_needed};
 pub use features::{FeatureDescription, UpgradeType};
 pub use groups::{
@@ -31,6 +35,9 @@ pub use log_dirs::{LogDirDescription, LogDirPartition};
 pub use offsets::{ListedOffset, OffsetSpec};
 pub(crate) use offsets::{list_offsets, offsets_once};
 pub use quorum::{QuorumDescription, QuorumEndpoint, QuorumReplica};
+pub use quotas::QuotaEntity;
+pub use security::sasl::scram::Hash as ScramMechanism;
+pub use security::{Principal, acl};
 pub use topics::{CreatedTopic, NewTopic, TopicDescription, TopicName, TopicPartitionDescription};
 pub use transactions::{ProducerState, TransactionDescription, TransactionListing};
 
@@ -98,6 +105,16 @@ impl Admin {
     /// The cluster.
     pub fn cluster(&self) -> &Cluster {
         &self.cluster
+    }
+
+    /// Sends a request to any broker, with retries, and lets `read` check the response.
+    async fn request<R: crate::Call, T>(
+        &self,
+        what: &str,
+        request: R,
+        read: impl Fn(R::Response) -> Result<T>,
+    ) -> Result<T> {
+        self.cluster.retry(what, || async { read(self.cluster.call_any(&request).await?) }).await
     }
 
     /// The id of the cluster and its brokers.

@@ -80,4 +80,26 @@ calls! {
     update_features_request::UpdateFeaturesRequest => update_features_response::UpdateFeaturesResponse,
     unregister_broker_request::UnregisterBrokerRequest => unregister_broker_response::UnregisterBrokerResponse,
     offset_delete_request::OffsetDeleteRequest => offset_delete_response::OffsetDeleteResponse,
+    create_acls_request::CreateAclsRequest
+        => create_acls_response::CreateAclsResponse,
+    delete_acls_request::DeleteAclsRequest
+        => delete_acls_response::DeleteAclsResponse,
+    alter_client_quotas_request::AlterClientQuotasRequest
+        => alter_client_quotas_response::AlterClientQuotasResponse,
+    alter_user_scram_credentials_request::AlterUserScramCredentialsRequest
+        => alter_user_scram_credentials_response::AlterUserScramCredentialsResponse,
+    create_delegation_token_request::CreateDelegationTokenRequest
+        => create_delegation_token_response::CreateDelegationTokenResponse,
+    renew_delegation_token_request::RenewDelegationTokenRequest
+        => renew_delegation_token_response::RenewDelegationTokenResponse,
+    expire_delegation_token_request::ExpireDelegationTokenRequest
+        => expire_delegation_token_response::ExpireDelegationTokenResponse,
+    describe_acls_request::DescribeAclsRequest
+        => describe_acls_response::DescribeAclsResponse,
+    describe_client_quotas_request::DescribeClientQuotasRequest
+        => describe_client_quotas_response::DescribeClientQuotasResponse,
+    describe_user_scram_credentials_request::DescribeUserScramCredentialsRequest
+        => describe_user_scram_credentials_response::DescribeUserScramCredentialsResponse,
+    describe_delegation_token_request::DescribeDelegationTokenRequest
+        => describe_delegation_token_response::DescribeDelegationTokenResponse,
 }

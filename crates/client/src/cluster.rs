@@ -22,6 +22,7 @@ use tokio::time::{Instant, sleep_until};
 pub(crate) use backoff::Backoff;
 pub use metadata::{Broker, Metadata, Partition, Topic};
 
+use crate::Secured;
 use crate::call::Call;
 use crate::connection::Connection;
 use crate::error::{Error, Result};
@@ -37,7 +38,7 @@ pub struct Cluster {
 
 /// Which nodes a client speaks with, as DescribeCluster numbers them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum EndpointType {
+pub(crate) enum EndpointType {
     Broker = 1,
     Controller = 2,
 }
@@ -45,7 +46,7 @@ enum EndpointType {
 #[derive(Debug)]
 struct Inner {
     endpoint_type: EndpointType,
-    options: ClientOptions,
+    options: Secured,
     pool: Pool,
     metadata: RwLock<Known>,
     /// Topics that every refresh asks for.
@@ -68,7 +69,7 @@ impl Cluster {
     /// # Errors
     /// [`Error::Invalid`] for a list without servers, [`Error::TimedOut`] when nobody answered.
     pub async fn connect(options: ClientOptions) -> Result<Self> {
-        Self::open(options, EndpointType::Broker).await
+        Self::open(options.into(), EndpointType::Broker).await
     }
 
     /// The same where the bootstrap servers are controllers (KIP-919), which then stand for the brokers. They answer about quorum,
@@ -77,10 +78,10 @@ impl Cluster {
     /// # Errors
     /// Those of [`Cluster::connect`]; [`Error::Refused`] by a server that is a broker.
     pub async fn connect_to_controllers(options: ClientOptions) -> Result<Self> {
-        Self::open(options, EndpointType::Controller).await
+        Self::open(options.into(), EndpointType::Controller).await
     }
 
-    async fn open(options: ClientOptions, endpoint_type: EndpointType) -> Result<Self> {
+    pub(crate) async fn open(options: Secured, endpoint_type: EndpointType) -> Result<Self> {
         if options.bootstrap_servers.is_empty() {
             return Err(Error::Invalid("No bootstrap servers given (bootstrap.servers).".to_owned()));
         }
@@ -94,7 +95,7 @@ impl Cluster {
         let cluster = Self {
             inner: Arc::new(Inner {
                 endpoint_type,
-                pool: Pool::new(&options),
+                pool: Pool::new(&options, options.security.connector()?),
                 options,
                 metadata: RwLock::new(known),
                 topics: Mutex::default(),
@@ -108,6 +109,11 @@ impl Cluster {
 
     /// The options it was made with.
     pub fn options(&self) -> &ClientOptions {
+        &self.inner.options
+    }
+
+    /// The options with the security settings, for more clients of the same cluster.
+    pub fn secured_options(&self) -> &Secured {
         &self.inner.options
     }
 

@@ -17,6 +17,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use net::connector::Connector;
+use net::transport::Transport;
 use protocol::Message;
 use protocol::api::ApiKey;
 use protocol::messages::api_versions_request::ApiVersionsRequest;
@@ -115,6 +117,14 @@ impl Connection {
     /// # Errors
     /// [`Error::Unavailable`] when nobody listens there or answers in time.
     pub async fn open(address: &str, options: &ClientOptions) -> Result<Self> {
+        Self::open_with(address, options, &Connector::default()).await
+    }
+
+    pub(crate) async fn open_with(
+        address: &str,
+        options: &ClientOptions,
+        connector: &Connector,
+    ) -> Result<Self> {
         let unavailable = |why: &dyn std::fmt::Display| {
             Error::Unavailable(format!("Connection to {address} could not be established: {why}"))
         };
@@ -124,18 +134,28 @@ impl Connection {
             Err(_) => return Err(unavailable(&"timed out")),
         };
         stream.set_nodelay(true).map_err(|error| unavailable(&error))?;
-        let mut connection = Self::start(address, stream, options);
+        let secured = timeout(options.request_timeout, Box::pin(connector.secure(stream, address)))
+            .await
+            .map_err(|_| unavailable(&"the login timed out"))?;
+        let (transport, renew_at) = secured.map_err(|error| error.context(address))?;
+        let mut connection = Self::start(
+            address,
+            transport,
+            tasks::Renewal { connector: connector.clone(), at: renew_at },
+            options,
+        );
         let versions = connection.negotiate(options.request_timeout).await?;
         Arc::get_mut(&mut connection.inner).expect("nobody else has it yet").versions = versions;
         Ok(connection)
     }
 
-    fn start(address: &str, stream: TcpStream, options: &ClientOptions) -> Self {
-        let (read, write) = stream.into_split();
+    fn start(address: &str, transport: Transport, renewal: tasks::Renewal, options: &ClientOptions) -> Self {
+        let (read, write) = transport.split();
         let (outgoing, queue) = mpsc::unbounded_channel();
         let shared = Arc::new(Shared::default());
         let tasks = [
-            tokio::spawn(tasks::write(write, queue, shared.clone(), address.to_owned())).abort_handle(),
+            tokio::spawn(tasks::write(write, queue, renewal, shared.clone(), address.to_owned()))
+                .abort_handle(),
             tokio::spawn(tasks::read(read, shared.clone(), address.to_owned())).abort_handle(),
         ];
         Self {

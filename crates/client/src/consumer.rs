@@ -91,9 +91,11 @@ impl Consumer {
         ConsumerOptions::new(bootstrap_servers)
     }
 
-    async fn start(options: ConsumerOptions) -> Result<Self> {
+    pub(crate) async fn start(
+        crate::Secured { options, security }: crate::Secured<ConsumerOptions>,
+    ) -> Result<Self> {
         options.group.validate()?;
-        let cluster = Cluster::connect(options.client.clone()).await?;
+        let cluster = security.attach(options.client.clone()).connect().await?;
         let group = Group::new(&cluster, &options).await?.map(Arc::new);
         let shared =
             Arc::new(Shared { state: Mutex::default(), news: Notify::new(), arrived: Notify::new() });

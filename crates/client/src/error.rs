@@ -133,6 +133,19 @@ pub(crate) fn is_stale_metadata(code: ErrorCode) -> bool {
     )
 }
 
+/// A rejected certificate also counts as `SASL_AUTHENTICATION_FAILED`, because the protocol has no code for it.
+impl From<security::Error> for Error {
+    fn from(error: security::Error) -> Self {
+        match error {
+            security::Error::Authentication(message) => {
+                Self::Refused { code: ErrorCode::SASL_AUTHENTICATION_FAILED, message }
+            }
+            security::Error::Unavailable(message) => Self::Unavailable(message),
+            other => Self::Invalid(other.to_string()),
+        }
+    }
+}
+
 impl From<DecodeError> for Error {
     fn from(error: DecodeError) -> Self {
         Self::Corrupt(error.to_string())

@@ -40,6 +40,7 @@ pub mod options;
 pub mod producer;
 mod random;
 pub mod record;
+mod secured;
 pub mod transaction;
 mod versions;
 
@@ -55,5 +56,6 @@ pub use error::Error;
 pub use options::ClientOptions;
 pub use producer::{Acks, Delivery, Producer, ProducerOptions};
 pub use record::{ConsumerRecord, Record, RecordHeader, RecordHeaders, RecordMetadata, TopicPartition};
+pub use secured::{Secured, Security};
 pub use transaction::{Transaction, TransactionError, TransactionalProducer};
 pub use versions::VersionRange;

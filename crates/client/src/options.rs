@@ -67,7 +67,7 @@ impl ClientOptions {
             "metadata.max.age.ms" => self.metadata_max_age = parse_ms(name, value)?,
             "security.protocol" if value != "PLAINTEXT" => {
                 return Err(Error::Unsupported(format!(
-                    "security.protocol={value} is not supported: only PLAINTEXT is"
+                    "security.protocol={value} needs the options wrapped in client::Secured"
                 )));
             }
             "security.protocol" => {}

@@ -84,9 +84,12 @@ impl Producer {
         ProducerOptions::new(bootstrap_servers)
     }
 
-    pub(crate) async fn start(options: ProducerOptions, transactional_id: Option<String>) -> Result<Self> {
+    pub(crate) async fn start(
+        crate::Secured { options, security }: crate::Secured<ProducerOptions>,
+        transactional_id: Option<String>,
+    ) -> Result<Self> {
         let idempotent = options.validated()?;
-        let cluster = Cluster::connect(options.client.clone()).await?;
+        let cluster = security.attach(options.client.clone()).connect().await?;
         let settings = Settings {
             batch_size: options.batch_size,
             linger: options.linger,

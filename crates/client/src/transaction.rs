@@ -112,6 +112,13 @@ impl ProducerOptions {
     ///
     /// # Errors
     /// Options that do not fit together, no server that answers in time, or a cluster whose `transaction.version` is below 2.
+    pub async fn transactional(self, id: impl Into<String>) -> Outcome<TransactionalProducer> {
+        crate::Secured::from(self).transactional(id).await
+    }
+}
+
+impl crate::Secured<ProducerOptions> {
+    /// Like [`ProducerOptions::transactional`].
     pub async fn transactional(mut self, id: impl Into<String>) -> Outcome<TransactionalProducer> {
         let id = id.into();
         if id.is_empty() {

@@ -3,38 +3,17 @@
 //! What a worker stores and shows is the text with the `${…}` in it; only connectors and tasks, when they start, get what it stands
 //! for. A worker resolves what `config.providers` names, as in Kafka Connect.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::path::{Path, PathBuf};
+use std::collections::BTreeSet;
 
-use formats::regex::Regex;
+use net::system::SYSTEM;
 
 use crate::config::Properties;
 use crate::error::{Error, Result};
 
-/// What a provider reads.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Source {
-    /// A key of a properties file.
-    File,
-    /// A file of a folder.
-    Directory,
-    /// A variable of the environment.
-    Environment,
-}
-
-#[derive(Clone, Debug)]
-struct Provider {
-    source: Source,
-    /// Only below these, when there are any.
-    allowed_paths: Vec<PathBuf>,
-    /// Only variables that match, when there is an expression.
-    allowed_names: Option<Regex>,
-}
-
 /// The providers of a worker, by the names that its connectors use.
 #[derive(Clone, Debug, Default)]
 pub struct Providers {
-    by_name: BTreeMap<String, Provider>,
+    declared: security::providers::Providers,
 }
 
 impl Providers {
@@ -43,43 +22,7 @@ impl Providers {
     /// # Errors
     /// A name without a class that there is.
     pub fn parse(worker: &Properties) -> Result<Self> {
-        let names = worker.get("config.providers").map(String::as_str).unwrap_or_default().split(',');
-        let mut by_name = BTreeMap::new();
-        for name in names.map(str::trim).filter(|name| !name.is_empty()) {
-            let setting =
-                |key: &str| worker.get(&format!("config.providers.{name}.{key}")).map(|value| value.trim());
-            let class = setting("class").unwrap_or(name);
-            let source = match class.rsplit('.').next().unwrap_or_default() {
-                "FileConfigProvider" | "file" => Source::File,
-                "DirectoryConfigProvider" | "dir" | "directory" => Source::Directory,
-                "EnvVarConfigProvider" | "env" => Source::Environment,
-                _ => {
-                    return Err(Error::config(format!(
-                        "Invalid value {class} for configuration config.providers.{name}.class: there are \
-                         FileConfigProvider, DirectoryConfigProvider and EnvVarConfigProvider"
-                    )));
-                }
-            };
-            let paths = setting("param.allowed.paths").unwrap_or_default().split(',');
-            let allowed_names = setting("param.allowlist.pattern").map(|text| {
-                Regex::new(&format!("^(?:{text})$")).map_err(|_| {
-                    Error::config(format!(
-                        "config.providers.{name}.param.allowlist.pattern is no regular expression: {text}"
-                    ))
-                })
-            });
-            let provider = Provider {
-                source,
-                allowed_paths: paths
-                    .map(str::trim)
-                    .filter(|path| !path.is_empty())
-                    .map(PathBuf::from)
-                    .collect(),
-                allowed_names: allowed_names.transpose()?,
-            };
-            by_name.insert(name.to_owned(), provider);
-        }
-        Ok(Self { by_name })
+        security::providers::Providers::parse(worker).map(|declared| Self { declared }).map_err(config_error)
     }
 
     /// All three, under the names file, dir and env.
@@ -93,11 +36,7 @@ impl Providers {
     /// # Errors
     /// A secret that is missing, by its name and never by its value.
     pub fn resolve(&self, properties: &Properties) -> Result<Properties> {
-        let each = properties.iter().map(|(key, value)| {
-            let resolved = self.text(value).map_err(|error| error.within(format!("configuration {key}")))?;
-            Ok((key.clone(), resolved))
-        });
-        each.collect()
+        self.declared.resolve(properties, SYSTEM).map_err(config_error)
     }
 
     /// Values that `text` holds after it was resolved: they must not be shown.
@@ -147,60 +86,12 @@ impl Providers {
     }
 
     fn text(&self, value: &str) -> Result<String> {
-        let (mut text, mut rest) = (String::new(), value);
-        while let Some(begin) = rest.find("${") {
-            let Some(length) = rest[begin..].find('}') else { break };
-            let whole = &rest[begin..=begin + length];
-            text.push_str(&rest[..begin]);
-            match whole[2..length]
-                .split_once(':')
-                .and_then(|(name, what)| Some((self.by_name.get(name)?, what)))
-            {
-                Some((provider, what)) => {
-                    text.push_str(&provider.get(what).map_err(|error| error.within(whole))?)
-                }
-                None => text.push_str(whole),
-            }
-            rest = &rest[begin + length + 1..];
-        }
-        text.push_str(rest);
-        Ok(text)
+        self.declared.expand(value, SYSTEM).map_err(config_error)
     }
 }
 
-impl Provider {
-    fn get(&self, what: &str) -> Result<String> {
-        let (path, key) = what.rsplit_once(':').unwrap_or(("", what));
-        if self.source == Source::Environment {
-            let allowed = self.allowed_names.as_ref().is_none_or(|names| names.is_match(key));
-            let value = std::env::var(key).ok().filter(|_| allowed);
-            return value.ok_or_else(|| Error::config(format!("the environment has no variable {key}")));
-        }
-        let path = self.allowed(Path::new(path))?;
-        let file = if self.source == Source::Directory { path.join(key) } else { path.clone() };
-        if file.parent() != Some(&path) && self.source == Source::Directory {
-            return Err(Error::config(format!("{key} is no name of a file")));
-        }
-        let text = crate::files::read_text(&file)?;
-        if self.source == Source::Directory {
-            return Ok(text);
-        }
-        let values = base::config::properties::parse(&text);
-        let values = values.map_err(|error| Error::config(format!("{}: {error}", file.display())))?;
-        values.get(key).cloned().ok_or_else(|| Error::config(format!("{} has no key {key}", file.display())))
-    }
-
-    /// The path without `..` and links, if it may be read.
-    fn allowed(&self, path: &Path) -> Result<PathBuf> {
-        let missing = |error| Error::config(format!("{} cannot be read: {error}", path.display()));
-        let whole = path.canonicalize().map_err(missing)?;
-        let below =
-            |allowed: &PathBuf| allowed.canonicalize().is_ok_and(|allowed| whole.starts_with(allowed));
-        if self.allowed_paths.is_empty() || self.allowed_paths.iter().any(below) {
-            return Ok(whole);
-        }
-        Err(Error::config(format!("{} is not below allowed.paths", path.display())))
-    }
+fn config_error(error: security::Error) -> Error {
+    Error::config(error.to_string())
 }
 
 #[cfg(test)]

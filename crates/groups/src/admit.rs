@@ -13,10 +13,12 @@ use crate::{classic, consumer};
 /// The answer, when the request is refused whatever the group.
 pub fn admit(client: &Client, surroundings: &Surroundings, verb: Verb) -> Result<Verb, Box<Reply>> {
     match verb {
-        Verb::ConsumerGroupHeartbeat(request) => match consumer::check(&request, client, surroundings) {
-            Ok(()) => Ok(Verb::ConsumerGroupHeartbeat(request)),
-            Err(refusal) => Err(consumer::refused(refusal).into()),
-        },
+        Verb::ConsumerGroupHeartbeat(ref request) | Verb::RestrictedHeartbeat(ref request, _) => {
+            match consumer::check(request, client, surroundings) {
+                Ok(()) => Ok(verb),
+                Err(refusal) => Err(consumer::refused(refusal).into()),
+            }
+        }
         Verb::OffsetDelete(request) if request.group_id.is_empty() => {
             let error_code = ErrorCode::INVALID_GROUP_ID;
             Err(Reply::OffsetDelete(OffsetDeleteResponse { error_code, ..OffsetDeleteResponse::default() })

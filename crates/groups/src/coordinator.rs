@@ -118,6 +118,15 @@ impl Soft for GroupCoordinator {
             }
             Verb::LeaveGroup(request) => classic.leave(context, request),
             Verb::ConsumerGroupHeartbeat(request) => consumer::heartbeat(classic, upkeep, context, request),
+            Verb::RestrictedHeartbeat(request, filter) => {
+                let decision = consumer::heartbeat(classic, upkeep, context, request);
+                for timer in &decision.timers {
+                    if let TimerChange::Arm(Timer::Consumer(group, ConsumerTimer::Resolve), _) = timer {
+                        upkeep.topic_filters.insert(group.clone(), filter.clone());
+                    }
+                }
+                decision
+            }
             Verb::OffsetCommit(request) => offsets::commit::commit(classic, context, &request, None),
             Verb::TxnOffsetCommit(producer, request) => {
                 offsets::commit::commit(classic, context, &request, Some(producer))

@@ -60,6 +60,8 @@ pub enum Verb {
     LeaveGroup(LeaveGroupRequest),
     /// ConsumerGroupHeartbeat.
     ConsumerGroupHeartbeat(ConsumerGroupHeartbeatRequest),
+    /// ConsumerGroupHeartbeat of a client that may describe only some topics. Regular expressions match only those.
+    RestrictedHeartbeat(ConsumerGroupHeartbeatRequest, Arc<dyn TopicFilter>),
     /// OffsetCommit.
     OffsetCommit(Arc<OffsetCommitRequest>),
     /// TxnOffsetCommit, in the words of an OffsetCommit: it counts once the producer's transaction is committed. The
@@ -87,10 +89,18 @@ impl Verb {
     pub fn wants_fresh_id(&self) -> bool {
         match self {
             Self::JoinGroup(request) => request.member_id.is_empty(),
-            Self::ConsumerGroupHeartbeat(request) => request.member_id.is_empty(),
+            Self::ConsumerGroupHeartbeat(request) | Self::RestrictedHeartbeat(request, _) => {
+                request.member_id.is_empty()
+            }
             _ => false,
         }
     }
+}
+
+/// The topics that a client may describe.
+pub trait TopicFilter: std::fmt::Debug + Send + Sync {
+    /// Whether the topic is one of them.
+    fn is_visible(&self, topic: &str) -> bool;
 }
 
 /// What decisions look at and no log holds.

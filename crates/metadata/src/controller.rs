@@ -3,10 +3,13 @@
 //! One file per area. A decider looks at the state and gives records and an answer; only replaying the records changes
 //! the state. What it remembers besides (when brokers were heard) may die with it.
 
+mod acls;
 mod activation;
 mod brokers;
+mod client_quotas;
 mod configs;
 mod controllers;
+pub mod delegation_tokens;
 mod directories;
 pub mod elect_leaders;
 mod election;
@@ -16,6 +19,7 @@ pub mod placement;
 mod producer_ids;
 pub mod reassignments;
 pub mod request;
+mod scram;
 mod sessions;
 mod topics;
 mod update_features;
@@ -40,6 +44,8 @@ pub use request::{
     Principal, Random,
 };
 
+pub use scram::credential_record;
+
 use crate::image::Image;
 use crate::state::State;
 use brokers::Brokers;
@@ -62,6 +68,8 @@ pub struct Controller {
     unclean_interval_ms: i64,
     /// When preferred leaders are restored next; `None` without `auto.leader.rebalance.enable`.
     next_balance: Option<MonoTime>,
+    has_authorizer: bool,
+    tokens: delegation_tokens::Tokens,
 }
 
 /// What a controller waits for.
@@ -71,6 +79,8 @@ pub enum ControllerTimer {
     Session(NodeId),
     /// Periodic elections are due: preferred ones, and unclean ones where they are allowed.
     Balance,
+    /// Expired delegation tokens are due to be removed.
+    TokenExpiry,
 }
 
 impl Controller {
@@ -87,6 +97,8 @@ impl Controller {
             min_insync_replicas: config.as_ref().map_or(1, |config| config.min_insync_replicas),
         };
         let sessions = Sessions::new(settings.broker_session_timeout_ms);
+        let has_authorizer = config.as_ref().is_ok_and(|config| !config.authorizer_class_name.is_empty());
+        let tokens = config.as_ref().map(delegation_tokens::Tokens::new).unwrap_or_default();
         let unclean_interval_ms =
             config.map_or(i64::MAX, |config| config.unclean_leader_election_interval_ms);
         Self {
@@ -98,6 +110,8 @@ impl Controller {
             defaults,
             unclean_interval_ms,
             next_balance: None,
+            has_authorizer,
+            tokens,
         }
     }
 
@@ -105,8 +119,13 @@ impl Controller {
         Brokers { state: view.hard, next_offset: view.next_offset, defaults: self.defaults }
     }
 
-    fn configs<'a>(&'a self, view: &View<'a, State>) -> configs::AlterConfigs<'a> {
-        configs::AlterConfigs { image: view.hard.image(), settings: &self.settings, local: self.local }
+    fn configs<'a>(&'a self, view: &View<'a, State>, access: &'a dyn Access) -> configs::AlterConfigs<'a> {
+        configs::AlterConfigs {
+            access,
+            image: view.hard.image(),
+            settings: &self.settings,
+            local: self.local,
+        }
     }
 
     fn create_topics(
@@ -248,6 +267,13 @@ impl Controller {
     }
 }
 
+fn write<R>(
+    (records, response): (Vec<MetadataRecord>, R),
+    reply: fn(R) -> ControllerReply,
+) -> Decision<Controller> {
+    Decision::write(records, reply(response))
+}
+
 impl Soft for Controller {
     type Hard = State;
     type Verb = ControllerRequest;
@@ -263,7 +289,41 @@ impl Soft for Controller {
         request: ControllerRequest,
     ) -> Decision<Self> {
         self.sessions.set_now(now);
+        let image = view.hard.image();
+        let requester =
+            || request.client.as_ref().map_or_else(Principal::anonymous, |client| client.principal.clone());
         match &request.verb {
+            ControllerVerb::CreateAcls(body) => write(
+                acls::create(image, self.has_authorizer, body, self.random.as_mut()),
+                ControllerReply::CreateAcls,
+            ),
+            ControllerVerb::DeleteAcls(body) => {
+                write(acls::delete(image, self.has_authorizer, body), ControllerReply::DeleteAcls)
+            }
+            ControllerVerb::AlterClientQuotas(body) => {
+                write(client_quotas::alter(image, body), ControllerReply::AlterClientQuotas)
+            }
+            ControllerVerb::AlterUserScramCredentials(body) => {
+                write(scram::alter(image, body), ControllerReply::AlterUserScramCredentials)
+            }
+            ControllerVerb::CreateDelegationToken(body) => write(
+                self.tokens.create(
+                    image,
+                    requester(),
+                    (body, request.api_version),
+                    self.random.uuid(),
+                    now.wall,
+                ),
+                ControllerReply::CreateDelegationToken,
+            ),
+            ControllerVerb::RenewDelegationToken(body) => write(
+                self.tokens.renew(image, &requester(), body, now.wall),
+                ControllerReply::RenewDelegationToken,
+            ),
+            ControllerVerb::ExpireDelegationToken(body) => write(
+                self.tokens.expire(image, &requester(), body, now.wall),
+                ControllerReply::ExpireDelegationToken,
+            ),
             ControllerVerb::CreateTopics(body) => self.create_topics(&view, body, request.access.as_ref()),
             ControllerVerb::DeleteTopics(body) => {
                 let decider = topics::delete::DeleteTopics {
@@ -285,11 +345,11 @@ impl Soft for Controller {
                 Decision::write(records, ControllerReply::CreatePartitions(response))
             }
             ControllerVerb::AlterConfigs(body) => {
-                let (records, response) = self.configs(&view).replace(body);
+                let (records, response) = self.configs(&view, request.access.as_ref()).replace(body);
                 Self::write_configs(records, ControllerReply::AlterConfigs(response), now)
             }
             ControllerVerb::IncrementalAlterConfigs(body) => {
-                let (records, response) = self.configs(&view).incremental(body);
+                let (records, response) = self.configs(&view, request.access.as_ref()).incremental(body);
                 Self::write_configs(records, ControllerReply::IncrementalAlterConfigs(response), now)
             }
             ControllerVerb::ElectLeaders(body) => {
@@ -349,6 +409,7 @@ impl Soft for Controller {
         self.follow_own_configs(&view);
         self.schedule_balance(now);
         timers.push(self.election_timer(now));
+        timers.extend(self.tokens.next_sweep(now));
         Decision { records, timers, ..Decision::nothing() }
     }
 
@@ -365,6 +426,14 @@ impl Soft for Controller {
     fn timer(&mut self, view: View<'_, State>, now: Now, timer: ControllerTimer) -> Decision<Self> {
         let id = match timer {
             ControllerTimer::Session(id) => id,
+            ControllerTimer::TokenExpiry => {
+                let records = delegation_tokens::sweep(view.hard.image(), now.wall);
+                return Decision {
+                    records,
+                    timers: self.tokens.next_sweep(now).into_iter().collect(),
+                    ..Decision::nothing()
+                };
+            }
             ControllerTimer::Balance => return self.run_periodic_elections(&view, now),
         };
         self.sessions.set_now(now);

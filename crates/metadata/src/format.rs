@@ -90,7 +90,24 @@ impl Format {
         random: &mut dyn Random,
         tell: &mut dyn FnMut(String),
     ) -> Result<(), Error> {
+        self.run_with_users(&[], disk, now, random, tell)
+    }
+
+    /// Like [`Format::run`], with the records of the first SCRAM users.
+    pub fn run_with_users(
+        &self,
+        users: &[MetadataRecord],
+        disk: &dyn Disk,
+        now: WallTime,
+        random: &mut dyn Random,
+        tell: &mut dyn FnMut(String),
+    ) -> Result<(), Error> {
         let levels = effective_levels(&self.features, self.release_version.as_deref(), &self.voters)?;
+        if !users.is_empty() && levels.metadata_version < crate::version::level::SCRAM {
+            return Err(Error::Refused(
+                "SCRAM is only supported in metadata.version 3.5-IV2 or later.".to_owned(),
+            ));
+        }
         let empty = self.unformatted(disk, tell)?;
         if empty.is_empty() {
             tell("All of the log directories are already formatted.".to_owned());
@@ -98,6 +115,7 @@ impl Format {
         }
         let records = levels.records();
         tell(format!("Bootstrap metadata: {}", describe(&records, levels.metadata_version)));
+        let records = [&records, users].concat();
         let version = metadata_version_name(levels.metadata_version).unwrap_or("?");
         for path in empty {
             let target = self.target(path, random);

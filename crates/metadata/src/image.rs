@@ -26,6 +26,7 @@ pub use broker::{Broker, Controller, Endpoint, SupportedVersions};
 pub use config::{ConfigOverrides, Resource, ResourceType};
 pub use replay::ReplayError;
 pub use security::QuotaEntity;
+pub(crate) use security::acl_of;
 pub use topic::{LeaderRecoveryState, Partition, Topic};
 pub(crate) use write::feature_level;
 
@@ -53,6 +54,7 @@ pub struct Image {
     pub(crate) next_producer_id: Option<ProducerId>,
     pub(crate) client_quotas: OrdMap<QuotaEntity, OrdMap<Arc<str>, f64>>,
     pub(crate) acls: OrdMap<Uuid, Arc<AccessControlEntryRecord>>,
+    pub(crate) acl_index: ::security::acl::AclIndex,
     pub(crate) scram: OrdMap<(Arc<str>, i8), Arc<UserScramCredentialRecord>>,
     pub(crate) delegation_tokens: OrdMap<Arc<str>, Arc<DelegationTokenRecord>>,
 }
@@ -76,6 +78,7 @@ impl Image {
             next_producer_id: None,
             client_quotas: OrdMap::new(),
             acls: OrdMap::new(),
+            acl_index: Default::default(),
             scram: OrdMap::new(),
             delegation_tokens: OrdMap::new(),
         }

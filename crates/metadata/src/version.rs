@@ -20,6 +20,10 @@ pub mod level {
     pub const CORDONED_LOG_DIRS: i16 = 30;
     /// Metadata transactions (3.6-IV1).
     pub const METADATA_TRANSACTIONS: i16 = 13;
+    /// 3.5-IV2: SCRAM credentials.
+    pub const SCRAM: i16 = 11;
+    /// 3.6-IV2: delegation tokens.
+    pub const DELEGATION_TOKENS: i16 = 14;
     /// What a new cluster begins with.
     pub const LATEST: i16 = CORDONED_LOG_DIRS;
 

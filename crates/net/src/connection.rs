@@ -12,7 +12,7 @@ use std::task::{Context, Poll, Waker, ready};
 use base::time::{MonoTime, Now};
 use bytes::BufMut;
 use thiserror::Error;
-use tokio::net::TcpStream;
+
 use tokio::time::Sleep;
 
 use crate::clock::SystemClock;
@@ -21,6 +21,7 @@ use crate::listener::{Activity, Counted};
 use crate::permits::{FREE, Permit, Permits};
 use crate::send::{Sending, Sent};
 use crate::session::{Close, Frame, Session};
+use crate::transport::Transport;
 
 /// Replies waiting to be sent beyond which no further request is taken, in bytes.
 const SENDING_LIMIT: usize = 256 * 1024;
@@ -66,27 +67,27 @@ impl From<Close> for Closed {
 
 /// Serves one connection to its end. `session` is made with the waker that makes it look again.
 pub async fn serve<S: Session>(
-    stream: TcpStream,
+    stream: impl Into<Transport>,
     limits: Limits,
     clock: SystemClock,
     session: impl FnOnce(Waker) -> S,
 ) -> Closed {
-    drive(stream, limits, clock, Arc::default(), session).await
+    drive(stream.into(), limits, clock, Arc::default(), session).await
 }
 
 /// Like [`serve`], for an accepted connection that may be evicted when descriptors are short.
 pub async fn serve_counted<S: Session>(
-    stream: TcpStream,
+    stream: impl Into<Transport>,
     limits: Limits,
     clock: SystemClock,
     counted: Counted,
     session: impl FnOnce(Waker) -> S,
 ) -> Closed {
-    drive(stream, limits, clock, counted.activity.clone(), session).await
+    drive(stream.into(), limits, clock, counted.activity.clone(), session).await
 }
 
 async fn drive<S: Session>(
-    stream: TcpStream,
+    stream: Transport,
     limits: Limits,
     clock: SystemClock,
     activity: Arc<Activity>,
@@ -103,20 +104,23 @@ async fn drive<S: Session>(
         permit: None,
         sending: Sending::default(),
         timer: None,
+        is_logging_in: true,
         last_activity: clock.now().mono,
         limits,
         clock,
     };
+    connection.follow_login();
     std::future::poll_fn(|cx| connection.poll(cx)).await
 }
 
 struct Connection<S> {
-    stream: TcpStream,
+    stream: Transport,
     session: S,
     framing: Framing,
     /// The permit of the large frame that is being read.
     permit: Option<Permit>,
     sending: Sending,
+    is_logging_in: bool,
     timer: Option<(MonoTime, Pin<Box<Sleep>>)>,
     last_activity: MonoTime,
     activity: Arc<Activity>,
@@ -139,7 +143,13 @@ impl<S: Session> Connection<S> {
         if self.activity.is_evicted.load(Ordering::SeqCst) {
             return Poll::Ready(Closed::Idle);
         }
-        match self.take_turns(cx) {
+        let start = self.session.is_timed().then(|| self.clock.now().mono);
+        let turns = self.take_turns(cx);
+        if let Some(start) = start {
+            let now = self.clock.now();
+            self.session.charge(now.mono.since(start), now);
+        }
+        match turns {
             Ok(Some(now)) => self.poll_timer(cx, now),
             Ok(None) => {
                 // Its turn comes again when the sockets of others have been looked at, which no other thread may be doing.
@@ -179,9 +189,26 @@ impl<S: Session> Connection<S> {
         self.hand_over(now)?;
         self.session.end_of_input(now);
         while let Some(output) = self.session.next_output() {
-            self.sending.push(output?)?;
+            match output {
+                Ok(output) => self.sending.push(output)?,
+                // Earlier responses, such as the reason for a failed login, get one attempt to be sent.
+                Err(close) => return self.write(cx, now).and(Err(close.into())),
+            }
         }
         self.write(cx, now)
+    }
+
+    /// Applies the frame limit of the session's state.
+    fn follow_login(&mut self) {
+        if !self.is_logging_in {
+            return;
+        }
+        let limit = self.session.login_frame_max();
+        self.framing.set_limit(limit.unwrap_or(self.limits.request_max_bytes));
+        if limit.is_none() {
+            self.is_logging_in = false;
+            self.stream.finish_login();
+        }
     }
 
     fn ready_for_input(&self) -> bool {
@@ -194,6 +221,7 @@ impl<S: Session> Connection<S> {
             let frame = Frame { bytes: self.framing.take(size), permit: self.permit.take() };
             self.activity.at.store(now.mono.0, Ordering::Relaxed);
             self.session.on_frame(frame, now)?;
+            self.follow_login();
         }
         Ok(())
     }
@@ -204,15 +232,22 @@ impl<S: Session> Connection<S> {
         }
         let held_back = self.sending.len() >= SENDING_LIMIT;
         self.last_activity = now.mono;
-        match self.sending.send(&self.stream, cx.waker())? {
+        let sent = match self.stream.plain() {
+            Some(socket) => self.sending.send(socket, cx.waker())?,
+            None => match self.sending.poll_encrypt(Pin::new(&mut self.stream), cx)? {
+                Poll::Ready(sent) => sent,
+                Poll::Pending => return Ok(Left::Nothing),
+            },
+        };
+        match sent {
             // The session may go on now.
             Sent::All if held_back => Ok(Left::More),
             Sent::All | Sent::Loading => Ok(Left::Nothing),
             Sent::Some if self.sending.is_behind() => Ok(Left::Much),
             Sent::Some => Ok(Left::More),
             // Registers for the socket; ready at once only if it drained in between.
-            Sent::Blocked => match self.stream.poll_write_ready(cx) {
-                Poll::Ready(Ok(())) => Ok(Left::More),
+            Sent::Blocked => match self.stream.plain().map(|socket| socket.poll_write_ready(cx)) {
+                Some(Poll::Ready(Ok(()))) => Ok(Left::More),
                 _ => Ok(Left::Nothing),
             },
         }
@@ -226,7 +261,7 @@ impl<S: Session> Connection<S> {
         let next = self.framing.next()?;
         match next {
             Next::Complete { .. } => return Ok(true),
-            Next::Begun { size } if size > FREE && self.permit.is_none() => {
+            Next::Begun { size } if size > FREE && self.permit.is_none() && !self.is_logging_in => {
                 self.permit = self.limits.permits.take(size, cx.waker());
                 if self.permit.is_none() {
                     return Ok(false);
@@ -234,10 +269,15 @@ impl<S: Session> Connection<S> {
             }
             _ => {}
         }
-        let read = self.framing.read(next, |buffer, wanted| {
+        let fill = |buffer: &mut bytes::BytesMut, wanted| {
             // A read that comes back short tells tokio that the socket is empty: no second call to learn that.
             tokio_util::io::poll_read_buf(Pin::new(&mut self.stream), cx, &mut buffer.limit(wanted))
-        });
+        };
+        let read = if self.is_logging_in {
+            self.framing.read_sparingly(fill)
+        } else {
+            self.framing.read(next, fill)
+        };
         match read {
             Poll::Pending => Ok(false),
             Poll::Ready(Ok(0)) => Err(Closed::ByClient),
@@ -245,19 +285,22 @@ impl<S: Session> Connection<S> {
                 self.last_activity = now.mono;
                 Ok(true)
             }
-            Poll::Ready(Err(error)) if error.kind() == io::ErrorKind::ConnectionReset => {
+            Poll::Ready(Err(error))
+                if matches!(error.kind(), io::ErrorKind::ConnectionReset | io::ErrorKind::UnexpectedEof) =>
+            {
                 Err(Closed::ByClient)
             }
             Poll::Ready(Err(error)) => Err(error.into()),
         }
     }
 
-    /// Arms the timer for the earliest of the session's timeout and the idle limit. An armed earlier moment is left as
+    /// Arms the timer for the session's timeout, or else the idle limit. An armed earlier moment is left as
     /// it is: firing early costs one look, re-arming at each request would cost more.
     fn poll_timer(&mut self, cx: &mut Context<'_>, now: Now) -> Poll<Closed> {
         let idle =
             (self.limits.max_idle_ms >= 0).then(|| self.last_activity.plus_ms(self.limits.max_idle_ms));
-        let Some(wanted) = self.session.next_timeout().into_iter().chain(idle).min() else {
+        // A connection whose session waits for something is not idle.
+        let Some(wanted) = self.session.next_timeout().or(idle) else {
             return Poll::Pending;
         };
         match &self.timer {

@@ -10,17 +10,36 @@ use tokio::net::TcpStream;
 use tokio::time::{sleep_until, timeout};
 
 use crate::clock::SystemClock;
-use crate::connection::{Limits, serve};
+use crate::connection::{Closed, Limits, serve};
+use crate::connector::Connector;
 use crate::peer::Peer;
+use crate::transport::{LOGIN_TIMEOUT_MS, tls_failure};
 
 /// How long a node may take to accept a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Serves the peer until the task is aborted.
 pub async fn keep(peer: Arc<Peer>, limits: Limits, clock: SystemClock) {
+    keep_secured(peer, limits, clock, || Ok(Connector::default())).await;
+}
+
+/// Like [`keep`]. `connector` is called for each connection, so that it can return renewed credentials.
+pub async fn keep_secured(
+    peer: Arc<Peer>,
+    limits: Limits,
+    clock: SystemClock,
+    connector: impl Fn() -> security::Result<Connector>,
+) {
     loop {
         let at = poll_fn(|cx| peer.next_dial(cx.waker()).map_or(Poll::Pending, Poll::Ready)).await;
         sleep_until(clock.instant(at).into()).await;
+        let connector = match connector() {
+            Ok(connector) => connector,
+            Err(error) => {
+                peer.refused(false, &error, clock.now());
+                continue;
+            }
+        };
         let stream = match timeout(CONNECT_TIMEOUT, TcpStream::connect(peer.address())).await {
             Ok(Ok(stream)) => stream,
             Ok(Err(error)) => {
@@ -34,7 +53,32 @@ pub async fn keep(peer: Arc<Peer>, limits: Limits, clock: SystemClock) {
         };
         // Without it small questions only wait longer.
         let _ = stream.set_nodelay(true);
-        let closed = serve(stream, limits.clone(), clock, |waker| peer.connected(clock.now(), waker)).await;
+        let secured =
+            timeout(Duration::from_millis(LOGIN_TIMEOUT_MS as u64), connector.secure(stream, peer.address()))
+                .await;
+        let (transport, renew_at) = match secured
+            .unwrap_or_else(|_| Err(security::Error::Unavailable("the login timed out".to_owned())))
+        {
+            Ok(secured) => secured,
+            // A failed handshake does not show that the process is gone.
+            Err(error) => {
+                peer.refused(false, &error, clock.now());
+                continue;
+            }
+        };
+        let closed = serve(transport, limits.clone(), clock, |waker| {
+            let mut session = peer.connected(clock.now(), waker);
+            session.retire_at = renew_at
+                .map(|at| clock.now().mono.plus_ms((at - tokio::time::Instant::now()).as_millis() as i64));
+            session
+        })
+        .await;
+        // With TLS 1.3, a server rejects the client's certificate after the handshake.
+        if let Closed::Io(error) = &closed
+            && let Some(reason) = tls_failure(error)
+        {
+            peer.warn(&format!("{}: {reason}", peer.address()), clock.now().mono);
+        }
         tracing::debug!(peer = peer.address(), reason = %closed, "connection to another node closed");
     }
 }

@@ -132,6 +132,23 @@ impl Framing {
         result
     }
 
+    /// Like [`Framing::read`], but memory grows only with the bytes that arrive, whatever size a frame claims.
+    pub(crate) fn read_sparingly<R>(&mut self, read: impl FnOnce(&mut BytesMut, usize) -> R) -> R {
+        const STEP: usize = 1024;
+        if self.buffer.room() == 0 {
+            let length = self.buffer.bytes.len();
+            let mut larger = Buffer::of(length + STEP.max(length / 4));
+            larger.bytes.extend_from_slice(&self.buffer.bytes);
+            self.buffer = larger;
+        }
+        let wanted = self.buffer.room();
+        read(&mut self.buffer.bytes, wanted)
+    }
+
+    pub(crate) fn set_limit(&mut self, limit: usize) {
+        self.limit = limit;
+    }
+
     /// An idle connection holds no buffer.
     fn give_back_empty(&mut self) {
         if self.buffer.bytes.is_empty() {

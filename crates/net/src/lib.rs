@@ -6,12 +6,17 @@
 
 pub mod clock;
 pub mod connection;
+pub mod connector;
 pub mod dial;
 pub mod framing;
+pub mod http;
 pub mod identity;
+pub mod identity_provider;
 pub mod listener;
 pub mod peer;
 pub mod permits;
 pub mod read_ahead;
 pub mod send;
 pub mod session;
+pub mod system;
+pub mod transport;

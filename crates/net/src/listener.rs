@@ -8,7 +8,8 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
-use std::task::Waker;
+use std::task::{Poll, Waker};
+use std::time::Duration;
 
 use rustix::net::sockopt;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
@@ -197,6 +198,17 @@ impl Open {
     }
 }
 
+impl Counted {
+    /// Completes when the connection is evicted. Must be polled by the task that will serve the connection.
+    pub async fn evicted(&self) {
+        std::future::poll_fn(|cx| {
+            self.activity.waker.get_or_init(|| cx.waker().clone());
+            if self.activity.is_evicted.load(Ordering::SeqCst) { Poll::Ready(()) } else { Poll::Pending }
+        })
+        .await;
+    }
+}
+
 impl Drop for Counted {
     fn drop(&mut self) {
         let mut open = self.connections.open();
@@ -253,12 +265,27 @@ pub async fn accept(
     connections: Connections,
     serve: impl Fn(TcpStream, SocketAddr, Counted),
 ) {
+    accept_paced(listener, name, connections, || Duration::ZERO, serve).await;
+}
+
+/// Like [`accept`], but waits as long as `pause` says before it serves each connection.
+pub async fn accept_paced(
+    listener: TcpListener,
+    name: &str,
+    connections: Connections,
+    pause: impl Fn() -> Duration,
+    serve: impl Fn(TcpStream, SocketAddr, Counted),
+) {
     loop {
         match listener.accept().await {
             Ok((stream, peer)) => match connections.admit(name, peer.ip()).await {
                 Some(counted) => {
                     // Replies are written whole, so waiting for more would only delay them.
                     let _ = stream.set_nodelay(true);
+                    let pause = pause();
+                    if !pause.is_zero() {
+                        tokio::time::sleep(pause).await;
+                    }
                     serve(stream, peer, counted);
                 }
                 None => tracing::info!(%peer, "connection refused: its address has too many"),
@@ -266,7 +293,7 @@ pub async fn accept(
             // Out of descriptors or memory: others may close in the meantime.
             Err(error) => {
                 tracing::warn!(%error, "accept failed");
-                tokio::time::sleep(std::time::Duration::from_millis(50)).await;
+                tokio::time::sleep(Duration::from_millis(50)).await;
             }
         }
     }

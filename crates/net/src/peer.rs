@@ -64,8 +64,21 @@ pub enum PeerError {
     Unsupported(ApiKey),
 }
 
+/// The kind of listener at a peer's address, which decides how the connection is secured.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum Route {
+    /// Any listener without TLS and SASL.
+    Plaintext,
+    /// The inter-broker listener.
+    InterBroker,
+    /// The first controller listener.
+    Controller,
+}
+
 /// Another node: a handle that any thread may ask.
 pub struct Peer {
+    route: Route,
     address: String,
     client_id: String,
     state: Mutex<State>,
@@ -99,6 +112,8 @@ pub struct PeerSession {
     greeted_until: Option<MonoTime>,
     now: MonoTime,
     why_closed: Option<String>,
+    /// When the login is about to expire. Requests in flight complete, and later ones use a new connection.
+    pub(crate) retire_at: Option<MonoTime>,
     /// The node that responded, if it identified itself.
     node: Option<NodeId>,
 }
@@ -115,7 +130,22 @@ struct Pending {
 impl Peer {
     /// The node that listens at `address`, `host:port`. It knows this one as `client_id`.
     pub fn new(address: impl Into<String>, client_id: impl Into<String>) -> Arc<Self> {
-        Arc::new(Self { address: address.into(), client_id: client_id.into(), state: Mutex::default() })
+        Self::by_route(Route::Plaintext, address, client_id)
+    }
+
+    /// Like [`Peer::new`], for a listener that may be secured.
+    pub fn by_route(route: Route, address: impl Into<String>, client_id: impl Into<String>) -> Arc<Self> {
+        Arc::new(Self {
+            route,
+            address: address.into(),
+            client_id: client_id.into(),
+            state: Mutex::default(),
+        })
+    }
+
+    /// The kind of its listener.
+    pub fn route(&self) -> Route {
+        self.route
     }
 
     /// Where it listens.
@@ -134,7 +164,7 @@ impl Peer {
         self.state().quiet_until = MonoTime(u64::MAX);
     }
 
-    fn warn(&self, problem: &str, now: MonoTime) {
+    pub(crate) fn warn(&self, problem: &str, now: MonoTime) {
         let mut state = self.state();
         if state.quiet_until <= now {
             state.quiet_until = now.plus_ms(LOG_INTERVAL_MS);
@@ -190,6 +220,7 @@ impl Peer {
             greeted_until: Some(now.mono.plus_ms(GREETING_MS)),
             now: now.mono,
             why_closed: None,
+            retire_at: None,
             node: None,
         };
         let latest = ApiKey::API_VERSIONS.api().map_or(0, |api| api.max);
@@ -242,13 +273,20 @@ impl PeerSession {
             correlation_id: self.next_correlation_id,
             client_id: Some(self.peer.client_id.clone()),
         };
-        let mut output = Output::with_capacity(128);
-        output.put_i32(0);
-        header.encode(&mut output).map_err(|error| error.to_string())?;
-        request.encode(version, &mut output).map_err(|error| error.to_string())?;
-        let size = output.len() - 4;
-        output.patch_i32(0, i32::try_from(size).map_err(|_| format!("a request of {size} bytes"))?);
-        Ok(output)
+        request_frame(&header, request)
+    }
+
+    fn is_retired(&self) -> bool {
+        self.retire_at.is_some_and(|at| at <= self.now)
+    }
+
+    fn send_or_retire(&mut self) -> Result<(), Close> {
+        if !self.is_retired() {
+            self.take_queued();
+        } else if self.pending.is_empty() {
+            return self.close("the login is about to expire".to_owned());
+        }
+        Ok(())
     }
 
     /// Sends what is queued, as far as the connection takes it.
@@ -357,6 +395,17 @@ impl PeerSession {
     }
 }
 
+/// Encodes a request with its size.
+pub(crate) fn request_frame(header: &RequestHeader, request: &Request) -> Result<Output, String> {
+    let mut output = Output::with_capacity(128);
+    output.put_i32(0);
+    header.encode(&mut output).map_err(|error| error.to_string())?;
+    request.encode(header.api_version, &mut output).map_err(|error| error.to_string())?;
+    let size = output.len() - 4;
+    output.patch_i32(0, i32::try_from(size).map_err(|_| format!("a request of {size} bytes"))?);
+    Ok(output)
+}
+
 fn greeting(body: &mut Reader, version: i16) -> Result<ApiVersionsResponse, String> {
     let answer = ApiVersionsResponse::decode(body, version);
     answer.map_err(|error| format!("it does not speak Kafka's protocol: {error}"))
@@ -372,8 +421,7 @@ impl Session for PeerSession {
         if let Err(why) = self.take_answer(frame) {
             return self.close(why);
         }
-        self.take_queued();
-        Ok(())
+        self.send_or_retire()
     }
 
     fn end_of_input(&mut self, _now: Now) {}
@@ -383,8 +431,7 @@ impl Session for PeerSession {
         if self.deadline().is_some_and(|at| at <= now.mono) {
             return self.close("it did not answer in time".to_owned());
         }
-        self.take_queued();
-        Ok(())
+        self.send_or_retire()
     }
 
     fn next_output(&mut self) -> Option<Result<Output, Close>> {

@@ -3,14 +3,16 @@
 //! Invariant: bytes leave in the order they were queued. A file that turned out shorter than its range ends the
 //! connection, because the length already sent cannot be kept. What is not in memory is read elsewhere first.
 
+use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
 use std::os::fd::BorrowedFd;
-use std::task::Waker;
+use std::pin::Pin;
+use std::task::{Context, Poll, Waker, ready};
 
 use bytes::{Buf, Bytes};
 use rustix::net::{SendAncillaryBuffer, SendFlags};
-use tokio::io::Interest;
+use tokio::io::{AsyncWrite, Interest};
 use tokio::net::TcpStream;
 use wire::output::Output;
 use wire::piece::{FileRange, Piece};
@@ -24,6 +26,12 @@ const SENDFILE_AT_MOST: usize = 1024 * 1024;
 /// The same of what comes from the disk, whose pages take several times as long.
 const SENDFILE_AT_MOST_BEHIND: usize = 128 * 1024;
 const SLICES: usize = 64;
+/// The plaintext that is encrypted in one step: four full TLS records.
+const TLS_CHUNK: usize = 64 * 1024;
+
+thread_local! {
+    static PLAINTEXT: RefCell<Vec<u8>> = RefCell::new(vec![0; TLS_CHUNK]);
+}
 
 /// The queue of one connection.
 #[derive(Default)]
@@ -31,6 +39,8 @@ pub struct Sending {
     pieces: VecDeque<Piece>,
     length: usize,
     ahead: ReadAhead,
+    /// TLS holds ciphertext that the socket has not taken yet.
+    is_unflushed: bool,
 }
 
 /// Whether everything went out.
@@ -54,7 +64,7 @@ impl Sending {
 
     /// Whether nothing is queued.
     pub fn is_empty(&self) -> bool {
-        self.pieces.is_empty()
+        self.pieces.is_empty() && !self.is_unflushed
     }
 
     /// Whether it sends what comes from the disk.
@@ -103,14 +113,54 @@ impl Sending {
         Ok(Sent::All)
     }
 
-    fn send_memory(&self, stream: &TcpStream) -> io::Result<usize> {
-        let mut slices = [IoSlice::new(&[]); SLICES];
+    /// Like [`Sending::send`], through TLS. At most one chunk per connection is held as ciphertext.
+    pub(crate) fn poll_encrypt(
+        &mut self,
+        mut tls: Pin<&mut impl AsyncWrite>,
+        cx: &mut Context<'_>,
+    ) -> Poll<io::Result<Sent>> {
+        let mut left = SENDFILE_AT_MOST_BEHIND;
+        loop {
+            ready!(tls.as_mut().poll_flush(cx))?;
+            self.is_unflushed = false;
+            let count = ready!(match self.pieces.front() {
+                None => return Poll::Ready(Ok(Sent::All)),
+                Some(_) if left == 0 => return Poll::Ready(Ok(Sent::Some)),
+                Some(Piece::Memory(_)) => {
+                    let mut slices = [IoSlice::new(&[]); SLICES];
+                    let count = self.gather(&mut slices);
+                    tls.as_mut().poll_write_vectored(cx, &slices[..count])
+                }
+                Some(Piece::File(range)) if !self.ahead.is_ready(range, SENDFILE_AT_MOST, cx.waker()) =>
+                    return Poll::Ready(Ok(Sent::Loading)),
+                Some(Piece::File(range)) => PLAINTEXT.with_borrow_mut(|chunk| {
+                    match range.file.read_at(&mut chunk[..range.length.min(TLS_CHUNK)], range.position)? {
+                        0 => Poll::Ready(Err(truncated())),
+                        count => tls.as_mut().poll_write(cx, &chunk[..count]),
+                    }
+                }),
+            })?;
+            self.is_unflushed = true;
+            self.advance(count);
+            left = left.saturating_sub(count);
+        }
+    }
+
+    /// Fills `slices` with the leading pieces that are in memory and returns their number.
+    #[inline]
+    fn gather<'a>(&'a self, slices: &mut [IoSlice<'a>]) -> usize {
         let mut count = 0;
         for (slice, piece) in slices.iter_mut().zip(&self.pieces) {
             let Piece::Memory(bytes) = piece else { break };
             *slice = IoSlice::new(bytes);
             count += 1;
         }
+        count
+    }
+
+    fn send_memory(&self, stream: &TcpStream) -> io::Result<usize> {
+        let mut slices = [IoSlice::new(&[]); SLICES];
+        let count = self.gather(&mut slices);
         // A file follows: its first bytes share the packet.
         let more = if self.pieces.len() > count { SendFlags::MORE } else { SendFlags::empty() };
         stream.try_io(Interest::WRITABLE, || {
@@ -156,11 +206,9 @@ fn send_range(range: &FileRange, at_most: usize, stream: &TcpStream) -> io::Resu
         rustix::fs::sendfile(stream, descriptor, Some(&mut position), range.length.min(at_most))
             .map_err(io::Error::from)
     })?;
-    if count == 0 {
-        return Err(io::Error::new(
-            io::ErrorKind::UnexpectedEof,
-            "a segment became shorter while it was sent",
-        ));
-    }
-    Ok(count)
+    if count == 0 { Err(truncated()) } else { Ok(count) }
+}
+
+fn truncated() -> io::Error {
+    io::Error::new(io::ErrorKind::UnexpectedEof, "a segment became shorter while it was sent")
 }

@@ -53,4 +53,17 @@ pub trait Session: Send {
 
     /// When [`Session::advance`] must be called at the latest.
     fn next_timeout(&self) -> Option<MonoTime>;
+
+    /// The largest frame until the client has logged in; `None` from then on.
+    fn login_frame_max(&self) -> Option<usize> {
+        None
+    }
+
+    /// Whether [`Session::charge`] is to be called.
+    fn is_timed(&self) -> bool {
+        false
+    }
+
+    /// Reports how long the connection has just used its thread.
+    fn charge(&mut self, _time: std::time::Duration, _now: Now) {}
 }

@@ -105,6 +105,14 @@ impl Carried {
 
     fn read(&self, response: Response) -> Answer {
         let response = match response {
+            Response::Envelope(envelope)
+                if envelope.error_code == ErrorCode::CLUSTER_AUTHORIZATION_FAILED =>
+            {
+                tracing::error!(
+                    "the controller does not let this broker forward requests; add the broker to super.users"
+                );
+                return Err(ErrorCode::UNKNOWN_SERVER_ERROR);
+            }
             Response::Envelope(envelope) if envelope.error_code != ErrorCode::NONE => {
                 return Err(envelope.error_code);
             }

@@ -7,11 +7,12 @@
 
 use std::collections::BTreeMap;
 
+use base::config::SecurityProtocol;
 use base::ids::{BrokerEpoch, NodeId};
 use base::time::{MonoTime, Now};
 use metadata::image::{Endpoint, Image};
 use net::identity::Identity;
-use net::peer::PeerError;
+use net::peer::{PeerError, Route};
 use protocol::request::Response;
 
 /// Probes after a suspicion. An exiting process may reset a connection before its listener closes.
@@ -35,6 +36,14 @@ struct Watched {
     suspicion_probes: u32,
 }
 
+pub(crate) fn probe_route(endpoint: &Endpoint) -> Route {
+    if endpoint.security_protocol == SecurityProtocol::Plaintext as i16 {
+        Route::Plaintext
+    } else {
+        Route::InterBroker
+    }
+}
+
 impl FailureDetector {
     pub(crate) fn new(session_timeout_ms: i64) -> Self {
         Self { session_timeout_ms, brokers: BTreeMap::new() }
@@ -45,12 +54,16 @@ impl FailureDetector {
         self.brokers.retain(|id, watched| {
             image.broker(*id).is_some_and(|broker| !broker.fenced && broker.epoch == watched.identity.epoch)
         });
+        // This node has credentials for no other secured listener.
+        let is_usable =
+            |endpoint: &Endpoint| endpoint.name == listener || probe_route(endpoint) == Route::Plaintext;
         for broker in image
             .brokers()
-            .filter(|broker| broker.id != own && !broker.fenced && !broker.endpoints.is_empty())
+            .filter(|broker| broker.id != own && !broker.fenced && broker.endpoints.iter().any(is_usable))
         {
             self.brokers.entry(broker.id).or_insert_with(|| {
                 let mut endpoints = broker.endpoints.clone();
+                endpoints.retain(is_usable);
                 endpoints.sort_by_key(|endpoint| endpoint.name != listener);
                 let identity = Identity::new(image.cluster_id(), broker.id, broker.epoch);
                 Watched {

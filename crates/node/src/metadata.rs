@@ -35,7 +35,7 @@ use storage::sync::{SyncJob, Synced};
 
 use crate::active::Carried;
 use crate::every::Every;
-use crate::failure_detector::FailureDetector;
+use crate::failure_detector::{FailureDetector, probe_route};
 use crate::followers::{Answer, Followers};
 use crate::peers::{Peers, Purpose};
 use crate::registration::Registration;
@@ -197,6 +197,9 @@ impl Metadata {
                     assert!(self.sync.replace(job).is_none(), "there is never a second sync under way");
                 }
             }
+        }
+        if self.replica.is_current() && self.broker.image().offset() >= Offset::ZERO {
+            self.broker.access().mark_loaded();
         }
         self.withheld.release(|end| self.replica.has_committed(end), now);
         self.ask_quorum(now);
@@ -383,7 +386,12 @@ impl Metadata {
             let on_answer = Box::new(move |result| events.submit_one(Event::Probed(id, epoch, result)));
             let request = Request::ApiVersions(Identity::request());
             let call = Call { request, deadline: now.mono.plus_ms(self.own_timeout_ms()), on_answer };
-            self.peers.call(Some(id), (&endpoint.host, endpoint.port), Purpose::LivenessProbe, call);
+            self.peers.call(
+                Some(id),
+                (&endpoint.host, endpoint.port),
+                Purpose::LivenessProbe(probe_route(&endpoint)),
+                call,
+            );
         }
     }
 

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use base::ids::NodeId;
-use net::peer::{Call, Peer};
+use net::peer::{Call, Peer, Route};
 
 /// Drives the connection to a peer from now on.
 pub type Dial = Box<dyn FnMut(&Arc<Peer>) + Send>;
@@ -24,13 +24,23 @@ pub(crate) enum Purpose {
     /// What clients ask of the active controller, and what their requests need.
     Requests,
     /// Checks whether a broker's process is still there.
-    LivenessProbe,
+    LivenessProbe(Route),
     /// The replicas that another broker leads are fetched: the answer comes when there is something new.
     Replicas,
     /// Partitions are said to take part in transactions.
     Transactions,
     /// Partitions are told how transactions ended: the answer comes when that is committed.
     Markers,
+}
+
+impl Purpose {
+    fn route(self) -> Route {
+        match self {
+            Self::MetadataLog | Self::Quorum | Self::Membership | Self::Requests => Route::Controller,
+            Self::Replicas | Self::Transactions | Self::Markers => Route::InterBroker,
+            Self::LivenessProbe(route) => route,
+        }
+    }
 }
 
 /// All of them.
@@ -60,8 +70,8 @@ impl Peers {
         };
         let (dial, client_id) = (&mut self.dial, &self.client_id);
         let peer = self.peers.entry((address, purpose)).or_insert_with_key(|(address, _)| {
-            let peer = Peer::new(address.clone(), client_id.clone());
-            if purpose == Purpose::LivenessProbe {
+            let peer = Peer::by_route(purpose.route(), address.clone(), client_id.clone());
+            if matches!(purpose, Purpose::LivenessProbe(_)) {
                 peer.silence();
             }
             dial(&peer);

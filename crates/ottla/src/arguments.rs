@@ -22,11 +22,13 @@ Ottla: Apache Kafka, whole, in one binary.
   ottla sql                                  ask the running data in SQL; ottla sql --help says more
   ottla registry [FILE | HOST:PORT]          a schema registry alone; --listen HOST:PORT, --set NAME=VALUE
   ottla kafka-topics ...                     one of Kafka's tools; `ottla tools` lists them
+  ottla security init | explain              create certificates and an admin user; show which ACL decides
   ottla install-aliases DIR                  make kafka-topics.sh and the others in DIR
   ottla --version | --help";
 
 /// The words that may stand first, besides the tools' names.
-const COMMANDS: [&str; 11] = [
+const COMMANDS: [&str; 12] = [
+    "security",
     "server",
     "registry",
     "cluster",
@@ -113,7 +115,7 @@ impl Command {
             "sql" => Ok(Self::Sql(rest.to_vec())),
             "connect" => Ok(Self::Connect { name: first.clone(), arguments: rest.to_vec() }),
             "storage" => Ok(Self::Tool { name: "kafka-storage".to_owned(), arguments: rest.to_vec() }),
-            "install-aliases" | "status" | "tools" => {
+            "install-aliases" | "status" | "security" | "tools" => {
                 Ok(Self::Tool { name: first.clone(), arguments: rest.to_vec() })
             }
             name if worker_name(name).is_some() => {

@@ -7,6 +7,7 @@
 //! Invariant: a node that could not start changes nothing but what it formatted, the clean mark and what a crash left; a
 //! node that stopped on request leaves every directory marked as cleanly stopped.
 
+mod admission;
 mod cleaner;
 mod coordinators;
 mod descriptors;
@@ -20,6 +21,7 @@ mod movers;
 mod random;
 mod runner;
 mod scrubber;
+mod security;
 mod shards;
 mod start;
 mod threads;
@@ -99,6 +101,8 @@ impl Settings {
             let (name, value) = properties::parse_override(argument).map_err(|error| error.to_string())?;
             given.insert(name, value);
         }
+        let mut given = ::security::providers::resolve_file(&given, net::system::SYSTEM)
+            .map_err(|error| error.to_string())?;
         let is_plain = arguments.file.is_none()
             && !given.contains_key("listeners")
             && !given.contains_key("process.roles");

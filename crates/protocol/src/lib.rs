@@ -45,5 +45,17 @@ pub mod records {
 
 include!(concat!(env!("OUT_DIR"), "/each.rs"));
 
+fn find_schema(is_wanted: impl Fn(&schema::Schema) -> bool) -> Option<&'static schema::Schema> {
+    macro_rules! visit {
+        ($message:path) => {
+            if is_wanted(<$message>::SCHEMA) {
+                return Some(<$message>::SCHEMA);
+            }
+        };
+    }
+    each_message!(visit);
+    None
+}
+
 #[cfg(test)]
 mod tests;

@@ -20,6 +20,10 @@ pub struct Schema {
 }
 
 impl Schema {
+    /// The request or response of an API.
+    pub fn of_api(key: crate::api::ApiKey, kind: MessageKind) -> Option<&'static Self> {
+        crate::find_schema(|schema| schema.key == Some(key.0) && schema.kind == kind)
+    }
     /// Whether the message has this version.
     pub fn has_version(&self, version: i16) -> bool {
         (self.min..=self.max).contains(&version)

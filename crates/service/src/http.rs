@@ -1,11 +1,10 @@
 //! The HTTP server and the HTTP client of all services.
 
 mod access;
-mod client;
 mod server;
 
 pub use access::Access;
-pub use client::{client, client_with, describe, encode_segment, read_body, system_roots};
+pub use net::http::{client, client_with, describe, encode_segment, read_body, system_roots};
 pub use reqwest::{Client, Method, Response, StatusCode, Url, header};
 pub use server::{bind, serve};
 

@@ -63,6 +63,8 @@ pub struct Output {
     memory: Vec<u8>,
     pieces: Vec<(usize, Piece)>,
     pieces_length: usize,
+    /// The end of the throttle time field in `memory`; 0 without one.
+    throttle_end: usize,
 }
 
 impl Output {
@@ -120,6 +122,21 @@ impl Output {
     #[inline]
     pub fn put_i32(&mut self, value: i32) {
         self.memory.extend_from_slice(&value.to_be_bytes());
+    }
+
+    /// Writes the throttle time of a response, so that [`Output::raise_throttle_time`] can find it.
+    #[inline]
+    pub fn put_throttle_time(&mut self, ms: i32) {
+        self.put_i32(ms);
+        self.throttle_end = self.memory.len();
+    }
+
+    /// Raises the throttle time of the response, if it has one, to at least `ms`. Returns the time that was written before.
+    pub fn raise_throttle_time(&mut self, ms: i32) -> i32 {
+        let Some(field) = self.memory[..self.throttle_end].last_chunk_mut() else { return 0 };
+        let before = i32::from_be_bytes(*field);
+        *field = before.max(ms).to_be_bytes();
+        before
     }
 
     /// Writes four bytes, unsigned.
@@ -244,6 +261,7 @@ impl Output {
     pub fn clear(&mut self) {
         self.memory.clear();
         self.pieces.clear();
+        self.throttle_end = 0;
         self.pieces_length = 0;
     }
 

@@ -59,12 +59,17 @@ const POOLS: [&str; 5] = [
 /// The first fault.
 pub fn check(layers: &Layers, proposed: &Properties, scope: Scope) -> Result<(), ConfigError> {
     check_values(proposed, scope)?;
+    check_together(layers, &with_proposed(layers, proposed, scope))
+}
+
+/// Returns the layers as they would be after the change.
+pub fn with_proposed(layers: &Layers, proposed: &Properties, scope: Scope) -> Layers {
     let mut next = layers.clone();
     match scope {
         Scope::AllBrokers => next.dynamic_default.clone_from(proposed),
         Scope::OneBroker => next.dynamic_broker.clone_from(proposed),
     }
-    check_together(layers, &next)
+    next
 }
 
 /// The part of [`check`] that does not depend on the broker's other configs.

@@ -287,7 +287,7 @@ impl Layers {
 
     /// One layer out of the three. A config set in a higher one drops its whole chain from the lower ones, so that
     /// `log.retention.hours` reads as its default once `log.retention.ms` is set at run time: Kafka does the same.
-    pub(crate) fn effective(&self) -> Properties {
+    pub fn effective(&self) -> Properties {
         let mut effective = self.static_broker.clone();
         for layer in [&self.dynamic_default, &self.dynamic_broker] {
             for (name, text) in layer {

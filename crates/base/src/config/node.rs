@@ -197,6 +197,11 @@ impl NodeConfig {
         })
     }
 
+    /// The security protocol of a listener, which may be one of other nodes.
+    pub fn protocol_of(&self, listener: &str) -> Option<super::SecurityProtocol> {
+        effective_protocols(&self.broker, &self.layers.static_broker).ok()?.get(listener)
+    }
+
     /// Whether a listener is one of `controller.listener.names`.
     pub fn is_controller_listener(&self, name: &str) -> bool {
         self.controller_listener_names.iter().any(|other| other == name)
@@ -209,7 +214,14 @@ impl NodeConfig {
         let quoted = given
             .iter()
             .filter(|(_, value)| value.len() > 1 && value.starts_with('"') && value.ends_with('"'));
-        let quoted = quoted.map(|(name, value)| format!("{name}={value}: the quotes are part of the value"));
+        let quoted = quoted.map(|(name, value)| {
+            let value = if BROKER.get(name).is_none_or(|definition| definition.sensitive()) {
+                "[hidden]"
+            } else {
+                value
+            };
+            format!("{name}={value}: the quotes are part of the value")
+        });
         given.keys().filter_map(|name| rules::warning(name)).chain(quoted).collect()
     }
 

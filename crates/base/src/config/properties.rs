@@ -55,6 +55,21 @@ pub fn parse(text: &str) -> Result<Properties, ConfigError> {
     Ok(properties)
 }
 
+/// Writes one line per pair, in ASCII, so that Java reads the same values. Keys need no escapes.
+pub fn write<'a>(pairs: impl IntoIterator<Item = (&'a str, &'a str)>) -> String {
+    let escape = |(at, unit): (usize, u16)| match u8::try_from(unit) {
+        Ok(b'\\') => r"\\".to_owned(),
+        Ok(byte) if byte.is_ascii_graphic() || (byte == b' ' && at > 0) => char::from(byte).to_string(),
+        _ => format!("\\u{unit:04x}"),
+    };
+    pairs
+        .into_iter()
+        .map(|(key, value)| {
+            [key, "=", &value.encode_utf16().enumerate().map(escape).collect::<String>(), "\n"].concat()
+        })
+        .collect()
+}
+
 /// Reads one `key=value` of the command line; nothing is unescaped in it.
 ///
 /// # Errors

@@ -2,43 +2,35 @@
 //!
 //! Ignoring one of them would leave a node open that its owner believes closed, so a node refuses to start with them.
 
-use super::listener::SecurityProtocol;
 use super::node::NodeConfig;
 use super::tables::BROKER;
+
+/// The only supported value of `authorizer.class.name`.
+pub const STANDARD_AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
 
 /// A sentence for every such setting; none: the node may start.
 pub fn unbuilt_security(node: &NodeConfig) -> Vec<String> {
     let mut sentences = Vec::new();
-    for listener in &node.listeners {
-        if listener.security_protocol != SecurityProtocol::Plaintext {
-            sentences.push(format!(
-                "listeners: {listener} wants {}, which is not supported yet; only PLAINTEXT is",
-                listener.security_protocol
-            ));
-        }
-    }
     let class = &node.broker.authorizer_class_name;
-    if !class.is_empty() {
+    if !class.is_empty() && class != STANDARD_AUTHORIZER {
         sentences.push(format!(
-            "authorizer.class.name is {class}, but access control is not supported yet; take the setting out to run \
-             without it"
+            "authorizer.class.name is {class}, a Java class, which cannot run here; use {STANDARD_AUTHORIZER}"
         ));
     }
-    for name in
-        ["principal.builder.class", "create.topic.policy.class.name", "alter.config.policy.class.name"]
-    {
-        let default = BROKER.get(name).and_then(|definition| definition.default_value());
-        if let Some(class) = node.layers.static_broker.get(name)
-            && default.is_none_or(|default| default.to_string() != *class)
-        {
-            sentences.push(format!("{name} is {class}, a Java class, which cannot run here"));
+    for plugin in [
+        "principal.builder.class",
+        "create.topic.policy.class.name",
+        "alter.config.policy.class.name",
+        "client.quota.callback.class",
+    ] {
+        let default = BROKER.get(plugin).and_then(|definition| definition.default_value());
+        for (name, class) in node.layers.static_broker.iter().filter(|(name, _)| name.ends_with(plugin)) {
+            if default.as_ref().is_none_or(|default| default.to_string() != class.trim()) {
+                sentences.push(format!("{name} is {class}, a Java class, which cannot run here"));
+            }
         }
     }
     sentences.extend(unknown_plugins(node));
-    if node.layers.static_broker.contains_key("delegation.token.secret.key") {
-        sentences
-            .push("delegation.token.secret.key is set, but delegation tokens are not supported yet".into());
-    }
     sentences
 }
 

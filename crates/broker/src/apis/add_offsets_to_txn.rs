@@ -7,6 +7,7 @@ use machine::Producer;
 use net::session::Close;
 use protocol::messages::add_offsets_to_txn_request::AddOffsetsToTxnRequest;
 use protocol::messages::add_offsets_to_txn_response::AddOffsetsToTxnResponse;
+use security::acl::Operation;
 use transactions::{Reply, Verb};
 
 use crate::call::Call;
@@ -16,6 +17,13 @@ use crate::groups::GroupCoordinators;
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: AddOffsetsToTxnRequest = call.decode()?;
     let respond = |error_code| AddOffsetsToTxnResponse { error_code, ..AddOffsetsToTxnResponse::default() };
+    let rights = call.rights();
+    if let Err(code) = rights
+        .transactional_id(Operation::Write, &request.transactional_id)
+        .and_then(|()| rights.group(Operation::Read, &request.group_id))
+    {
+        return call.answer(&respond(code));
+    }
     if request.transactional_id.is_empty() {
         return call.answer(&respond(ErrorCode::INVALID_REQUEST));
     }

@@ -15,9 +15,12 @@ use protocol::messages::add_partitions_to_txn_response::{
     AddPartitionsToTxnPartitionResult, AddPartitionsToTxnResponse, AddPartitionsToTxnResult,
     AddPartitionsToTxnTopicResult,
 };
+use security::acl::Operation;
 use transactions::{EPOCH_A_TRANSACTION, Reply, TopicPartition, Verb};
 
 use super::gather::gather;
+use crate::access::Rights;
+use crate::broker::Broker;
 use crate::call::Call;
 
 /// The first version with several transactions.
@@ -27,14 +30,30 @@ const BATCHES_FROM: i16 = 4;
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: AddPartitionsToTxnRequest = call.decode()?;
     let is_batch = call.context.header.api_version >= BATCHES_FROM;
+    let mut rights = call.rights();
+    if is_batch {
+        if let Err(error_code) = rights.cluster(Operation::ClusterAction) {
+            return call.answer(&AddPartitionsToTxnResponse { error_code, ..Default::default() });
+        }
+        rights = Rights::UNRESTRICTED;
+        call.gathered.exempt_from_quotas();
+    }
+    let authorize = |topic: &str| match !is_batch && Broker::is_internal(topic) {
+        true => Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED),
+        false => rights.topic(Operation::Write, topic),
+    };
     let asked = if is_batch { request.transactions } else { vec![only_transaction(request)] };
     let (image, told) = (call.broker.image(), call.told());
     let finish = call.answer_later(move |results| respond(is_batch, results));
     let gone = |asked: &AddPartitionsToTxnTransaction| result(asked, |_| ErrorCode::NOT_COORDINATOR);
     let parts = gather(asked.iter().map(gone).collect(), finish);
     for (asked, part) in asked.into_iter().zip(parts) {
+        if let Err(code) = rights.transactional_id(Operation::Write, &asked.transactional_id) {
+            part.give(result(&asked, |_| code));
+            continue;
+        }
         let partitions = partitions_of(&asked);
-        if let Some(codes) = unknown(&image, &partitions) {
+        if let Some(codes) = refused(&image, &partitions, authorize) {
             part.give(result(&asked, |place| codes[place]));
             continue;
         }
@@ -83,17 +102,25 @@ fn partitions_of(asked: &AddPartitionsToTxnTransaction) -> Vec<TopicPartition> {
     asked.topics.iter().flat_map(of_topic).collect()
 }
 
-/// What is said of each partition if there are some that do not exist: then the others are not looked at.
-fn unknown(image: &Image, partitions: &[TopicPartition]) -> Option<Vec<ErrorCode>> {
-    let exists = |(topic, index): &TopicPartition| {
-        image.topic_by_name(topic).is_some_and(|topic| topic.has_partition(PartitionIndex(*index)))
+/// The error of each partition, if any is denied or unknown; the others are then not attempted.
+fn refused(
+    image: &Image,
+    partitions: &[TopicPartition],
+    authorize: impl Fn(&str) -> Result<(), ErrorCode>,
+) -> Option<Vec<ErrorCode>> {
+    let code = |(topic, index): &TopicPartition| match authorize(topic) {
+        Err(code) => code,
+        Ok(())
+            if image
+                .topic_by_name(topic)
+                .is_some_and(|topic| topic.has_partition(PartitionIndex(*index))) =>
+        {
+            ErrorCode::OPERATION_NOT_ATTEMPTED
+        }
+        Ok(()) => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
     };
-    let of = |partition| match exists(partition) {
-        true => ErrorCode::OPERATION_NOT_ATTEMPTED,
-        false => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
-    };
-    let is_wrong = !partitions.iter().all(exists);
-    is_wrong.then(|| partitions.iter().map(of).collect())
+    let codes: Vec<_> = partitions.iter().map(code).collect();
+    codes.iter().any(|code| *code != ErrorCode::OPERATION_NOT_ATTEMPTED).then_some(codes)
 }
 
 /// The result of a transaction whose partitions are told `code_at` their place.

@@ -26,6 +26,22 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     Ok(())
 }
 
+pub(super) fn refusal(
+    request: &AlterReplicaLogDirsRequest,
+    error_code: ErrorCode,
+) -> AlterReplicaLogDirsResponse {
+    let results =
+        request.dirs.iter().flat_map(|dir| &dir.topics).map(|topic| AlterReplicaLogDirTopicResult {
+            topic_name: topic.name.clone(),
+            partitions: topic
+                .partitions
+                .iter()
+                .map(|&partition_index| AlterReplicaLogDirPartitionResult { partition_index, error_code })
+                .collect(),
+        });
+    AlterReplicaLogDirsResponse { results: results.collect(), ..Default::default() }
+}
+
 /// Every partition once; of several directories for one the last counts.
 fn wanted(request: &AlterReplicaLogDirsRequest) -> Vec<(String, i32, String)> {
     let mut wanted: Vec<(String, i32, String)> = Vec::new();

@@ -41,7 +41,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     }
     let is_controller = call.context.connection.listener.is_controller;
     let mut response = response(call.broker, is_controller, version);
-    if request.client_software_name == NODE_SOFTWARE {
+    if request.client_software_name == NODE_SOFTWARE && call.gathered.is_logged_in() {
         let broker = call.broker;
         Identity::new(broker.image().cluster_id(), broker.node(), broker.producer_ids().epoch())
             .write(&mut response);

@@ -5,6 +5,7 @@ use groups::{Reply, Verb};
 use net::session::Close;
 use protocol::messages::consumer_group_heartbeat_request::ConsumerGroupHeartbeatRequest;
 use protocol::messages::consumer_group_heartbeat_response::ConsumerGroupHeartbeatResponse;
+use security::acl::Operation;
 
 use crate::call::Call;
 
@@ -12,7 +13,18 @@ use crate::call::Call;
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: ConsumerGroupHeartbeatRequest = call.decode()?;
     let group = request.group_id.clone();
-    call.coordinate(&group, Verb::ConsumerGroupHeartbeat(request), |answer| match answer {
+    let (rights, mut topics) = (call.rights(), request.subscribed_topic_names.iter().flatten());
+    if let Err(code) = rights
+        .group(Operation::Read, &group)
+        .and_then(|()| topics.try_for_each(|topic| rights.topic(Operation::Describe, topic)))
+    {
+        return call.answer(&refusal(code));
+    }
+    let verb = match rights.is_restricted() {
+        true => Verb::RestrictedHeartbeat(request, std::sync::Arc::new(rights)),
+        false => Verb::ConsumerGroupHeartbeat(request),
+    };
+    call.coordinate(&group, verb, |answer| match answer {
         Ok(Reply::ConsumerGroupHeartbeat(response)) => Some(response),
         Ok(_) => None,
         Err(code) => Some(refusal(code)),

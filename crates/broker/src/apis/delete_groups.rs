@@ -5,6 +5,7 @@ use groups::{Reply, Verb};
 use net::session::Close;
 use protocol::messages::delete_groups_request::DeleteGroupsRequest;
 use protocol::messages::delete_groups_response::{DeletableGroupResult, DeleteGroupsResponse};
+use security::acl::Operation;
 
 use super::gather::gather;
 use crate::call::{self, Call};
@@ -12,12 +13,9 @@ use crate::call::{self, Call};
 /// Takes up the request.
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: DeleteGroupsRequest = call.decode()?;
-    let mut groups: Vec<String> = Vec::new();
-    for group in request.groups_names {
-        if !groups.contains(&group) {
-            groups.push(group);
-        }
-    }
+    let (rights, mut groups, mut seen) =
+        (call.rights(), request.groups_names, std::collections::BTreeSet::new());
+    groups.retain(|group| seen.insert(group.clone()));
     let (context, ticket, replies) = (call.context.clone(), call.ticket, call.replies.clone());
     let otherwise = groups.iter().map(|group| refusal(group, ErrorCode::NOT_COORDINATOR)).collect();
     let parts = gather(otherwise, move |results: Vec<DeletableGroupResult>| {
@@ -26,6 +24,10 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     });
     let surroundings = call.broker.surroundings();
     for (group, part) in groups.into_iter().zip(parts) {
+        if let Err(code) = rights.group(Operation::Delete, &group) {
+            part.give(refusal(&group, code));
+            continue;
+        }
         let verb = Verb::DeleteGroups(vec![group.clone()]);
         let named = group.clone();
         let on_reply = Box::new(move |answer| {

@@ -3,6 +3,8 @@
 //! A partition's own shard moves it, behind all that was appended before. The files go with the next retention check. The
 //! answer waits for the replicas in sync, so that no later leader shows what is gone.
 
+use std::collections::BTreeMap;
+
 use base::error_code::ErrorCode;
 use base::ids::{Offset, PartitionIndex};
 use base::time::MonoTime;
@@ -11,6 +13,7 @@ use protocol::messages::delete_records_request::DeleteRecordsRequest;
 use protocol::messages::delete_records_response::{
     DeleteRecordsPartitionResult, DeleteRecordsResponse, DeleteRecordsTopicResult,
 };
+use security::acl::Operation;
 use storage::error::Error;
 use storage::log::Log;
 
@@ -29,7 +32,7 @@ type Moved = Result<Offset, ErrorCode>;
 /// Takes up the request.
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: DeleteRecordsRequest = call.decode()?;
-    let wanted = wanted(&request);
+    let (wanted, rights) = (wanted(&request), call.rights());
     let (context, ticket, replies) = (call.context.clone(), call.ticket, call.replies.clone());
     let named: Vec<_> = wanted.iter().map(|(topic, index, _)| ((*topic).to_owned(), *index)).collect();
     let finish = move |moved: Vec<Moved>| {
@@ -38,7 +41,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     };
     let parts = gather(wanted.iter().map(|_| Err(ErrorCode::NOT_LEADER_OR_FOLLOWER)).collect(), finish);
     for ((topic, index, offset), part) in wanted.iter().zip(parts) {
-        match find(call.broker, topic, *index) {
+        match rights.topic(Operation::Delete, topic).and_then(|()| find(call.broker, topic, *index)) {
             Ok(handle) => {
                 let (offset, until) = (Offset(*offset), call.now.mono.plus_ms(request.timeout_ms.into()));
                 let (shard, slot) = (handle.shard.clone(), handle.slot);
@@ -54,10 +57,12 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
 /// Every partition once; of several offsets for one the last counts.
 fn wanted(request: &DeleteRecordsRequest) -> Vec<(&str, i32, i64)> {
     let mut wanted: Vec<(&str, i32, i64)> = Vec::new();
+    let mut places = BTreeMap::new();
     for topic in &request.topics {
         for partition in &topic.partitions {
             let key = (topic.name.as_str(), partition.partition_index);
-            match wanted.iter_mut().find(|(name, index, _)| (*name, *index) == key) {
+            let place = *places.entry(key).or_insert(wanted.len());
+            match wanted.get_mut(place) {
                 Some((.., offset)) => *offset = partition.offset,
                 None => wanted.push((key.0, key.1, partition.offset)),
             }
@@ -118,13 +123,15 @@ fn move_start(
 
 fn response(named: Vec<(String, i32)>, moved: Vec<Moved>) -> DeleteRecordsResponse {
     let mut topics: Vec<DeleteRecordsTopicResult> = Vec::new();
+    let mut places = BTreeMap::new();
     for ((name, partition_index), moved) in named.into_iter().zip(moved) {
         let (low_watermark, error_code) = match moved {
             Ok(start) => (start.0, ErrorCode::NONE),
             Err(code) => (-1, code),
         };
         let row = DeleteRecordsPartitionResult { partition_index, low_watermark, error_code };
-        match topics.iter_mut().find(|topic| topic.name == name) {
+        let place = *places.entry(name.clone()).or_insert(topics.len());
+        match topics.get_mut(place) {
             Some(topic) => topic.partitions.push(row),
             None => topics.push(DeleteRecordsTopicResult { name, partitions: vec![row] }),
         }

@@ -7,7 +7,6 @@ use net::session::Close;
 use protocol::messages::describe_cluster_request::DescribeClusterRequest;
 use protocol::messages::describe_cluster_response::{DescribeClusterBroker, DescribeClusterResponse};
 
-use crate::apis::metadata::CLUSTER_OPERATIONS;
 use crate::broker::Broker;
 use crate::call::Call;
 
@@ -53,7 +52,7 @@ fn brokers(broker: &Broker, call: &Call<'_>, request: &DescribeClusterRequest) -
         ..DescribeClusterResponse::default()
     };
     if request.include_cluster_authorized_operations {
-        response.cluster_authorized_operations = CLUSTER_OPERATIONS;
+        response.cluster_authorized_operations = call.rights().cluster_operations();
     }
     response
 }

@@ -15,6 +15,7 @@ use protocol::messages::describe_configs_request::{DescribeConfigsRequest, Descr
 use protocol::messages::describe_configs_response::{
     DescribeConfigsResourceResult, DescribeConfigsResponse, DescribeConfigsResult, DescribeConfigsSynonym,
 };
+use security::acl::Operation;
 
 use crate::broker::Broker;
 use crate::call::Call;
@@ -30,8 +31,15 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     };
     // One resource of no known kind, and Kafka describes none.
     let all_are_known = request.resources.iter().all(is_known);
+    let rights = call.rights();
     let results = request.resources.iter().map(|resource| match all_are_known {
-        true => describe(call.broker, &request, resource, call.now),
+        true => {
+            match rights.configs(Operation::DescribeConfigs, resource.resource_type, &resource.resource_name)
+            {
+                Ok(()) => describe(call.broker, &request, resource, call.now),
+                Err(denial) => refused(resource, denial),
+            }
+        }
         false => refused(resource, invalid(ErrorCode::INVALID_REQUEST.message())),
     });
     let response = DescribeConfigsResponse { results: results.collect(), ..Default::default() };
@@ -111,7 +119,13 @@ fn health_configs(broker: &Broker, resource: &DescribeConfigsResource, now: Now)
         .configuration_keys
         .as_deref()
         .filter(|_| resource.resource_type == ResourceType::Broker.number());
-    let all = [health_keys::BROKER, health_keys::CLUSTER, health_keys::NOTICES];
+    let all = [
+        health_keys::BROKER,
+        health_keys::SUPER_USERS,
+        health_keys::ALLOW_EVERYONE,
+        health_keys::CLUSTER,
+        health_keys::NOTICES,
+    ];
     let requested = all.into_iter().filter(|name| keys.unwrap_or_default().iter().any(|key| key == name));
     let config = |name: &str| {
         let findings = match name {
@@ -119,6 +133,12 @@ fn health_configs(broker: &Broker, resource: &DescribeConfigsResource, now: Now)
                 [health::node_problems(broker, now), health::replica_problems(broker)].concat()
             }
             health_keys::CLUSTER => health::cluster_problems(&broker.image()),
+            health_keys::SUPER_USERS => {
+                broker.access().policy().iter().flat_map(|policy| policy.super_users.clone()).collect()
+            }
+            health_keys::ALLOW_EVERYONE => {
+                broker.access().policy().iter().map(|policy| policy.allows_unprotected.to_string()).collect()
+            }
             _ => health::notices(broker),
         };
         DescribedConfig { read_only: true, ..untyped(name, findings.join("\n"), ConfigSource::Default) }

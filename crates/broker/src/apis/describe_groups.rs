@@ -5,13 +5,11 @@ use groups::describe::describe;
 use net::session::Close;
 use protocol::messages::describe_groups_request::DescribeGroupsRequest;
 use protocol::messages::describe_groups_response::{DescribeGroupsResponse, DescribedGroup};
+use security::acl::{Operation, ResourceType};
 
 use super::gather::gather;
-use super::metadata::operations;
-use crate::call::{self, Call};
 
-/// What everybody may do with a group where nobody restricts it: read, delete, describe, describe and alter its configs.
-pub(crate) const GROUP_OPERATIONS: i32 = operations(&[3, 6, 8, 10, 11]);
+use crate::call::{self, Call};
 
 /// Takes up the request.
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
@@ -20,15 +18,20 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let version = call.context.header.api_version;
     let (context, ticket, replies) = (call.context.clone(), call.ticket, call.replies.clone());
     let otherwise = request.groups.iter().map(|id| refusal(id, ErrorCode::NOT_COORDINATOR)).collect();
+    let rights = call.rights();
     let parts = gather(otherwise, move |mut groups: Vec<DescribedGroup>| {
         for group in groups.iter_mut().filter(|group| with_operations && group.error_code.is_none()) {
-            group.authorized_operations = GROUP_OPERATIONS;
+            group.authorized_operations = rights.operations(ResourceType::Group, &group.group_id);
         }
         let response = DescribeGroupsResponse { groups, ..DescribeGroupsResponse::default() };
         replies.answer(ticket, call::reply(&context, &response));
     });
-    let image = call.broker.image();
+    let (image, rights) = (call.broker.image(), call.rights());
     for (id, part) in request.groups.into_iter().zip(parts) {
+        if let Err(code) = rights.group(Operation::Describe, &id) {
+            part.give(refusal(&id, code));
+            continue;
+        }
         let group = id.clone();
         call.broker.groups().look(&image, &group, move |shard| {
             part.give(match shard {

@@ -7,6 +7,7 @@ use protocol::messages::describe_producers_request::DescribeProducersRequest;
 use protocol::messages::describe_producers_response::{
     DescribeProducersResponse, PartitionResponse, ProducerState, TopicResponse,
 };
+use security::acl::Operation;
 use storage::log::Log;
 use storage::producers::ProducerEntry;
 
@@ -39,8 +40,13 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
         .collect();
     let gone = |(_, index): &(&str, i32)| refusal(*index, ErrorCode::NOT_LEADER_OR_FOLLOWER, None);
     let parts = gather(asked.iter().map(gone).collect(), finish);
+    let rights = call.rights();
     for ((topic, index), part) in asked.into_iter().zip(parts) {
-        match find(call.broker, topic, index) {
+        match rights
+            .topic(Operation::Read, topic)
+            .map_err(|code| (code, None))
+            .and_then(|()| find(call.broker, topic, index))
+        {
             Ok(handle) => {
                 let visit = Box::new(move |log: &mut Log, _| {
                     part.give(describe(log, index));

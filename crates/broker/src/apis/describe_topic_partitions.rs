@@ -13,8 +13,10 @@ use protocol::messages::describe_topic_partitions_response::{
     Cursor, DescribeTopicPartitionsResponse, DescribeTopicPartitionsResponsePartition,
     DescribeTopicPartitionsResponseTopic,
 };
+use security::acl::{Operation, ResourceType};
 
-use super::metadata::{TOPIC_OPERATIONS, partition_response, why_absent};
+use super::metadata::{partition_response, why_absent};
+use crate::access::Rights;
 use crate::broker::Broker;
 use crate::call::Call;
 
@@ -25,7 +27,7 @@ const AS_METADATA: i16 = 12;
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: DescribeTopicPartitionsRequest = call.decode()?;
     let most = call.broker.config().max_request_partition_size_limit;
-    call.answer(&page(&call.broker.image(), &request, most))
+    call.answer(&page(&call.broker.image(), &request, most, &call.rights()))
 }
 
 /// The topics that were asked for, or all, from the cursor on, with at most so many partitions.
@@ -33,6 +35,7 @@ fn page(
     image: &Image,
     request: &DescribeTopicPartitionsRequest,
     most: i32,
+    rights: &Rights,
 ) -> DescribeTopicPartitionsResponse {
     let mut response = DescribeTopicPartitionsResponse::default();
     let (first, begin) = match &request.cursor {
@@ -41,7 +44,11 @@ fn page(
     };
     let wants_all = request.topics.is_empty();
     let mut names: BTreeSet<&str> = match wants_all {
-        true => image.topics().map(|topic| &*topic.name).collect(),
+        true => image
+            .topics()
+            .map(|topic| &*topic.name)
+            .filter(|name| rights.may_describe(ResourceType::Topic, name))
+            .collect(),
         false => request.topics.iter().map(|topic| topic.name.as_str()).collect(),
     };
     if begin < 0 || !(wants_all || first.is_empty() || names.contains(first)) {
@@ -55,8 +62,12 @@ fn page(
             response.next_cursor = Some(cursor(0));
             break;
         }
+        if let Err(error_code) = rights.topic(Operation::Describe, name) {
+            response.topics.push(DescribeTopicPartitionsResponseTopic { error_code, ..refusal(name) });
+            continue;
+        }
         let Some(topic) = image.topic_by_name(name) else {
-            response.topics.push(absent(name));
+            response.topics.push(absent(name, rights));
             continue;
         };
         let begin = PartitionIndex(if name == first { begin } else { 0 });
@@ -70,7 +81,7 @@ fn page(
             topic_id: topic.id.0,
             is_internal: Broker::is_internal(name),
             partitions,
-            topic_authorized_operations: TOPIC_OPERATIONS,
+            topic_authorized_operations: rights.operations(ResourceType::Topic, name),
             ..DescribeTopicPartitionsResponseTopic::default()
         });
         if response.next_cursor.is_some() {
@@ -105,12 +116,12 @@ fn described(
 }
 
 /// A topic that was asked for and is not there.
-fn absent(name: &str) -> DescribeTopicPartitionsResponseTopic {
+fn absent(name: &str, rights: &Rights) -> DescribeTopicPartitionsResponseTopic {
     DescribeTopicPartitionsResponseTopic {
         error_code: why_absent(name),
         name: Some(name.to_owned()),
         is_internal: Broker::is_internal(name),
-        topic_authorized_operations: TOPIC_OPERATIONS,
+        topic_authorized_operations: rights.operations(ResourceType::Topic, name),
         ..DescribeTopicPartitionsResponseTopic::default()
     }
 }

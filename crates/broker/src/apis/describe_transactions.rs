@@ -6,6 +6,7 @@ use protocol::messages::describe_transactions_request::DescribeTransactionsReque
 use protocol::messages::describe_transactions_response::{
     DescribeTransactionsResponse, TopicData, TransactionState,
 };
+use security::acl::{Operation, ResourceType};
 use transactions::Transaction;
 
 use super::gather::gather;
@@ -20,16 +21,20 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     });
     let gone = |id: &String| refusal(id, ErrorCode::NOT_COORDINATOR);
     let parts = gather(request.transactional_ids.iter().map(gone).collect(), finish);
-    let image = call.broker.image();
+    let (image, rights) = (call.broker.image(), call.rights());
     for (id, part) in request.transactional_ids.into_iter().zip(parts) {
+        if let Err(code) = rights.transactional_id(Operation::Describe, &id) {
+            part.give(refusal(&id, code));
+            continue;
+        }
         if id.is_empty() {
             part.give(refusal(&id, ErrorCode::INVALID_REQUEST));
             continue;
         }
-        let asked = id.clone();
+        let (asked, rights) = (id.clone(), rights.clone());
         call.broker.transactions().look(&image, &asked, move |shard| {
             part.give(match shard.map(|shard| shard.committed().get(&id)) {
-                Ok(Some(transaction)) => describe(id, transaction),
+                Ok(Some(transaction)) => describe(id, transaction, &rights),
                 Ok(None) => refusal(&id, ErrorCode::TRANSACTIONAL_ID_NOT_FOUND),
                 Err(code) => refusal(&id, code),
             });
@@ -38,11 +43,19 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     Ok(())
 }
 
-fn describe(transactional_id: String, transaction: &Transaction) -> TransactionState {
-    let topics = transaction.partitions.iter().map(|(topic, indexes)| TopicData {
-        topic: topic.to_string(),
-        partitions: indexes.iter().copied().collect(),
-    });
+fn describe(
+    transactional_id: String,
+    transaction: &Transaction,
+    rights: &crate::access::Rights,
+) -> TransactionState {
+    let topics = transaction
+        .partitions
+        .iter()
+        .filter(|(topic, _)| rights.may_describe(ResourceType::Topic, topic))
+        .map(|(topic, indexes)| TopicData {
+            topic: topic.to_string(),
+            partitions: indexes.iter().copied().collect(),
+        });
     TransactionState {
         error_code: ErrorCode::NONE,
         transactional_id,

@@ -9,6 +9,7 @@ use machine::Producer;
 use net::session::Close;
 use protocol::messages::end_txn_request::EndTxnRequest;
 use protocol::messages::end_txn_response::EndTxnResponse;
+use security::acl::Operation;
 use transactions::{EPOCH_A_TRANSACTION, TransactionalId, Verb};
 
 use super::init_producer_id::producer_in;
@@ -21,6 +22,9 @@ const EPOCHS_FROM: i16 = 5;
 /// Takes up the request.
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: EndTxnRequest = call.decode()?;
+    if let Err(code) = call.rights().transactional_id(Operation::Write, &request.transactional_id) {
+        return call.answer(&respond(Err(code)));
+    }
     if request.transactional_id.is_empty() {
         return call.answer(&respond(Err(ErrorCode::INVALID_REQUEST)));
     }

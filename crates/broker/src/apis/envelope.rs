@@ -1,44 +1,80 @@
 //! Envelope: a client's request that its broker passes on to the active controller (KIP-590).
 //!
+//! The broker needs ClusterAction, and the enclosed principal needs the permission of the enclosed request.
+//!
 //! Invariant: the response inside has the form that the client asked for; what concerns the way to the controller, such as
 //! NOT_CONTROLLER, stands outside of it.
 
 use base::error_code::ErrorCode;
 use bytes::Bytes;
-use metadata::controller::{ControllerReply, ControllerVerb};
+use metadata::controller::ControllerVerb;
 use net::session::Close;
 use protocol::Message;
 use protocol::messages::default_principal_data::DefaultPrincipalData;
 use protocol::messages::envelope_request::EnvelopeRequest;
 use protocol::messages::envelope_response::EnvelopeResponse;
 use protocol::request::{Request, RequestHeader, Response, encode_response_header};
+use security::Principal;
+use security::acl::address_from_octets;
 use wire::output::Output;
 use wire::reader::Reader;
 
+use super::{delegation_tokens, error_response};
+use crate::access::Rights;
 use crate::call::{self, Call};
+use crate::dispatch::{self, Permission};
 
 /// Takes up the request.
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: EnvelopeRequest = call.decode()?;
-    if !is_principal(request.request_principal) {
+    let Some(data) = read_principal(request.request_principal) else {
         return refuse(&call, ErrorCode::PRINCIPAL_DESERIALIZATION_FAILURE);
+    };
+    let Some(address) = address_from_octets(&request.client_host_address) else {
+        return refuse(&call, ErrorCode::INVALID_REQUEST);
+    };
+    let listener = &call.context.connection.listener.name;
+    let caller = call.broker.access().caller(
+        Principal { kind: data.r#type, name: data.name },
+        address,
+        listener,
+        !data.token_authenticated,
+    );
+    if caller.is_restricted && !call.broker.access().is_loaded() {
+        return refuse(&call, ErrorCode::NOT_CONTROLLER);
     }
     let mut inner = Reader::new(request.request_data);
     let Ok(header) = RequestHeader::decode(&mut inner) else {
         return refuse(&call, ErrorCode::INVALID_REQUEST);
     };
     let read = Request::decode(header.api_key, header.api_version, &mut inner).ok();
-    let Some(verb) = read.and_then(|request| ControllerVerb::from_request(request).ok()) else {
+    let Some((verb, request)) =
+        read.and_then(|request| Some((ControllerVerb::from_request(request.clone()).ok()?, request)))
+    else {
         return refuse(&call, ErrorCode::INVALID_REQUEST);
     };
-    call.ask_controller_in(header.api_version, verb, move |context, answer| {
-        let response = match answer.and_then(|reply| write(&header, reply)) {
-            Ok(bytes) => EnvelopeResponse { response_data: Some(bytes), error_code: ErrorCode::NONE },
-            Err(error_code) => EnvelopeResponse { response_data: None, error_code },
-        };
-        call::reply(context, &response)
+    let rights = Rights::new(call.broker, &caller, || header.api_key.name().unwrap_or_default());
+    let allowed = match dispatch::permission(true, header.api_key) {
+        Some(Permission::OnCluster(operations)) => rights.cluster_any(operations),
+        Some(Permission::TokenOwner) => delegation_tokens::authorize(&caller, &rights, &request),
+        // The controller checks each resource.
+        Some(Permission::Each(_)) => Ok(()),
+        _ => return refuse(&call, ErrorCode::INVALID_REQUEST),
+    };
+    if let Err(code) = allowed {
+        return call.answer(&enclose(&header, Ok(error_response::to(request, code)?)));
+    }
+    call.ask_controller_as(&caller, &header.clone(), verb, move |context, answer| {
+        call::reply(context, &enclose(&header, answer.map(Response::from)))
     });
     Ok(())
+}
+
+fn enclose(header: &RequestHeader, response: Result<Response, ErrorCode>) -> EnvelopeResponse {
+    match response.and_then(|response| write(header, &response)) {
+        Ok(bytes) => EnvelopeResponse { response_data: Some(bytes), error_code: ErrorCode::NONE },
+        Err(error_code) => EnvelopeResponse { response_data: None, error_code },
+    }
 }
 
 fn refuse(call: &Call<'_>, error_code: ErrorCode) -> Result<(), Close> {
@@ -46,15 +82,15 @@ fn refuse(call: &Call<'_>, error_code: ErrorCode) -> Result<(), Close> {
 }
 
 /// A version number, and a principal of that version.
-fn is_principal(bytes: Option<Bytes>) -> bool {
+fn read_principal(bytes: Option<Bytes>) -> Option<DefaultPrincipalData> {
     let mut principal = Reader::new(bytes.unwrap_or_default());
-    principal.i16().is_ok_and(|version| DefaultPrincipalData::decode(&mut principal, version).is_ok())
+    principal.i16().and_then(|version| DefaultPrincipalData::decode(&mut principal, version)).ok()
 }
 
-fn write(header: &RequestHeader, reply: ControllerReply) -> Result<Bytes, ErrorCode> {
+fn write(header: &RequestHeader, response: &Response) -> Result<Bytes, ErrorCode> {
     let (key, version) = (header.api_key, header.api_version);
     let mut output = Output::new();
     encode_response_header(key, version, header.correlation_id, &mut output);
-    Response::from(reply).encode(version, &mut output).map_err(|_| ErrorCode::UNKNOWN_SERVER_ERROR)?;
+    response.encode(version, &mut output).map_err(|_| ErrorCode::UNKNOWN_SERVER_ERROR)?;
     output.to_bytes().map_err(|_| ErrorCode::UNKNOWN_SERVER_ERROR)
 }

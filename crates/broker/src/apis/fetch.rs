@@ -27,11 +27,14 @@ use replication::fetch_session::{
 };
 use replication::leader::Fetched;
 use replication::news::News;
+use security::acl::Operation;
 
+use crate::access::Rights;
 use crate::broker::Broker;
 use crate::call::{self, Call};
 use crate::context::RequestContext;
 use crate::partition::FetchWaiter;
+use crate::quotas::Meter;
 use crate::replies::{Replies, Ticket};
 use crate::shard::Op;
 use read::{Fetcher, Found, Reads};
@@ -76,6 +79,7 @@ struct Fetch {
     fetcher: Fetcher,
     /// Which process of a broker fetches.
     replica_epoch: BrokerEpoch,
+    quota: Option<Meter>,
     min_bytes: i64,
     max_bytes: usize,
 }
@@ -85,17 +89,32 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: FetchRequest = call.decode()?;
     let version = call.context.header.api_version;
     let replica = if version >= 15 { request.replica_state.replica_id } else { request.replica_id };
+    let mut rights = call.rights();
+    if replica >= 0 {
+        if rights.cluster(Operation::ClusterAction).is_err() {
+            return call.answer(&denied_follower(&request, version));
+        }
+        rights = Rights::UNRESTRICTED;
+        call.gathered.exempt_from_quotas();
+    }
+    let quota =
+        call.gathered.throttle.as_ref().filter(|_| replica < 0).and_then(|throttle| throttle.fetch.clone());
     let opened = call.broker.open_fetch_session(session_request(&request, version, replica >= 0), call.now);
     let open = match opened {
         Ok(open) => open,
         Err(code) => return call.answer(&FetchResponse { error_code: code, ..FetchResponse::default() }),
     };
-    let max_bytes = request.max_bytes.clamp(0, call.broker.config().fetch_max_bytes);
+    let max_bytes = request
+        .max_bytes
+        .clamp(0, call.broker.config().fetch_max_bytes)
+        .min(quota.as_ref().map_or(i32::MAX, Meter::burst));
     let fetch = Fetch {
         context: call.context.clone(),
         ticket: call.ticket,
         open,
+        quota,
         fetcher: Fetcher {
+            rights,
             replica: NodeId(replica),
             isolation: match (replica, request.isolation_level) {
                 (-1, 1) => Isolation::ReadCommitted,
@@ -112,13 +131,25 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let reads = fetch.read(call.broker, call.now);
     fetch.note_follower(call.broker, &reads);
     if request.max_wait_ms <= 0 || fetch.is_enough(&reads) {
-        fetch.answer(call.broker, call.replies, reads);
+        fetch.answer(call.broker, call.replies, reads, call.now);
         return Ok(());
     }
     let deadline = call.now.mono.plus_ms(request.max_wait_ms.into());
     let waker = call.gathered.waker.clone();
     call.gathered.parked = fetch.park(call.broker, call.replies, reads, (deadline, call.now), waker);
     Ok(())
+}
+
+fn denied_follower(request: &FetchRequest, version: i16) -> FetchResponse {
+    let mut response = FetchResponse::default();
+    for partition in session_request(request, version, false).partitions {
+        push(
+            &mut response.responses,
+            &partition.key,
+            read::refused(&partition, ErrorCode::TOPIC_AUTHORIZATION_FAILED),
+        );
+    }
+    response
 }
 
 impl ParkedFetch {
@@ -148,7 +179,7 @@ impl ParkedFetch {
         }
         if late || fetch.is_enough(&reads) {
             wait.end();
-            fetch.answer(broker, replies, reads);
+            fetch.answer(broker, replies, reads, now);
             return None;
         }
         fetch.park(broker, replies, reads, (deadline, now), waker.clone())
@@ -234,19 +265,27 @@ impl Fetch {
         let again = self.read(broker, now);
         if self.is_enough(&again) {
             wait.end();
-            self.answer(broker, replies, again);
+            self.answer(broker, replies, again, now);
             return None;
         }
         Some(ParkedFetch { fetch: self, wait, deadline })
     }
 
-    fn answer(&self, broker: &Broker, replies: &Replies, reads: Reads) {
+    fn answer(&self, broker: &Broker, replies: &Replies, mut reads: Reads, now: Now) {
+        let throttled = self.quota.as_ref().and_then(|quota| quota.admit_fetch(reads.bytes, now.mono).err());
+        if throttled.is_some() {
+            reads.found.iter_mut().for_each(Found::drop_records);
+        }
         if let Some(news) = &self.open.news {
             self.keep_unread(news, &reads);
         }
         let outcomes: Vec<Outcome> = reads.found.iter().map(Found::outcome).collect();
         let told = broker.answer_fetch_session(&self.open, &outcomes);
-        let mut response = FetchResponse { session_id: self.open.session_id, ..FetchResponse::default() };
+        let mut response = FetchResponse {
+            session_id: self.open.session_id,
+            throttle_time_ms: throttled.unwrap_or(0),
+            ..FetchResponse::default()
+        };
         let found = self.open.partitions.iter().zip(reads.found).zip(told);
         for ((partition, found), _) in found.filter(|(_, told)| *told) {
             push(&mut response.responses, &partition.key, found.data);

@@ -12,6 +12,7 @@ use metadata::image::Image;
 use net::session::Close;
 use protocol::messages::find_coordinator_request::FindCoordinatorRequest;
 use protocol::messages::find_coordinator_response::{Coordinator, FindCoordinatorResponse};
+use security::acl::Operation;
 
 use crate::broker::BrokerEndpoint;
 use crate::call::Call;
@@ -31,7 +32,14 @@ type Found = Result<BrokerEndpoint, (ErrorCode, String)>;
 /// Takes up the request.
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: FindCoordinatorRequest = call.decode()?;
+    let rights = call.rights();
     let find = |key: &str| -> Found {
+        let allowed = match request.key_type {
+            GROUP => rights.group(Operation::Describe, key),
+            TRANSACTION => rights.transactional_id(Operation::Describe, key),
+            _ => rights.cluster(Operation::ClusterAction),
+        };
+        allowed.map_err(|code| (code, code.message().to_owned()))?;
         let refused = ErrorCode::INVALID_REQUEST;
         match request.key_type {
             GROUP => find(&call, OFFSETS_TOPIC, |image| GroupCoordinators::partition_of(image, key))

@@ -10,6 +10,7 @@ use machine::Producer;
 use net::session::Close;
 use protocol::messages::init_producer_id_request::InitProducerIdRequest;
 use protocol::messages::init_producer_id_response::InitProducerIdResponse;
+use security::acl::Operation;
 use transactions::{Reply, TransactionalId, Verb};
 
 use crate::call::Call;
@@ -18,6 +19,15 @@ use crate::transactions::TransactionCoordinators;
 /// Takes up the request.
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: InitProducerIdRequest = call.decode()?;
+    let rights = call.rights();
+    let allowed = match &request.transactional_id {
+        Some(id) => rights.transactional_id(Operation::Write, id),
+        None if rights.may_write_any_topic() => Ok(()),
+        None => rights.cluster(Operation::IdempotentWrite),
+    };
+    if let Err(code) = allowed {
+        return call.answer(&respond(Err(code)));
+    }
     let had = Producer { id: ProducerId(request.producer_id), epoch: ProducerEpoch(request.producer_epoch) };
     let has_id = had.id != ProducerId::NONE;
     if has_id != (had.epoch != ProducerEpoch::NONE) {

@@ -5,6 +5,7 @@ use groups::{Reply, Verb};
 use net::session::Close;
 use protocol::messages::join_group_request::JoinGroupRequest;
 use protocol::messages::join_group_response::JoinGroupResponse;
+use security::acl::Operation;
 
 use crate::call::Call;
 
@@ -16,6 +17,9 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: JoinGroupRequest = call.decode()?;
     let group = request.group_id.clone();
     let version = call.context.header.api_version;
+    if let Err(code) = call.rights().group(Operation::Read, &group) {
+        return call.answer(&refusal(code, version));
+    }
     call.coordinate(&group, Verb::JoinGroup(request), move |answer| match answer {
         Ok(Reply::JoinGroup(response)) => Some(response),
         Ok(_) => None,

@@ -5,6 +5,7 @@ use groups::{Reply, Verb};
 use net::session::Close;
 use protocol::messages::leave_group_request::LeaveGroupRequest;
 use protocol::messages::leave_group_response::LeaveGroupResponse;
+use security::acl::Operation;
 
 use crate::call::Call;
 
@@ -12,6 +13,9 @@ use crate::call::Call;
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: LeaveGroupRequest = call.decode()?;
     let group = request.group_id.clone();
+    if let Err(code) = call.rights().group(Operation::Read, &group) {
+        return call.answer(&refusal(code));
+    }
     call.coordinate(&group, Verb::LeaveGroup(request), |answer| match answer {
         Ok(Reply::LeaveGroup(response)) => Some(response),
         Ok(_) => None,

@@ -5,6 +5,7 @@ use groups::list::list;
 use net::session::Close;
 use protocol::messages::list_groups_request::ListGroupsRequest;
 use protocol::messages::list_groups_response::{ListGroupsResponse, ListedGroup};
+use security::acl::{Operation, ResourceType};
 
 use super::gather::gather;
 use crate::call::{self, Call};
@@ -16,6 +17,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let (context, ticket, replies) = (call.context.clone(), call.ticket, call.replies.clone());
     // A partition that left meanwhile has no groups here.
     let otherwise = partitions.iter().map(|_| Err(ErrorCode::NOT_COORDINATOR)).collect();
+    let rights = call.rights();
     let parts = gather(otherwise, move |lists: Vec<Result<Vec<ListedGroup>, ErrorCode>>| {
         let mut response = ListGroupsResponse::default();
         for list in lists {
@@ -24,6 +26,9 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
                 Err(ErrorCode::NOT_COORDINATOR) => {}
                 Err(code) => response.error_code = code,
             }
+        }
+        if !rights.allows_on_cluster(Operation::Describe) {
+            response.groups.retain(|group| rights.may_describe(ResourceType::Group, &group.group_id));
         }
         if !response.error_code.is_none() {
             response.groups.clear();

@@ -12,6 +12,7 @@ use protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsets
 use protocol::messages::list_offsets_response::{
     ListOffsetsPartitionResponse, ListOffsetsResponse, ListOffsetsTopicResponse,
 };
+use security::acl::Operation;
 use storage::read::TimestampOffset;
 
 use crate::broker::Broker;
@@ -57,13 +58,15 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
             }
         }
     }
+    let rights = call.rights();
     let topics = request.topics.iter().map(|topic| {
+        let allowed = rights.topic(Operation::Describe, &topic.name);
         let partitions = topic.partitions.iter().map(|partition| {
             let duplicate = duplicates.contains(&(topic.name.as_str(), partition.partition_index));
-            let found = match duplicate {
+            let found = allowed.and_then(|()| match duplicate {
                 true => Err(ErrorCode::INVALID_REQUEST),
                 false => look_up(call.broker, version, &request, &topic.name, partition),
-            };
+            });
             response(version, partition.partition_index, found)
         });
         ListOffsetsTopicResponse { name: topic.name.clone(), partitions: partitions.collect() }

@@ -9,6 +9,7 @@ use groups::consumer::NameExpression;
 use net::session::Close;
 use protocol::messages::list_transactions_request::ListTransactionsRequest;
 use protocol::messages::list_transactions_response::{ListTransactionsResponse, TransactionState};
+use security::acl::ResourceType;
 use transactions::{State, Transaction, Transactions};
 
 use super::gather::gather;
@@ -42,6 +43,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let partitions = call.broker.transactions().partitions();
     // A partition that left meanwhile has no transactions here.
     let otherwise = partitions.iter().map(|_| Err(ErrorCode::NOT_COORDINATOR)).collect();
+    let rights = call.rights();
     let finish = call.answer_later(move |lists: Vec<Result<Vec<TransactionState>, ErrorCode>>| {
         let mut response = ListTransactionsResponse { unknown_state_filters, ..Default::default() };
         for list in lists {
@@ -51,6 +53,9 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
                 Err(code) => response.error_code = code,
             }
         }
+        response
+            .transaction_states
+            .retain(|state| rights.may_describe(ResourceType::TransactionalId, &state.transactional_id));
         if !response.error_code.is_none() {
             response.transaction_states.clear();
         }

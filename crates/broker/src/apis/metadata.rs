@@ -12,7 +12,9 @@ use protocol::messages::metadata_request::{MetadataRequest, MetadataRequestTopic
 use protocol::messages::metadata_response::{
     MetadataResponse, MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
 };
+use security::acl::{Operation, ResourceType};
 
+use crate::access::Rights;
 use crate::broker::Broker;
 use crate::call::Call;
 use crate::context::RequestContext;
@@ -24,7 +26,7 @@ pub const TOPIC_OPERATIONS: i32 = operations(&[3, 4, 5, 6, 7, 8, 10, 11]);
 /// The same for the cluster: create, alter, describe, cluster action, describe configs, alter configs, idempotent write.
 pub const CLUSTER_OPERATIONS: i32 = operations(&[5, 7, 8, 9, 10, 11, 12]);
 
-pub(super) const fn operations(bits: &[u32]) -> i32 {
+const fn operations(bits: &[u32]) -> i32 {
     let mut set = 0;
     let mut index = 0;
     while index < bits.len() {
@@ -41,7 +43,8 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     if (10..12).contains(&version) && request.topics.iter().flatten().any(uses_id) {
         return call.answer(&without_ids(&request));
     }
-    let response = describe(call.broker, &call.context, &request, call.now);
+    let rights = call.rights();
+    let response = describe(call.broker, &call.context, &rights, &request, call.now);
     let leaders = response
         .topics
         .iter()
@@ -51,7 +54,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
         return call.answer(&response);
     };
     let (broker, context, now) = (call.broker.clone(), call.context.clone(), call.now);
-    let respond = call.answer_later(move |()| describe(&broker, &context, &request, now));
+    let respond = call.answer_later(move |()| describe(&broker, &context, &rights, &request, now));
     let held: Arc<dyn Expire> = Arc::new(Held(Mutex::new(Some(respond))));
     call.broker.failover().hold(&held);
     call.tickets.expire_at(call.ticket, until, held);
@@ -71,12 +74,13 @@ impl<F: FnOnce(()) + Send> Expire for Held<F> {
 fn describe(
     broker: &Broker,
     context: &RequestContext,
+    rights: &Rights,
     request: &MetadataRequest,
     now: Now,
 ) -> MetadataResponse {
     let (image, version) = (broker.image(), context.header.api_version);
     let mut missing = BTreeSet::new();
-    let topics = topics(broker, &image, request, version, &mut missing);
+    let topics = topics(broker, &image, rights, request, version, &mut missing);
     if !missing.is_empty() {
         broker.create_missing_topics(missing);
     }
@@ -98,7 +102,7 @@ fn describe(
         ..MetadataResponse::default()
     };
     if request.include_cluster_authorized_operations && (8..=10).contains(&version) {
-        response.cluster_authorized_operations = CLUSTER_OPERATIONS;
+        response.cluster_authorized_operations = rights.cluster_operations();
     }
     response
 }
@@ -124,22 +128,25 @@ fn without_ids(request: &MetadataRequest) -> MetadataResponse {
 fn topics(
     broker: &Broker,
     image: &Image,
+    rights: &Rights,
     request: &MetadataRequest,
     version: i16,
     missing: &mut BTreeSet<String>,
 ) -> Vec<MetadataResponseTopic> {
-    let operations = match request.include_topic_authorized_operations && version >= 8 {
-        true => TOPIC_OPERATIONS,
+    let operations = |name: &str| match request.include_topic_authorized_operations && version >= 8 {
+        true => rights.operations(ResourceType::Topic, name),
         false => i32::MIN,
     };
     let describe = |topic: &Topic| MetadataResponseTopic {
-        topic_authorized_operations: operations,
+        topic_authorized_operations: operations(&topic.name),
         ..response(image, topic, version)
     };
-    let named = match &request.topics {
-        None => return image.topics().map(describe).collect(),
-        Some(topics) if topics.is_empty() && version == 0 => return image.topics().map(describe).collect(),
-        Some(topics) => topics,
+    let Some(named) = request.topics.as_ref().filter(|topics| version > 0 || !topics.is_empty()) else {
+        return image
+            .topics()
+            .filter(|topic| rights.may_describe(ResourceType::Topic, &topic.name))
+            .map(describe)
+            .collect();
     };
     // Once one is asked for by its id, names do not count: Java's clients leave them empty.
     let by_id = named.iter().any(|topic| topic.topic_id != TopicId::ZERO.0);
@@ -155,6 +162,20 @@ fn topics(
             Some(name) => image.topic_by_name(name),
             None => image.topic_by_id(TopicId(topic.topic_id)),
         };
+        // A denial reveals neither whether a name exists nor the name behind an id.
+        if let Some(Err(error_code)) = name
+            .map(String::as_str)
+            .or(found.map(|found| &*found.name))
+            .map(|name| rights.topic(Operation::Describe, name))
+        {
+            responses.push(MetadataResponseTopic {
+                error_code,
+                name: name.cloned(),
+                topic_id: topic.topic_id,
+                ..Default::default()
+            });
+            continue;
+        }
         responses.push(match (found, name) {
             (Some(found), _) => describe(found),
             (None, None) => MetadataResponseTopic {
@@ -164,12 +185,12 @@ fn topics(
                 ..MetadataResponseTopic::default()
             },
             (None, Some(name)) => {
-                let error_code = absent(broker, name, request.allow_auto_topic_creation, missing);
+                let error_code = absent(broker, rights, name, request.allow_auto_topic_creation, missing);
                 MetadataResponseTopic {
                     error_code,
                     name: Some(name.clone()),
                     is_internal: Broker::is_internal(name),
-                    topic_authorized_operations: operations,
+                    topic_authorized_operations: operations(name),
                     ..MetadataResponseTopic::default()
                 }
             }
@@ -179,9 +200,18 @@ fn topics(
 }
 
 /// What is said of a topic that is not there; it is created meanwhile if the client and the broker agree.
-fn absent(broker: &Broker, name: &str, allowed: bool, missing: &mut BTreeSet<String>) -> ErrorCode {
+fn absent(
+    broker: &Broker,
+    rights: &Rights,
+    name: &str,
+    allowed: bool,
+    missing: &mut BTreeSet<String>,
+) -> ErrorCode {
     let why = why_absent(name);
     if why == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION && allowed && broker.config().auto_create_topics_enable {
+        if let Err(code) = rights.cluster_or_topic(Operation::Create, name) {
+            return code;
+        }
         missing.insert(name.to_owned());
     }
     why

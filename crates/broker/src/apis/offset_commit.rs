@@ -12,6 +12,7 @@ use metadata::image::{Image, Topic};
 use net::session::Close;
 use protocol::messages::offset_commit_request::{OffsetCommitRequest, OffsetCommitRequestTopic};
 use protocol::messages::offset_commit_response::OffsetCommitResponse;
+use security::acl::Operation;
 
 use crate::call::Call;
 
@@ -21,9 +22,13 @@ const TOPIC_IDS_FROM: i16 = 10;
 /// Takes up the request.
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let mut request: OffsetCommitRequest = call.decode()?;
+    let rights = call.rights();
+    if let Err(code) = rights.group(Operation::Read, &request.group_id) {
+        return call.answer(&refusal(&request, code));
+    }
     let image = call.broker.image();
     let by_id = call.context.header.api_version >= TOPIC_IDS_FROM;
-    let refused = take_unknown(&image, by_id, &mut request);
+    let refused = take_refused(&image, &rights, by_id, &mut request);
     if request.topics.is_empty() {
         return call.answer(&refused);
     }
@@ -38,9 +43,10 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     Ok(())
 }
 
-/// Takes what does not exist out of the request; what is left knows its topics by name and id.
-pub(super) fn take_unknown(
+/// Takes what is denied or unknown out of the request; the remaining topics have both name and id.
+pub(super) fn take_refused(
     image: &Image,
+    rights: &crate::access::Rights,
     by_id: bool,
     request: &mut OffsetCommitRequest,
 ) -> OffsetCommitResponse {
@@ -54,7 +60,12 @@ pub(super) fn take_unknown(
             true => image.topic_by_id(TopicId(topic.topic_id)).ok_or(ErrorCode::UNKNOWN_TOPIC_ID),
             false => image.topic_by_name(&topic.name).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION),
         };
-        let found: &Topic = match found {
+        let allowed = if by_id {
+            rights.topic_id(Operation::Read, TopicId(topic.topic_id))
+        } else {
+            rights.topic(Operation::Read, &topic.name)
+        };
+        let found: &Topic = match allowed.and(found) {
             Ok(found) => found,
             Err(code) => {
                 refuse(topic, code);

@@ -9,13 +9,18 @@ use protocol::messages::offset_delete_request::{OffsetDeleteRequest, OffsetDelet
 use protocol::messages::offset_delete_response::{
     OffsetDeleteResponse, OffsetDeleteResponsePartition, OffsetDeleteResponseTopic,
 };
+use security::acl::Operation;
 
 use crate::call::Call;
 
 /// Takes up the request.
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let mut request: OffsetDeleteRequest = call.decode()?;
-    let unknown = take_unknown(&call.broker.image(), &mut request);
+    let rights = call.rights();
+    if let Err(error_code) = rights.group(Operation::Delete, &request.group_id) {
+        return call.answer(&OffsetDeleteResponse { error_code, ..Default::default() });
+    }
+    let unknown = take_refused(&call.broker.image(), &rights, &mut request);
     let group = request.group_id.clone();
     call.coordinate(&group, Verb::OffsetDelete(request), move |answer| match answer {
         Ok(Reply::OffsetDelete(response)) if !response.error_code.is_none() => Some(response),
@@ -26,11 +31,16 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     Ok(())
 }
 
-/// Takes partitions that do not exist out of the request.
-fn take_unknown(image: &Image, request: &mut OffsetDeleteRequest) -> Vec<OffsetDeleteResponseTopic> {
+/// Takes partitions that are denied or unknown out of the request.
+fn take_refused(
+    image: &Image,
+    rights: &crate::access::Rights,
+    request: &mut OffsetDeleteRequest,
+) -> Vec<OffsetDeleteResponseTopic> {
     let mut unknown = Vec::new();
     for topic in &mut request.topics {
-        let found = image.topic_by_name(&topic.name);
+        let denial = rights.topic(Operation::Read, &topic.name).err();
+        let found = image.topic_by_name(&topic.name).filter(|_| denial.is_none());
         let exists = |index: i32| found.is_some_and(|found| found.has_partition(PartitionIndex(index)));
         let partitions = std::mem::take(&mut topic.partitions).into_iter();
         let (known, gone): (Vec<_>, Vec<_>) =
@@ -39,7 +49,7 @@ fn take_unknown(image: &Image, request: &mut OffsetDeleteRequest) -> Vec<OffsetD
         if !gone.is_empty() || found.is_none() {
             let refused = gone.into_iter().map(|partition| OffsetDeleteResponsePartition {
                 partition_index: partition.partition_index,
-                error_code: ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
+                error_code: denial.unwrap_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION),
             });
             unknown
                 .push(OffsetDeleteResponseTopic { name: topic.name.clone(), partitions: refused.collect() });

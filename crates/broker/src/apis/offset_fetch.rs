@@ -15,8 +15,10 @@ use protocol::messages::offset_fetch_response::{
     OffsetFetchResponse, OffsetFetchResponseGroup, OffsetFetchResponsePartition,
     OffsetFetchResponsePartitions, OffsetFetchResponseTopic, OffsetFetchResponseTopics,
 };
+use security::acl::{Operation, ResourceType};
 
 use super::gather::{Part, gather};
+use crate::access::Rights;
 use crate::call::{self, Call};
 
 /// The first version whose answer has an error of its own.
@@ -41,9 +43,13 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
         };
         replies.answer(ticket, call::reply(&context, &response));
     });
-    let image = call.broker.image();
+    let (image, rights) = (call.broker.image(), call.rights());
     for (group, part) in groups.into_iter().zip(parts) {
-        let asked = Asked::new(&image, group, version);
+        if let Err(code) = rights.group(Operation::Describe, &group.group_id) {
+            part.give(refusal(&group, code, version));
+            continue;
+        }
+        let asked = Asked::new(&image, rights.clone(), group, version);
         ask(&call, &image, asked, require_stable, part);
     }
     Ok(())
@@ -78,7 +84,8 @@ fn ask(
 /// A group's question with topics by name, and what is already answered.
 struct Asked {
     request: OffsetFetchRequestGroup,
-    /// Topics whose ids nobody knows.
+    rights: Rights,
+    /// Topics that are denied, or whose ids are unknown.
     unknown: Vec<OffsetFetchResponseTopics>,
     /// Ids by name, where the answer has ids.
     ids: Option<Vec<(String, TopicId)>>,
@@ -86,25 +93,25 @@ struct Asked {
 }
 
 impl Asked {
-    fn new(image: &Image, mut request: OffsetFetchRequestGroup, version: i16) -> Self {
-        if version < TOPIC_IDS_FROM {
-            return Self { request, unknown: Vec::new(), ids: None, version };
-        }
-        let mut unknown = Vec::new();
+    fn new(image: &Image, rights: Rights, mut request: OffsetFetchRequestGroup, version: i16) -> Self {
+        let (by_id, mut unknown) = (version >= TOPIC_IDS_FROM, Vec::new());
+        let resolve = |topic: &mut OffsetFetchRequestTopics| {
+            if by_id {
+                topic.name = image
+                    .topic_by_id(TopicId(topic.topic_id))
+                    .ok_or(ErrorCode::UNKNOWN_TOPIC_ID)?
+                    .name
+                    .to_string();
+            }
+            rights.topic(Operation::Describe, &topic.name)
+        };
         if let Some(topics) = &mut request.topics {
-            topics.retain_mut(|topic| match image.topic_by_id(TopicId(topic.topic_id)) {
-                Some(found) => {
-                    topic.name = found.name.to_string();
-                    true
-                }
-                None => {
-                    unknown.push(refused_topic(topic, ErrorCode::UNKNOWN_TOPIC_ID));
-                    false
-                }
+            topics.retain_mut(|topic| {
+                resolve(topic).map_err(|code| unknown.push(refused_topic(topic, code))).is_ok()
             });
         }
-        let ids = image.topics().map(|topic| (topic.name.to_string(), topic.id)).collect();
-        Self { request, unknown, ids: Some(ids), version }
+        let ids = by_id.then(|| image.topics().map(|topic| (topic.name.to_string(), topic.id)).collect());
+        Self { request, rights, unknown, ids, version }
     }
 
     fn answer(&mut self, answer: Result<OffsetFetchResponseGroup, ErrorCode>) -> OffsetFetchResponseGroup {
@@ -113,6 +120,9 @@ impl Asked {
             Ok(answer) => return answer,
             Err(code) => return refusal(&self.request, code, self.version),
         };
+        if self.request.topics.is_none() {
+            answer.topics.retain(|topic| self.rights.may_describe(ResourceType::Topic, &topic.name));
+        }
         if let Some(ids) = &self.ids {
             // A topic that is gone has no id that could be told.
             answer.topics.retain_mut(|topic| {

@@ -9,6 +9,7 @@ use protocol::messages::offset_for_leader_epoch_request::{
 use protocol::messages::offset_for_leader_epoch_response::{
     EpochEndOffset, OffsetForLeaderEpochResponse, OffsetForLeaderTopicResult,
 };
+use security::acl::Operation;
 
 use crate::broker::Broker;
 use crate::call::Call;
@@ -17,8 +18,13 @@ use crate::partition::PartitionHandle;
 /// Takes up the request.
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: OffsetForLeaderEpochRequest = call.decode()?;
+    let rights = call.rights();
+    let is_node = rights.allows_on_cluster(Operation::ClusterAction);
     let topics = request.topics.iter().map(|topic| {
-        let rows = topic.partitions.iter().map(|partition| row(call.broker, &topic.topic, partition));
+        let allowed = if is_node { Ok(()) } else { rights.topic(Operation::Describe, &topic.topic) };
+        let rows = topic.partitions.iter().map(|asked| {
+            row(asked.partition, allowed.and_then(|()| look_up(call.broker, &topic.topic, asked)))
+        });
         OffsetForLeaderTopicResult { topic: topic.topic.clone(), partitions: rows.collect() }
     });
     let response =
@@ -26,9 +32,9 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     call.answer(&response)
 }
 
-fn row(broker: &Broker, topic: &str, asked: &OffsetForLeaderPartition) -> EpochEndOffset {
-    let row = EpochEndOffset { partition: asked.partition, ..EpochEndOffset::default() };
-    match look_up(broker, topic, asked) {
+fn row(partition: i32, found: Result<Option<(LeaderEpoch, Offset)>, ErrorCode>) -> EpochEndOffset {
+    let row = EpochEndOffset { partition, ..EpochEndOffset::default() };
+    match found {
         Ok(Some((epoch, end))) => EpochEndOffset { leader_epoch: epoch.0, end_offset: end.0, ..row },
         Ok(None) => row,
         Err(error_code) => EpochEndOffset { error_code, ..row },

@@ -18,12 +18,14 @@ use protocol::messages::produce_response::{
     TopicProduceResponse,
 };
 use replication::acks::Acks;
+use security::acl::Operation;
 use storage::append::{AppendRefusal, Appended};
 use storage::producers::Producers;
 use wire::batch::Batch;
 use wire::piece::Piece;
 use wire::validate::{Refused, only_batch};
 
+use crate::access::Rights;
 use crate::broker::Broker;
 use crate::call::{self, Call};
 use crate::context::RequestContext;
@@ -83,6 +85,8 @@ pub struct ProducePart {
 /// Takes up a produce.
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: ProduceRequest = call.decode()?;
+    let rights = call.rights();
+    let transaction = authorize_transaction(&rights, &request);
     let Call { broker, context, permit, ticket, tickets, replies, gathered, now, .. } = call;
     let acks = Acks::from_wire(request.acks);
     let version = context.header.api_version;
@@ -105,12 +109,19 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     pending.finish_if_complete(&mut effects);
     for (topic_place, topic) in request.topic_data.into_iter().enumerate() {
         let found = broker.find_topic(&topic, pending.by_id());
+        let allowed = transaction.and_then(|()| match pending.by_id() {
+            true => rights.topic_id(Operation::Write, TopicId(topic.topic_id)),
+            false => rights.topic(Operation::Write, &topic.name),
+        });
+        // A denied batch must not affect the producer whose id it carries. A topic id may just not be known here yet.
+        let is_denied = allowed.is_err_and(|code| code != ErrorCode::UNKNOWN_TOPIC_ID);
+        let found = allowed.and(found);
         for (place, data) in topic.partition_data.into_iter().enumerate() {
             let part = ProducePart {
                 pending: pending.clone(),
                 topic: topic_place as u32,
                 partition: place as u32,
-                sequenced: sequenced(&data),
+                sequenced: sequenced(&data).filter(|_| !is_denied),
             };
             let admitted = match (&whole, acks, &found) {
                 (Some(refused), ..) => Err(AppendRefusal::from(refused.as_ref().clone())),
@@ -136,6 +147,17 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     }
     effects.wake();
     Ok(())
+}
+
+fn authorize_transaction(rights: &Rights, request: &ProduceRequest) -> Result<(), ErrorCode> {
+    let Some(id) = request.transactional_id.as_deref().filter(|_| rights.is_restricted()) else {
+        return Ok(());
+    };
+    let is_transactional = |data: &PartitionProduceData| matches!(&data.records, Some(Piece::Memory(bytes)) if Batch::parse_header(bytes).is_ok_and(|batch| batch.attributes().is_transactional()));
+    match request.topic_data.iter().flat_map(|topic| &topic.partition_data).any(is_transactional) {
+        true => rights.transactional_id(Operation::Write, id),
+        false => Ok(()),
+    }
 }
 
 fn sequenced(data: &PartitionProduceData) -> Option<(Producer, Sequence)> {

@@ -5,6 +5,7 @@ use groups::{Reply, Verb};
 use net::session::Close;
 use protocol::messages::sync_group_request::SyncGroupRequest;
 use protocol::messages::sync_group_response::SyncGroupResponse;
+use security::acl::Operation;
 
 use crate::call::Call;
 
@@ -12,6 +13,9 @@ use crate::call::Call;
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: SyncGroupRequest = call.decode()?;
     let group = request.group_id.clone();
+    if let Err(code) = call.rights().group(Operation::Read, &group) {
+        return call.answer(&refusal(code));
+    }
     call.coordinate(&group, Verb::SyncGroup(request), |answer| match answer {
         Ok(Reply::SyncGroup(response)) => Some(response),
         Ok(_) => None,

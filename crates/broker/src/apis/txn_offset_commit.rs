@@ -23,8 +23,9 @@ use protocol::messages::txn_offset_commit_request::{
 use protocol::messages::txn_offset_commit_response::{
     TxnOffsetCommitResponse, TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
 };
+use security::acl::Operation;
 
-use super::offset_commit::{merge, take_unknown};
+use super::offset_commit::{merge, take_refused};
 use crate::call::Call;
 use crate::groups::GroupCoordinators;
 use crate::transactions::join::Join;
@@ -40,7 +41,14 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
         Producer { id: ProducerId(request.producer_id), epoch: ProducerEpoch(request.producer_epoch) };
     let id: Arc<str> = request.transactional_id.as_str().into();
     let mut commit = in_plain_words(request);
-    let refused = take_unknown(&image, false, &mut commit);
+    let rights = call.rights();
+    if let Err(code) = rights
+        .transactional_id(Operation::Write, &id)
+        .and_then(|()| rights.group(Operation::Read, &commit.group_id))
+    {
+        return call.answer(&respond(refusal(&commit, code)));
+    }
+    let refused = take_refused(&image, &rights, false, &mut commit);
     if commit.topics.is_empty() {
         return call.answer(&respond(refused));
     }

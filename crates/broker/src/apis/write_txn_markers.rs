@@ -30,7 +30,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
         }
     }
     let markers = request.markers.clone();
-    let finish = call.answer_later(move |codes| respond(&markers, codes));
+    let finish = call.answer_later(move |codes: Vec<ErrorCode>| respond(&markers, codes));
     let parts = gather(asked.iter().map(|_| ErrorCode::NOT_LEADER_OR_FOLLOWER).collect(), finish);
     let mut ops = ShardOps::default();
     for ((marker, topic, index), part) in asked.into_iter().zip(parts) {
@@ -60,7 +60,10 @@ fn marker_of(marker: &WritableTxnMarker) -> Marker {
 }
 
 /// The codes come in the order of the request.
-fn respond(markers: &[WritableTxnMarker], codes: Vec<ErrorCode>) -> WriteTxnMarkersResponse {
+pub(super) fn respond(
+    markers: &[WritableTxnMarker],
+    codes: impl IntoIterator<Item = ErrorCode>,
+) -> WriteTxnMarkersResponse {
     let mut codes = codes.into_iter();
     let mut partition = |index: &i32| WritableTxnMarkerPartitionResult {
         partition_index: *index,

@@ -24,6 +24,7 @@ use crate::console::Console;
 use crate::demo::NODE;
 use crate::failure::{Failure, Result, failed};
 use crate::run_on;
+use crate::security_command::bundle::{Bundle, create_file};
 use crate::tools::SystemRandom;
 
 /// How many nodes there are when nothing is said.
@@ -32,6 +33,8 @@ const NODES: u16 = 3;
 const CONTROLLERS: u16 = 3;
 /// A controller's port is so much above its broker's.
 pub(crate) const TO_CONTROLLER: u16 = 100;
+/// The directory of a secured cluster's keys and client files.
+pub(super) const SECURITY: &str = "security";
 
 pub(crate) struct Nodes {
     dir: PathBuf,
@@ -123,10 +126,11 @@ impl Nodes {
         for id in 1..=count {
             let file = file(dir, id);
             if !file.exists() {
-                let text = configuration(dir, id, port, count, &quorum, settings);
-                std::fs::write(&file, text).map_err(|error| {
-                    Failure::Error(format!("{} cannot be written: {error}", file.display()))
-                })?;
+                let bundle = super::admin_file(dir).map(|_| bundle(dir, port, count)).transpose()?;
+                let security =
+                    bundle.map(|bundle| bundle.node_settings(id, &["127.0.0.1", "localhost"])).transpose()?;
+                let text = configuration(dir, id, port, count, &quorum, settings, security.is_some());
+                create_file(&file, &(text + security.as_deref().unwrap_or_default()), security.is_some())?;
             }
             format(&file, &cluster_id, quorum.first_voters(id, &cluster_id)?)?;
             nodes.push(Node { id, port: port_of(&file)?, process: None });
@@ -251,6 +255,24 @@ impl Drop for Nodes {
     }
 }
 
+/// Makes a new cluster a secured one.
+pub(super) fn secure(dir: &Path, port: u16, count: Option<u16>) -> Result<()> {
+    if file(dir, 1).exists() && super::admin_file(dir).is_none() {
+        return failed(format!(
+            "The cluster in {} was created without --secure; choose another --dir.",
+            dir.display()
+        ));
+    }
+    bundle(dir, port, count.unwrap_or(NODES)).map(drop)
+}
+
+fn bundle(dir: &Path, port: u16, count: u16) -> Result<Bundle> {
+    Bundle::create(
+        &dir.join(SECURITY),
+        &(port..).take(count.into()).map(|port| format!("127.0.0.1:{port}")).collect::<Vec<_>>().join(","),
+    )
+}
+
 fn terminate(process: &Child) {
     let pid = i32::try_from(process.id()).ok().and_then(Pid::from_raw);
     if let Some(pid) = pid {
@@ -286,6 +308,7 @@ fn configuration(
     count: u16,
     quorum: &Quorum,
     given: &[(&str, &str)],
+    is_secure: bool,
 ) -> String {
     let port = first_port + id - 1;
     let copies = count.min(3);
@@ -294,9 +317,13 @@ fn configuration(
         true => ("broker,controller", format!(",CONTROLLER://{}", quorum.servers[usize::from(id) - 1])),
         false => ("broker", String::new()),
     };
+    let for_brokers = match is_secure {
+        true => format!("CLIENT://127.0.0.1:{port},INTERNAL://127.0.0.1:{}", port + 2 * TO_CONTROLLER),
+        false => format!("PLAINTEXT://127.0.0.1:{port}"),
+    };
     let settings = [
         ("process.roles", roles.to_owned()),
-        ("listeners", format!("PLAINTEXT://127.0.0.1:{port}{listener}")),
+        ("listeners", format!("{for_brokers}{listener}")),
         ("controller.listener.names", "CONTROLLER".to_owned()),
         ("controller.quorum.bootstrap.servers", quorum.servers.join(",")),
         ("log.dirs", dir.join(id.to_string()).display().to_string()),

@@ -1,10 +1,8 @@
 //! `kafka-configs`: configs of topics, brokers, loggers, client metrics subscriptions and groups, shown and altered.
-//!
-//! Users, clients and IP addresses have quotas and credentials instead of configs; those are not built here yet, and asking
-//! for them fails with a sentence that says so.
 
 mod changes;
 mod entity;
+mod quotas;
 
 use client::Admin;
 use client::admin::{ConfigChange, ConfigEntry, ConfigSource, ResourceType};
@@ -21,7 +19,7 @@ use entity::{Entity, plural, singular};
 
 pub(crate) const TOOL: Tool = Tool {
     name: "kafka-configs",
-    about: "Shows and alters configs of topics, brokers, broker loggers, client metrics and groups.",
+    about: "Shows and alters configs of topics, brokers and groups, and quotas and SCRAM credentials.",
     flags: Flags::of(&[
         BOOTSTRAP,
         BOOTSTRAP_CONTROLLER,
@@ -32,10 +30,16 @@ pub(crate) const TOOL: Tool = Tool {
         value(
             "entity-type",
             "String: type",
-            "What is meant: topics, brokers, broker-loggers, client-metrics or groups.",
+            "What is meant: topics, brokers, broker-loggers, client-metrics, groups, users, clients or ips.",
         ),
         value("entity-name", "String: name", "Which one: the name of a topic, the id of a broker, …"),
-        switch("entity-default", "All brokers together."),
+        switch("entity-default", "The default for all brokers, users, clients or addresses."),
+        value("user", "String: name", "This user."),
+        switch("user-defaults", "The default for each user."),
+        value("client", "String: id", "This client id."),
+        switch("client-defaults", "The default for each client id."),
+        value("ip", "String: address", "This IP address."),
+        switch("ip-defaults", "The default for each IP address."),
         value("topic", "String: topic", "This topic."),
         value("broker", "String: id", "This broker."),
         switch("broker-defaults", "All brokers together."),
@@ -54,6 +58,21 @@ pub(crate) const TOOL: Tool = Tool {
 };
 
 fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
+    if arguments.has("alter") == arguments.has("describe") {
+        return usage("Command must include exactly one action: --describe, --alter");
+    }
+    arguments.exclude("describe", &["add-config", "delete-config"])?;
+    if let Some(selection) = quotas::Selection::of(arguments)? {
+        let (changes, options) = (changes::of(arguments)?, client_options(arguments, console)?);
+        return block_on(async {
+            let admin = connect_as_told(arguments, options, console).await?;
+            if arguments.has("describe") {
+                selection.describe(&admin, console).await
+            } else {
+                selection.alter(&admin, &changes, console).await
+            }
+        });
+    }
     let entity = check(arguments)?;
     let changes = changes::of(arguments)?;
     let options = client_options(arguments, console)?;
@@ -62,17 +81,17 @@ fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
         if arguments.has("describe") {
             describe(&admin, &entity, arguments.has("all"), console).await
         } else {
-            let within = format!("Error while executing config command with args '{}'\n", arguments.line);
+            let has_secret = changes.iter().any(|(name, _)| name.contains("ssl.") || name.contains("sasl."));
+            let within = format!(
+                "Error while executing config command with args '{}'\n",
+                if has_secret { "[hidden]" } else { &arguments.line }
+            );
             alter(&admin, &entity, &changes, &within, console).await
         }
     })
 }
 
 fn check(arguments: &Arguments) -> Result<Entity> {
-    if arguments.has("alter") == arguments.has("describe") {
-        return usage("Command must include exactly one action: --describe, --alter");
-    }
-    arguments.exclude("describe", &["add-config", "delete-config"])?;
     let entity = Entity::of(arguments)?;
     if arguments.has("describe") {
         if entity.kind == ResourceType::BrokerLogger && entity.has_no_name() {

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use base::ids::Offset;
 use client::{
-    AutoOffsetReset, Consumer, ConsumerOptions, ConsumerRecord, Error, GroupProtocol, TopicPartition,
+    AutoOffsetReset, Consumer, ConsumerOptions, ConsumerRecord, Error, GroupProtocol, Secured, TopicPartition,
 };
 use tokio::time::{Instant, timeout_at};
 
@@ -161,7 +161,7 @@ fn check(arguments: &Arguments) -> Result<()> {
     Ok(())
 }
 
-fn options(arguments: &Arguments, console: &mut Console) -> Result<ConsumerOptions> {
+fn options(arguments: &Arguments, console: &mut Console) -> Result<Secured<ConsumerOptions>> {
     let files = properties(arguments, &["consumer.config", "command-config"], &[])?;
     let single = properties(arguments, &[], &["consumer-property", "command-property"])?;
     let given = |all: &[(String, String)], name: &str| {
@@ -181,7 +181,7 @@ fn options(arguments: &Arguments, console: &mut Console) -> Result<ConsumerOptio
     if !groups.is_empty() && arguments.has("partition") {
         return usage("Options group and partition cannot be specified together.");
     }
-    let mut options = ConsumerOptions::new("");
+    let mut options = Secured::from(ConsumerOptions::new(""));
     options.client.client_id = "console-consumer".to_owned();
     options.group.protocol = GroupProtocol::Classic;
     // A group that nobody knows needs no offsets.
@@ -252,7 +252,7 @@ fn formatter(arguments: &Arguments, console: &mut Console) -> Result<Formatter> 
     Formatter::new(class, &formatting, console)
 }
 
-async fn read(mut options: ConsumerOptions, work: &Work, console: &mut Console) -> Result<()> {
+async fn read(mut options: Secured<ConsumerOptions>, work: &Work, console: &mut Console) -> Result<()> {
     // Who waits for records only for so long waits no longer for a cluster.
     let longest = Instant::now() + work.timeout.unwrap_or(options.client.api_timeout * 2);
     let connecting = async {

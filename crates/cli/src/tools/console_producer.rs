@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use client::{Producer, ProducerOptions};
+use client::{Producer, ProducerOptions, Secured};
 
 use super::Tool;
 use super::exceptions::printed;
@@ -105,8 +105,8 @@ pub(super) fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
     })
 }
 
-fn options(arguments: &Arguments, console: &mut Console) -> Result<ProducerOptions> {
-    let mut options = ProducerOptions::new("");
+fn options(arguments: &Arguments, console: &mut Console) -> Result<Secured<ProducerOptions>> {
+    let mut options = Secured::from(ProducerOptions::new(""));
     options.retries = 3;
     options.linger = Duration::from_millis(1000);
     options.client.client_id = "console-producer".to_owned();

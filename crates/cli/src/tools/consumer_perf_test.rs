@@ -7,7 +7,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use client::{
-    AutoOffsetReset, Consumer, ConsumerOptions, GroupProtocol, RebalanceListener, Told, TopicPartition,
+    AutoOffsetReset, Consumer, ConsumerOptions, GroupProtocol, RebalanceListener, Secured, Told,
+    TopicPartition,
 };
 
 use super::Tool;
@@ -101,8 +102,8 @@ fn work(arguments: &Arguments) -> Result<Work> {
     })
 }
 
-fn options(arguments: &Arguments, console: &mut Console) -> Result<ConsumerOptions> {
-    let mut options = ConsumerOptions::new("").auto_offset_reset(AutoOffsetReset::Earliest);
+fn options(arguments: &Arguments, console: &mut Console) -> Result<Secured<ConsumerOptions>> {
+    let mut options = Secured::from(ConsumerOptions::new("").auto_offset_reset(AutoOffsetReset::Earliest));
     options.client.client_id = "perf-consumer-client".to_owned();
     let mut all = properties(arguments, &["consumer.config", "command-config"], &["command-property"])?;
     options.group.protocol = GroupProtocol::Classic;
@@ -170,7 +171,7 @@ impl RebalanceListener for Listener {
     }
 }
 
-async fn measure(options: ConsumerOptions, work: Work, console: &mut Console) -> Result<()> {
+async fn measure(options: Secured<ConsumerOptions>, work: Work, console: &mut Console) -> Result<()> {
     if work.header {
         let first = if work.interval.is_some() { "time, threadId" } else { "start.time, end.time" };
         console.line(format_args!(

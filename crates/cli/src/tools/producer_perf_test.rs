@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use client::{Producer, ProducerOptions, Record};
+use client::{Producer, ProducerOptions, Record, Secured};
 use indicatif::ProgressBar;
 
 use super::Tool;
@@ -167,8 +167,8 @@ fn payloads(arguments: &Arguments, console: &mut Console) -> Result<Payloads> {
     Ok(Payloads::Parts(parts))
 }
 
-fn options(arguments: &Arguments, console: &mut Console) -> Result<ProducerOptions> {
-    let mut options = ProducerOptions::new("");
+fn options(arguments: &Arguments, console: &mut Console) -> Result<Secured<ProducerOptions>> {
+    let mut options = Secured::from(ProducerOptions::new(""));
     options.client.client_id = "perf-producer-client".to_owned();
     let mut all = properties(
         arguments,
@@ -217,7 +217,7 @@ impl Counted {
     }
 }
 
-async fn measure(options: ProducerOptions, work: Work, console: &mut Console) -> Result<()> {
+async fn measure(options: Secured<ProducerOptions>, work: Work, console: &mut Console) -> Result<()> {
     let producer = options.build().await?;
     let start = Instant::now();
     let counted = Arc::new(Mutex::new(Counted {

@@ -77,7 +77,14 @@ const FORMAT: Command = Command {
     flags: &[
         required(CONFIG),
         required(CLUSTER_ID),
-        letter('S', value("add-scram", "ADD_SCRAM", "Not built yet.")),
+        letter(
+            'S',
+            value(
+                "add-scram",
+                "ADD_SCRAM",
+                "A first user, as 'SCRAM-SHA-512=[name=alice,password=secret]'; may be repeated.",
+            ),
+        ),
         letter('g', switch("ignore-formatted", "Directories that are formatted already are no failure.")),
         letter('r', value("release-version", "RELEASE_VERSION", "The level of metadata.version, by name.")),
         letter('f', value("feature", "FEATURE", "A feature's level, as NAME=LEVEL; may be repeated.")),
@@ -151,8 +158,10 @@ fn config(arguments: &Arguments) -> Result<NodeConfig> {
     };
     let bytes =
         std::fs::read(file).map_err(|error| Failure::Error(format!("{file} cannot be read: {error}")))?;
-    let given = properties::read(&bytes).map(|given| NodeConfig::complete(given).0);
-    let parsed = given.and_then(NodeConfig::parse);
+    let given = properties::read(&bytes).map_err(|error| Failure::Error(format!("{file}: {error}")))?;
+    let parsed = NodeConfig::parse(
+        NodeConfig::complete(security::providers::resolve_file(&given, net::system::SYSTEM)?).0,
+    );
     parsed.map_err(|error| Failure::Error(format!("{file}: {error}")))
 }
 

@@ -70,7 +70,7 @@ fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
     }
     arguments.exclude("config-file", &["command-config"])?;
     say_replaced("config-file", arguments, console);
-    let mut options = client::ClientOptions::new("");
+    let mut options = client::Secured::from(client::ClientOptions::new(""));
     let mut all = properties(arguments, &["config-file", "command-config"], &[])?;
     let servers = arguments.get("bootstrap-server");
     all.extend(servers.map(|servers| ("bootstrap.servers".to_owned(), servers.to_owned())));

@@ -4,7 +4,8 @@ use std::collections::HashMap;
 
 use base::ids::Offset;
 use client::{
-    Consumer, ConsumerOptions, ConsumerRecord, OffsetAndMetadata, RebalanceListener, Told, TopicPartition,
+    Consumer, ConsumerOptions, ConsumerRecord, OffsetAndMetadata, RebalanceListener, Secured, Told,
+    TopicPartition,
 };
 use serde_json::{Value, json};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
@@ -104,7 +105,7 @@ fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
     })
 }
 
-fn options(arguments: &Arguments, console: &mut Console) -> Result<ConsumerOptions> {
+fn options(arguments: &Arguments, console: &mut Console) -> Result<Secured<ConsumerOptions>> {
     if arguments.has("consumer.config") && arguments.has("command-config") {
         return failed("Options --consumer.config and --command-config are mutually exclusive.");
     }
@@ -130,7 +131,7 @@ fn options(arguments: &Arguments, console: &mut Console) -> Result<ConsumerOptio
     ] {
         all.extend(value.map(|value| (name.to_owned(), value.to_owned())));
     }
-    let mut options = ConsumerOptions::new("");
+    let mut options = Secured::from(ConsumerOptions::new(""));
     apply(&all, console, |name, value| options.set(name, value))?;
     Ok(options)
 }

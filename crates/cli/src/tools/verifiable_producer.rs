@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use client::{Producer, ProducerOptions, Record, RecordMetadata};
+use client::{Producer, ProducerOptions, Record, RecordMetadata, Secured};
 use serde_json::json;
 use tokio::sync::mpsc;
 
@@ -86,7 +86,7 @@ fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
     })
 }
 
-fn options(arguments: &Arguments, console: &mut Console) -> Result<ProducerOptions> {
+fn options(arguments: &Arguments, console: &mut Console) -> Result<Secured<ProducerOptions>> {
     if arguments.has("producer.config") && arguments.has("command-config") {
         return failed("Options --producer.config and --command-config are mutually exclusive.");
     }
@@ -99,7 +99,7 @@ fn options(arguments: &Arguments, console: &mut Console) -> Result<ProducerOptio
         setting("retries", "0"),
     ];
     all.extend(properties(arguments, &["producer.config", "command-config"], &[])?);
-    let mut options = ProducerOptions::new("");
+    let mut options = Secured::from(ProducerOptions::new(""));
     apply(&all, console, |name, value| options.set(name, value))?;
     Ok(options)
 }

@@ -6,6 +6,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use base::ids::NodeId;
+use net::connector::Connector;
 use tokio::task::JoinSet;
 use tokio::time::{Duration, Instant, sleep_until, timeout};
 
@@ -31,12 +32,14 @@ pub(super) enum Peer {
 
 #[derive(Debug)]
 pub(super) struct Pool {
+    connector: Connector,
     slots: Mutex<HashMap<Peer, Arc<Slot>>>,
     backoff: Backoff,
 }
 
 #[derive(Debug)]
 struct Slot {
+    connector: Connector,
     /// What is open now, for those who do not want to wait.
     open: Mutex<Option<Connection>>,
     /// Held while connecting.
@@ -50,9 +53,9 @@ struct Attempt {
 }
 
 impl Pool {
-    pub(super) fn new(options: &ClientOptions) -> Self {
+    pub(super) fn new(options: &ClientOptions, connector: Connector) -> Self {
         let backoff = Backoff::new(options.reconnect_backoff, options.reconnect_backoff_max);
-        Self { slots: Mutex::default(), backoff }
+        Self { connector, slots: Mutex::default(), backoff }
     }
 
     pub(super) async fn connection(
@@ -77,8 +80,13 @@ impl Pool {
             match timeout(BOOTSTRAP_STAGGER, attempts.join_next()).await {
                 Ok(Some(Ok(Ok(connection)))) => return Ok(connection),
                 Ok(Some(Ok(Err(error)))) => {
-                    tracing::warn!(%error, "bootstrap server does not answer");
-                    last = error;
+                    if error.retriable() {
+                        tracing::warn!(%error, "bootstrap server does not answer");
+                    }
+                    // A rejected login says more than another server that is down.
+                    if last.retriable() {
+                        last = error;
+                    }
                 }
                 Ok(None) => return Err(last),
                 Ok(Some(Err(_))) | Err(_) => {}
@@ -100,7 +108,11 @@ impl Pool {
         let mut slots = self.slots.lock().unwrap_or_else(PoisonError::into_inner);
         let slot = slots.entry(peer).or_insert_with(|| {
             let attempt = Attempt { backoff: self.backoff.clone(), not_before: Instant::now() };
-            Arc::new(Slot { open: Mutex::default(), attempt: tokio::sync::Mutex::new(attempt) })
+            Arc::new(Slot {
+                connector: self.connector.clone(),
+                open: Mutex::default(),
+                attempt: tokio::sync::Mutex::new(attempt),
+            })
         });
         slot.clone()
     }
@@ -125,7 +137,7 @@ impl Slot {
             return Ok(open);
         }
         sleep_until(attempt.not_before).await;
-        match Connection::open(address, options).await {
+        match Connection::open_with(address, options, &self.connector).await {
             Ok(connection) => {
                 attempt.backoff.reset();
                 *self.open.lock().unwrap_or_else(PoisonError::into_inner) = Some(connection.clone());

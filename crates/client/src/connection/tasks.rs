@@ -5,12 +5,14 @@ use std::io::{self, IoSlice};
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes};
+use net::connector::{Connector, is_tls_record};
 use net::framing::{Framing, Next};
-use tokio::io::AsyncWriteExt;
-use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
+use net::transport::tls_failure;
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::sync::{mpsc, oneshot};
+use tokio::time::Instant;
 
-use super::{Outgoing, Shared, Then, deliver};
+use super::{Outgoing, Pending, Shared, Then, deliver};
 use crate::error::{Error, Result};
 
 /// No answer is larger: a bound against sizes that cannot be meant.
@@ -19,17 +21,59 @@ const FRAME_LIMIT: usize = 1 << 30;
 /// Frames taken from the queue for one write.
 const FRAMES_PER_WRITE: usize = 64;
 
+type Writer = Box<dyn AsyncWrite + Send + Unpin>;
+
+/// When and how the SASL login is renewed (KIP-368).
+pub(super) struct Renewal {
+    pub(super) connector: Connector,
+    pub(super) at: Option<Instant>,
+}
+
+impl Renewal {
+    /// Logs in again behind the requests in flight, so that their order is kept.
+    async fn run(&mut self, stream: &mut Writer, shared: &Shared, address: &str) -> Result<()> {
+        let Some(mut login) = self.connector.start_login(address).await? else { return Ok(()) };
+        while let Some((header, frame)) = login.next_request() {
+            let (reply, response) = oneshot::channel();
+            let pending = Pending {
+                correlation_id: header.correlation_id,
+                api_key: header.api_key,
+                version: header.api_version,
+                reply,
+            };
+            let (gather, _) =
+                enqueue(shared, [Outgoing { pieces: vec![frame], then: Then::Answer(pending) }].into_iter());
+            send(stream, gather).await.map_err(|error| lost(address, &error))?;
+            login.on_response(response.await.map_err(|_| Error::Closed)??)?;
+        }
+        self.at = login.renew_at();
+        Ok(())
+    }
+}
+
+async fn send(stream: &mut Writer, mut gather: Gather) -> io::Result<()> {
+    stream.write_all_buf(&mut gather).await?;
+    stream.flush().await
+}
+
 /// Writes frames until the queue or the connection ends.
 pub(super) async fn write(
-    mut stream: OwnedWriteHalf,
+    mut stream: Writer,
     mut queue: mpsc::UnboundedReceiver<Outgoing>,
+    mut renewal: Renewal,
     shared: Arc<Shared>,
     address: String,
 ) {
     let mut frames = Vec::with_capacity(FRAMES_PER_WRITE);
     while queue.recv_many(&mut frames, FRAMES_PER_WRITE).await > 0 {
-        let (mut gather, waiting) = enqueue(&shared, frames.drain(..));
-        let written = stream.write_all_buf(&mut gather).await.map_err(|error| lost(&address, &error));
+        if renewal.at.is_some_and(|at| at <= Instant::now())
+            && let Err(error) = renewal.run(&mut stream, &shared, &address).await
+        {
+            // Retriable: a new connection shows whether the credentials are still valid.
+            return shared.fail(&lost(&address, &io::Error::other(error)));
+        }
+        let (gather, waiting) = enqueue(&shared, frames.drain(..));
+        let written = send(&mut stream, gather).await.map_err(|error| lost(&address, &error));
         for one in waiting {
             let _ = one.send(written.clone());
         }
@@ -64,8 +108,8 @@ fn enqueue(
 }
 
 /// Reads frames until the connection ends.
-pub(super) async fn read(stream: OwnedReadHalf, shared: Arc<Shared>, address: String) {
-    let error = match read_frames(&stream, &shared).await {
+pub(super) async fn read(stream: impl AsyncRead + Unpin, shared: Arc<Shared>, address: String) {
+    let error = match read_frames(stream, &shared).await {
         Ok(error) => lost(&address, &error),
         Err(error) => error,
     };
@@ -73,22 +117,42 @@ pub(super) async fn read(stream: OwnedReadHalf, shared: Arc<Shared>, address: St
 }
 
 /// Ends with what the socket said, or with what is wrong in the bytes.
-async fn read_frames(stream: &OwnedReadHalf, shared: &Shared) -> Result<io::Error> {
-    let mut framing = Framing::new(FRAME_LIMIT);
+async fn read_frames(mut stream: impl AsyncRead + Unpin, shared: &Shared) -> Result<io::Error> {
+    let (mut framing, mut responses) = (Framing::new(FRAME_LIMIT), 0_u64);
     loop {
         let next = framing.next().map_err(|error| Error::Corrupt(error.to_string()))?;
         if let Next::Complete { size } = next {
             deliver(shared, framing.take(size))?;
+            responses += 1;
             continue;
         }
-        if let Err(error) = stream.readable().await {
-            return Ok(error);
+        if responses == 0 && matches!(next, Next::Begun { size } if is_tls_record(size)) {
+            return Err(security::Error::Authentication(
+                "the server expects TLS; set security.protocol to SSL or SASL_SSL".to_owned(),
+            )
+            .into());
         }
-        match framing.read(next, |buffer, wanted| stream.try_read_buf(&mut buffer.limit(wanted))) {
-            Ok(0) => return Ok(io::Error::new(io::ErrorKind::UnexpectedEof, "closed by the server")),
-            Ok(_) => {}
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-            Err(error) => return Ok(error),
+        let read = std::future::poll_fn(|cx| {
+            framing.read(next, |buffer, wanted| {
+                tokio_util::io::poll_read_buf(std::pin::Pin::new(&mut stream), cx, &mut buffer.limit(wanted))
+            })
+        });
+        match read.await {
+            Ok(1..) => {}
+            // With TLS 1.3, a server rejects the client's certificate after the handshake.
+            Err(error)
+                if responses == 0
+                    && let Some(reason) = tls_failure(&error) =>
+            {
+                return Err(security::Error::Authentication(reason).into());
+            }
+            Err(error) if error.kind() != io::ErrorKind::UnexpectedEof => return Ok(error),
+            _ if responses == 1 => {
+                return Ok(io::Error::other(
+                    "closed by the server, which may require SASL (see security.protocol)",
+                ));
+            }
+            _ => return Ok(io::Error::other("closed by the server")),
         }
     }
 }

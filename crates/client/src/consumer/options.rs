@@ -149,7 +149,7 @@ impl ConsumerOptions {
     /// # Errors
     /// Options that do not fit together, or no bootstrap server that answers in time.
     pub async fn build(self) -> Result<Consumer> {
-        Consumer::start(self).await
+        Consumer::start(self.into()).await
     }
 }
 

@@ -187,7 +187,7 @@ impl ProducerOptions {
     /// # Errors
     /// Options that do not fit together, or no bootstrap server that answers in time.
     pub async fn build(self) -> Result<Producer> {
-        Producer::start(self, None).await
+        Producer::start(self.into(), None).await
     }
 }
 

@@ -87,13 +87,15 @@ impl Change<'_> {
         used.sort_unstable();
         used.dedup();
         let mut has_changed = false;
+        let filter = self.upkeep.topic_filters.remove(&self.id);
+        let is_visible = |name: &&str| filter.as_ref().is_none_or(|filter| filter.is_visible(name));
         for text in used {
             // It was checked when it came. Where another version knew more, it matches nothing.
             let compiled = re2::compile(&text).ok();
             let names = image.topics().map(|topic| topic.name.as_ref());
             let is_match =
                 |name: &&str| compiled.as_ref().is_some_and(|compiled| compiled.is_match(name.as_bytes()));
-            let topics: Vec<String> = names.filter(is_match).map(str::to_owned).collect();
+            let topics: Vec<String> = names.filter(is_match).filter(is_visible).map(str::to_owned).collect();
             let before = self.group.expressions.get(text.as_str()).map_or(&[][..], |before| &before.topics);
             has_changed |= before != topics;
             let value = ConsumerGroupRegularExpressionValue {

@@ -17,12 +17,19 @@ pub struct Upkeep {
     pub(super) new_topics_at: Offset,
     /// Classic members that were told to join again and have not yet.
     sent_back: BTreeSet<(GroupId, MemberId)>,
+    /// For a pending resolution of regular expressions: the topics visible to the member that triggered it.
+    pub(crate) topic_filters: BTreeMap<GroupId, std::sync::Arc<dyn crate::request::TopicFilter>>,
 }
 
 impl Upkeep {
     /// Nothing was looked at yet, and every topic may be new.
     pub(crate) fn new(image: &Image) -> Self {
-        Self { checked: BTreeMap::new(), new_topics_at: image.offset(), sent_back: BTreeSet::new() }
+        Self {
+            checked: BTreeMap::new(),
+            new_topics_at: image.offset(),
+            sent_back: BTreeSet::new(),
+            topic_filters: BTreeMap::new(),
+        }
     }
 
     /// The metadata is another one.

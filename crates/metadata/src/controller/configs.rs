@@ -35,6 +35,7 @@ pub(crate) struct AlterConfigs<'a> {
     pub(crate) image: &'a Image,
     pub(crate) settings: &'a ControllerSettings,
     pub(crate) local: NodeId,
+    pub(crate) access: &'a dyn super::Access,
 }
 
 /// How one config changes, with Kafka's numbers.
@@ -63,7 +64,10 @@ impl AlterConfigs<'_> {
         let mut records = Vec::new();
         let mut answers = Vec::new();
         for resource in &request.resources {
-            answers.push(if understood { self.change(resource, &mut records) } else { Err(unknown()) });
+            let allowed = self.access.check_alter_configs(resource.resource_type, &resource.resource_name);
+            answers.push(allowed.and_then(|()| {
+                if understood { self.change(resource, &mut records) } else { Err(unknown()) }
+            }));
         }
         let (records, told) = self.finish(request.validate_only, answers, records);
         let rows = request.resources.iter().zip(told).map(|(resource, (error_code, error_message))| {
@@ -87,7 +91,8 @@ impl AlterConfigs<'_> {
         let mut records = Vec::new();
         let mut answers = Vec::new();
         for resource in &request.resources {
-            answers.push(self.replace_one(resource, &mut records));
+            let allowed = self.access.check_alter_configs(resource.resource_type, &resource.resource_name);
+            answers.push(allowed.and_then(|()| self.replace_one(resource, &mut records)));
         }
         let (records, told) = self.finish(request.validate_only, answers, records);
         let rows = request.resources.iter().zip(told).map(|(resource, (error_code, error_message))| {

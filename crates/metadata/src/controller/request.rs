@@ -6,16 +6,21 @@ use std::sync::Arc;
 
 use base::config::Layers;
 use base::ids::NodeId;
+use base::refusal::Refusal;
 use protocol::messages::add_raft_voter_request::AddRaftVoterRequest;
 use protocol::messages::add_raft_voter_response::AddRaftVoterResponse;
 use protocol::messages::allocate_producer_ids_request::AllocateProducerIdsRequest;
 use protocol::messages::allocate_producer_ids_response::AllocateProducerIdsResponse;
+use protocol::messages::alter_client_quotas_request::AlterClientQuotasRequest;
+use protocol::messages::alter_client_quotas_response::AlterClientQuotasResponse;
 use protocol::messages::alter_configs_request::AlterConfigsRequest;
 use protocol::messages::alter_configs_response::AlterConfigsResponse;
 use protocol::messages::alter_partition_reassignments_request::AlterPartitionReassignmentsRequest;
 use protocol::messages::alter_partition_reassignments_response::AlterPartitionReassignmentsResponse;
 use protocol::messages::alter_partition_request::AlterPartitionRequest;
 use protocol::messages::alter_partition_response::AlterPartitionResponse;
+use protocol::messages::alter_user_scram_credentials_request::AlterUserScramCredentialsRequest;
+use protocol::messages::alter_user_scram_credentials_response::AlterUserScramCredentialsResponse;
 use protocol::messages::assign_replicas_to_dirs_request::AssignReplicasToDirsRequest;
 use protocol::messages::assign_replicas_to_dirs_response::AssignReplicasToDirsResponse;
 use protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
@@ -24,22 +29,32 @@ use protocol::messages::broker_registration_request::BrokerRegistrationRequest;
 use protocol::messages::broker_registration_response::BrokerRegistrationResponse;
 use protocol::messages::controller_registration_request::ControllerRegistrationRequest;
 use protocol::messages::controller_registration_response::ControllerRegistrationResponse;
+use protocol::messages::create_acls_request::CreateAclsRequest;
+use protocol::messages::create_acls_response::CreateAclsResponse;
+use protocol::messages::create_delegation_token_request::CreateDelegationTokenRequest;
+use protocol::messages::create_delegation_token_response::CreateDelegationTokenResponse;
 use protocol::messages::create_partitions_request::CreatePartitionsRequest;
 use protocol::messages::create_partitions_response::CreatePartitionsResponse;
 use protocol::messages::create_topics_request::CreateTopicsRequest;
 use protocol::messages::create_topics_response::CreateTopicsResponse;
+use protocol::messages::delete_acls_request::DeleteAclsRequest;
+use protocol::messages::delete_acls_response::DeleteAclsResponse;
 use protocol::messages::delete_topics_request::DeleteTopicsRequest;
 use protocol::messages::delete_topics_response::DeleteTopicsResponse;
 use protocol::messages::describe_quorum_request::DescribeQuorumRequest;
 use protocol::messages::describe_quorum_response::DescribeQuorumResponse;
 use protocol::messages::elect_leaders_request::ElectLeadersRequest;
 use protocol::messages::elect_leaders_response::ElectLeadersResponse;
+use protocol::messages::expire_delegation_token_request::ExpireDelegationTokenRequest;
+use protocol::messages::expire_delegation_token_response::ExpireDelegationTokenResponse;
 use protocol::messages::incremental_alter_configs_request::IncrementalAlterConfigsRequest;
 use protocol::messages::incremental_alter_configs_response::IncrementalAlterConfigsResponse;
 use protocol::messages::list_partition_reassignments_request::ListPartitionReassignmentsRequest;
 use protocol::messages::list_partition_reassignments_response::ListPartitionReassignmentsResponse;
 use protocol::messages::remove_raft_voter_request::RemoveRaftVoterRequest;
 use protocol::messages::remove_raft_voter_response::RemoveRaftVoterResponse;
+use protocol::messages::renew_delegation_token_request::RenewDelegationTokenRequest;
+use protocol::messages::renew_delegation_token_response::RenewDelegationTokenResponse;
 use protocol::messages::unregister_broker_request::UnregisterBrokerRequest;
 use protocol::messages::unregister_broker_response::UnregisterBrokerResponse;
 use protocol::messages::update_features_request::UpdateFeaturesRequest;
@@ -47,6 +62,7 @@ use protocol::messages::update_features_response::UpdateFeaturesResponse;
 use protocol::messages::update_raft_voter_request::UpdateRaftVoterRequest;
 use protocol::messages::update_raft_voter_response::UpdateRaftVoterResponse;
 use protocol::request::{Request, Response};
+pub use security::Principal;
 
 use crate::image::{Image, Resource, SupportedVersions};
 
@@ -156,6 +172,26 @@ verbs! {
     AlterPartition = AlterPartition(AlterPartitionRequest => AlterPartitionResponse),
     /// AssignReplicasToDirs (73).
     AssignReplicasToDirs = AssignReplicasToDirs(AssignReplicasToDirsRequest => AssignReplicasToDirsResponse),
+    /// CreateAcls (30).
+    CreateAcls = CreateAcls(CreateAclsRequest => CreateAclsResponse),
+    /// DeleteAcls (31).
+    DeleteAcls = DeleteAcls(DeleteAclsRequest => DeleteAclsResponse),
+    /// AlterClientQuotas (49).
+    AlterClientQuotas = AlterClientQuotas(AlterClientQuotasRequest => AlterClientQuotasResponse),
+    /// AlterUserScramCredentials (51).
+    AlterUserScramCredentials = AlterUserScramCredentials(
+        AlterUserScramCredentialsRequest => AlterUserScramCredentialsResponse
+    ),
+    /// CreateDelegationToken (38).
+    CreateDelegationToken = CreateDelegationToken(
+        CreateDelegationTokenRequest => CreateDelegationTokenResponse
+    ),
+    /// RenewDelegationToken (39).
+    RenewDelegationToken = RenewDelegationToken(RenewDelegationTokenRequest => RenewDelegationTokenResponse),
+    /// ExpireDelegationToken (40).
+    ExpireDelegationToken = ExpireDelegationToken(
+        ExpireDelegationTokenRequest => ExpireDelegationTokenResponse
+    ),
 }
 
 /// A verb with what else the request came with.
@@ -182,23 +218,7 @@ pub struct Client {
     pub address: IpAddr,
 }
 
-/// Somebody who was let in, such as `User:alice`.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Principal {
-    /// `User`, or what another kind of login says.
-    pub kind: String,
-    /// The name.
-    pub name: String,
-}
-
-impl Principal {
-    /// Somebody who did not say who they are.
-    pub fn anonymous() -> Self {
-        Self { kind: "User".to_owned(), name: "ANONYMOUS".to_owned() }
-    }
-}
-
-/// What a caller may do with topics. The authorizer's answers, asked by name.
+/// The caller's permissions on single resources, and its mutation quota.
 pub trait Access: Send + Sync {
     /// CREATE on the topic or the cluster.
     fn may_create(&self, topic: &str) -> bool;
@@ -210,6 +230,21 @@ pub trait Access: Send + Sync {
     fn may_describe(&self, topic: &str) -> bool;
     /// DESCRIBE_CONFIGS on the topic.
     fn may_describe_configs(&self, topic: &str) -> bool;
+
+    /// Checks ALTER_CONFIGS on a config resource.
+    fn check_alter_configs(&self, _resource_type: i8, _name: &str) -> Result<(), Refusal> {
+        Ok(())
+    }
+
+    /// Counts created or deleted partitions against the quota, or refuses them.
+    fn admit_mutations(&self, _partitions: usize) -> Result<(), Refusal> {
+        Ok(())
+    }
+
+    /// The throttle time that the mutations so far have caused.
+    fn throttle_time_ms(&self) -> i32 {
+        0
+    }
 }
 
 /// Everything is allowed: no authorizer is configured.
@@ -220,6 +255,15 @@ pub struct AllowAll;
 pub trait Random: Send {
     /// 128 random bits.
     fn bits(&mut self) -> u128;
+
+    /// A random id.
+    fn uuid(&mut self) -> base::uuid::Uuid {
+        loop {
+            if let Some(id) = base::uuid::Uuid::from_random(self.bits()) {
+                return id;
+            }
+        }
+    }
 }
 
 /// What the controller's decisions depend on besides the log.

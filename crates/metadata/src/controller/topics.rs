@@ -22,6 +22,11 @@ pub(crate) fn too_many_records() -> Refusal {
     Refusal::new(ErrorCode::POLICY_VIOLATION, "Unable to perform excessively large batch operation.")
 }
 
+/// Refuses a request whose records would not fit one batch.
+pub(crate) fn check_record_count(count: usize) -> Result<(), Refusal> {
+    if count > RECORDS_PER_REQUEST_MAX { Err(too_many_records()) } else { Ok(()) }
+}
+
 /// A partition that was never led before; `None` when none of its replicas can lead.
 fn new_partition(image: &Image, replicas: Vec<NodeId>) -> Option<Partition> {
     let isr: Vec<_> = replicas.iter().copied().filter(|id| image.is_active(*id)).collect();

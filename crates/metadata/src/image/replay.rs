@@ -77,10 +77,15 @@ impl Image {
             MetadataRecord::ProducerIds(record) => return self.set_next_producer_id(record.next_producer_id),
             MetadataRecord::ClientQuota(record) => self.set_quota(record),
             MetadataRecord::AccessControlEntry(record) => {
-                self.acls.insert(record.id, Arc::new(record.clone()));
+                if let Some(replaced) = self.acls.insert(record.id, Arc::new(record.clone())) {
+                    self.acl_index.remove(&super::acl_of(&replaced));
+                }
+                self.acl_index.insert(super::acl_of(record));
             }
             MetadataRecord::RemoveAccessControlEntry(record) => {
-                self.acls.remove(&record.id).ok_or_else(|| format!("no ACL has the id {}", record.id))?;
+                let removed =
+                    self.acls.remove(&record.id).ok_or_else(|| format!("no ACL has the id {}", record.id))?;
+                self.acl_index.remove(&super::acl_of(&removed));
             }
             MetadataRecord::UserScramCredential(record) => {
                 self.scram.insert((record.name.as_str().into(), record.mechanism), Arc::new(record.clone()));

@@ -6,13 +6,45 @@ use base::uuid::Uuid;
 use protocol::records::access_control_entry_record::AccessControlEntryRecord;
 use protocol::records::delegation_token_record::DelegationTokenRecord;
 use protocol::records::user_scram_credential_record::UserScramCredentialRecord;
+use security::acl::{Acl, AclIndex};
 
 use super::Image;
 
 /// Whom a quota is for: pairs of entity type (`user`, `client-id`, `ip`) and name, sorted; no name is the default entity.
 pub type QuotaEntity = Vec<(Arc<str>, Option<Arc<str>>)>;
 
+pub(crate) fn acl_of(record: &AccessControlEntryRecord) -> Acl {
+    Acl::from_codes(
+        (record.resource_type, record.resource_name.clone(), record.pattern_type),
+        (record.principal.clone(), record.host.clone(), record.operation, record.permission_type),
+    )
+}
+
 impl Image {
+    /// The ACLs, indexed for authorization.
+    pub fn acl_index(&self) -> &AclIndex {
+        &self.acl_index
+    }
+
+    /// The value of one quota of an entity.
+    pub fn client_quota(&self, entity: &QuotaEntity, key: &str) -> Option<f64> {
+        self.client_quotas.get(entity)?.get(key).copied()
+    }
+
+    /// Whether the quotas may differ from those of an earlier image.
+    pub fn has_other_quotas(&self, before: &Self) -> bool {
+        !self.client_quotas.ptr_eq(&before.client_quotas)
+    }
+
+    /// A user's credential for one SCRAM mechanism.
+    pub fn scram_credential(&self, user: &str, mechanism: i8) -> Option<&UserScramCredentialRecord> {
+        self.scram.get(&(user.into(), mechanism)).map(Arc::as_ref)
+    }
+
+    /// The delegation token with this id.
+    pub fn delegation_token(&self, id: &str) -> Option<&DelegationTokenRecord> {
+        self.delegation_tokens.get(id).map(Arc::as_ref)
+    }
     /// All access control entries, sorted by id.
     pub fn acls(&self) -> impl Iterator<Item = &AccessControlEntryRecord> {
         self.acls.values().map(Arc::as_ref)

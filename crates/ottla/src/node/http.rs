@@ -39,6 +39,8 @@ pub struct Observed {
     pub cleaner: Arc<CleanerMetrics>,
     /// The clocks.
     pub clock: SystemClock,
+    /// Its certificates.
+    pub security: Arc<super::security::NodeSecurity>,
 }
 
 /// Serves the pages until the node ends.
@@ -188,6 +190,13 @@ impl Collector for Observed {
         for (dir, count) in self.cleaner.uncleanable_partitions() {
             let labels = [("logDirectory", dir.display().to_string())];
             ConstGauge::new(count).encode(uncleanable.encode_family(&labels)?)?;
+        }
+        let (name, help) =
+            ("tls_certificate_expiry_timestamp_seconds", "When the certificate of a listener expires");
+        let mut expiry = encoder.encode_descriptor(name, help, None, of_dir)?;
+        for (listener, tls) in &self.security.current().tls {
+            ConstGauge::new(tls.certificate.expires.0 / 1000)
+                .encode(expiry.encode_family(&[("listener", listener.as_str())])?)?;
         }
         let mut requests = encoder.encode_descriptor("requests", "Requests taken up", None, kind)?;
         for (key, count) in self.broker.metrics().requests() {

@@ -6,12 +6,14 @@ use std::sync::Arc;
 
 use base::config::{Listener, NodeConfig};
 use broker::broker::Broker;
-use broker::context::{Advertised, ConnectionContext, ListenerContext};
-use broker::session::BrokerSession;
+use broker::context::{Advertised, ListenerContext};
 use net::clock::SystemClock;
-use net::connection::{Closed, Limits, serve_counted};
-use net::listener::{Connections, Counted, accept, bind};
-use tokio::net::{TcpListener, TcpStream};
+use net::connection::Limits;
+use net::listener::{Connections, accept_paced, bind};
+use tokio::net::TcpListener;
+
+use super::admission::Admission;
+use super::security::NodeSecurity;
 
 /// A bound socket that nobody is served on yet.
 pub struct Bound {
@@ -39,6 +41,10 @@ pub struct Service {
     pub limits: Limits,
     /// Time.
     pub clock: SystemClock,
+    /// Keys and credentials.
+    pub security: Arc<NodeSecurity>,
+    /// The inter-broker listener, if there are others. Limits of the whole node do not apply to it.
+    pub protected_listener: Option<String>,
 }
 
 /// This machine's name, if it can be looked up here: others can do so then, most likely.
@@ -79,35 +85,21 @@ pub fn bind_all(config: &NodeConfig) -> Result<Vec<Bound>, String> {
 
 /// Serves every connection of a listener, until the task is aborted.
 pub async fn serve_all(bound: Bound, connections: Connections, service: Service) {
-    let context = bound.context;
-    let name = context.name.clone();
-    accept(bound.socket, &name, connections, move |stream, peer, counted| {
-        let (context, service) = (context.clone(), service.clone());
-        tokio::spawn(async move {
-            let closed = serve_one(stream, peer, context, service, counted).await;
-            tracing::debug!(%peer, reason = %closed, "connection closed");
-        });
-    })
+    let admission = Arc::new(Admission::new(bound.context.clone(), service));
+    accept_paced(
+        bound.socket,
+        &bound.context.name,
+        connections,
+        || admission.pause(),
+        |stream, peer, counted| {
+            let admission = admission.clone();
+            tokio::spawn(async move {
+                let closed = admission.serve(stream, peer.ip(), counted).await;
+                tracing::debug!(%peer, reason = %closed, "connection closed");
+            });
+        },
+    )
     .await;
-}
-
-async fn serve_one(
-    stream: TcpStream,
-    peer: SocketAddr,
-    listener: Arc<ListenerContext>,
-    service: Service,
-    counted: Counted,
-) -> Closed {
-    let dialled = match stream.local_addr() {
-        Ok(dialled) => dialled,
-        Err(error) => return error.into(),
-    };
-    let context = ConnectionContext::new(listener, dialled, peer.ip());
-    let broker = service.broker;
-    serve_counted(stream, service.limits, service.clock, counted, |waker| {
-        BrokerSession::new(broker, context, waker)
-    })
-    .await
 }
 
 fn resolve(listener: &Listener) -> Result<SocketAddr, String> {

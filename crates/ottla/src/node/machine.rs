@@ -24,6 +24,7 @@ use super::cleaner::CleanerBell;
 use super::coordinators::CoordinatorThread;
 use super::log_dirs::{self, Threads};
 use super::random::SystemRandom;
+use super::security::NodeSecurity;
 use super::shards::ShardThreads;
 use super::threads::Parking;
 use super::write_back::Syncs;
@@ -49,6 +50,7 @@ pub struct Machine {
     pub transactions: Option<CoordinatorThread<TransactionCoordinator>>,
     /// The shards of each log directory.
     pub shards: Vec<ShardThreads>,
+    security: Arc<NodeSecurity>,
     network: Handle,
     max_idle_ms: i64,
     open_files_max: usize,
@@ -56,7 +58,13 @@ pub struct Machine {
 
 impl Machine {
     /// Runs nothing yet. `network` drives sockets; idle ones close after `max_idle_ms`.
-    pub fn new(clock: SystemClock, network: Handle, max_idle_ms: i64, open_files_max: usize) -> Self {
+    pub fn new(
+        clock: SystemClock,
+        network: Handle,
+        max_idle_ms: i64,
+        open_files_max: usize,
+        security: Arc<NodeSecurity>,
+    ) -> Self {
         let (parking, bell) = Default::default();
         Self {
             clock,
@@ -66,6 +74,7 @@ impl Machine {
             groups: None,
             transactions: None,
             shards: Vec::new(),
+            security,
             network,
             max_idle_ms,
             open_files_max,
@@ -139,7 +148,13 @@ impl Host for Machine {
             max_idle_ms: self.max_idle_ms,
             permits: Permits::new(ANSWER_MEMORY),
         };
-        Box::new(move |peer| drop(network.spawn(dial::keep(peer.clone(), limits.clone(), clock))))
+        let security = self.security.clone();
+        Box::new(move |peer| {
+            let (security, route) = (security.clone(), peer.route());
+            network.spawn(dial::keep_secured(peer.clone(), limits.clone(), clock, move || {
+                security.current().connector(route)
+            }));
+        })
     }
 }
 

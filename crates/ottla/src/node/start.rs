@@ -33,6 +33,7 @@ use super::machine::Machine;
 use super::metadata::MetadataThread;
 use super::movers::MoverThreads;
 use super::scrubber::ScrubberThread;
+use super::security::NodeSecurity;
 use super::shards::ShardThreads;
 
 /// `/metrics` and `/healthz` when nothing else is said; another process may have the port.
@@ -72,11 +73,16 @@ impl Node {
         let runtime = runtime(&config).map_err(|error| format!("no threads for the network: {error}"))?;
         read_aside(aside);
         let entered = runtime.enter();
+        let security =
+            runtime.block_on(NodeSecurity::load(&config, clock)).map_err(|error| error.to_string())?;
         let bound = listeners::bind_all(&config)?;
         let max_idle_ms = config.broker.connections_max_idle_ms;
-        let mut machine = Machine::new(clock, runtime.handle().clone(), max_idle_ms, budget.files);
+        let mut machine =
+            Machine::new(clock, runtime.handle().clone(), max_idle_ms, budget.files, security.clone());
         let node::Node { broker, dirs, metadata } =
             node::start(&config, registered(&config, &bound), &mut machine)?;
+        broker.access().set_host(security.clone());
+        runtime.spawn(security.clone().watch(broker.clone()));
         let threads = |error: io::Error| format!("no threads for the log directories: {error}");
         let movers = MoverThreads::start(&broker, clock).map_err(threads)?;
         let (serving, served) = oneshot::channel();
@@ -84,11 +90,15 @@ impl Node {
         let metadata = MetadataThread::start(metadata, parking, clock, syncs, serving).map_err(threads)?;
         // Controllers serve the quorum from the first moment on: others wait for them.
         let (controllers, clients) = bound.into_iter().partition(|bound| bound.context.is_controller);
-        let service = Serving::new(&broker, &config, clock);
+        let service = Serving::new(&broker, &config, clock, security.clone());
         service.connections.set_descriptor_budget(budget.broker_connections);
         service.of_controllers.set_descriptor_budget(budget.controller_connections);
         service.listen(&runtime, controllers);
         runtime.block_on(until_served(served))?;
+        if security.current().is_secured {
+            // Clients must not be served with static settings that dynamic ones have replaced.
+            runtime.block_on(security.reload(&broker.layers()));
+        }
         let cleaned = Arc::new(CleanerMetrics::default());
         let Machine { bell, groups, transactions, shards, .. } = machine;
         let cleaner = CleanerThreads::start(bell, broker.clone(), dirs.clone(), clock, cleaned.clone())
@@ -188,12 +198,13 @@ struct Serving {
 }
 
 impl Serving {
-    fn new(broker: &Arc<Broker>, node: &NodeConfig, clock: SystemClock) -> Self {
+    fn new(broker: &Arc<Broker>, node: &NodeConfig, clock: SystemClock, security: Arc<NodeSecurity>) -> Self {
         let config = broker.config();
         let protected =
             Some(&node.inter_broker_listener).filter(|_| node.broker_listeners().count() > 1).cloned();
         let limits = connection_limits(&config, &broker.layers(), protected.clone());
         let (connections, of_controllers) = (Connections::new(limits.clone()), Connections::new(limits));
+        let protected_listener = protected.clone();
         let followed = [connections.clone(), of_controllers.clone()];
         broker.on_configured(Box::new(move |config, layers| {
             let limits = connection_limits(config, layers, protected.clone());
@@ -207,7 +218,7 @@ impl Serving {
             max_idle_ms: config.connections_max_idle_ms,
             permits: Permits::new(budget.unwrap_or(REQUEST_MEMORY)),
         };
-        let service = Service { broker: broker.clone(), limits, clock };
+        let service = Service { broker: broker.clone(), limits, clock, security, protected_listener };
         Self { service, connections, of_controllers, ready: Arc::default() }
     }
 
@@ -234,6 +245,7 @@ impl Serving {
             ready: self.ready.clone(),
             cleaner,
             clock: self.service.clock,
+            security: self.service.security.clone(),
         };
         match runtime.block_on(tokio::net::TcpListener::bind(http_address.unwrap_or(HTTP))) {
             Ok(listener) => drop(runtime.spawn(http::serve(listener, observed))),

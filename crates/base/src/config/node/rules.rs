@@ -56,10 +56,12 @@ pub(super) fn warning(name: &str) -> Option<String> {
         "security.inter.broker.protocol.version",
         "zookeeper",
     ];
-    const PLUGINS: [&str; 9] = [
-        "listener.name.",
-        "ssl.",
-        "sasl.",
+    const PLUGINS: [&str; 11] = [
+        "ottla.audit.log.file",
+        "ottla.security.allowed.paths",
+        "sasl.oauthbearer.allow.unsigned",
+        "sasl.oauthbearer.allow.unverified.",
+        "sasl.oauthbearer.header.urlencode",
         "rsm.config.",
         "rlmm.config.",
         "config.providers.",
@@ -67,7 +69,12 @@ pub(super) fn warning(name: &str) -> Option<String> {
         "super.users",
         "allow.everyone.if.no.acl.found",
     ];
-    if BROKER.index(name).is_some() || PLUGINS.iter().any(|prefix| name.starts_with(prefix)) {
+    let is_known =
+        |name: &str| BROKER.index(name).is_some() || PLUGINS.iter().any(|prefix| name.starts_with(prefix));
+    // The name of a listener, and perhaps of a SASL mechanism, comes first.
+    let is_for_listener = name.starts_with("listener.name.")
+        && name.match_indices('.').any(|(at, _)| is_known(&name[at + 1..]));
+    if is_known(name) || is_for_listener {
         return None;
     }
     let removed = REMOVED

@@ -10,6 +10,7 @@ use protocol::messages::incremental_alter_configs_request::{
 use protocol::messages::incremental_alter_configs_response::{
     AlterConfigsResourceResponse, IncrementalAlterConfigsResponse,
 };
+use security::acl::Operation;
 
 use super::preprocess::{self, Altered, Change, invalid};
 use super::{Outcome, keep_undecided, merged};
@@ -41,11 +42,15 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
 /// What is decided here already; nothing: the controller decides.
 fn judge(call: &Call<'_>, request: &IncrementalAlterConfigsRequest) -> Vec<Option<Outcome>> {
     let key = |resource: &AlterConfigsResource| (resource.resource_type, resource.resource_name.clone());
-    let is_alone = |resource: &AlterConfigsResource| {
-        request.resources.iter().filter(|other| key(other) == key(resource)).count() == 1
-    };
+    let (rights, mut mentions) = (call.rights(), std::collections::BTreeMap::<_, usize>::new());
+    request.resources.iter().for_each(|resource| *mentions.entry(key(resource)).or_default() += 1);
     let judge = |resource: &AlterConfigsResource| {
-        if !is_alone(resource) {
+        if let Err(denial) =
+            rights.configs(Operation::AlterConfigs, resource.resource_type, &resource.resource_name)
+        {
+            return Some(Err(denial));
+        }
+        if mentions[&key(resource)] > 1 {
             return Some(Err(invalid("Each resource must appear at most once.")));
         }
         judge_one(call, resource, request.validate_only).unwrap_or_else(|refusal| Some(Err(refusal)))

@@ -84,7 +84,12 @@ pub(super) fn check_broker_whole(call: &Call<'_>, resource: &Altered<'_>) -> Out
 
 fn check_proposed(broker: &Broker, name: &str, proposed: &Properties, scope: Scope) -> Outcome {
     let checked = if scope == Scope::AllBrokers || name.parse() == Ok(broker.node().0) {
-        dynamic::check(&broker.layers(), proposed, scope)
+        dynamic::check(&broker.layers(), proposed, scope).and_then(|()| {
+            broker
+                .access()
+                .validate(&dynamic::with_proposed(&broker.layers(), proposed, scope))
+                .map_err(|error| ConfigError::Rule(error.to_string()))
+        })
     } else {
         check_cordoned_not_added(broker, name, proposed)?;
         dynamic::check_values(proposed, scope)

@@ -8,6 +8,7 @@ use metadata::image::ResourceType;
 use net::session::Close;
 use protocol::messages::alter_configs_request::{AlterConfigsRequest, AlterConfigsResource};
 use protocol::messages::alter_configs_response::{AlterConfigsResourceResponse, AlterConfigsResponse};
+use security::acl::Operation;
 
 use super::preprocess::{self, Altered, Change, invalid};
 use super::{Outcome, keep_undecided, merged};
@@ -46,7 +47,14 @@ fn judge(call: &Call<'_>, request: &AlterConfigsRequest) -> Result<Vec<Option<Ou
             return Err(Close(format!("AlterConfigs names {} twice", resource.resource_name)));
         }
     }
-    let judge = |resource: &AlterConfigsResource| judge_one(call, resource).err().map(Err);
+    let rights = call.rights();
+    let judge = |resource: &AlterConfigsResource| {
+        rights
+            .configs(Operation::AlterConfigs, resource.resource_type, &resource.resource_name)
+            .and_then(|()| judge_one(call, resource))
+            .err()
+            .map(Err)
+    };
     Ok(request.resources.iter().map(judge).collect())
 }
 

@@ -10,6 +10,7 @@ use base::ids::{LeaderEpoch, NodeId, Offset};
 use base::time::Now;
 use protocol::messages::fetch_response::{EpochEndOffset, PartitionData};
 use replication::fetch_session::{FetchPartition, Outcome, TopicKey};
+use security::acl::Operation;
 use storage::Ends;
 use storage::read::{AbortedTransaction, ReadError};
 use wire::piece::Piece;
@@ -24,6 +25,7 @@ pub(super) struct Fetcher {
     /// The broker that follows; -1: a consumer.
     pub(super) replica: NodeId,
     pub(super) isolation: Isolation,
+    pub(super) rights: crate::access::Rights,
     /// Of a consumer that may read from a follower: where it is, or nothing.
     pub(super) rack: Option<Arc<str>>,
 }
@@ -47,6 +49,12 @@ pub(super) struct Found {
 }
 
 impl Fetcher {
+    fn authorize(&self, topic: &TopicKey) -> Result<(), ErrorCode> {
+        match topic {
+            TopicKey::Id(id) => self.rights.topic_id(Operation::Read, *id),
+            TopicKey::Name(name) => self.rights.topic(Operation::Read, name),
+        }
+    }
     /// Whether a follower may serve it: consumers that say where they are, and those that debug.
     fn may_read_followers(&self) -> bool {
         self.rack.is_some() || self.replica == DEBUGGER
@@ -54,6 +62,10 @@ impl Fetcher {
 }
 
 impl Found {
+    pub(super) fn drop_records(&mut self) {
+        self.data.records = Some(Piece::default());
+        self.data.aborted_transactions.iter_mut().for_each(Vec::clear);
+    }
     /// What the session remembers of it.
     pub(super) fn outcome(&self) -> Outcome {
         let data = &self.data;
@@ -94,10 +106,14 @@ pub(super) fn read(
     now: Now,
 ) -> Reads {
     let mut reads = Reads { found: Vec::with_capacity(partitions.len()), bytes: 0, must_answer: false };
+    let (mut topic, mut allowed) = (None, Ok(()));
     for request in partitions {
+        if fetcher.rights.is_restricted() && topic.replace(&request.key.topic) != Some(&request.key.topic) {
+            allowed = fetcher.authorize(&request.key.topic);
+        }
         let left = max_bytes.saturating_sub(reads.bytes);
         let limit = left.min(usize::try_from(request.max_bytes).unwrap_or(0));
-        let found = match handle_of(broker, request, fetcher.may_read_followers()) {
+        let found = match allowed.and_then(|()| handle_of(broker, request, fetcher.may_read_followers())) {
             Ok(handle) => {
                 let slow = broker.throttled().rate(broker, &handle, fetcher.replica);
                 let is_held = slow.is_some_and(|rate| broker.throttled().is_held(rate, now));
@@ -244,7 +260,7 @@ fn with_ends(request: &FetchPartition, ends: &Ends, isolation: Isolation) -> Par
     }
 }
 
-fn refused(request: &FetchPartition, code: ErrorCode) -> PartitionData {
+pub(super) fn refused(request: &FetchPartition, code: ErrorCode) -> PartitionData {
     PartitionData {
         partition_index: request.key.index.0,
         error_code: code,

@@ -36,7 +36,7 @@ fn check_key(key: &str) -> Result<()> {
 /// `k1=v1,k2=[v1,v2]`: commas and equals signs inside of brackets belong to the value.
 fn parse(text: &str) -> Result<Vec<(String, String)>> {
     let pair = |entry: &str| match split(entry, '=').as_slice() {
-        [name, value] => Some((name.trim().to_owned(), value.replace(['[', ']'], "").trim().to_owned())),
+        [name, value] => Some((name.trim().to_owned(), unbracketed(name, value))),
         _ => None,
     };
     match split(text, ',').into_iter().map(pair).collect::<Option<Vec<_>>>() {
@@ -46,6 +46,16 @@ fn parse(text: &str) -> Result<Vec<(String, String)>> {
                        or  \"key=[val1,val2]\" to group values which contain commas.";
             failed(hinted(why.to_owned(), bracketed(text).map(|text| format!("is {text} meant?"))))
         }
+    }
+}
+
+/// Kafka's tool drops all brackets, which would silently change a password.
+fn unbracketed(name: &str, value: &str) -> String {
+    match value.trim().strip_prefix('[').and_then(|rest| rest.strip_suffix(']')) {
+        Some(inner) if ["SCRAM-", "ssl.", "sasl."].iter().any(|part| name.contains(part)) => {
+            inner.trim().to_owned()
+        }
+        _ => value.replace(['[', ']'], "").trim().to_owned(),
     }
 }
 

@@ -13,7 +13,7 @@ pub(super) struct Entity {
     pub(super) name: Option<String>,
 }
 
-/// The kinds that Kafka has, those that are not built too.
+/// All entity types.
 const ALL: &str = "topics, clients, users, brokers, ips, client-metrics, groups, broker-loggers";
 
 /// The flags that name an entity by themselves.
@@ -92,9 +92,7 @@ impl Entity {
 fn named(kind: &str) -> Result<ResourceType> {
     match from_plural(kind) {
         Some(kind) => Ok(kind),
-        None if ["users", "clients", "ips"].contains(&kind) => {
-            failed(format!("Quotas and credentials of {kind} are not supported by this tool yet."))
-        }
+
         None => failed(format!(
             "Invalid entity type {kind}, the entity type must be one of {ALL} with a --bootstrap-server or \
              --bootstrap-controller argument"

@@ -18,9 +18,8 @@ use crate::time;
 
 /// Formats the directories of a node.
 pub(super) fn run(arguments: &Arguments, config: &NodeConfig, console: &mut Console) -> Result<()> {
-    if arguments.has("add-scram") {
-        return failed("SCRAM credentials are not built yet: leave --add-scram out.");
-    }
+    let users =
+        arguments.each("add-scram").map(crate::tools::scram::bootstrap_record).collect::<Result<Vec<_>>>()?;
     let format = Format {
         cluster_id: arguments.get("cluster-id").unwrap_or_default().to_owned(),
         node_id: config.node_id,
@@ -32,7 +31,7 @@ pub(super) fn run(arguments: &Arguments, config: &NodeConfig, console: &mut Cons
         ignore_formatted: arguments.has("ignore-formatted"),
     };
     let mut tell = |line| console.line(format_args!("{line}"));
-    let ran = format.run(&OsDisk, WallTime(time::now_ms()), &mut SystemRandom, &mut tell);
+    let ran = format.run_with_users(&users, &OsDisk, WallTime(time::now_ms()), &mut SystemRandom, &mut tell);
     ran.map_err(|error| Failure::Error(error.to_string()))
 }
 

@@ -58,6 +58,7 @@ impl CreateTopics<'_> {
         match self.check_size(&topics).and_then(|()| self.create_all(&topics, &mut response)) {
             Ok(records) => {
                 self.answer_others(request, &duplicates, &mut response);
+                response.throttle_time_ms = self.access.throttle_time_ms();
                 (if request.validate_only { Vec::new() } else { records }, response)
             }
             Err(refusal) => {
@@ -107,6 +108,7 @@ impl CreateTopics<'_> {
         self.check_name(&topic.name)?;
         let overrides = self.check_configs(topic)?;
         let partitions = self.partitions(topic)?;
+        self.access.admit_mutations(partitions.len())?;
         let id = self.draw_topic_id();
         let result = self.success(topic, id, &partitions, &overrides);
         let metadata_version = self.image.feature(METADATA_VERSION);

@@ -52,12 +52,18 @@ impl DeleteTopics<'_> {
         }
         let mut records = Vec::new();
         for (id, name) in &to_delete {
+            let partitions = self.image.topic_by_id(*id).map_or(0, |topic| topic.partitions.len());
+            if let Err(refusal) = self.access.admit_mutations(partitions) {
+                answers.push(failure(Some(name), *id, refusal));
+                continue;
+            }
             records.push(MetadataRecord::RemoveTopic(RemoveTopicRecord {
                 topic_id: id.0,
                 ..Default::default()
             }));
             answers.push(answer(Some(name), *id));
         }
+        response.throttle_time_ms = self.access.throttle_time_ms();
         (records, response)
     }
 

@@ -52,7 +52,7 @@ impl CreatePartitions<'_> {
                 );
             }
         }
-        let response = CreatePartitionsResponse { results, ..Default::default() };
+        let response = CreatePartitionsResponse { results, throttle_time_ms: self.access.throttle_time_ms() };
         (if request.validate_only { Vec::new() } else { records }, response)
     }
 
@@ -72,6 +72,7 @@ impl CreatePartitions<'_> {
             Some(assignments) => self.assigned(assignments, factor, first)?,
             None => self.placed(additional, factor)?,
         };
+        self.access.admit_mutations(partitions.len())?;
         let metadata_version = self.image.feature(METADATA_VERSION);
         records.extend(partitions.iter().zip(first..).map(|(partition, index)| {
             MetadataRecord::Partition(partition.to_record(topic.id.0, index, metadata_version))

@@ -64,7 +64,9 @@ impl Question {
             Self::Decide(Verb::SyncGroup(request)) => &request.group_id,
             Self::Decide(Verb::Heartbeat(request)) => &request.group_id,
             Self::Decide(Verb::LeaveGroup(request)) => &request.group_id,
-            Self::Decide(Verb::ConsumerGroupHeartbeat(request)) => &request.group_id,
+            Self::Decide(Verb::ConsumerGroupHeartbeat(request) | Verb::RestrictedHeartbeat(request, _)) => {
+                &request.group_id
+            }
             Self::Decide(Verb::OffsetCommit(request)) => &request.group_id,
             Self::Decide(Verb::OffsetDelete(request)) => &request.group_id,
             Self::Decide(Verb::DeleteGroups(groups)) => groups.first().map_or("", String::as_str),
@@ -81,7 +83,9 @@ impl Question {
             Self::Decide(Verb::SyncGroup(_)) => "SyncGroup",
             Self::Decide(Verb::Heartbeat(_)) => "Heartbeat",
             Self::Decide(Verb::LeaveGroup(_)) => "LeaveGroup",
-            Self::Decide(Verb::ConsumerGroupHeartbeat(_)) => "ConsumerGroupHeartbeat",
+            Self::Decide(Verb::ConsumerGroupHeartbeat(_) | Verb::RestrictedHeartbeat(_, _)) => {
+                "ConsumerGroupHeartbeat"
+            }
             Self::Decide(Verb::OffsetCommit(_)) => "OffsetCommit",
             Self::Decide(Verb::OffsetDelete(_)) => "OffsetDelete",
             Self::Decide(Verb::DeleteGroups(_)) => "DeleteGroups",

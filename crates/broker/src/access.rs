@@ -1,0 +1,112 @@
+//! Who sends a request, and what they may do.
+//!
+//! Invariant: with an authorizer, only super users are served until the node has loaded the cluster's ACLs.
+
+pub(crate) mod audit;
+pub(crate) mod login;
+mod rights;
+
+use std::net::IpAddr;
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::{Arc, OnceLock};
+
+use base::config::{BrokerConfig, Layers};
+use security::acl::{Policy, Subject};
+use security::{Principal, Settings};
+use serde_json::Value;
+
+pub use login::SaslListener;
+pub(crate) use rights::ControllerAccess;
+pub use rights::Rights;
+
+/// The part of a node's security that does I/O.
+pub trait SecurityHost: Send + Sync {
+    /// Whether there is an audit log. Without one, only failed logins and denials are reported.
+    fn is_auditing(&self) -> bool;
+
+    /// Takes an audit event.
+    fn audit(&self, event: Value);
+
+    /// Checks that the listeners could run with these dynamic configs.
+    fn validate(&self, proposed: &Layers) -> security::Result<()>;
+}
+
+/// The authorizer of a node. The ACLs are in the metadata image.
+pub struct AccessControl {
+    /// `None`: no authorizer is configured.
+    policy: Option<Policy>,
+    is_loaded: AtomicBool,
+    host: OnceLock<Arc<dyn SecurityHost>>,
+}
+
+/// The sender of requests.
+#[derive(Debug)]
+pub struct Caller {
+    pub(crate) principal: Principal,
+    pub(crate) subject: Subject,
+    pub(crate) address: IpAddr,
+    /// It is authenticated, and not by a delegation token.
+    pub(crate) may_hold_tokens: bool,
+    /// ACLs apply: there is an authorizer, and this is no super user.
+    pub(crate) is_restricted: bool,
+    listener: String,
+    /// The denials of the current request.
+    denials: AtomicU32,
+}
+
+impl AccessControl {
+    pub(crate) fn new(config: &BrokerConfig, layers: &Layers) -> Self {
+        // A node does not start with invalid settings; the default policy has no super user and allows nothing.
+        let policy = || Policy::new(&Settings::new(layers.static_broker.clone())).unwrap_or_default();
+        Self {
+            policy: (!config.authorizer_class_name.is_empty()).then(policy),
+            is_loaded: AtomicBool::new(false),
+            host: OnceLock::new(),
+        }
+    }
+
+    /// The settings of the authorizer, if there is one.
+    pub fn policy(&self) -> Option<&Policy> {
+        self.policy.as_ref()
+    }
+
+    /// Sets the host, once.
+    pub fn set_host(&self, host: Arc<dyn SecurityHost>) {
+        assert!(self.host.set(host).is_ok(), "a node has one host");
+    }
+
+    /// Notes that the published metadata has caught up with the quorum.
+    pub fn mark_loaded(&self) {
+        self.is_loaded.store(true, Ordering::Release);
+    }
+
+    pub(crate) fn is_loaded(&self) -> bool {
+        self.is_loaded.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn validate(&self, proposed: &Layers) -> security::Result<()> {
+        self.host.get().map_or(Ok(()), |host| host.validate(proposed))
+    }
+
+    /// Returns the caller for a principal that is connected to `listener`.
+    pub fn caller(
+        &self,
+        principal: Principal,
+        address: IpAddr,
+        listener: &str,
+        may_hold_tokens: bool,
+    ) -> Arc<Caller> {
+        let subject = Subject::new(&principal, address);
+        let is_restricted =
+            self.policy.as_ref().is_some_and(|policy| !policy.super_users.contains(&subject.principal));
+        Arc::new(Caller {
+            principal,
+            subject,
+            address,
+            may_hold_tokens,
+            is_restricted,
+            listener: listener.to_owned(),
+            denials: AtomicU32::new(0),
+        })
+    }
+}

@@ -1,0 +1,150 @@
+//! Audit events: logins, denials and administrative changes.
+//!
+//! Invariant: no event contains a binary field of a request, or the value of a sensitive or unknown config.
+
+use std::sync::Arc;
+
+use base::config::{BROKER, CLIENT_METRICS, GROUP, TOPIC};
+use base::error_code::ErrorCode;
+use bytes::Bytes;
+use protocol::json::bytes_to_json;
+use protocol::request::{RequestHeader, decode_response_header};
+use protocol::schema::{MessageKind, Schema};
+use security::acl::{Operation, PatternType, PermissionType, ResourceType};
+use serde_json::{Value, json};
+use wire::output::Output;
+use wire::reader::Reader;
+
+use super::{AccessControl, Caller};
+use crate::broker::Broker;
+use crate::call::Call;
+
+/// Of a larger request only the size is recorded.
+const REQUEST_MAX: usize = 1 << 20;
+
+impl AccessControl {
+    /// Whether successful logins and changes are recorded.
+    pub fn is_auditing(&self) -> bool {
+        self.host.get().is_some_and(|host| host.is_auditing())
+    }
+
+    /// Records an event with the fields of the object `details`.
+    pub fn audit(&self, caller: &Caller, event: &str, details: Value) {
+        let (Some(host), Value::Object(details)) = (self.host.get(), details) else { return };
+        let common = [
+            ("event", event),
+            ("principal", &caller.subject.principal),
+            ("host", &caller.subject.host),
+            ("listener", &caller.listener),
+        ];
+        host.audit(
+            common.into_iter().map(|(name, text)| (name.to_owned(), text.into())).chain(details).collect(),
+        );
+    }
+
+    /// Records a login, or the reason why it failed.
+    pub fn audit_login(&self, caller: &Caller, mechanism: &str, result: Result<(), &str>) {
+        match result {
+            Ok(()) if self.is_auditing() => self.audit(caller, "login", json!({"mechanism": mechanism})),
+            Ok(()) => {}
+            Err(reason) => {
+                self.audit(caller, "login_failed", json!({"mechanism": mechanism, "reason": reason}))
+            }
+        }
+    }
+}
+
+/// An administrative request in flight. It is recorded when dropped, so also if the client does not wait for the response.
+pub(crate) struct Change {
+    broker: Arc<Broker>,
+    caller: Arc<Caller>,
+    header: RequestHeader,
+    request: Value,
+    errors: Option<Vec<&'static str>>,
+}
+
+impl Change {
+    pub(crate) fn of(call: &Call<'_>) -> Box<Self> {
+        let (header, size) = (call.context.header.clone(), call.body.remaining());
+        let mut request = if size > REQUEST_MAX {
+            json!({"bytes": size})
+        } else {
+            to_json(&header, MessageKind::Request, call.body.clone())
+        };
+        visit(&mut request, &mut make_presentable);
+        Box::new(Self {
+            broker: call.broker.clone(),
+            caller: call.caller().clone(),
+            header,
+            request,
+            errors: None,
+        })
+    }
+
+    pub(crate) fn finish(mut self, response: &Output) {
+        let mut body =
+            Reader::new(response.clone().to_bytes().map_or_else(|_| Bytes::new(), |frame| frame.slice(4..)));
+        if decode_response_header(self.header.api_key, self.header.api_version, &mut body).is_err() {
+            return;
+        }
+        let errors = self.errors.insert(Vec::new());
+        visit(&mut to_json(&self.header, MessageKind::Response, body), &mut |object| {
+            errors.extend(
+                object["errorCode"]
+                    .as_i64()
+                    .filter(|code| *code != 0)
+                    .and_then(|code| ErrorCode(code as i16).name()),
+            );
+        });
+    }
+}
+
+impl Drop for Change {
+    fn drop(&mut self) {
+        let details =
+            json!({"api": self.header.api_key.name(), "request": self.request.take(), "errors": self.errors});
+        self.broker.access().audit(&self.caller, "change", details);
+    }
+}
+
+fn to_json(header: &RequestHeader, kind: MessageKind, mut body: Reader) -> Value {
+    Schema::of_api(header.api_key, kind)
+        .and_then(|schema| bytes_to_json(schema, header.api_version, &mut body).ok())
+        .unwrap_or_default()
+}
+
+/// Calls `action` for every object.
+fn visit(value: &mut Value, action: &mut impl FnMut(&mut Value)) {
+    match value {
+        Value::Array(items) => items.iter_mut().for_each(|item| visit(item, action)),
+        Value::Object(fields) => {
+            fields.values_mut().for_each(|field| visit(field, action));
+            action(value);
+        }
+        _ => {}
+    }
+}
+
+/// Hides secrets and spells out the codes of ACLs.
+fn make_presentable(object: &mut Value) {
+    let is_public = |name: &str| {
+        [&BROKER, &TOPIC, &GROUP, &CLIENT_METRICS]
+            .iter()
+            .find_map(|table| table.get(name))
+            .is_some_and(|config| !config.sensitive())
+    };
+    let is_secret_config = object.get("name").and_then(Value::as_str).is_some_and(|name| !is_public(name));
+    let is_acl = object.get("permissionType").is_some();
+    for (name, value) in object.as_object_mut().into_iter().flatten() {
+        let code = value.as_i64().unwrap_or(0) as i8;
+        *value = Value::from(match name.as_str() {
+            "salt" | "saltedPassword" | "hmac" => "[hidden]",
+            "value" if is_secret_config => "[hidden]",
+            "resourceType" | "resourceTypeFilter" if is_acl => ResourceType::from_code(code).name(),
+            "resourcePatternType" | "patternTypeFilter" => PatternType::from_code(code).name(),
+            "operation" => Operation::from_code(code).name(),
+            "permissionType" => PermissionType::from_code(code).name(),
+            _ => continue,
+        });
+    }
+}

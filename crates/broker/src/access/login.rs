@@ -1,0 +1,153 @@
+//! The SASL state of a connection.
+//!
+//! ```text
+//!  [ApiVersions] ─► SaslHandshake ─► SaslAuthenticate … ─► other requests ─► SaslHandshake (KIP-368) …
+//! ```
+//! Invariant: no other request is dispatched unless the connection has a login that has not expired.
+
+use std::sync::Arc;
+
+use base::time::{MonoTime, Now, WallTime};
+use metadata::controller::delegation_tokens::secret_key;
+use net::transport::LOGIN_TIMEOUT_MS;
+use protocol::api::ApiKey;
+use protocol::request::RequestHeader;
+use security::Principal;
+use security::sasl::scram::{Credential, Hash};
+use security::sasl::{CredentialStore, Login, Mechanism, Server, ServerExchange, token_hmac};
+
+use crate::broker::Broker;
+
+/// The shortest time between two re-authentications.
+const RENEWAL_INTERVAL_MS: i64 = 1000;
+
+/// Returns the current SASL settings of a listener.
+pub type SaslListener = Arc<dyn Fn() -> Arc<Server> + Send + Sync>;
+
+pub(crate) struct LoginState {
+    listener: SaslListener,
+    has_versions: bool,
+    exchange: Option<ServerExchange>,
+    /// After SaslHandshake version 0, the messages of the exchange have no Kafka header.
+    is_raw: bool,
+    /// The connection closes then if it is still logging in.
+    pub(crate) deadline: Option<MonoTime>,
+    established: Option<(Mechanism, Login)>,
+    expires: Option<MonoTime>,
+    renewable_from: MonoTime,
+}
+
+/// The outcome of one SASL message.
+pub(crate) struct Step {
+    pub(crate) response: Vec<u8>,
+    pub(crate) login: Option<Login>,
+    pub(crate) lifetime_ms: i64,
+}
+
+impl LoginState {
+    pub(crate) fn new(listener: SaslListener, now: Now) -> Self {
+        Self {
+            listener,
+            has_versions: false,
+            exchange: None,
+            is_raw: false,
+            deadline: Some(now.mono.plus_ms(LOGIN_TIMEOUT_MS)),
+            established: None,
+            expires: None,
+            renewable_from: now.mono,
+        }
+    }
+
+    pub(crate) fn is_established(&self) -> bool {
+        self.established.is_some()
+    }
+
+    pub(crate) fn is_raw(&self) -> bool {
+        self.is_raw && self.exchange.is_some()
+    }
+
+    pub(crate) fn exchange(&self) -> Option<&ServerExchange> {
+        self.exchange.as_ref()
+    }
+
+    pub(crate) fn server(&self) -> Arc<Server> {
+        (self.listener)()
+    }
+
+    /// Checks that a request may be dispatched now.
+    pub(crate) fn admit(&mut self, header: &RequestHeader, now: Now) -> Result<(), String> {
+        match (header.api_key, self.exchange.is_some(), self.is_established()) {
+            (ApiKey::SASL_AUTHENTICATE, true, _) => Ok(()),
+            (key, true, _) => Err(format!("unexpected {key} request during the SASL exchange")),
+            (ApiKey::SASL_HANDSHAKE, ..) => Ok(()),
+            (_, _, true) if self.expires.is_some_and(|at| at <= now.mono) => {
+                Err("the login has expired and the client did not re-authenticate".to_owned())
+            }
+            (_, _, true) => Ok(()),
+            (key @ ApiKey::API_VERSIONS, ..) if !self.has_versions => {
+                self.has_versions = key.api().is_some_and(|api| api.serves(header.api_version));
+                Ok(())
+            }
+            (key, ..) => Err(format!(
+                "unexpected {key} request before the login; set security.protocol to SASL_SSL or SASL_PLAINTEXT in the client"
+            )),
+        }
+    }
+
+    /// Whether a SaslHandshake is in order: the first, or the renewal of a login that has a lifetime.
+    pub(crate) fn expects_handshake(&self, now: Now) -> bool {
+        !self.is_established() || (self.expires.is_some() && self.renewable_from <= now.mono)
+    }
+
+    pub(crate) fn begin(&mut self, exchange: ServerExchange, is_raw: bool, now: Now) {
+        (self.exchange, self.is_raw) = (Some(exchange), is_raw);
+        if self.is_established() {
+            self.deadline = Some(now.mono.plus_ms(LOGIN_TIMEOUT_MS));
+            self.renewable_from = now.mono.plus_ms(RENEWAL_INTERVAL_MS);
+        }
+    }
+
+    /// Takes one SASL message. An error is the cause for the log.
+    pub(crate) fn step(&mut self, message: &[u8], broker: &Broker, now: Now) -> Result<Step, String> {
+        let server = self.server();
+        let exchange = self.exchange.as_mut().ok_or("no SASL exchange is in progress")?;
+        let (response, login) =
+            exchange.step(&server, message, broker, now.wall).map_err(|error| error.to_string())?;
+        let Some(login) = login else { return Ok(Step { response, login: None, lifetime_ms: 0 }) };
+        let mechanism = exchange.mechanism();
+        if self
+            .established
+            .as_ref()
+            .is_some_and(|(before, earlier)| *before != mechanism || earlier.principal != login.principal)
+        {
+            return Err("re-authentication cannot change the principal or the mechanism".to_owned());
+        }
+        let configured_ms =
+            server.mechanisms.iter().filter(|(one, ms)| *one == mechanism && *ms > 0).map(|(_, ms)| *ms);
+        let lifetime_ms =
+            configured_ms.chain(login.expires.map(|at| at.0.saturating_sub(now.wall.0).max(1))).min();
+        self.expires = lifetime_ms.map(|ms| now.mono.plus_ms(ms));
+        (self.exchange, self.deadline, self.established) = (None, None, Some((mechanism, login.clone())));
+        Ok(Step { response, login: Some(login), lifetime_ms: lifetime_ms.unwrap_or(0) })
+    }
+}
+
+impl CredentialStore for Broker {
+    fn scram(&self, user: &str, hash: Hash) -> Option<Credential> {
+        let image = self.image();
+        let (record, mut credential) = (image.scram_credential(user, hash as i8)?, Credential::default());
+        (credential.salt, credential.iterations) = (record.salt.to_vec(), record.iterations);
+        (credential.stored_key, credential.server_key) =
+            (record.stored_key.to_vec(), record.server_key.to_vec());
+        Some(credential)
+    }
+
+    fn delegation_token(&self, id: &str) -> Option<(Login, Vec<u8>)> {
+        let image = self.image();
+        let token = image.delegation_token(id)?;
+        Some((
+            Login::delegated(Principal::parse(&token.owner)?, WallTime(token.expiration_timestamp)),
+            token_hmac(secret_key(&self.config())?, id),
+        ))
+    }
+}

@@ -1,0 +1,250 @@
+//! The permissions of the caller of one request.
+
+use std::fmt;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI32, Ordering};
+
+use base::error_code::ErrorCode;
+use base::ids::TopicId;
+use base::refusal::Refusal;
+use base::time::MonoTime;
+use metadata::controller::{Access, ControllerVerb};
+use metadata::image::ResourceType as ConfigType;
+use protocol::request::RequestHeader;
+use security::acl::{CLUSTER, Operation, ResourceType};
+use security::quota::QuotaType;
+use serde_json::json;
+
+use super::Caller;
+use crate::broker::Broker;
+use crate::quotas::Meter;
+
+/// The denials of one request that are recorded.
+const DENIALS_MAX: u32 = 100;
+
+/// Decides by the current ACLs. Costs nothing for a caller to whom none apply.
+#[derive(Clone)]
+pub struct Rights(Option<Restricted>);
+
+#[derive(Clone)]
+struct Restricted {
+    broker: Arc<Broker>,
+    caller: Arc<Caller>,
+    api: &'static str,
+}
+
+impl Rights {
+    pub(crate) const UNRESTRICTED: Self = Self(None);
+
+    /// The rights of a caller. `api` names the request in the audit log.
+    #[inline]
+    pub fn new(broker: &Arc<Broker>, caller: &Arc<Caller>, api: impl FnOnce() -> &'static str) -> Self {
+        Self(caller.is_restricted.then(|| {
+            caller.denials.store(0, Ordering::Relaxed);
+            Restricted { broker: broker.clone(), caller: caller.clone(), api: api() }
+        }))
+    }
+
+    pub(crate) fn is_restricted(&self) -> bool {
+        self.0.is_some()
+    }
+
+    /// Decides without recording a denial, for filters and alternatives.
+    pub fn allows(&self, operation: Operation, kind: ResourceType, name: &str) -> bool {
+        let Some(Restricted { broker, caller, .. }) = &self.0 else { return true };
+        let policy = broker.access().policy().filter(|_| broker.access().is_loaded());
+        policy.is_some_and(|policy| {
+            policy.allows(broker.image().acl_index().decide(&caller.subject, operation, kind, name))
+        })
+    }
+
+    /// Decides, and records a denial.
+    pub fn check(&self, operation: Operation, kind: ResourceType, name: &str) -> Result<(), ErrorCode> {
+        let Some(Restricted { broker, caller, api }) =
+            self.0.as_ref().filter(|_| !self.allows(operation, kind, name))
+        else {
+            return Ok(());
+        };
+        if caller.denials.fetch_add(1, Ordering::Relaxed) < DENIALS_MAX {
+            let name = &name[..name.floor_char_boundary(512)];
+            let details = json!({"api": api, "operation": operation.name(), "resource_type": kind.name(), "resource": name});
+            broker.access().audit(caller, "denied", details);
+        }
+        Err(kind.denial())
+    }
+
+    pub(crate) fn topic(&self, operation: Operation, name: &str) -> Result<(), ErrorCode> {
+        self.check(operation, ResourceType::Topic, name)
+    }
+
+    pub(crate) fn topic_id(&self, operation: Operation, id: TopicId) -> Result<(), ErrorCode> {
+        let Some(Restricted { broker, .. }) = &self.0 else { return Ok(()) };
+        self.topic(operation, &broker.image().topic_by_id(id).ok_or(ErrorCode::UNKNOWN_TOPIC_ID)?.name)
+    }
+
+    pub(crate) fn group(&self, operation: Operation, id: &str) -> Result<(), ErrorCode> {
+        self.check(operation, ResourceType::Group, id)
+    }
+
+    pub(crate) fn transactional_id(&self, operation: Operation, id: &str) -> Result<(), ErrorCode> {
+        self.check(operation, ResourceType::TransactionalId, id)
+    }
+
+    pub(crate) fn cluster(&self, operation: Operation) -> Result<(), ErrorCode> {
+        self.check(operation, ResourceType::Cluster, CLUSTER)
+    }
+
+    pub(crate) fn allows_on_cluster(&self, operation: Operation) -> bool {
+        self.allows(operation, ResourceType::Cluster, CLUSTER)
+    }
+
+    /// Checks that one of the operations is allowed on the cluster.
+    pub(crate) fn cluster_any(&self, operations: &[Operation]) -> Result<(), ErrorCode> {
+        if operations[1..].iter().any(|one| self.allows_on_cluster(*one)) {
+            Ok(())
+        } else {
+            self.cluster(operations[0])
+        }
+    }
+
+    /// Checks an operation that may be granted on the cluster instead of the topic.
+    pub(crate) fn cluster_or_topic(&self, operation: Operation, name: &str) -> Result<(), ErrorCode> {
+        if self.allows_on_cluster(operation) { Ok(()) } else { self.topic(operation, name) }
+    }
+
+    /// Checks an operation on a config resource: a topic, a group, or else the cluster.
+    pub(crate) fn configs(&self, operation: Operation, resource_type: i8, name: &str) -> Result<(), Refusal> {
+        match ConfigType::from_number(resource_type) {
+            Some(ConfigType::Topic) => self.topic(operation, name),
+            Some(ConfigType::Group) => self.group(operation, name),
+            _ => self.cluster(operation),
+        }
+        .map_err(Refusal::of)
+    }
+
+    pub(crate) fn may_write_any_topic(&self) -> bool {
+        let Some(Restricted { broker, caller, .. }) = &self.0 else { return true };
+        broker.access().policy().is_some_and(|policy| {
+            broker.image().acl_index().allows_any(
+                policy,
+                &caller.subject,
+                Operation::Write,
+                ResourceType::Topic,
+            )
+        })
+    }
+
+    pub(crate) fn may_describe(&self, kind: ResourceType, name: &str) -> bool {
+        self.allows(Operation::Describe, kind, name)
+    }
+
+    /// The allowed operations as the bit set of `authorized_operations` fields.
+    pub(crate) fn operations(&self, kind: ResourceType, name: &str) -> i32 {
+        kind.operations()
+            .iter()
+            .filter(|operation| self.allows(**operation, kind, name))
+            .map(|operation| 1 << *operation as i8)
+            .sum()
+    }
+
+    pub(crate) fn cluster_operations(&self) -> i32 {
+        if self.allows_on_cluster(Operation::Describe) {
+            self.operations(ResourceType::Cluster, CLUSTER)
+        } else {
+            0
+        }
+    }
+}
+
+impl fmt::Debug for Rights {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Rights").field(&self.0.as_ref().map(|restricted| &restricted.caller)).finish()
+    }
+}
+
+impl groups::request::TopicFilter for Rights {
+    fn is_visible(&self, topic: &str) -> bool {
+        self.may_describe(ResourceType::Topic, topic)
+    }
+}
+
+/// The rights and the mutation quota of a request that the controller of this node decides.
+pub(crate) struct ControllerAccess {
+    rights: Rights,
+    meter: Option<Meter>,
+    /// The client knows THROTTLING_QUOTA_EXCEEDED; older ones are only delayed.
+    is_strict: bool,
+    now: MonoTime,
+    throttle_ms: AtomicI32,
+}
+
+impl ControllerAccess {
+    pub(crate) fn new(
+        broker: &Arc<Broker>,
+        caller: &Arc<Caller>,
+        header: &RequestHeader,
+        verb: &ControllerVerb,
+        now: MonoTime,
+    ) -> Self {
+        let strict_from = match verb {
+            ControllerVerb::CreateTopics(request) if !request.validate_only => Some(6),
+            ControllerVerb::CreatePartitions(request) if !request.validate_only => Some(3),
+            ControllerVerb::DeleteTopics(_) => Some(5),
+            _ => None,
+        };
+        Self {
+            rights: Rights::new(broker, caller, || header.api_key.name().unwrap_or_default()),
+            meter: strict_from
+                .and_then(|_| Meter::of_client(broker, QuotaType::Mutation, caller, header, now)),
+            is_strict: strict_from <= Some(header.api_version),
+            now,
+            throttle_ms: AtomicI32::new(0),
+        }
+    }
+}
+
+impl Access for ControllerAccess {
+    fn may_create(&self, topic: &str) -> bool {
+        self.rights.cluster_or_topic(Operation::Create, topic).is_ok()
+    }
+
+    fn may_alter(&self, topic: &str) -> bool {
+        self.rights.topic(Operation::Alter, topic).is_ok()
+    }
+
+    fn may_delete(&self, topic: &str) -> bool {
+        self.rights.cluster_or_topic(Operation::Delete, topic).is_ok()
+    }
+
+    /// Only deletion asks, for which Delete on the cluster is enough.
+    fn may_describe(&self, topic: &str) -> bool {
+        self.rights.allows_on_cluster(Operation::Delete)
+            || self.rights.topic(Operation::Describe, topic).is_ok()
+    }
+
+    fn may_describe_configs(&self, topic: &str) -> bool {
+        self.rights.allows(Operation::DescribeConfigs, ResourceType::Topic, topic)
+    }
+
+    fn check_alter_configs(&self, resource_type: i8, name: &str) -> Result<(), Refusal> {
+        self.rights.configs(Operation::AlterConfigs, resource_type, name)
+    }
+
+    fn admit_mutations(&self, partitions: usize) -> Result<(), Refusal> {
+        let Some(meter) = &self.meter else { return Ok(()) };
+        let overdrawn_ms = meter.take_tokens(0, self.now);
+        if self.is_strict && overdrawn_ms > 0 {
+            self.throttle_ms.store(overdrawn_ms, Ordering::Relaxed);
+            return Err(Refusal::of(ErrorCode::THROTTLING_QUOTA_EXCEEDED));
+        }
+        let overdrawn_ms = meter.take_tokens(partitions, self.now);
+        if !self.is_strict {
+            self.throttle_ms.store(overdrawn_ms, Ordering::Relaxed);
+        }
+        Ok(())
+    }
+
+    fn throttle_time_ms(&self) -> i32 {
+        self.throttle_ms.load(Ordering::Relaxed)
+    }
+}

@@ -1,0 +1,48 @@
+//! DescribeUserScramCredentials: the mechanisms and iteration counts of users, never their keys.
+
+use std::collections::BTreeMap;
+
+use base::error_code::ErrorCode;
+use metadata::image::Image;
+use net::session::Close;
+use protocol::messages::describe_user_scram_credentials_request::DescribeUserScramCredentialsRequest;
+use protocol::messages::describe_user_scram_credentials_response::{
+    CredentialInfo, DescribeUserScramCredentialsResponse, DescribeUserScramCredentialsResult,
+};
+use security::sasl::scram::Hash;
+
+use crate::call::Call;
+
+pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
+    let request: DescribeUserScramCredentialsRequest = call.decode()?;
+    let (image, mut mentions) = (call.broker.image(), BTreeMap::<&str, usize>::new());
+    request.users.iter().flatten().for_each(|user| *mentions.entry(&user.name).or_default() += 1);
+    if mentions.is_empty() {
+        mentions.extend(image.scram_credentials().map(|credential| (credential.name.as_str(), 1)));
+    }
+    let results = mentions.into_iter().map(|(user, mentions)| describe(&image, user, mentions)).collect();
+    call.answer(&DescribeUserScramCredentialsResponse { results, ..Default::default() })
+}
+
+fn describe(image: &Image, user: &str, mentions: usize) -> DescribeUserScramCredentialsResult {
+    let credentials = Hash::ALL.into_iter().filter_map(|hash| image.scram_credential(user, hash as i8));
+    let credential_infos: Vec<_> = credentials
+        .map(|one| CredentialInfo { mechanism: one.mechanism, iterations: one.iterations })
+        .collect();
+    let result = DescribeUserScramCredentialsResult { user: user.to_owned(), ..Default::default() };
+    let (error_code, message) = match mentions {
+        2.. => (
+            ErrorCode::DUPLICATE_RESOURCE,
+            "Cannot describe SCRAM credentials for the same user twice in a single request",
+        ),
+        _ if credential_infos.is_empty() => {
+            (ErrorCode::RESOURCE_NOT_FOUND, "Attempt to describe a user credential that does not exist")
+        }
+        _ => return DescribeUserScramCredentialsResult { credential_infos, ..result },
+    };
+    DescribeUserScramCredentialsResult {
+        error_code,
+        error_message: Some(format!("{message}: {user}")),
+        ..result
+    }
+}

@@ -1,0 +1,108 @@
+//! Responses that report one error for a whole request, for the APIs that need a permission on the cluster or on tokens.
+
+use base::error_code::ErrorCode;
+use base::refusal::Refusal;
+use metadata::controller::{elect_leaders, reassignments};
+use net::session::Close;
+use protocol::messages::alter_client_quotas_response::{AlterClientQuotasResponse, EntityData, EntryData};
+use protocol::messages::alter_user_scram_credentials_response::{
+    AlterUserScramCredentialsResponse, AlterUserScramCredentialsResult,
+};
+use protocol::messages::create_acls_response::{AclCreationResult, CreateAclsResponse};
+use protocol::messages::delete_acls_response::{DeleteAclsFilterResult, DeleteAclsResponse};
+use protocol::request::{Request, Response};
+
+use crate::call::{Call, reply_any};
+
+/// Responds to the call with `code`.
+pub(crate) fn send(call: &Call<'_>, code: ErrorCode) -> Result<(), Close> {
+    call.replies.answer(call.ticket, reply_any(&call.context, &to(call.decode_any()?, code)?));
+    Ok(())
+}
+
+/// Returns the response to `request` that reports `error_code`, for each item if the API has no error of its own.
+pub(crate) fn to(request: Request, error_code: ErrorCode) -> Result<Response, Close> {
+    let refusal = Refusal::of(error_code);
+    Ok(match request {
+        Request::ElectLeaders(request) => Response::ElectLeaders(elect_leaders::refusal(&request, &refusal)),
+        Request::AlterPartitionReassignments(request) => {
+            Response::AlterPartitionReassignments(reassignments::refusal(&request, &refusal))
+        }
+        Request::AlterReplicaLogDirs(request) => {
+            Response::AlterReplicaLogDirs(super::alter_replica_log_dirs::refusal(&request, error_code))
+        }
+        Request::WriteTxnMarkers(request) => Response::WriteTxnMarkers(super::write_txn_markers::respond(
+            &request.markers,
+            std::iter::repeat(error_code),
+        )),
+        Request::CreateAcls(request) => {
+            let results =
+                vec![AclCreationResult { error_code, error_message: None }; request.creations.len()];
+            Response::CreateAcls(CreateAclsResponse { results, ..Default::default() })
+        }
+        Request::DeleteAcls(request) => {
+            let result =
+                DeleteAclsFilterResult { error_code, error_message: None, matching_acls: Vec::new() };
+            Response::DeleteAcls(DeleteAclsResponse {
+                filter_results: vec![result; request.filters.len()],
+                ..Default::default()
+            })
+        }
+        Request::AlterClientQuotas(request) => {
+            let entries = request.entries.into_iter().map(|entry| {
+                let entity = entry
+                    .entity
+                    .into_iter()
+                    .map(|part| EntityData { entity_type: part.entity_type, entity_name: part.entity_name });
+                EntryData { error_code, error_message: None, entity: entity.collect() }
+            });
+            Response::AlterClientQuotas(AlterClientQuotasResponse {
+                entries: entries.collect(),
+                ..Default::default()
+            })
+        }
+        Request::AlterUserScramCredentials(request) => {
+            let users: std::collections::BTreeSet<_> = request
+                .deletions
+                .into_iter()
+                .map(|one| one.name)
+                .chain(request.upsertions.into_iter().map(|one| one.name))
+                .collect();
+            let results = users
+                .into_iter()
+                .map(|user| AlterUserScramCredentialsResult { user, error_code, error_message: None })
+                .collect();
+            Response::AlterUserScramCredentials(AlterUserScramCredentialsResponse {
+                results,
+                ..Default::default()
+            })
+        }
+        other => {
+            return with_own_error(&other, error_code)
+                .ok_or_else(|| Close(format!("{} failed: {error_code}", other.api_key())));
+        }
+    })
+}
+
+fn with_own_error(request: &Request, error_code: ErrorCode) -> Option<Response> {
+    macro_rules! respond {
+        ($($api:ident)*) => {{
+            let mut response = match request {
+                $(Request::$api(_) => Response::$api(Default::default()),)*
+                _ => return None,
+            };
+            match &mut response {
+                $(Response::$api(body) => body.error_code = error_code,)*
+                _ => {}
+            }
+            Some(response)
+        }};
+    }
+    respond! {
+        AddRaftVoter AllocateProducerIds AlterPartition AssignReplicasToDirs BeginQuorumEpoch BrokerHeartbeat
+        BrokerRegistration ControllerRegistration CreateDelegationToken DescribeAcls DescribeClientQuotas
+        DescribeCluster DescribeLogDirs DescribeQuorum DescribeUserScramCredentials EndQuorumEpoch Envelope
+        ExpireDelegationToken Fetch FetchSnapshot ListConfigResources ListPartitionReassignments RemoveRaftVoter
+        RenewDelegationToken UnregisterBroker UpdateFeatures UpdateRaftVoter Vote
+    }
+}

@@ -1,0 +1,262 @@
+//! Client quotas on this node: which quota applies to a client, and how much of it is used.
+//!
+//! A client that exceeds a quota gets its response at once, with a throttle time, and its connection is not read for that long
+//! (KIP-219).
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use base::config::BrokerConfig;
+use base::time::MonoTime;
+use metadata::image::{Image, QuotaEntity};
+use protocol::api::ApiKey;
+use protocol::request::RequestHeader;
+use security::quota::{CLIENT_ID, IP, Quota, QuotaType, USER, Usage, parse_address};
+use wire::output::Output;
+
+use crate::access::Caller;
+use crate::broker::Broker;
+
+const SWEEP_INTERVAL_MS: i64 = 10_000;
+
+/// The usage of all quotas.
+#[derive(Default)]
+pub struct Quotas {
+    /// Changes with the configured quotas; 0 while there are none.
+    generation: AtomicU64,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    usage: BTreeMap<(QuotaType, QuotaEntity), Arc<Mutex<Usage>>>,
+    /// Connection rates by address; `None` is the default entity.
+    connection_rates: BTreeMap<Option<IpAddr>, f64>,
+    next_sweep: MonoTime,
+}
+
+/// A quota and the usage of the clients that share it.
+#[derive(Clone)]
+pub struct Meter {
+    quota: Quota,
+    usage: Arc<Mutex<Usage>>,
+}
+
+impl Quotas {
+    pub(crate) fn generation(&self) -> u64 {
+        self.generation.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn follow(&self, image: &Image) {
+        let rates = image.client_quotas().filter_map(|(entity, _, rate)| match &entity[..] {
+            [(kind, None)] if **kind == *IP => Some((None, rate)),
+            [(kind, Some(name))] if **kind == *IP => {
+                let address = parse_address(name);
+                if address.is_none() {
+                    tracing::warn!("the connection quota of {name} is not enforced: use its IP address");
+                }
+                address.map(|address| (Some(address), rate))
+            }
+            _ => None,
+        });
+        lock(&self.state).connection_rates = rates.collect();
+        self.generation.store(
+            image.client_quotas().next().map_or(0, |_| image.offset().0.unsigned_abs() + 1),
+            Ordering::Release,
+        );
+    }
+
+    /// Returns the connection rate quota of an address, if it has one.
+    pub fn address_meter(&self, address: IpAddr, config: &BrokerConfig, now: MonoTime) -> Option<Meter> {
+        let address = address.to_canonical();
+        let rate = [Some(address), None]
+            .iter()
+            .find_map(|key| lock(&self.state).connection_rates.get(key).copied())?;
+        Some(self.connection_meter((IP, &address.to_string()), rate, config, now))
+    }
+
+    /// Returns a meter for the new connections of any entity, such as a listener.
+    pub fn connection_meter(
+        &self,
+        (kind, name): (&str, &str),
+        rate: f64,
+        config: &BrokerConfig,
+        now: MonoTime,
+    ) -> Meter {
+        self.meter(QuotaType::Connection, vec![(kind.into(), Some(name.into()))], rate, config, now)
+    }
+
+    fn meter(
+        &self,
+        kind: QuotaType,
+        entity: QuotaEntity,
+        limit: f64,
+        config: &BrokerConfig,
+        now: MonoTime,
+    ) -> Meter {
+        let quota = match kind {
+            QuotaType::Mutation => Quota::new(
+                limit,
+                config.controller_quota_window_num,
+                config.controller_quota_window_size_seconds,
+            ),
+            _ => Quota::new(limit, config.quota_window_num, config.quota_window_size_seconds),
+        };
+        let mut state = lock(&self.state);
+        if state.next_sweep <= now {
+            state.next_sweep = now.plus_ms(SWEEP_INTERVAL_MS);
+            state.usage.retain(|_, usage| Arc::strong_count(usage) > 1 || !lock(usage).is_expired(now));
+        }
+        Meter { quota, usage: state.usage.entry((kind, entity)).or_default().clone() }
+    }
+}
+
+impl Meter {
+    /// Finds the most specific quota of a client. A default entity gives each user or client id a quota of its own.
+    pub(crate) fn of_client(
+        broker: &Broker,
+        kind: QuotaType,
+        caller: &Caller,
+        header: &RequestHeader,
+        now: MonoTime,
+    ) -> Option<Self> {
+        let choices = |kind: &str, name: &str| {
+            [Some((kind.into(), Some(name.into()))), Some((kind.into(), None)), None]
+        };
+        let (users, clients) = (
+            choices(USER, &caller.principal.name),
+            choices(CLIENT_ID, header.client_id.as_deref().unwrap_or_default()),
+        );
+        let image = broker.image();
+        users.iter().flat_map(|user| clients.iter().map(move |client| (user, client))).find_map(
+            |(user, client)| {
+                let limit = image.client_quota(&client.iter().chain(user).cloned().collect(), kind.key())?;
+                let shared_by =
+                    [client.as_ref().and(clients[0].clone()), user.as_ref().and(users[0].clone())];
+                Some(broker.quotas().meter(
+                    kind,
+                    shared_by.into_iter().flatten().collect(),
+                    limit,
+                    &broker.config(),
+                    now,
+                ))
+            },
+        )
+    }
+
+    /// Records usage and returns the throttle time in ms.
+    pub(crate) fn record(&self, amount: f64, now: MonoTime) -> i32 {
+        clamp(lock(&self.usage).record(amount, &self.quota, now))
+    }
+
+    /// Like [`Meter::record`], but the throttle time is at most one sample.
+    pub fn record_capped(&self, amount: f64, now: MonoTime) -> i32 {
+        self.record(amount, now).min(clamp(self.quota.sample_ms()))
+    }
+
+    /// Records the bytes of a fetch response, or returns the throttle time if they must be held back.
+    pub(crate) fn admit_fetch(&self, bytes: usize, now: MonoTime) -> Result<(), i32> {
+        let (mut usage, bytes) = (lock(&self.usage), bytes as f64);
+        let delay_ms = usage.record(bytes, &self.quota, now);
+        // A batch that is larger than the whole window must not block its consumer for ever.
+        if delay_ms == 0 || usage.total() <= bytes {
+            return Ok(());
+        }
+        usage.record(-bytes, &self.quota, now);
+        Err(clamp(delay_ms))
+    }
+
+    pub(crate) fn burst(&self) -> i32 {
+        self.quota.burst() as i32
+    }
+
+    pub(crate) fn take_tokens(&self, count: usize, now: MonoTime) -> i32 {
+        clamp(lock(&self.usage).take_tokens(count as f64, &self.quota, now))
+    }
+}
+
+/// The quotas of one connection.
+#[derive(Default)]
+pub(crate) struct Throttle {
+    generation: u64,
+    client_id: Option<String>,
+    produce: Option<Meter>,
+    pub(crate) fetch: Option<Meter>,
+    request: Option<Meter>,
+    /// The last request came from another node.
+    is_exempt: bool,
+    /// For the response to the last request.
+    pending_ms: i32,
+    pub(crate) muted_until: Option<MonoTime>,
+    now: MonoTime,
+}
+
+impl Throttle {
+    /// Counts a request of `size` bytes.
+    pub(crate) fn on_request(
+        &mut self,
+        broker: &Broker,
+        caller: &Caller,
+        header: &RequestHeader,
+        size: usize,
+        now: MonoTime,
+    ) {
+        let generation = broker.quotas().generation();
+        if self.generation != generation || self.client_id != header.client_id {
+            [self.produce, self.fetch, self.request] =
+                [QuotaType::Produce, QuotaType::Fetch, QuotaType::Request]
+                    .map(|kind| Meter::of_client(broker, kind, caller, header, now));
+            (self.generation, self.client_id) = (generation, header.client_id.clone());
+        }
+        let for_bytes = self
+            .produce
+            .as_ref()
+            .filter(|_| header.api_key == ApiKey::PRODUCE)
+            .map(|meter| meter.record(size as f64, now));
+        let for_time = self.request.as_ref().map(|meter| meter.record_capped(0.0, now));
+        (self.now, self.is_exempt, self.pending_ms) = (now, false, for_bytes.max(for_time).unwrap_or(0));
+        self.mute(self.pending_ms);
+    }
+
+    pub(crate) fn exempt(&mut self) {
+        (self.is_exempt, self.pending_ms, self.muted_until) = (true, 0, None);
+    }
+
+    /// Puts the throttle time into the response to the last request, and applies any that its handler has set.
+    pub(crate) fn on_response(&mut self, response: &mut Output) {
+        let set_by_handler = response.raise_throttle_time(std::mem::take(&mut self.pending_ms));
+        self.mute(set_by_handler);
+    }
+
+    pub(crate) fn advance(&mut self, now: MonoTime) {
+        self.now = now;
+        self.muted_until.take_if(|until| *until <= now);
+    }
+
+    pub(crate) fn is_timed(&self) -> bool {
+        self.request.is_some()
+    }
+
+    pub(crate) fn charge(&self, time: Duration, now: MonoTime) {
+        if let Some(meter) = self.request.as_ref().filter(|_| !self.is_exempt) {
+            meter.record(time.as_secs_f64() * 100.0, now);
+        }
+    }
+
+    fn mute(&mut self, ms: i32) {
+        if ms > 0 {
+            self.muted_until = self.muted_until.max(Some(self.now.plus_ms(ms.into())));
+        }
+    }
+}
+
+fn clamp(ms: i64) -> i32 {
+    i32::try_from(ms).unwrap_or(i32::MAX)
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

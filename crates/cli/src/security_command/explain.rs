@@ -1,0 +1,86 @@
+//! `ottla security explain`: runs the broker's decision on the cluster's ACLs and names the one that decides.
+
+use base::config::health_keys::{ALLOW_EVERYONE, SUPER_USERS};
+use client::Admin;
+use security::Principal;
+use security::acl::{
+    AclFilter, AclIndex, CLUSTER, Decision, Operation, PatternType, Policy, ResourceType, Subject,
+};
+
+use crate::configuration::{BOOTSTRAP, COMMAND_CONFIG, block_on, client_options};
+use crate::console::Console;
+use crate::failure::{Failure, Result, usage};
+use crate::flags::{Arguments, Flags, value};
+use crate::reach::connect;
+use crate::tools::Tool;
+
+pub(super) const TOOL: Tool = Tool {
+    name: "ottla security explain",
+    about: "ottla security explain USER OPERATION RESOURCE, such as: alice Read topic:orders. RESOURCE is cluster, or topic:, group:, transactional-id:, delegation-token: or user: with a name. Exits with 1 unless it is allowed.",
+    flags: Flags::of(&[
+        BOOTSTRAP,
+        COMMAND_CONFIG,
+        value("host", "String: IP address", "The client's address (default: 127.0.0.1)."),
+    ]),
+    run,
+};
+
+fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
+    let [user, operation, resource] = &arguments.words[..] else { return usage(TOOL.about) };
+    let (kind, name) = resource.split_once(':').unwrap_or((resource, CLUSTER));
+    let Some(kind) =
+        ResourceType::parse(kind).filter(|kind| *kind == ResourceType::Cluster || resource.contains(':'))
+    else {
+        return usage(TOOL.about);
+    };
+    let Some(operation) = Operation::parse(operation).filter(|one| kind.operations().contains(one)) else {
+        return usage(format!("The operations on a {kind} are {:?}.", kind.operations()));
+    };
+    let subject = Subject::new(
+        &Principal::user(user.strip_prefix("User:").unwrap_or(user)),
+        arguments.parsed("host")?.unwrap_or([127, 0, 0, 1].into()),
+    );
+    let options = client_options(arguments, console)?;
+    let (acls, policy) = block_on(async {
+        let admin = connect(options, console).await?;
+        let mut filter = AclFilter::any();
+        (filter.resource_type, filter.name, filter.pattern) =
+            (kind, Some(name.to_owned()), PatternType::Match);
+        Ok((admin.describe_acls(filter).await?.into_iter().collect::<AclIndex>(), policy(&admin).await))
+    })?;
+    let policy = policy.unwrap_or_else(|| {
+        console.error(format_args!("The broker does not reveal super.users and allow.everyone.if.no.acl.found; assuming their defaults."));
+        Policy::default()
+    });
+    let (decision, is_super_user) =
+        (acls.decide(&subject, operation, kind, name), policy.super_users.contains(&subject.principal));
+    let is_allowed = is_super_user || policy.allows(decision);
+    let reason = match decision {
+        _ if is_super_user => "it is in super.users".to_owned(),
+        Decision::ByAcl(acl) => format!("by the ACL: {acl}"),
+        Decision::Unprotected => format!(
+            "the resource has no ACLs, and allow.everyone.if.no.acl.found is {}",
+            policy.allows_unprotected
+        ),
+        _ => acls.iter().fold("none of the resource's ACLs applies:".to_owned(), |text, acl| {
+            text + &format!("\n    {acl}")
+        }),
+    };
+    console.line(format_args!(
+        "{}: {} from {} to {operation} {kind} {name}\n  {reason}",
+        if is_allowed { "ALLOWED" } else { "DENIED" },
+        subject.principal,
+        subject.host
+    ));
+    if is_allowed { Ok(()) } else { Err(Failure::Said) }
+}
+
+async fn policy(admin: &Admin) -> Option<Policy> {
+    let broker = *admin.cluster().metadata().brokers.keys().next()?;
+    let configs = admin.describe_broker_configs(broker, &[SUPER_USERS, ALLOW_EVERYONE]).await.ok()?;
+    let value = |name| configs.iter().find(|config| config.name == name)?.value.as_deref();
+    let mut policy = Policy::default();
+    (policy.super_users, policy.allows_unprotected) =
+        (value(SUPER_USERS)?.lines().map(str::to_owned).collect(), value(ALLOW_EVERYONE)? == "true");
+    Some(policy)
+}

@@ -1,0 +1,160 @@
+//! CreateAcls (30) and DeleteAcls (31). Creating an ACL that exists succeeds and writes nothing.
+
+use std::collections::BTreeSet;
+
+use base::error_code::ErrorCode;
+use base::refusal::{Refusal, told};
+use protocol::messages::create_acls_request::CreateAclsRequest;
+use protocol::messages::create_acls_response::{AclCreationResult, CreateAclsResponse};
+use protocol::messages::delete_acls_request::DeleteAclsRequest;
+use protocol::messages::delete_acls_response::{
+    DeleteAclsFilterResult, DeleteAclsMatchingAcl, DeleteAclsResponse,
+};
+use protocol::metadata_record::MetadataRecord;
+use protocol::records::access_control_entry_record::AccessControlEntryRecord;
+use protocol::records::remove_access_control_entry_record::RemoveAccessControlEntryRecord;
+use security::acl::{Acl, AclFilter, CLUSTER, Operation, PatternType, PermissionType, ResourceType};
+
+use super::Random;
+use super::topics::{RECORDS_PER_REQUEST_MAX, check_record_count};
+use crate::image::{Image, acl_of};
+
+pub(super) fn create(
+    image: &Image,
+    has_authorizer: bool,
+    request: &CreateAclsRequest,
+    random: &mut dyn Random,
+) -> (Vec<MetadataRecord>, CreateAclsResponse) {
+    let (mut records, mut results, mut seen) = (Vec::new(), Vec::new(), BTreeSet::new());
+    for creation in request.creations.iter().cloned() {
+        let record = AccessControlEntryRecord {
+            id: random.uuid(),
+            resource_type: creation.resource_type,
+            resource_name: creation.resource_name,
+            pattern_type: creation.resource_pattern_type,
+            principal: creation.principal,
+            host: creation.host,
+            operation: creation.operation,
+            permission_type: creation.permission_type,
+            ..Default::default()
+        };
+        let acl = acl_of(&record);
+        let (error_code, error_message) =
+            told(check_request(has_authorizer, request.creations.len()).and_then(|()| validate(&acl)));
+        if error_code.is_none() && !image.acl_index().contains(&acl) && seen.insert(acl) {
+            records.push(MetadataRecord::AccessControlEntry(record));
+        }
+        results.push(AclCreationResult { error_code, error_message });
+    }
+    (records, CreateAclsResponse { results, ..Default::default() })
+}
+
+pub(super) fn delete(
+    image: &Image,
+    has_authorizer: bool,
+    request: &DeleteAclsRequest,
+) -> (Vec<MetadataRecord>, DeleteAclsResponse) {
+    let failure = |refusal: Refusal| DeleteAclsFilterResult {
+        error_code: refusal.code,
+        error_message: refusal.message,
+        matching_acls: Vec::new(),
+    };
+    let refuse_all = |refusal| {
+        (
+            Vec::new(),
+            DeleteAclsResponse {
+                filter_results: vec![failure(refusal); request.filters.len()],
+                ..Default::default()
+            },
+        )
+    };
+    if let Err(refusal) = check_request(has_authorizer, request.filters.len()) {
+        return refuse_all(refusal);
+    }
+    let mut acls: Vec<_> = image.acls().map(|record| (acl_of(record), record.id)).collect();
+    acls.sort_by(|(one, _), (other, _)| one.name.cmp(&other.name));
+    let (mut ids, mut filter_results, mut matches) = (BTreeSet::new(), Vec::new(), 0);
+    for one in request.filters.iter().cloned() {
+        let filter = AclFilter::from_codes(
+            (one.resource_type_filter, one.resource_name_filter, one.pattern_type_filter),
+            (one.principal_filter, one.host_filter, one.operation, one.permission_type),
+        );
+        if filter.has_unknown() {
+            filter_results.push(failure(Refusal::invalid_request("The filter has an unknown element.")));
+            continue;
+        }
+        let candidates = match filter.name.as_ref().filter(|_| filter.pattern != PatternType::Match) {
+            Some(name) => {
+                &acls[acls.partition_point(|(acl, _)| acl.name < *name)
+                    ..acls.partition_point(|(acl, _)| acl.name <= *name)]
+            }
+            None => &acls,
+        };
+        let (matching_acls, matched): (Vec<_>, Vec<_>) = candidates
+            .iter()
+            .filter(|(acl, _)| filter.matches(acl))
+            .map(|(acl, id)| (deleted(acl.clone()), *id))
+            .unzip();
+        matches += matched.len();
+        ids.extend(matched);
+        // Overlapping filters repeat ACLs in the response, which must stay bounded too.
+        if ids.len().max(matches / 10) > RECORDS_PER_REQUEST_MAX {
+            return refuse_all(Refusal::invalid_request(format!(
+                "Cannot remove more than {RECORDS_PER_REQUEST_MAX} acls in a single delete operation."
+            )));
+        }
+        filter_results.push(DeleteAclsFilterResult {
+            matching_acls,
+            error_code: ErrorCode::NONE,
+            error_message: None,
+        });
+    }
+    let records = ids.into_iter().map(|id| {
+        MetadataRecord::RemoveAccessControlEntry(RemoveAccessControlEntryRecord { id, ..Default::default() })
+    });
+    (records.collect(), DeleteAclsResponse { filter_results, ..Default::default() })
+}
+
+fn check_request(has_authorizer: bool, items: usize) -> Result<(), Refusal> {
+    if !has_authorizer {
+        return Err(Refusal::new(ErrorCode::SECURITY_DISABLED, "No Authorizer is configured."));
+    }
+    check_record_count(items)
+}
+
+fn validate(acl: &Acl) -> Result<(), Refusal> {
+    let is_filter = acl.resource_type == ResourceType::Any
+        || matches!(acl.pattern, PatternType::Any | PatternType::Match)
+        || acl.operation == Operation::Any
+        || acl.permission == PermissionType::Any;
+    let problems = [
+        (
+            acl.has_unknown() || is_filter,
+            "An ACL needs a specific resource type, pattern type, operation and permission type",
+        ),
+        (
+            acl.resource_type == ResourceType::Cluster && acl.name != CLUSTER,
+            "The only valid name for the CLUSTER resource is kafka-cluster",
+        ),
+        (acl.name.is_empty(), "Invalid empty resource name"),
+        (!acl.principal.contains(':'), "Could not parse the principal: expected Type:name"),
+    ];
+    problems
+        .into_iter()
+        .find(|(applies, _)| *applies)
+        .map_or(Ok(()), |(_, message)| Err(Refusal::invalid_request(message)))
+}
+
+fn deleted(acl: Acl) -> DeleteAclsMatchingAcl {
+    DeleteAclsMatchingAcl {
+        error_code: ErrorCode::NONE,
+        error_message: None,
+        resource_type: acl.resource_type as i8,
+        resource_name: acl.name,
+        pattern_type: acl.pattern as i8,
+        principal: acl.principal,
+        host: acl.host,
+        operation: acl.operation as i8,
+        permission_type: acl.permission as i8,
+    }
+}

@@ -1,0 +1,236 @@
+//! A TCP connection, with or without TLS.
+//!
+//! Invariant: until its login is complete, an accepted connection is read only as far as the [`LoginBudget`] allows.
+
+use std::io::{self, IoSlice};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+
+use bytes::{Buf, BufMut, BytesMut};
+use rustls::pki_types::ServerName;
+use rustls::{ClientConfig, ServerConfig};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::net::TcpStream;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
+use tokio_util::io::poll_read_buf;
+use tokio_util::sync::PollSemaphore;
+
+/// The time for the TLS handshake, and again for SASL.
+pub const LOGIN_TIMEOUT_MS: i64 = 10_000;
+/// What any connection may send before it is logged in. A TLS handshake with SCRAM fits.
+const LOGIN_BYTES_FREE: usize = 4096;
+/// The connections that may exceed that at the same time, for a certificate chain or a large token.
+const LARGE_LOGINS: usize = 64;
+/// rustls reads 4 KiB at a time, so ciphertext is buffered to save system calls.
+const READ_BUFFER: usize = 60 * 1024;
+
+/// Bounds the memory of all unauthenticated connections of a listener.
+#[derive(Clone, Debug)]
+pub struct LoginBudget(Arc<Semaphore>);
+
+impl Default for LoginBudget {
+    fn default() -> Self {
+        Self(Arc::new(Semaphore::new(LARGE_LOGINS)))
+    }
+}
+
+/// A connection.
+pub struct Transport(Layer);
+
+enum Layer {
+    Plain(Socket),
+    Tls(Box<TlsStream<Socket>>),
+}
+
+struct Socket {
+    stream: TcpStream,
+    allowance: Option<Box<Allowance>>,
+    /// Present under TLS. Holds no memory while the connection is idle.
+    buffer: Option<BytesMut>,
+}
+
+struct Allowance {
+    free: usize,
+    large: PollSemaphore,
+    permit: Option<OwnedSemaphorePermit>,
+}
+
+impl From<TcpStream> for Transport {
+    fn from(stream: TcpStream) -> Self {
+        Self(Layer::Plain(Socket { stream, allowance: None, buffer: None }))
+    }
+}
+
+impl Transport {
+    /// Accepts a connection that has yet to log in. The caller bounds the time.
+    pub async fn accept(
+        stream: TcpStream,
+        tls: Option<Arc<ServerConfig>>,
+        budget: &LoginBudget,
+    ) -> io::Result<Self> {
+        let allowance = Some(Box::new(Allowance {
+            free: LOGIN_BYTES_FREE,
+            large: PollSemaphore::new(budget.0.clone()),
+            permit: None,
+        }));
+        let Some(tls) = tls else {
+            return Ok(Self(Layer::Plain(Socket { stream, allowance, buffer: None })));
+        };
+        stream.readable().await?;
+        let handshake = Box::pin(TlsAcceptor::from(tls).accept(Socket {
+            stream,
+            allowance,
+            buffer: Some(BytesMut::new()),
+        }));
+        Ok(Self(Layer::Tls(Box::new(handshake.await?.into()))))
+    }
+
+    pub(crate) async fn connect_tls(
+        stream: TcpStream,
+        tls: Arc<ClientConfig>,
+        host: &str,
+    ) -> io::Result<Self> {
+        let host = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
+        let handshake = Box::pin(
+            TlsConnector::from(tls)
+                .connect(host, Socket { stream, allowance: None, buffer: Some(BytesMut::new()) }),
+        );
+        Ok(Self(Layer::Tls(Box::new(handshake.await?.into()))))
+    }
+
+    /// The verified certificate of the peer, if it sent one.
+    pub fn peer_certificate(&self) -> Option<&[u8]> {
+        let Layer::Tls(tls) = &self.0 else { return None };
+        tls.get_ref().1.peer_certificates()?.first().map(AsRef::as_ref)
+    }
+
+    /// Lifts the [`LoginBudget`].
+    pub fn finish_login(&mut self) {
+        match &mut self.0 {
+            Layer::Plain(socket) => socket.allowance = None,
+            Layer::Tls(tls) => tls.get_mut().0.allowance = None,
+        }
+    }
+
+    /// Splits it for a reading and a writing task.
+    pub fn split(self) -> (Box<dyn AsyncRead + Send + Unpin>, Box<dyn AsyncWrite + Send + Unpin>) {
+        match self.0 {
+            Layer::Plain(socket) => {
+                let (read, write) = socket.stream.into_split();
+                (Box::new(read), Box::new(write))
+            }
+            Layer::Tls(_) => {
+                let (read, write) = tokio::io::split(self);
+                (Box::new(read), Box::new(write))
+            }
+        }
+    }
+
+    /// The socket, if bytes may be written to it unencrypted.
+    pub(crate) fn plain(&self) -> Option<&TcpStream> {
+        match &self.0 {
+            Layer::Plain(socket) => Some(&socket.stream),
+            Layer::Tls(_) => None,
+        }
+    }
+
+    fn writer(&mut self) -> Pin<&mut (dyn AsyncWrite + Unpin)> {
+        match &mut self.0 {
+            Layer::Plain(socket) => Pin::new(socket),
+            Layer::Tls(tls) => Pin::new(tls),
+        }
+    }
+}
+
+/// Explains an error if it is one of TLS.
+pub fn tls_failure(error: &io::Error) -> Option<String> {
+    error.get_ref()?.downcast_ref().map(security::tls::explain)
+}
+
+impl AsyncRead for Transport {
+    #[inline]
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        match &mut self.0 {
+            Layer::Plain(Socket { stream, allowance: None, .. }) => Pin::new(stream).poll_read(cx, buffer),
+            Layer::Plain(socket) => Pin::new(socket).poll_read(cx, buffer),
+            Layer::Tls(tls) => Pin::new(tls).poll_read(cx, buffer),
+        }
+    }
+}
+
+impl AsyncRead for Socket {
+    fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, out: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        let Self { stream, allowance, buffer } = self.get_mut();
+        match (allowance, buffer) {
+            (Some(allowance), _) if allowance.free > 0 => {
+                allowance.free -= ready!(poll_read_buf(Pin::new(stream), cx, &mut out.limit(allowance.free)))?
+            }
+            (Some(allowance), _) => {
+                if allowance.permit.is_none() {
+                    allowance.permit = ready!(allowance.large.poll_acquire(cx));
+                }
+                return Pin::new(stream).poll_read(cx, out);
+            }
+            (None, None) => return Pin::new(stream).poll_read(cx, out),
+            (None, Some(buffer)) => {
+                if buffer.is_empty() {
+                    ready!(stream.poll_read_ready(cx))?;
+                    let mut fresh = BytesMut::with_capacity(READ_BUFFER);
+                    ready!(poll_read_buf(Pin::new(stream), cx, &mut fresh))?;
+                    *buffer = fresh;
+                }
+                let count = buffer.len().min(out.remaining());
+                out.put_slice(&buffer[..count]);
+                buffer.advance(count);
+                if buffer.is_empty() {
+                    *buffer = BytesMut::new();
+                }
+            }
+        }
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl Socket {
+    fn writer(&mut self) -> Pin<&mut TcpStream> {
+        Pin::new(&mut self.stream)
+    }
+}
+
+macro_rules! delegate_writes {
+    ($($type:ty),*) => {$(
+        impl AsyncWrite for $type {
+            fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+                self.writer().poll_write(cx, bytes)
+            }
+
+            fn poll_write_vectored(
+                mut self: Pin<&mut Self>,
+                cx: &mut Context<'_>,
+                slices: &[IoSlice<'_>],
+            ) -> Poll<io::Result<usize>> {
+                self.writer().poll_write_vectored(cx, slices)
+            }
+
+            fn is_write_vectored(&self) -> bool {
+                true
+            }
+
+            fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+                self.writer().poll_flush(cx)
+            }
+
+            fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+                self.writer().poll_shutdown(cx)
+            }
+        }
+    )*};
+}
+
+delegate_writes!(Socket, Transport);

@@ -1,0 +1,173 @@
+//! The TLS and SASL state of a running node, reloaded when its files or dynamic configs change.
+//!
+//! Invariant: a reload applies completely or not at all, and open connections are not affected.
+
+mod audit_log;
+mod files;
+mod loaded;
+
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
+use std::time::{Duration, Instant};
+
+use base::config::{Layers, NodeConfig};
+use broker::access::SecurityHost;
+use broker::broker::Broker;
+use net::clock::SystemClock;
+use net::identity_provider::refresh_keys;
+use security::acl::Policy;
+use security::{Error, Result, Settings};
+use tokio::sync::Notify;
+
+use audit_log::AuditLog;
+use files::{ALLOWED_PATHS, Files};
+pub use loaded::Loaded;
+
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// The shortest time between two requests for signing keys.
+const KEY_REFRESH_MIN: Duration = Duration::from_secs(5);
+
+/// See the module.
+pub struct NodeSecurity {
+    config: NodeConfig,
+    current: RwLock<Arc<Loaded>>,
+    /// The directories in which dynamic configs may name files.
+    allowed_paths: Vec<PathBuf>,
+    /// The inputs of the last attempt to load.
+    attempted: Mutex<(Settings, Files)>,
+    audit_log: AuditLog,
+    clock: SystemClock,
+}
+
+impl NodeSecurity {
+    /// Loads the static settings.
+    pub async fn load(config: &NodeConfig, clock: SystemClock) -> Result<Arc<Self>> {
+        let all = Settings::new(config.layers.static_broker.clone());
+        if !Policy::new(&all)?.super_users.is_empty() && config.broker.authorizer_class_name.is_empty() {
+            tracing::warn!(
+                "super.users is set without authorizer.class.name, so every client may do everything"
+            );
+        }
+        let (settings, files) = (relevant(&config.layers), Files::default());
+        let loaded = Loaded::new(config, &settings, &files, clock.now().wall)?;
+        loaded.problems.iter().for_each(|problem| tracing::error!("{problem}"));
+        loaded.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
+        for validator in loaded.validators() {
+            refresh_keys(validator).await?;
+        }
+        let allowed_paths = files
+            .directories()
+            .into_iter()
+            .chain(all.list(ALLOWED_PATHS).into_iter().map(PathBuf::from))
+            .collect();
+        let (current, attempted) = (RwLock::new(Arc::new(loaded)), Mutex::new((settings, files)));
+        Ok(Arc::new(Self {
+            config: config.clone(),
+            current,
+            allowed_paths,
+            attempted,
+            audit_log: AuditLog::open(&all)?,
+            clock,
+        }))
+    }
+
+    /// The state for new connections.
+    pub fn current(&self) -> Arc<Loaded> {
+        self.current.read().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Keeps files, dynamic configs and signing keys up to date.
+    pub async fn watch(self: Arc<Self>, broker: Arc<Broker>) {
+        if !self.current().is_secured {
+            return;
+        }
+        let (configured, mut keys_at, mut has_failed) = (Arc::new(Notify::new()), Instant::now(), false);
+        let notify = configured.clone();
+        broker.on_configured(Box::new(move |_, _| notify.notify_one()));
+        loop {
+            let _timed_out = tokio::time::timeout(CHECK_INTERVAL, configured.notified()).await;
+            self.reload(&broker.layers()).await;
+            let (current, age) = (self.current(), keys_at.elapsed());
+            if age < KEY_REFRESH_MIN
+                || !(has_failed || current.validators().any(|validator| validator.needs_keys(age)))
+            {
+                continue;
+            }
+            (keys_at, has_failed) = (Instant::now(), false);
+            for validator in current.validators() {
+                has_failed |= refresh_keys(validator)
+                    .await
+                    .inspect_err(|error| tracing::warn!("keeping the previous signing keys: {error}"))
+                    .is_err();
+            }
+        }
+    }
+
+    /// Loads everything again if a setting or a file has changed.
+    pub async fn reload(self: &Arc<Self>, layers: &Layers) {
+        let (this, layers) = (self.clone(), layers.clone());
+        // The task fails only when the runtime shuts down.
+        let _ = tokio::task::spawn_blocking(move || this.reload_blocking(&layers)).await;
+    }
+
+    fn reload_blocking(&self, layers: &Layers) {
+        let (mut attempted, settings) = (lock(&self.attempted), relevant(layers));
+        if attempted.0 == settings && !attempted.1.have_changed() {
+            return;
+        }
+        *attempted = (settings, Files::within(self.allowed_paths.clone()));
+        match self.load_successor(layers, &attempted.1) {
+            Ok(next) => {
+                *self.current.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(next);
+                tracing::info!("reloaded the TLS and SASL settings");
+            }
+            Err(error) => tracing::error!("keeping the previous TLS and SASL settings: {error}"),
+        }
+    }
+
+    fn load_successor(&self, layers: &Layers, files: &Files) -> Result<Loaded> {
+        let settings = relevant(layers);
+        let mut dynamic = settings
+            .properties()
+            .iter()
+            .filter(|(name, value)| layers.static_broker.get(*name) != Some(value));
+        if let Some((name, _)) = dynamic.find(|(name, value)| name.ends_with(".url") || value.contains("${"))
+        {
+            return Err(Error::Config(format!(
+                "{name}: URLs and config providers can be used only in the node's file"
+            )));
+        }
+        let next = Loaded::new(&self.config, &settings, files, self.clock.now().wall)?;
+        next.succeed(&self.current(), &settings).map(|()| next)
+    }
+}
+
+impl SecurityHost for NodeSecurity {
+    fn is_auditing(&self) -> bool {
+        self.audit_log.has_file()
+    }
+
+    fn audit(&self, event: serde_json::Value) {
+        self.audit_log.record(event);
+    }
+
+    fn validate(&self, proposed: &Layers) -> Result<()> {
+        if relevant(proposed) == lock(&self.attempted).0 {
+            return Ok(());
+        }
+        self.load_successor(proposed, &Files::within(self.allowed_paths.clone())).map(drop)
+    }
+}
+
+/// Returns the effective TLS and SASL settings.
+fn relevant(layers: &Layers) -> Settings {
+    let mut settings = Settings::new(layers.effective());
+    settings.retain(|name| {
+        ["ssl.", "sasl.", "reauth", "security.providers"].iter().any(|part| name.contains(part))
+    });
+    settings
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

@@ -1,0 +1,69 @@
+//! Reads the files of security settings and remembers them, so that a change is noticed.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::{Component, Path, PathBuf};
+use std::sync::Mutex;
+
+use net::system::SYSTEM;
+use security::Environment;
+
+use super::lock;
+
+/// More directories in which a dynamic config may name files.
+pub(super) const ALLOWED_PATHS: &str = "ottla.security.allowed.paths";
+
+#[derive(Default)]
+pub(super) struct Files {
+    /// `None`: any file may be read.
+    allowed: Option<Vec<PathBuf>>,
+    /// Contents are compared, because a replaced file may keep its size and time.
+    seen: Mutex<BTreeMap<String, Option<Vec<u8>>>>,
+}
+
+impl Files {
+    pub(super) fn within(directories: Vec<PathBuf>) -> Self {
+        Self { allowed: Some(directories), ..Self::default() }
+    }
+
+    pub(super) fn directories(&self) -> Vec<PathBuf> {
+        lock(&self.seen).keys().filter_map(|path| directory_of(path)).collect()
+    }
+
+    pub(super) fn have_changed(&self) -> bool {
+        lock(&self.seen).iter().any(|(path, contents)| SYSTEM.read(path).ok() != *contents)
+    }
+}
+
+impl Environment for Files {
+    fn read(&self, path: &str) -> io::Result<Vec<u8>> {
+        if self
+            .allowed
+            .as_ref()
+            .is_some_and(|allowed| !directory_of(path).is_some_and(|directory| allowed.contains(&directory)))
+        {
+            return Err(io::Error::other(format!(
+                "it is neither beside a file of the node's own settings nor in {ALLOWED_PATHS}"
+            )));
+        }
+        let contents = SYSTEM.read(path);
+        lock(&self.seen).insert(path.to_owned(), contents.as_ref().ok().cloned());
+        contents
+    }
+
+    fn variable(&self, name: &str) -> Option<String> {
+        SYSTEM.variable(name)
+    }
+
+    fn root_certificates(&self) -> Vec<Vec<u8>> {
+        SYSTEM.root_certificates()
+    }
+}
+
+/// Links are not resolved: the operator owns them, and certificate renewal often changes their targets.
+fn directory_of(path: &str) -> Option<PathBuf> {
+    let path = std::path::absolute(path)
+        .ok()
+        .filter(|path| path.components().next_back() != Some(Component::ParentDir))?;
+    path.parent().map(Path::to_owned)
+}

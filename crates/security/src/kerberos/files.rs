@@ -1,0 +1,143 @@
+//! MIT's file formats: `krb5.conf`, keytabs and ticket caches.
+
+use std::collections::BTreeMap;
+
+use base::time::WallTime;
+
+use super::{Key, Name, Ticket};
+use crate::binary::Cursor;
+use crate::{Environment, Result, misconfigured};
+
+const INCLUDE_DEPTH_MAX: usize = 4;
+
+/// The parts of `krb5.conf` that locate a KDC.
+#[derive(Default)]
+pub(super) struct Realms {
+    pub(super) default: String,
+    pub(super) kdcs: BTreeMap<String, Vec<String>>,
+    domains: BTreeMap<String, String>,
+}
+
+impl Realms {
+    pub(super) fn load(environment: &dyn Environment) -> Result<Self> {
+        let mut realms = Self::default();
+        let file = match environment
+            .java_property("java.security.krb5.conf")
+            .or_else(|| environment.variable("KRB5_CONFIG"))
+        {
+            Some(path) => environment.load("krb5.conf", &path)?,
+            None => environment.read("/etc/krb5.conf").unwrap_or_default(),
+        };
+        realms.parse(&file, environment, 0)?;
+        if let Some((realm, kdc)) = environment
+            .java_property("java.security.krb5.realm")
+            .zip(environment.java_property("java.security.krb5.kdc"))
+        {
+            realms.kdcs.insert(realm.clone(), vec![kdc]);
+            realms.default = realm;
+        }
+        Ok(realms)
+    }
+
+    fn parse(&mut self, file: &[u8], environment: &dyn Environment, depth: usize) -> Result<()> {
+        let (text, mut section, mut realm) = (base::text::decode(file), "", "");
+        for line in text.lines().map(str::trim).filter(|line| !line.starts_with(['#', ';'])) {
+            if line.starts_with('[') {
+                section = line;
+            }
+            if let Some(path) = line.strip_prefix("include ").filter(|_| depth < INCLUDE_DEPTH_MAX) {
+                self.parse(&environment.load("krb5.conf", path.trim())?, environment, depth + 1)?;
+            }
+            let Some((name, value)) = line.split_once('=') else { continue };
+            match (section, name.trim(), value.trim().trim_matches('"')) {
+                ("[libdefaults]", "default_realm", value) => value.clone_into(&mut self.default),
+                ("[realms]", name, "{" | "") => realm = name,
+                ("[realms]", "kdc", address) => self
+                    .kdcs
+                    .entry(realm.to_owned())
+                    .or_default()
+                    .push(address.trim_start_matches("tcp/").to_owned()),
+                ("[domain_realm]", domain, value) => {
+                    drop(self.domains.insert(domain.to_lowercase(), value.to_owned()))
+                }
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn of_host(&self, host: &str) -> Option<&String> {
+        let suffixes = host.match_indices('.').flat_map(|(at, _)| [&host[at..], &host[at + 1..]]);
+        [host].into_iter().chain(suffixes).find_map(|domain| self.domains.get(domain))
+    }
+}
+
+/// Returns the supported keys of a principal, newest first. The result is not empty.
+pub(super) fn load_keys(path: &str, principal: &Name, environment: &dyn Environment) -> Result<Vec<Key>> {
+    let file = environment.load("keyTab", without_scheme(path))?;
+    let entries = parse_keytab(&file).ok_or_else(|| misconfigured(format!("{path} is not a keytab")))?;
+    let keys: Vec<_> = entries
+        .into_iter()
+        .rev()
+        .filter(|(name, key)| name == principal && key.cipher().is_ok())
+        .map(|(_, key)| key)
+        .collect();
+    if keys.is_empty() {
+        return Err(misconfigured(format!(
+            "{path} has no aes256- or aes128-cts-hmac-sha1-96 key for {principal}; see `klist -ke`"
+        )));
+    }
+    Ok(keys)
+}
+
+pub(super) fn load_tickets(path: &str, environment: &dyn Environment) -> Result<Vec<Ticket>> {
+    let tickets = environment.read(without_scheme(path)).ok().and_then(|file| parse_cache(&file));
+    tickets.ok_or_else(|| {
+        misconfigured(format!("cannot read the ticket cache {path}; run kinit with KRB5CCNAME=FILE:path"))
+    })
+}
+
+fn without_scheme(path: &str) -> &str {
+    path.trim_start_matches("FILE:").trim_start_matches("file:")
+}
+
+fn parse_keytab(file: &[u8]) -> Option<Vec<(Name, Key)>> {
+    let (mut file, mut entries) = (Cursor(file.strip_prefix(&[5, 2])?), Vec::new());
+    while let Some(size) = file.u32().map(u32::cast_signed) {
+        let mut entry = Cursor(file.take(size.unsigned_abs() as usize)?);
+        // A negative size marks a deleted entry.
+        if size > 0 {
+            let name = read_name(entry.u16()?.into(), || entry.bytes16())?;
+            let _type_time_and_version = entry.take(9)?;
+            entries.push((name, Key { encryption: entry.u16()?.into(), bytes: entry.bytes16()?.to_vec() }));
+        }
+    }
+    Some(entries)
+}
+
+fn parse_cache(file: &[u8]) -> Option<Vec<Ticket>> {
+    let name = |file: &mut Cursor<'_>| read_name(file.u32().and(file.u32())?, || file.bytes32());
+    let (mut file, mut tickets) = (Cursor(file.strip_prefix(&[5, 4])?), Vec::new());
+    let (_header, _owner) = (file.bytes16()?, name(&mut file)?);
+    while !file.0.is_empty() {
+        let (client, service) = (name(&mut file)?, name(&mut file)?);
+        let key = Key { encryption: file.u16()?.into(), bytes: file.bytes32()?.to_vec() };
+        let (_start, end, _renewal_and_flags) = (file.take(8)?, file.u32()?, file.take(9)?);
+        for _list in ["addresses", "authorization data"] {
+            for _ in 0..file.u32()? {
+                file.u16().and(file.bytes32())?;
+            }
+        }
+        let (encoded, _second_ticket) = (file.bytes32()?.to_vec(), file.bytes32()?);
+        tickets.push(Ticket { client, service, key, expires: WallTime(i64::from(end) * 1000), encoded });
+    }
+    Some(tickets)
+}
+
+fn read_name<'a>(components: u32, mut next: impl FnMut() -> Option<&'a [u8]>) -> Option<Name> {
+    let mut text = || next().map(|bytes| String::from_utf8_lossy(bytes).into_owned());
+    Some(Name {
+        realm: text().filter(|_| components > 0)?,
+        components: (0..components).map(|_| text()).collect::<Option<_>>()?,
+    })
+}

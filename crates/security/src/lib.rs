@@ -1,0 +1,78 @@
+//! Authentication, authorization and quotas as plain values.
+//!
+//! Nothing here opens a socket or reads a clock, and files are read through an [`Environment`]. `net` drives the handshakes and
+//! `broker` enforces the decisions. No error message contains a password, key or token.
+
+pub mod acl;
+mod binary;
+mod der;
+pub mod jaas;
+pub mod kerberos;
+pub mod mapping;
+mod principal;
+pub mod providers;
+pub mod quota;
+pub mod sasl;
+mod settings;
+pub mod tls;
+
+pub use principal::Principal;
+pub use settings::{Environment, Settings};
+
+/// A failure, by what the caller can do about it.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum Error {
+    /// A setting or a file is wrong.
+    #[error("{0}")]
+    Config(String),
+    /// One side rejected the other's credentials. A retry does not help.
+    #[error("{0}")]
+    Authentication(String),
+    /// A server did not respond. A retry may help.
+    #[error("{0}")]
+    Unavailable(String),
+}
+
+/// The result of most functions here.
+pub type Result<T> = std::result::Result<T, Error>;
+
+impl Error {
+    /// Prefixes the message with the setting, file or address that it concerns.
+    #[must_use]
+    pub fn context(mut self, subject: impl std::fmt::Display) -> Self {
+        let (Self::Config(message) | Self::Authentication(message) | Self::Unavailable(message)) = &mut self;
+        *message = format!("{subject}: {message}");
+        self
+    }
+}
+
+fn misconfigured(message: impl Into<String>) -> Error {
+    Error::Config(message.into())
+}
+
+fn rejected(message: impl Into<String>) -> Error {
+    Error::Authentication(message.into())
+}
+
+/// Compares two secrets in a time that reveals neither a common prefix nor equal length.
+pub fn secrets_match(one: &[u8], other: &[u8]) -> bool {
+    let hash = |secret| ring::digest::digest(&ring::digest::SHA256, secret);
+    subtle::ConstantTimeEq::ct_eq(hash(one).as_ref(), hash(other).as_ref()).into()
+}
+
+/// Returns bytes from the operating system's secure random generator.
+///
+/// # Panics
+/// If the operating system has none.
+pub fn random_bytes<const N: usize>() -> [u8; N] {
+    let mut bytes = [0; N];
+    ring::rand::SecureRandom::fill(&ring::rand::SystemRandom::new(), &mut bytes)
+        .expect("the system has a random generator");
+    bytes
+}
+
+/// Returns 128 random bits in hexadecimal, for a nonce or a password.
+pub fn random_text() -> String {
+    format!("{:032x}", u128::from_be_bytes(random_bytes()))
+}

@@ -1,0 +1,169 @@
+//! The client side of a SASL exchange.
+
+use std::sync::Arc;
+
+use base::time::Now;
+
+use super::oauth::TokenSource;
+use super::{JAAS_CONFIG, Mechanism, scram};
+use crate::jaas::Module;
+use crate::kerberos::{Context, Initiator, Ticket};
+use crate::{Environment, Result, Settings, misconfigured, rejected, secrets_match};
+
+/// What a client logs in with.
+#[non_exhaustive]
+pub enum ClientCredentials {
+    /// The whole PLAIN message.
+    Plain(String),
+    /// A SCRAM password or delegation token.
+    Scram(Arc<scram::Password>),
+    /// A source of OAuth tokens.
+    OAuthBearer(TokenSource),
+    /// A keytab or ticket cache.
+    Gssapi(Initiator),
+}
+
+impl ClientCredentials {
+    /// Reads the settings of a client, in Java's or librdkafka's names.
+    pub fn load(settings: &Settings, environment: &dyn Environment) -> Result<Self> {
+        let mechanism = Mechanism::parse(
+            settings.get("sasl.mechanism").or(settings.get("sasl.mechanisms")).unwrap_or("GSSAPI"),
+        )?;
+        let aliases = [
+            ("username", "sasl.username"),
+            ("password", "sasl.password"),
+            ("keyTab", "sasl.kerberos.keytab"),
+            ("principal", "sasl.kerberos.principal"),
+        ];
+        let options = aliases
+            .into_iter()
+            .filter_map(|(option, name)| Some((option.to_owned(), settings.get(name)?.to_owned())));
+        let module = match (Module { class: mechanism.login_module().to_owned(), options: options.collect() })
+        {
+            module if module.options.is_empty() || settings.get(JAAS_CONFIG).is_some() => {
+                mechanism.module(settings, &["KafkaClient"], environment)?
+            }
+            module => Some(module),
+        };
+        let missing = || {
+            misconfigured(format!(
+                "sasl.mechanism={} needs {JAAS_CONFIG} with {}",
+                mechanism.name(),
+                mechanism.login_module()
+            ))
+        };
+        Self::new(mechanism, settings, module.ok_or_else(missing), environment)
+    }
+
+    /// Reads the credentials with which a node logs in to `listener` of other nodes.
+    pub fn of_node(
+        node: &Settings,
+        listener: &str,
+        mechanism: Mechanism,
+        environment: &dyn Environment,
+    ) -> Result<Self> {
+        let (settings, module) = mechanism.on_listener(node, listener, environment)?;
+        Self::new(mechanism, &settings, module, environment)
+    }
+
+    fn new(
+        mechanism: Mechanism,
+        settings: &Settings,
+        module: Result<Module>,
+        environment: &dyn Environment,
+    ) -> Result<Self> {
+        settings.class(
+            "sasl.client.callback.handler.class",
+            &[
+                "SaslClientCallbackHandler",
+                "KerberosClientCallbackHandler",
+                "OAuthBearerSaslClientCallbackHandler",
+            ],
+        )?;
+        settings.class(
+            "sasl.login.callback.handler.class",
+            &["OAuthBearerLoginCallbackHandler", "OAuthBearerUnsecuredLoginCallbackHandler"],
+        )?;
+        Ok(match (mechanism, module) {
+            (Mechanism::OAuthBearer, module) => Self::OAuthBearer(TokenSource::new(settings, module.ok())?),
+            (_, Err(missing)) => return Err(missing),
+            (Mechanism::Plain, Ok(module)) => {
+                Self::Plain(format!("\0{}\0{}", module.required("username")?, module.required("password")?))
+            }
+            (Mechanism::Scram(hash), Ok(module)) => Self::Scram(scram::Password::new(
+                hash,
+                module.required("username")?,
+                module.required("password")?,
+                module.is_true("tokenauth"),
+            )),
+            (Mechanism::Gssapi, Ok(module)) => Self::Gssapi(Initiator::load(settings, &module, environment)?),
+        })
+    }
+
+    /// The mechanism that they are for.
+    pub fn mechanism(&self) -> Mechanism {
+        match self {
+            Self::Plain(_) => Mechanism::Plain,
+            Self::Scram(password) => Mechanism::Scram(password.hash),
+            Self::OAuthBearer(_) => Mechanism::OAuthBearer,
+            Self::Gssapi(_) => Mechanism::Gssapi,
+        }
+    }
+}
+
+/// One login in progress. Each constructor also returns the first message.
+pub struct ClientExchange(State);
+
+enum State {
+    ScramChallenge(Arc<scram::Password>, String),
+    ScramSignature(String),
+    TokenVerdict,
+    BadToken,
+    GssLayer(Context),
+    Confirmation,
+}
+
+impl ClientExchange {
+    /// Starts PLAIN.
+    pub fn plain(message: &str) -> (Self, Vec<u8>) {
+        (Self(State::Confirmation), message.into())
+    }
+
+    /// Starts SCRAM.
+    pub fn scram(password: &Arc<scram::Password>) -> (Self, Vec<u8>) {
+        let first = password.first();
+        (Self(State::ScramChallenge(password.clone(), first.clone())), format!("n,,{first}").into_bytes())
+    }
+
+    /// Starts OAUTHBEARER.
+    pub fn bearer(source: &TokenSource, token: &str) -> (Self, Vec<u8>) {
+        (Self(State::TokenVerdict), source.message(token).into_bytes())
+    }
+
+    /// Starts GSSAPI.
+    pub fn kerberos(ticket: &Ticket, now: Now) -> Result<(Self, Vec<u8>)> {
+        Context::initiate(ticket, now).map(|(context, message)| (Self(State::GssLayer(context)), message))
+    }
+
+    /// Takes the server's response and returns the next message, or `None` when the login is complete.
+    pub fn step(&mut self, response: &[u8]) -> Result<Option<Vec<u8>>> {
+        let (message, next) = match &self.0 {
+            State::ScramChallenge(password, first) => {
+                let (proof, expected) = password.prove(first, &String::from_utf8_lossy(response))?;
+                (proof.into_bytes(), State::ScramSignature(expected))
+            }
+            State::ScramSignature(expected) if !secrets_match(expected.as_bytes(), response) => {
+                return Err(rejected("the server could not prove that it knows the SCRAM credential"));
+            }
+            State::TokenVerdict if !response.is_empty() => (vec![1], State::BadToken),
+            State::BadToken => return Err(rejected("the server rejected the token")),
+            State::GssLayer(context) => (
+                context.check_no_layer(response).and_then(|()| context.offer_no_layer())?,
+                State::Confirmation,
+            ),
+            State::ScramSignature(_) | State::TokenVerdict | State::Confirmation => return Ok(None),
+        };
+        self.0 = next;
+        Ok(Some(message))
+    }
+}

@@ -1,0 +1,164 @@
+//! Key stores and trust stores. The format is detected from the bytes, because `keytool` writes PKCS12 even into `x.jks`.
+
+use p12_keystore::Pkcs12Archive;
+use rustls::crypto::CryptoProvider;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::sign::CertifiedKey;
+
+use super::{certificate, jks, pem};
+use crate::{Environment, Result, Settings, der, misconfigured};
+
+pub(super) const WRONG_PASSWORD: &str = "the store password is wrong or missing, or the file is corrupt";
+pub(super) const WRONG_KEY_PASSWORD: &str = "cannot decrypt the private key; check ssl.key.password";
+const CHAIN_MAX: usize = 10;
+
+/// The contents of a store.
+#[derive(Default)]
+pub struct Store {
+    pub(super) keys: Vec<PrivateKeyDer<'static>>,
+    pub(super) certificates: Vec<CertificateDer<'static>>,
+}
+
+impl Store {
+    /// Parses JKS, PKCS12, PEM or a DER certificate. Without a key password it is read as a trust store.
+    pub fn parse(file: &[u8], password: Option<&str>, key_password: Option<&str>) -> Result<Self> {
+        if file.starts_with(&jks::MAGIC) {
+            return jks::parse(file, password, key_password);
+        }
+        if matches!(file, [der::SEQUENCE, 0x80..=0x84, ..]) {
+            return match certificate::parse(file) {
+                Ok(_) => Ok(Self { keys: Vec::new(), certificates: vec![file.to_vec().into()] }),
+                Err(_) => parse_pkcs12(file, password.unwrap_or_default(), key_password.is_some()),
+            };
+        }
+        let text = base::text::decode(file);
+        if !text.contains(pem::BEGIN) {
+            return Err(misconfigured(
+                "the file is not JKS, PKCS12 or PEM; convert it with `keytool -importkeystore -deststoretype PKCS12`",
+            ));
+        }
+        pem::parse(&text, key_password)
+    }
+
+    /// Loads the key store, if one is configured.
+    pub(super) fn keys(settings: &Settings, environment: &dyn Environment) -> Result<Option<Self>> {
+        let key_password =
+            settings.get("ssl.key.password").or(settings.get("ssl.keystore.password")).or(Some(""));
+        let sources = [
+            "ssl.keystore.location",
+            "ssl.keystore.key",
+            "ssl.keystore.certificate.chain",
+            "ssl.key.location",
+            "ssl.certificate.location",
+        ];
+        Self::load(settings, environment, "keystore", &sources, key_password)
+    }
+
+    /// Loads the trust store, if one is configured.
+    pub(super) fn trusted(settings: &Settings, environment: &dyn Environment) -> Result<Option<Self>> {
+        const JAVA_DEFAULT: &str = "javax.net.ssl.trustStore";
+        let sources = ["ssl.truststore.location", "ssl.truststore.certificates", "ssl.ca.location"];
+        if let Some(store) = Self::load(settings, environment, "truststore", &sources, None)? {
+            return Ok(Some(store));
+        }
+        let (path, password) = (
+            environment.java_property(JAVA_DEFAULT),
+            environment.java_property("javax.net.ssl.trustStorePassword"),
+        );
+        path.map(|path| {
+            Self::parse(&environment.load(JAVA_DEFAULT, &path)?, password.as_deref(), None)
+                .map_err(|error| error.context(path))
+        })
+        .transpose()
+    }
+
+    /// The first of `sources` is a whole store; the others are parts of one.
+    fn load(
+        settings: &Settings,
+        environment: &dyn Environment,
+        store: &str,
+        sources: &[&str],
+        key_password: Option<&str>,
+    ) -> Result<Option<Self>> {
+        if let Some(kind) = settings
+            .get(&format!("ssl.{store}.type"))
+            .filter(|kind| !["JKS", "PKCS12", "PEM"].contains(&kind.to_uppercase().as_str()))
+        {
+            return Err(misconfigured(format!(
+                "ssl.{store}.type={kind} is not supported; use JKS, PKCS12 or PEM"
+            )));
+        }
+        let given: Vec<_> = sources.iter().filter_map(|name| Some((*name, settings.get(name)?))).collect();
+        match given[..] {
+            [] => return Ok(None),
+            [(first, _), (second, _), ..] if first == sources[0] => {
+                return Err(misconfigured(format!("set either {first} or {second}, not both")));
+            }
+            _ => {}
+        }
+        let (mut all, password) = (Self::default(), settings.get(&format!("ssl.{store}.password")));
+        for (name, value) in &given {
+            let part = match name.ends_with(".location") {
+                true => Self::parse(&environment.load(name, value)?, password, key_password)
+                    .map_err(|error| error.context(format_args!("{name}={value}"))),
+                false => pem::parse(value, key_password).map_err(|error| error.context(name)),
+            }?;
+            all.keys.extend(part.keys);
+            all.certificates.extend(part.certificates);
+        }
+        if all.certificates.is_empty() {
+            return Err(misconfigured(format!("{}: the {store} has no certificate", given[0].0)));
+        }
+        Ok(Some(all))
+    }
+
+    /// Returns the first key with its certificate and that certificate's issuers.
+    pub(super) fn certified_key(self, provider: &CryptoProvider) -> Result<CertifiedKey> {
+        let key = self.keys.into_iter().next().ok_or_else(|| {
+            misconfigured(
+                "the key store has no private key; a PEM file must contain both key and certificate",
+            )
+        })?;
+        let key = provider.key_provider.load_private_key(key).map_err(|_| misconfigured("the private key is not supported; use RSA of 2048 to 4096 bits, ECDSA P-256 or P-384, or Ed25519 (`keytool -keyalg RSA`)"))?;
+        let mut rest = self
+            .certificates
+            .iter()
+            .map(|der| Ok((certificate::parse(der)?, der)))
+            .collect::<Result<Vec<_>>>()?;
+        // A store may keep the self-signed or expired predecessor of a certificate.
+        rest.sort_by_key(|(one, _)| {
+            (one.subject() == one.issuer(), std::cmp::Reverse(one.validity().not_after))
+        });
+        let (mut chain, public_key) = (Vec::new(), key.public_key());
+        let mut next = rest.iter().position(|(one, _)| public_key.as_deref() == Some(one.public_key().raw));
+        while let Some((last, der)) = next.filter(|_| chain.len() < CHAIN_MAX).map(|index| rest.remove(index))
+        {
+            chain.push(der.clone());
+            next = rest.iter().position(|(one, _)| {
+                one.subject() == last.issuer() && one.public_key().raw != last.public_key().raw
+            });
+        }
+        if chain.is_empty() {
+            return Err(misconfigured("no certificate in the key store matches its private key"));
+        }
+        Ok(CertifiedKey::new(chain, key))
+    }
+}
+
+fn parse_pkcs12(file: &[u8], password: &str, with_chains: bool) -> Result<Store> {
+    let archive = Pkcs12Archive::from_pkcs12(file, password).map_err(|error| match error {
+        p12_keystore::error::Error::MacError(_) => misconfigured(WRONG_PASSWORD),
+        error => misconfigured(format!(
+            "cannot read the PKCS12 file ({error}); its key must have the store's password"
+        )),
+    })?;
+    // Java trusts the certificate of a key entry, but not its issuers.
+    let certificates = archive
+        .certs
+        .iter()
+        .filter(|bag| with_chains || archive.keys.is_empty() || bag.trusted || bag.local_key_id.is_some());
+    Ok(Store {
+        certificates: certificates.map(|bag| bag.cert.as_der().to_vec().into()).collect(),
+        keys: archive.keys.iter().map(|bag| PrivateKeyDer::Pkcs8(bag.key.as_der().to_vec().into())).collect(),
+    })
+}
