@@ -1,4 +1,8 @@
 //! One file per api: what it promises, and how it keeps it.
+#![expect(
+    clippy::result_large_err,
+    reason = "a handler returns a `ControllerReply` only if it is of another API"
+)]
 
 pub mod add_offsets_to_txn;
 pub mod add_partitions_to_txn;

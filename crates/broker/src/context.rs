@@ -106,7 +106,9 @@ mod tests {
 
     #[test]
     fn addresses_are_written_as_java_does() {
-        let check = |address: &str, expect: &str| assert_eq!(host_of(address.parse().unwrap()), expect);
+        let check = |address: &str, expect: &str| {
+            assert_eq!(format!("/{}", security::acl::java_address(address.parse().unwrap())), expect)
+        };
         check("127.0.0.1", "/127.0.0.1");
         check("::ffff:10.0.0.7", "/10.0.0.7");
         check("::1", "/0:0:0:0:0:0:0:1");

@@ -249,10 +249,10 @@ mod tests {
     fn the_tables_are_sorted_and_known() {
         for is_controller in [false, true] {
             let table = table(is_controller);
-            assert!(table.is_sorted_by_key(|(key, _)| *key));
+            assert!(table.is_sorted_by_key(|(key, ..)| *key));
             let is_served = |api: &Api| if is_controller { api.controller } else { api.broker };
-            let wrong: Vec<_> = table.iter().filter(|(key, _)| !key.api().is_some_and(is_served)).collect();
-            assert!(wrong.is_empty(), "{:?}", wrong.iter().map(|(key, _)| key).collect::<Vec<_>>());
+            let wrong: Vec<_> = table.iter().filter(|(key, ..)| !key.api().is_some_and(is_served)).collect();
+            assert!(wrong.is_empty(), "{:?}", wrong.iter().map(|(key, ..)| key).collect::<Vec<_>>());
         }
     }
 

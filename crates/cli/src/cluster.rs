@@ -253,7 +253,8 @@ mod tests {
     fn command_lines() {
         let check = |line: &str, expect: Option<(&str, u16, What)>| {
             let arguments: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
-            let expect = expect.map(|(dir, port, what)| Wanted { dir: dir.into(), port, what });
+            let expect =
+                expect.map(|(dir, port, what)| Wanted { dir: dir.into(), port, what, is_secure: false });
             assert_eq!(parse(&arguments).ok(), expect, "{line}");
         };
         check("", Some((DIR, 9092, What::Run(None))));

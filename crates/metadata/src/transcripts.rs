@@ -510,6 +510,7 @@ fn describe(reply: &ControllerReply) -> String {
         ControllerReply::AllocateProducerIds(response) => ("AllocateProducerIds", to_json(response, 0)),
         ControllerReply::AlterPartition(response) => ("AlterPartition", to_json(response, 3)),
         ControllerReply::AssignReplicasToDirs(response) => ("AssignReplicasToDirs", to_json(response, 0)),
+        other => panic!("no transcript has such a request: {other:?}"),
     };
     let mut json = json.expect("JSON");
     if let Some(fields) = json.as_object_mut() {

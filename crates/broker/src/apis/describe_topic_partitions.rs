@@ -156,7 +156,7 @@ mod tests {
                 Cursor { topic_name: name.to_owned(), partition_index: index.parse().unwrap() }
             }),
         };
-        let response = page(&image(&[("a", 3), ("b", 2)]), &request, 2000);
+        let response = page(&image(&[("a", 3), ("b", 2)]), &request, 2000, &Rights::UNRESTRICTED);
         let mut said: Vec<String> = Vec::new();
         for topic in &response.topics {
             let indexes: Vec<_> = topic.partitions.iter().map(|one| one.partition_index).collect();
