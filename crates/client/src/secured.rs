@@ -46,13 +46,39 @@ impl Security {
         if name == PROTOCOL && !value.contains("${") {
             protocol(value)?;
         }
-        let is_shared = ["ssl.", "sasl.", "security.providers"].iter().any(|prefix| name.starts_with(prefix))
-            && base::config::BROKER.get(name).is_some();
-        let is_known = is_shared || CLIENT_ONLY.contains(&name) || name.starts_with(providers::SETTING);
+        let is_known = Self::is_setting(name);
         if is_known {
             self.0.set(name, value);
         }
         Ok(is_known)
+    }
+
+    /// Whether [`Self::set`] takes this setting.
+    pub fn is_setting(name: &str) -> bool {
+        let is_shared = ["ssl.", "sasl.", "security.providers"].iter().any(|prefix| name.starts_with(prefix))
+            && base::config::BROKER.get(name).is_some();
+        is_shared || CLIENT_ONLY.contains(&name) || name.starts_with(providers::SETTING)
+    }
+
+    /// Checks a setting that arrived through an API, such as a connector's override.
+    ///
+    /// # Errors
+    /// It chooses a config provider, or a token URL that the operator has not allowed.
+    pub fn check_untrusted(name: &str, value: &str) -> Result<()> {
+        const ALLOWED_URLS: &str = "org.apache.kafka.sasl.oauthbearer.allowed.urls";
+        let is_allowed = || {
+            let allowed = security::Environment::java_property(SYSTEM, ALLOWED_URLS).unwrap_or_default();
+            allowed.split(',').any(|url| url == value.trim())
+        };
+        if name.starts_with(providers::SETTING) {
+            return Err(crate::Error::Invalid(format!("{name} can be set only in the server's own file")));
+        }
+        if name.starts_with("sasl.") && name.ends_with(".url") && !is_allowed() {
+            return Err(crate::Error::Invalid(format!(
+                "{name} must be listed in KAFKA_OPTS=-D{ALLOWED_URLS}=URL"
+            )));
+        }
+        Ok(())
     }
 
     /// The settings, secrets included.

@@ -11,7 +11,6 @@ mod protocol;
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::Cluster;
 use client::membership::{GroupMember, MembershipOptions};
 use tokio::sync::watch;
 
@@ -96,7 +95,7 @@ pub(crate) async fn start_on(
         Some(endpoint) => endpoint,
         None => listen(&worker).await?,
     };
-    let worker_id = endpoint.worker_id.clone();
+    let (worker_id, url) = (endpoint.worker_id.clone(), endpoint.url());
     let cluster_id = cluster_id(&worker).await?;
     let settings = |store: &str, partitions: i64| TopicSettings {
         topic: own.string(&format!("{store}.storage.topic")).to_owned(),
@@ -123,7 +122,7 @@ pub(crate) async fn start_on(
     })
     .await?;
 
-    let cluster = Cluster::connect(admin_options(&worker, &Properties::new())?).await?;
+    let cluster = admin_options(&worker, &Properties::new())?.connect().await?;
     let options = MembershipOptions {
         group_id: own.string("group.id").to_owned(),
         protocol_type: "connect".to_owned(),
@@ -158,6 +157,7 @@ pub(crate) async fn start_on(
         session: options.session_timeout,
         group: Arc::new(GroupMember::new(cluster.clone(), options.clone())),
         peers: peers::Peers::default(),
+        url,
         member: GroupMember::new(cluster, options),
         herder: worker.herder.clone(),
         assignment,

@@ -116,8 +116,12 @@ async fn sink(config: &Config, options: &PreviewOptions) -> Result<Records> {
         converter::make(class, &settings)
     };
     let (key, value) = (converter("key")?, converter("value")?);
-    let reading =
-        ConsumerOptions::new(&options.bootstrap_servers).auto_offset_reset(AutoOffsetReset::Earliest);
+    let mut reading = client::Secured::from(
+        ConsumerOptions::new(&options.bootstrap_servers).auto_offset_reset(AutoOffsetReset::Earliest),
+    );
+    for (name, value) in config.with_prefix("consumer.override.") {
+        reading.security.set(&name, &value)?;
+    }
     let mut consumer = reading.build().await?;
     let mut partitions = Vec::new();
     for topic in topics {

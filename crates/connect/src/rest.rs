@@ -2,6 +2,7 @@
 //!
 //! What changes something is carried out by the leader: another worker passes the request on and gives back the answer.
 
+mod access;
 mod answers;
 mod connectors;
 mod forward;
@@ -20,7 +21,10 @@ use tokio::net::TcpListener;
 
 use crate::herder::Herder;
 
+pub use access::access_settings;
+pub(crate) use access::{is_access_setting, is_signed};
 pub use forward::forward;
+pub(crate) use forward::{address_of, forward_by};
 pub use loggers::Levels;
 
 /// What the routes work with.
@@ -39,8 +43,14 @@ pub struct Service {
 /// # Errors
 /// The socket's own.
 pub async fn serve(listener: TcpListener, service: Service) -> io::Result<()> {
-    let access = Access::from_properties(service.herder.worker().originals());
-    service::http::serve(listener, router(service), access).await
+    let access = load_access(service.herder.worker()).map_err(io::Error::other)?;
+    service::http::serve(listener, router(service), access.open_to_all(is_signed)).await
+}
+
+pub(crate) fn load_access(worker: &crate::worker::WorkerConfig) -> crate::Result<Access> {
+    let client = crate::worker::admin_options(worker, &crate::Properties::new())?;
+    Access::load(&access_settings(worker.originals())?, None, &client)
+        .map_err(|error| crate::Error::config(error.to_string()))
 }
 
 /// All routes.
@@ -84,6 +94,7 @@ pub fn router(service: Service) -> Router {
         .merge(writes)
         .fallback(answers::no_such_route)
         .method_not_allowed_fallback(answers::no_such_method)
+        .layer(middleware::from_fn(access::authorize))
         .with_state(service);
     // The outer router lets the path be rewritten before it is matched.
     Router::new().fallback_service(routes).layer(middleware::map_request(trim_slash))

@@ -7,7 +7,6 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use client::Admin;
 use service::http::Access;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
@@ -19,12 +18,9 @@ use crate::files::ConnectorFile;
 use crate::herder::{Assignment, Herder, Parts, Refusal, Running, Share};
 use crate::plugin::Plugin;
 use crate::providers::Providers;
-use crate::rest::{self, Levels, Service, forward};
+use crate::rest::{self, Levels, Service, forward_by};
 use crate::store::{Configs, FileLog, Log, MemoryLog, Offsets, Statuses, Target};
 use crate::worker::{WorkerConfig, admin_options};
-
-/// How the addresses begin that a worker can serve.
-const HTTP: &str = "http://";
 
 /// A worker that runs.
 pub struct Worker {
@@ -123,9 +119,13 @@ pub(crate) fn run(
     let address = listener.local_addr().expect("it listens");
     let keys = parts.configs.watch();
     let key = move || keys.borrow().session_key.as_ref().map(|key| key.key.clone());
-    let (herder, running) = Herder::start(parts, forward(key));
+    let (herder, running) = Herder::start(parts, forward_by(access.clone(), key));
     let service = Service { herder: herder.clone(), cluster_id, levels };
-    let rest = tokio::spawn(service::http::serve(listener, rest::router(service), access));
+    let rest = tokio::spawn(service::http::serve(
+        listener,
+        rest::router(service),
+        access.open_to_all(rest::is_signed),
+    ));
     Worker { herder, address, running, rest, membership: None }
 }
 
@@ -158,6 +158,10 @@ pub(crate) struct Endpoint {
 }
 
 impl Endpoint {
+    pub(crate) fn url(&self) -> String {
+        format!("{}://{}/", self.access.scheme(), self.worker_id)
+    }
+
     pub(crate) async fn bound(config: &WorkerConfig, listener: TcpListener, access: Access) -> Result<Self> {
         let (values, bound) =
             (config.values(), listener.local_addr().map_err(|error| Error::fatal(error.to_string()))?);
@@ -165,7 +169,7 @@ impl Endpoint {
             Some(
                 service::http::Url::parse(url)
                     .ok()
-                    .filter(|url| url.scheme() == "http")?
+                    .filter(|url| url.scheme() == access.scheme())?
                     .domain()?
                     .to_owned(),
             )
@@ -187,26 +191,26 @@ impl Endpoint {
     }
 }
 
-/// Binds the first HTTP address of `listeners`.
+/// Binds `listeners`. Other workers use the first one with the protocol `rest.advertised.listener`, by default HTTP.
 pub(crate) async fn listen(config: &WorkerConfig) -> Result<Endpoint> {
     let values = config.values();
-    let listeners = values.list("listeners");
-    let is_http = |url: &&String| url.get(..HTTP.len()).is_some_and(|it| it.eq_ignore_ascii_case(HTTP));
-    let url = listeners.iter().find(is_http).ok_or_else(|| {
-        Error::config(format!(
-            "listeners={} has no http:// address, the only kind that is supported",
-            listeners.join(",")
-        ))
-    })?;
-    let address = if url[HTTP.len()..].contains(':') {
-        url.clone()
-    } else {
-        format!("{}:8083", url.trim_end_matches('/'))
+    let advertised =
+        format!("{}://", values.optional("rest.advertised.listener").unwrap_or("http").to_lowercase());
+    let with_port = |url: &String| {
+        if rest::address_of(url).contains(':') {
+            url.clone()
+        } else {
+            format!("{}:8083", url.trim_end_matches('/'))
+        }
     };
-    let listener = service::http::bind(&address)
-        .and_then(TcpListener::from_std)
-        .map_err(|error| Error::config(format!("the REST API cannot listen at {url}: {error}")))?;
-    Endpoint::bound(config, listener, Access::from_properties(config.originals())).await
+    let mut urls: Vec<_> = values.list("listeners").iter().map(with_port).collect();
+    urls.sort_by_key(|url| !url.to_lowercase().starts_with(&advertised));
+    let (urls, mut access) = (urls.join(","), rest::load_access(config)?);
+    let failed = |error: &dyn std::fmt::Display| {
+        Error::config(format!("the REST API cannot listen at {urls}: {error}"))
+    };
+    let listener = access.listen(&urls).map_err(|error| failed(&error))?;
+    Endpoint::bound(config, TcpListener::from_std(listener).map_err(|error| failed(&error))?, access).await
 }
 
 /// The address that this machine has on its way to the cluster. Nothing is sent.
@@ -223,7 +227,7 @@ async fn way_to_cluster(config: &WorkerConfig) -> String {
 pub(crate) async fn cluster_id(config: &WorkerConfig) -> Result<String> {
     let servers = config.values().list("bootstrap.servers").join(",");
     let described = async {
-        let admin = Admin::connect(admin_options(config, &Properties::new())?).await?;
+        let admin = admin_options(config, &Properties::new())?.admin().await?;
         Ok::<_, Error>(admin.describe_cluster().await?.cluster_id)
     };
     described.await.map_err(|error| error.within(format!("the cluster at {servers} does not answer")))

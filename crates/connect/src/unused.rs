@@ -77,14 +77,8 @@ const CONNECTOR_GUARDS: &[(&str, &[&str])] = &[
 ];
 
 /// Worker keys that restrict access to the REST API.
-const WORKER_GUARDS: &[(&str, &[&str])] = &[
-    ("rest.extension.classes", &[]),
-    ("rest.servlet.initializor.classes", &[]),
-    ("authentication.method", &["none"]),
-    ("admin.listeners", &[]),
-    ("*ssl.client.auth", &["none", "false"]),
-    ("rest.host.name", &["0.0.0.0"]),
-];
+const WORKER_GUARDS: &[(&str, &[&str])] =
+    &[("rest.servlet.initializor.classes", &[]), ("admin.listeners", &[]), ("rest.host.name", &["0.0.0.0"])];
 
 /// Whether `name` is `pattern`, in which `*` stands for any text.
 pub(crate) fn matches(pattern: &str, name: &str) -> bool {
@@ -110,6 +104,9 @@ fn refusal(guards: &[(&str, &[&str])], name: &str, value: &str) -> Option<String
 pub(crate) fn is_client_key(prefixes: &[&str], name: &str, value: &str) -> bool {
     prefixes.iter().any(|prefix| {
         let Some(key) = name.strip_prefix(prefix) else { return false };
+        if client::Security::is_setting(key) {
+            return true;
+        }
         let producer = || ProducerOptions::new("").set(key, value) != Ok(false);
         let consumer = || ConsumerOptions::new("").set(key, value) != Ok(false);
         match prefix.split('.').next() {
@@ -145,6 +142,7 @@ pub(crate) fn check_worker(validation: &Validation) -> Result<()> {
             return Err(Error::config(message));
         }
         if !READ_ELSEWHERE.iter().any(|pattern| matches(pattern, &name))
+            && !crate::rest::is_access_setting(&name)
             && !is_client_key(&["producer.", "consumer.", "admin.", ""], &name, value)
         {
             tracing::warn!("the worker setting {name} is unknown or has no effect");

@@ -44,14 +44,16 @@ fn apply(
 ) -> Result<()> {
     for prefix in prefixes {
         for (name, value) in config.with_prefix(prefix) {
-            set(&name, &value).map_err(|error| Error::config(format!("{prefix}{name}: {error}")))?;
+            client::Security::check_untrusted(&name, &value)
+                .and_then(|()| set(&name, &value))
+                .map_err(|error| Error::config(format!("{prefix}{name}: {error}")))?;
         }
     }
     Ok(())
 }
 
 async fn admin(config: &Config, cluster: &str) -> Result<client::Admin> {
-    let mut options = client::ClientOptions::new("");
+    let mut options = client::Secured::from(client::ClientOptions::new(""));
     apply(config, &[cluster], |name, value| options.set(name, value))?;
-    Ok(client::Admin::connect(options).await?)
+    Ok(options.admin().await?)
 }

@@ -76,17 +76,22 @@ impl RegistryClient {
         Self::from_properties(&[("url".to_owned(), urls.to_owned())].into())
     }
 
-    /// Reads [`Self::SETTINGS`], each with or without the prefix `schema.registry.`.
+    /// Reads [`Self::SETTINGS`], each with or without the prefix `schema.registry.`, and `schema.registry.ssl.*`.
     ///
     /// # Errors
     /// An invalid URL, or an unsupported way to authenticate.
     pub fn from_properties(properties: &BTreeMap<String, String>) -> Result<Self> {
-        if let Some((name, _)) = properties
+        let tls: BTreeMap<_, _> = properties
             .iter()
-            .find(|(name, value)| name.starts_with("schema.registry.ssl.") && !value.is_empty())
-        {
-            return Err(format!("{name} is not supported: name the registry's CA in SSL_CERT_FILE").into());
-        }
+            .filter_map(|(name, value)| {
+                Some((name.strip_prefix("schema.registry.")?.to_owned(), value.clone()))
+            })
+            .filter(|(name, _)| name.starts_with("ssl."))
+            .collect();
+        let client = (!tls.is_empty())
+            .then(|| service::http::client_for(&service::http::Settings::new(tls)))
+            .transpose();
+        let client = client.map_err(|error| format!("schema.registry.{error}"))?;
         let get = |name: &str| {
             properties
                 .get(&format!("schema.registry.{name}"))
@@ -94,7 +99,7 @@ impl RegistryClient {
                 .map_or("", |value| value.trim())
         };
         Ok(Self {
-            transport: Transport::new(&get)?,
+            transport: Transport::new(&get, client)?,
             by_id: Arc::default(),
             normalize: get("normalize.schemas").eq_ignore_ascii_case("true"),
         })

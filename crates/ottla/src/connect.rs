@@ -92,9 +92,10 @@ fn with_node(arguments: &[String]) -> Result<(), String> {
         return Err(message);
     }
     println!(
-        "Ottla {}, Apache Kafka on {} with Kafka Connect on {url}; data in {}",
+        "Ottla {}, Apache Kafka on {} with Kafka Connect on {}; data in {}",
         env!("CARGO_PKG_VERSION"),
         node.address(),
+        services.context.public_url("connect").expect("it was added"),
         node.data()
     );
     services.print_addresses();

@@ -34,7 +34,7 @@ use std::process::ExitCode;
 use base::config::{NodeConfig, Properties, properties, unbuilt_security};
 
 use crate::arguments::ServerArguments;
-use crate::services::{Context, Plan, Services};
+use crate::services::{Plan, Services, take_prefixed};
 pub use start::Node;
 
 /// How a node is to run.
@@ -43,8 +43,8 @@ pub struct Settings {
     pub config: NodeConfig,
     /// Nobody gave it a role: it is the whole cluster.
     pub by_itself: bool,
-    /// Where `/metrics` and `/healthz` are; `None` for the default address, which may be taken.
-    pub http: Option<String>,
+    /// The `ottla.http.*` settings of `/metrics` and `/healthz`, without that prefix.
+    pub http: Properties,
     /// The services that run beside it.
     pub services: Plan,
 }
@@ -76,9 +76,9 @@ pub fn run(arguments: &ServerArguments) -> ExitCode {
 /// # Errors
 /// Why one of them cannot start.
 pub fn start_with_services(mut settings: Settings) -> Result<(Node, Services), String> {
-    let (plan, by_itself) = (std::mem::take(&mut settings.services), settings.by_itself);
+    let plan = std::mem::take(&mut settings.services);
     let node = Node::start(settings)?;
-    match Services::start(plan, Context::new(node.address(), node.data(), by_itself)) {
+    match Services::start(plan, node.context()) {
         Ok(services) => Ok((node, services)),
         Err(message) => {
             node.stop();
@@ -119,7 +119,7 @@ impl Settings {
     /// # Errors
     /// One sentence that names the setting, the value and what is wrong.
     pub fn parse(mut given: Properties, set: &BTreeSet<String>, by_itself: bool) -> Result<Self, String> {
-        let http = given.remove("ottla.http.address");
+        let http = take_prefixed(&mut given, "ottla.http.");
         let mut config = NodeConfig::parse(given).map_err(|error| error.to_string())?;
         if config.needs_host_name()
             && let Some(name) = listeners::host_name()

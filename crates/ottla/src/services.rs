@@ -9,10 +9,11 @@ mod sql;
 
 use std::net::{SocketAddr, TcpListener};
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use base::config::Properties;
-use client::{Admin, ClientOptions};
-use service::http::{self, Access};
+use client::{ClientOptions, Secured};
+use service::http::{Access, Settings, Users};
 use service::supervisor::{Service, Supervisor};
 
 /// A service that can be named in `ottla.services`.
@@ -20,6 +21,10 @@ pub struct Kind {
     name: &'static str,
     title: &'static str,
     port: u16,
+    /// The prefix of the settings of its Kafka clients.
+    client_prefix: &'static str,
+    /// Returns the settings of its listeners.
+    access: fn(&Properties) -> Result<Settings, String>,
     build: Build,
 }
 
@@ -59,10 +64,7 @@ impl Plan {
         let mut plan = Self::default();
         for kind in KINDS {
             let prefix = format!("ottla.{}.", kind.name);
-            let own: Properties = properties
-                .extract_if(.., |name, _| name.starts_with(&prefix))
-                .map(|(name, value)| (name[prefix.len()..].to_owned(), value))
-                .collect();
+            let own = take_prefixed(properties, &prefix);
             if named.contains(&kind.name) || named.contains(&"all") {
                 plan.services.push((kind, own));
             } else if !own.is_empty() {
@@ -81,16 +83,46 @@ impl Plan {
     }
 }
 
+/// Removes the properties that have this prefix, and returns them without it.
+pub fn take_prefixed(properties: &mut Properties, prefix: &str) -> Properties {
+    let taken = properties.extract_if(.., |name, _| name.starts_with(prefix));
+    taken.map(|(name, value)| (name[prefix.len()..].to_owned(), value)).collect()
+}
+
+/// The listener settings of services that use Confluent's names.
+fn confluent_access(properties: &Properties) -> Result<Settings, String> {
+    let mut settings = Settings::new(properties.clone());
+    settings.retain(Access::is_setting);
+    Ok(settings)
+}
+
+/// A service's addresses.
+#[derive(Clone)]
+struct Bound {
+    kind: &'static Kind,
+    scheme: &'static str,
+    address: SocketAddr,
+    /// The URL for other services, with their password, if `address` needs TLS or a login.
+    private: Option<String>,
+}
+
 /// What services know about their surroundings.
+#[derive(Clone)]
 pub struct Context {
     /// The Kafka client settings that every service starts from.
-    client: Properties,
+    pub client: Properties,
+    /// The users of a secured cluster. Their logins and ACLs apply to every service.
+    pub users: Option<Arc<dyn Users>>,
+    /// The default `ssl.*` settings of HTTPS listeners.
+    pub https: Properties,
     /// Connect's files are in this directory, and SQL's state beside it.
     data: PathBuf,
     /// Whether this process runs the only services of its cluster.
     is_only: bool,
     transient_connectors: bool,
-    bound: Vec<(&'static Kind, SocketAddr)>,
+    /// Whether anything in this process sends requests to the services.
+    has_companions: bool,
+    bound: Vec<Bound>,
 }
 
 impl Context {
@@ -99,46 +131,77 @@ impl Context {
         Self {
             client: [("bootstrap.servers".to_owned(), bootstrap_servers.to_owned())].into(),
             data: data.split(',').next().unwrap_or(data).trim_end_matches('/').into(),
+            users: None,
+            https: Properties::new(),
             is_only,
             transient_connectors: false,
+            has_companions: true,
             bound: Vec::new(),
         }
     }
 
-    /// The URL at which this machine reaches a service.
+    /// The URL at which this process reaches a service. It may contain a password.
     pub fn url(&self, name: &str) -> Option<String> {
-        let (_, address) = self.bound.iter().find(|(kind, _)| kind.name == name)?;
+        self.bound
+            .iter()
+            .find(|bound| bound.kind.name == name)?
+            .private
+            .clone()
+            .or_else(|| self.public_url(name))
+    }
+
+    /// The URL at which users of this machine reach a service.
+    pub fn public_url(&self, name: &str) -> Option<String> {
+        let Bound { scheme, address, .. } = self.bound.iter().find(|bound| bound.kind.name == name)?;
         Some(if address.ip().is_unspecified() {
-            format!("http://127.0.0.1:{}", address.port())
+            format!("{scheme}://127.0.0.1:{}", address.port())
         } else {
-            format!("http://{address}")
+            format!("{scheme}://{address}")
         })
     }
 
-    /// Binds a service's port and builds it. A default port that is taken is replaced by a free one.
+    /// Returns the rules of a listener. The node's certificate applies unless the settings name another.
+    pub fn access(&self, mut settings: Settings, client: &Secured) -> security::Result<Access> {
+        if !settings.properties().keys().any(|name| name.starts_with("ssl.keystore.")) {
+            settings =
+                Settings::new(self.https.clone().into_iter().chain(settings.properties().clone()).collect());
+        }
+        Access::load(&settings, self.users.clone(), client)
+    }
+
+    /// Binds a service's ports and builds it. A default port that is taken is replaced by a free one.
     fn prepare(
         &mut self,
         kind: &'static Kind,
         mut properties: Properties,
     ) -> Result<(TcpListener, Box<dyn Service>), String> {
+        let failed = |error: &dyn std::fmt::Display| format!("{}: {error}", kind.title);
         let configured = properties.remove("listeners");
-        let access = Access::from_properties(&properties).local_names_only(configured.is_none());
-        properties.retain(|name, _| !name.starts_with(Access::PREFIX));
-        let url = configured.clone().unwrap_or_else(|| format!("127.0.0.1:{}", kind.port));
-        let listener = match http::bind(&url) {
-            Err(error) if configured.is_none() => {
-                tracing::warn!("{} uses another port, because {url} cannot be bound: {error}", kind.title);
-                http::bind("127.0.0.1:0")
-            }
-            bound => bound,
+        let client =
+            take_client(self, &mut properties.clone(), kind.client_prefix).map_err(|error| failed(&error))?;
+        let access = self.access((kind.access)(&properties).map_err(|error| failed(&error))?, &client);
+        let mut access = access.map_err(|error| failed(&error))?.local_names_only(configured.is_none());
+        let is_for_clients = |name: &str| {
+            kind.client_prefix.is_empty() && name.starts_with("ssl.") && !name.starts_with("ssl.client.auth")
         };
-        let failed = |error| format!("{}: cannot bind {url}: {error}", kind.title);
-        let listener = listener.map_err(failed)?;
-        self.bound.push((kind, listener.local_addr().map_err(failed)?));
-        Ok((
-            listener,
-            (kind.build)(self, properties, access).map_err(|error| format!("{}: {error}", kind.title))?,
-        ))
+        properties.retain(|name, _| !Access::is_setting(name) || is_for_clients(name));
+        let listener =
+            match access.listen(configured.as_deref().unwrap_or(&format!("127.0.0.1:{}", kind.port))) {
+                Err(error @ security::Error::Unavailable(_)) if configured.is_none() => {
+                    tracing::warn!("{} uses another port: {error}", kind.title);
+                    access.listen("127.0.0.1:0")
+                }
+                bound => bound,
+            };
+        let listener = listener.map_err(|error| failed(&error))?;
+        let private = if self.has_companions {
+            access.listen_privately().map_err(|error| failed(&error))?
+        } else {
+            None
+        };
+        let address = listener.local_addr().map_err(|error| failed(&error))?;
+        self.bound.push(Bound { kind, scheme: access.scheme(), address, private });
+        Ok((listener, (kind.build)(self, properties, access).map_err(|error| failed(&error))?))
     }
 }
 
@@ -172,8 +235,8 @@ impl Services {
     /// Prints a line with the address of each.
     pub fn print_addresses(&self) {
         use std::io::Write;
-        for (kind, address) in &self.context.bound {
-            let _ = writeln!(std::io::stdout(), "{:<16} http://{address}", kind.title);
+        for Bound { kind, scheme, address, .. } in &self.context.bound {
+            let _ = writeln!(std::io::stdout(), "{:<16} {scheme}://{address}", kind.title);
         }
     }
 }
@@ -191,18 +254,24 @@ impl Drop for Services {
 pub fn beside_cluster(servers: &str, directory: &std::path::Path) -> Result<Box<dyn std::any::Any>, String> {
     crate::node::logging::start();
     crate::node::logging::follow(&[("root", "WARN"), ("client", "ERROR")].into());
-    let services = Services::start(
-        Plan::take(&mut Properties::new(), true)?,
-        Context::new(servers, &directory.join("services").to_string_lossy(), true),
-    )?;
+    let mut context = Context::new(servers, &directory.join("services").to_string_lossy(), true);
+    if let Some(file) = cli::cluster::admin_file(directory) {
+        context.client = crate::node::read(file.as_ref())?.into_iter().chain(context.client).collect();
+        let users = service::http::KafkaUsers::new(
+            &take_client(&context, &mut Properties::new(), "")?,
+            &Settings::default(),
+        );
+        context.users = Some(Arc::new(users.map_err(|error| error.to_string())?));
+    }
+    let services = Services::start(Plan::take(&mut Properties::new(), true)?, context)?;
     services.print_addresses();
     Ok(Box::new(services))
 }
 
 /// Retries until the cluster responds.
-async fn topic_exists(client: &ClientOptions, topic: &str) -> bool {
+async fn topic_exists(client: &Secured, topic: &str) -> bool {
     loop {
-        match async { Admin::connect(client.clone()).await?.list_topics(true).await }.await {
+        match async { client.clone().admin().await?.list_topics(true).await }.await {
             Ok(topics) => return topics.iter().any(|name| **name == *topic),
             Err(error) => {
                 tracing::warn!(%error, "a service cannot reach the cluster");
@@ -213,12 +282,8 @@ async fn topic_exists(client: &ClientOptions, topic: &str) -> bool {
 }
 
 /// Builds a service's Kafka client options: the context's settings, then those of `properties` with this prefix, which are removed.
-fn take_client(
-    context: &Context,
-    properties: &mut Properties,
-    prefix: &str,
-) -> Result<ClientOptions, String> {
-    let mut client = ClientOptions::new("");
+fn take_client(context: &Context, properties: &mut Properties, prefix: &str) -> Result<Secured, String> {
+    let mut client = Secured::from(ClientOptions::new(""));
     for (name, value) in &context.client {
         client.set(name, value).map_err(|error| format!("{name}: {error}"))?;
     }

@@ -3,7 +3,7 @@
 use std::sync::{Arc, PoisonError};
 
 use bytes::Bytes;
-use client::ClientOptions;
+use client::{ClientOptions, Secured};
 
 use crate::error::{Error, Result};
 use crate::record::{Change, Key};
@@ -40,7 +40,7 @@ impl SchemaRegistry {
     ///
     /// # Errors
     /// When the cluster does not answer.
-    pub async fn open(options: Options) -> Result<Self> {
+    pub async fn open(options: impl Into<Secured<Options>>) -> Result<Self> {
         let state = Shared::<Registry>::default();
         let told = state.clone();
         let replay = move |offset: i64, key: &Bytes, value: Option<&Bytes>| {
@@ -53,8 +53,13 @@ impl SchemaRegistry {
             }
         };
         let mark = (r#"{"keytype":"NOOP","magic":0}"#.into(), "{}".into());
-        let Options { client, topic, replication_factor } = options;
-        let options = JournalOptions { client, topic, replication_factor, compacted: true, mark };
+        let options = options.into().map(|Options { client, topic, replication_factor }| JournalOptions {
+            client,
+            topic,
+            replication_factor,
+            compacted: true,
+            mark,
+        });
         let journal = Journal::open(options, Box::new(replay)).await?;
         Ok(Self { state, journal: Arc::new(journal) })
     }

@@ -2,12 +2,14 @@
 
 mod answers;
 mod lookups;
+mod permissions;
 mod request;
 mod settings;
 mod subjects;
 
 use axum::Router;
 use axum::routing::{get, post};
+use service::http::{Caller, Denied, Operation};
 
 use crate::log::SchemaRegistry;
 
@@ -48,7 +50,11 @@ pub fn router(registry: SchemaRegistry) -> Router {
     Router::new().fallback_service(routes).layer(axum::middleware::map_request(request::rewrite))
 }
 
-async fn metrics(registry: axum::extract::State<SchemaRegistry>) -> service::metrics::Page {
+async fn metrics(
+    registry: axum::extract::State<SchemaRegistry>,
+    caller: Caller,
+) -> Result<service::metrics::Page, Denied> {
+    caller.cluster(Operation::Describe)?;
     let mut page = service::metrics::Page::default();
     page.gauge(
         "schema_registry_last_schema_id",
@@ -56,5 +62,5 @@ async fn metrics(registry: axum::extract::State<SchemaRegistry>) -> service::met
         &[],
         registry.read(crate::Registry::last_id).into(),
     );
-    page
+    Ok(page)
 }

@@ -9,6 +9,7 @@ mod der;
 pub mod jaas;
 pub mod kerberos;
 pub mod mapping;
+pub mod password_file;
 mod principal;
 pub mod providers;
 pub mod quota;

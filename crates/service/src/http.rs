@@ -1,11 +1,29 @@
 //! The HTTP server and the HTTP client of all services.
 
 mod access;
+mod caller;
+mod kafka_users;
+mod listener;
+mod login;
+mod origins;
 mod server;
 
 pub use access::Access;
+pub use caller::{Caller, Denied, Permissions};
+pub use kafka_users::KafkaUsers;
+pub use login::{Credentials, Pending, Users};
 pub use net::http::{client, client_with, describe, encode_segment, read_body, system_roots};
 pub use reqwest::{Client, Method, Response, StatusCode, Url, header};
+pub use security::Settings;
+pub use security::acl::{Operation, ResourceType};
 pub use server::{bind, serve};
 
 pub(crate) use server::error;
+
+/// Returns a client with the stores of Kafka's `ssl.*` settings.
+///
+/// # Errors
+/// A store that cannot be read.
+pub fn client_for(settings: &Settings) -> security::Result<Client> {
+    security::tls::client_config(settings, net::system::SYSTEM).map(client_with)
+}

@@ -27,6 +27,9 @@ pub type Step<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
 
 /// A service with a REST API.
 pub trait Service: Send {
+    /// The rules of its listeners, which also apply while it restarts.
+    fn access(&self) -> &http::Access;
+
     /// Whether it must start without waiting for a client.
     fn has_work(&self) -> Step<'_, bool>;
 
@@ -101,7 +104,7 @@ impl Supervised {
             let mut close = None;
             let mut stopped = self.stopped.clone();
             let run = async {
-                if is_first {
+                if is_first && !self.service.access().has_more_listeners() {
                     self.wait_for_use().await?;
                 }
                 close = Some(self.service.start(self.listener()?).await.map_err(io::Error::other)?);
@@ -141,7 +144,7 @@ impl Supervised {
             std::future::ready(http::error(http::StatusCode::SERVICE_UNAVAILABLE, &reason))
         });
         tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
-            tokio::spawn(http::serve(self.listener()?, router, http::Access::default()));
+            tokio::spawn(http::serve(self.listener()?, router, self.service.access().clone()));
             let _ = timeout(duration, self.stopped.clone().wait_for(|stop| *stop)).await;
             Ok(())
         })

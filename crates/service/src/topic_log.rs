@@ -6,7 +6,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::{Consumer, ConsumerOptions, Error, IsolationLevel, TopicPartition};
+use client::{Consumer, ConsumerOptions, Error, IsolationLevel, Secured, TopicPartition};
 use tokio::sync::{Notify, watch};
 use tokio::task::AbortHandle;
 
@@ -31,7 +31,11 @@ impl Reader {
     ///
     /// # Errors
     /// If the cluster or the topic is unavailable.
-    pub async fn start(mut options: ConsumerOptions, topic: &str, replay: Replay) -> Result<Self, Error> {
+    pub async fn start(
+        mut options: Secured<ConsumerOptions>,
+        topic: &str,
+        replay: Replay,
+    ) -> Result<Self, Error> {
         options.group.group_id = None;
         options.isolation_level = IsolationLevel::ReadCommitted;
         let mut consumer = options.build().await?;

@@ -13,7 +13,11 @@ pub(crate) struct Address(String, Client);
 
 impl fmt::Display for Address {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
+        // The URL may have a user and a password.
+        match (self.0.split_once("://"), self.0.rsplit_once('@')) {
+            (Some((scheme, _)), Some((_, host))) => write!(f, "{scheme}://{host}"),
+            _ => f.write_str(&self.0),
+        }
     }
 }
 
@@ -24,7 +28,11 @@ impl Address {
         if !["http", "https"].contains(&scheme) || host.is_empty() || host.contains('/') {
             return Err(format!("'{url}' is no address of a server: http://127.0.0.1:8088 is one"));
         }
-        let port = if host.contains(':') || scheme == "https" { "" } else { ":8088" };
+        let port = if host.rsplit('@').next().is_some_and(|host| host.contains(':')) || scheme == "https" {
+            ""
+        } else {
+            ":8088"
+        };
         Ok(Self(format!("{scheme}://{host}{port}"), service::http::client()))
     }
 
@@ -32,7 +40,7 @@ impl Address {
         let unreachable = |error: &dyn fmt::Display| format!("{self} does not answer: {error}");
         let request = self
             .1
-            .request(method, format!("{self}{path}"))
+            .request(method, format!("{}{path}", self.0))
             .header("content-type", "application/json")
             .body(body);
         tokio::time::timeout(TIMEOUT, request.send())

@@ -11,6 +11,7 @@
 mod clients;
 mod entities;
 mod facts;
+mod permissions;
 mod push;
 mod replicas;
 mod rest;
@@ -25,7 +26,7 @@ mod topics;
 use std::path::PathBuf;
 use std::sync::{Arc, PoisonError};
 
-use client::{Admin, ClientOptions, Producer, ProducerOptions};
+use client::{Admin, ClientOptions, Producer, Secured, Security};
 use registry::{SchemaRegistry, Shared};
 
 use crate::error::{Error, Result};
@@ -45,7 +46,8 @@ pub struct Options {
     pub service_id: String,
     /// Where running queries keep their state.
     pub state_dir: PathBuf,
-    /// Properties by ksqlDB's names, such as `ksql.streams.auto.offset.reset`. Each request can say others.
+    /// Properties by ksqlDB's names, such as `ksql.streams.auto.offset.reset`, which a request can override; and the
+    /// `security.protocol`, `ssl.*` and `sasl.*` settings for the cluster, which it cannot.
     pub properties: Vec<(String, String)>,
 }
 
@@ -62,6 +64,7 @@ impl Options {
     pub fn check(&self) -> Result<Vec<String>> {
         let mut options = self.clone();
         options.take_registry_client()?;
+        options.take_security()?;
         options
             .properties
             .iter()
@@ -69,15 +72,31 @@ impl Options {
             .collect()
     }
 
+    /// Removes the TLS and SASL settings of Kafka clients, so that they are not shown.
+    fn take_security(&mut self) -> Result<Security> {
+        let mut security = Security::default();
+        for (name, value) in self
+            .properties
+            .extract_if(.., |(name, _)| Security::is_setting(crate::settings::check::bare(name)))
+        {
+            security
+                .set(crate::settings::check::bare(&name), &value)
+                .map_err(|error| Error::statement(error.to_string()))?;
+        }
+        Ok(security)
+    }
+
     /// Removes the registry's settings, so that its credentials are neither shown nor stored with statements.
     fn take_registry_client(&mut self) -> Result<Option<formats::RegistryClient>> {
         const PREFIX: &str = "ksql.schema.registry.";
         let taken = self.properties.extract_if(.., |(name, _)| {
-            name.strip_prefix(PREFIX).is_some_and(|name| formats::RegistryClient::SETTINGS.contains(&name))
+            name.strip_prefix(PREFIX).is_some_and(|name| {
+                formats::RegistryClient::SETTINGS.contains(&name) || name.starts_with("ssl.")
+            })
         });
         let settings: std::collections::BTreeMap<_, _> = taken
-            .filter(|(_, value)| !value.is_empty())
-            .map(|(name, value)| (name[PREFIX.len()..].to_owned(), value))
+            .filter(|(name, value)| !value.is_empty() || name.ends_with(".algorithm"))
+            .map(|(name, value)| (name["ksql.".len()..].to_owned(), value))
             .collect();
         (!settings.is_empty())
             .then(|| formats::RegistryClient::from_properties(&settings))
@@ -97,7 +116,8 @@ impl Options {
 }
 
 struct Inner {
-    options: Options,
+    options: Secured<Options>,
+    client: Secured,
     properties: Properties,
     cluster_id: String,
     admin: Admin,
@@ -136,19 +156,20 @@ impl Server {
             registry = schemas::Registry::Remote(client);
         }
         options.check()?.iter().for_each(|warning| tracing::warn!("{warning}"));
-        let admin = Admin::connect(options.client.clone()).await.map_err(unreachable)?;
+        let options = options.take_security()?.attach(options);
+        let client = client_of(&options);
+        let admin = client.clone().admin().await.map_err(unreachable)?;
         let cluster_id = admin.describe_cluster().await.map_err(unreachable)?.cluster_id;
-        let mut producer = ProducerOptions::new("");
-        producer.client = options.client.clone();
-        let producer = producer.build().await.map_err(unreachable)?;
+        let producer = client.producer().build().await.map_err(unreachable)?;
         let mut properties = Properties::default();
         properties.overlay(options.properties.clone());
         let state = Shared::new(std::sync::RwLock::new(State::new(registry.schemas(), properties.clone())));
         let statements = Statements::open(&options, state.clone()).await?;
-        let replicas = Replicas::start(&options.client).await.map_err(unreachable)?;
+        let replicas = Replicas::start(&client).await.map_err(unreachable)?;
         let queries = Queries::start(&options, state.clone(), replicas.clone());
         let inner = Inner {
             options,
+            client,
             properties,
             cluster_id,
             admin,
@@ -183,6 +204,10 @@ impl Server {
     fn read<T>(&self, ask: impl FnOnce(&State) -> T) -> T {
         ask(&self.0.state.read().unwrap_or_else(PoisonError::into_inner))
     }
+}
+
+fn client_of(options: &Secured<Options>) -> Secured {
+    options.security.attach(options.client.clone())
 }
 
 fn unreachable(error: client::Error) -> Error {

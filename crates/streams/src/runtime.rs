@@ -32,7 +32,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 
-use client::{Admin, Cluster};
+use client::Admin;
 use tokio::sync::watch;
 
 use crate::error::{Error, Result};
@@ -131,7 +131,7 @@ impl Streams {
 
     pub(crate) async fn start(mut options: StreamsOptions, topology: Topology) -> Result<Self> {
         let listener = server::listen(&mut options).await?;
-        let cluster = Cluster::connect(options.consumer()?.client).await?;
+        let cluster = options.connect().await?;
         let admin = Admin::of(cluster);
         let layout = topics::ensure(&admin, &topology, &options).await?;
         let globals = globals::stores(&topology, &options.application_id);

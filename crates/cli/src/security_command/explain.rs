@@ -1,7 +1,5 @@
 //! `ottla security explain`: runs the broker's decision on the cluster's ACLs and names the one that decides.
 
-use base::config::health_keys::{ALLOW_EVERYONE, SUPER_USERS};
-use client::Admin;
 use security::Principal;
 use security::acl::{
     AclFilter, AclIndex, CLUSTER, Decision, Operation, PatternType, Policy, ResourceType, Subject,
@@ -46,7 +44,10 @@ fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
         let mut filter = AclFilter::any();
         (filter.resource_type, filter.name, filter.pattern) =
             (kind, Some(name.to_owned()), PatternType::Match);
-        Ok((admin.describe_acls(filter).await?.into_iter().collect::<AclIndex>(), policy(&admin).await))
+        Ok((
+            admin.describe_acls(filter).await?.into_iter().collect::<AclIndex>(),
+            admin.authorizer_policy().await,
+        ))
     })?;
     let policy = policy.unwrap_or_else(|| {
         console.error(format_args!("The broker does not reveal super.users and allow.everyone.if.no.acl.found; assuming their defaults."));
@@ -73,14 +74,4 @@ fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
         subject.host
     ));
     if is_allowed { Ok(()) } else { Err(Failure::Said) }
-}
-
-async fn policy(admin: &Admin) -> Option<Policy> {
-    let broker = *admin.cluster().metadata().brokers.keys().next()?;
-    let configs = admin.describe_broker_configs(broker, &[SUPER_USERS, ALLOW_EVERYONE]).await.ok()?;
-    let value = |name| configs.iter().find(|config| config.name == name)?.value.as_deref();
-    let mut policy = Policy::default();
-    (policy.super_users, policy.allows_unprotected) =
-        (value(SUPER_USERS)?.lines().map(str::to_owned).collect(), value(ALLOW_EVERYONE)? == "true");
-    Some(policy)
 }

@@ -85,3 +85,17 @@ impl Admin {
         .await
     }
 }
+
+impl Admin {
+    /// Returns `super.users` and `allow.everyone.if.no.acl.found` of a broker. Apache Kafka does not reveal them.
+    pub async fn authorizer_policy(&self) -> Option<security::acl::Policy> {
+        use base::config::health_keys::{ALLOW_EVERYONE, SUPER_USERS};
+        let broker = *self.cluster().metadata().brokers.keys().next()?;
+        let configs = self.describe_broker_configs(broker, &[SUPER_USERS, ALLOW_EVERYONE]).await.ok()?;
+        let value = |name| configs.iter().find(|config| config.name == name)?.value.as_deref();
+        let mut policy = security::acl::Policy::default();
+        (policy.super_users, policy.allows_unprotected) =
+            (value(SUPER_USERS)?.lines().map(str::to_owned).collect(), value(ALLOW_EVERYONE)? == "true");
+        Some(policy)
+    }
+}

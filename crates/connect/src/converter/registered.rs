@@ -41,6 +41,18 @@ pub(super) const KEYS: &[ConfigKey] = &[
     key("schema.registry.basic.auth.user.info", Type::Password, "", "An older name of basic.auth.user.info."),
     key("bearer.auth.credentials.source", Type::String, "STATIC_TOKEN", "Only STATIC_TOKEN."),
     key("bearer.auth.token", Type::Password, "", "A token for the registry."),
+    key(
+        "schema.registry.ssl.truststore.location",
+        Type::String,
+        "",
+        "The CAs of an HTTPS registry: JKS, PKCS12 or PEM.",
+    ),
+    key("schema.registry.ssl.truststore.password", Type::Password, "", "The password of that trust store."),
+    key("schema.registry.ssl.truststore.type", Type::String, "", "Its format, which is detected if absent."),
+    key("schema.registry.ssl.keystore.location", Type::String, "", "A client certificate for the registry."),
+    key("schema.registry.ssl.keystore.password", Type::Password, "", "The password of that key store."),
+    key("schema.registry.ssl.keystore.type", Type::String, "", "Its format, which is detected if absent."),
+    key("schema.registry.ssl.key.password", Type::Password, "", "The password of the key."),
     key("auto.register.schemas", Type::Boolean, "true", "Whether new schemas are registered."),
     key(
         "use.latest.version",

@@ -32,6 +32,8 @@ pub(super) struct Member {
     pub(super) group: Arc<GroupMember>,
     pub(super) peers: Peers,
     pub(super) herder: Herder,
+    /// The URL of this worker's REST API.
+    pub(super) url: String,
     pub(super) assignment: watch::Sender<Assignment>,
     pub(super) heartbeat: Duration,
     pub(super) session: Duration,
@@ -112,7 +114,7 @@ impl Member {
     ) -> Result<Next> {
         self.herder.catch_up().await?;
         let mut metadata = Metadata {
-            url: format!("http://{}/", self.herder.worker_id()),
+            url: self.url.clone(),
             config_offset: self.herder.configs_now().offset,
             allocation: self.work.clone(),
         };
@@ -138,7 +140,7 @@ impl Member {
             tasks = self.work.tasks.len(),
             "the workers shared out their work"
         );
-        let leader_url = decision.leader_url.strip_prefix("http://").unwrap_or(&decision.leader_url);
+        let leader_url = crate::rest::address_of(&decision.leader_url);
         self.assignment.send_replace(Assignment {
             generation: joined.generation,
             leader: (!leads).then(|| leader_url.trim_end_matches('/').to_owned()),
@@ -189,7 +191,7 @@ impl Member {
         let members = known.map(|(id, metadata)| (id, metadata.allocation)).collect();
         let all = work_of(&configs);
         let decided = decide(&all, &members);
-        let own = format!("http://{}/", self.herder.worker_id());
+        let own = self.url.clone();
         let decisions = decided.into_iter().map(|(member, (new, revoked))| {
             let decision = Decision {
                 leader: self.member.id().to_owned(),

@@ -34,7 +34,7 @@ impl Peers {
         for (member, url) in peers {
             let remove = remove.clone();
             watching.spawn(async move {
-                let address = url.strip_prefix("http://").unwrap_or(&url).trim_end_matches('/');
+                let address = crate::rest::address_of(&url);
                 gone(address).await;
                 tracing::warn!(worker = address, "a worker is gone: its work is shared out");
                 remove(member).await;

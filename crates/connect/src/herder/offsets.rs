@@ -152,7 +152,7 @@ impl Herder {
     /// The consumer group of a sink, and whom to ask about it.
     async fn group(&self, name: &str) -> Result<(Admin, String)> {
         let config = self.shared.providers.resolve(&self.config(name)?)?;
-        let admin = Admin::connect(admin_options(self.worker(), &config)?).await.map_err(Error::from)?;
+        let admin = admin_options(self.worker(), &config)?.admin().await.map_err(Error::from)?;
         let group = config.get("consumer.override.group.id").cloned().unwrap_or_else(|| group_of(name));
         Ok((admin, group))
     }

@@ -163,11 +163,14 @@ pub(super) async fn restart(
 pub(super) async fn restart_task(
     State(service): Context,
     Path((name, task)): Path<(String, usize)>,
+    request: axum::http::request::Parts,
 ) -> Answer<Response> {
     let path = format!("/connectors/{}/tasks/{task}/restart", forward::escape(&name));
     let (done, restarted) = tokio::sync::oneshot::channel();
     match service.herder.restart_task_then(&TaskId::new(name, task), done)? {
-        Some(owner) => forward::pass_on(&owner, "POST", &path, Bytes::new(), None).await,
+        Some(owner) => {
+            forward::pass_on(&owner, "POST", &path, Bytes::new(), forward::Sender::of(&request)).await
+        }
         None => {
             // From now on RUNNING is said of the new life.
             let _ = restarted.await;
@@ -180,10 +183,11 @@ pub(super) async fn restart_task(
 pub(super) async fn put_tasks(
     State(service): Context,
     Path(name): Name,
+    caller: service::http::Caller,
     headers: HeaderMap,
     bytes: Bytes,
 ) -> Answer<StatusCode> {
-    forward::check_signature(&service.herder, &headers, &bytes)?;
+    forward::check_signature(&service.herder, &caller, &headers, &bytes)?;
     let tasks = body(&bytes)?;
     let tasks = tasks.as_array().map(Vec::as_slice).unwrap_or_default().iter().map(given);
     service.herder.put_tasks(&name, tasks.collect::<Result<_, _>>()?).await?;
@@ -194,10 +198,11 @@ pub(super) async fn put_tasks(
 pub(super) async fn fence(
     State(service): Context,
     Path(name): Name,
+    caller: service::http::Caller,
     headers: HeaderMap,
     bytes: Bytes,
 ) -> Answer<StatusCode> {
-    forward::check_signature(&service.herder, &headers, &bytes)?;
+    forward::check_signature(&service.herder, &caller, &headers, &bytes)?;
     service.herder.fence(&name).await?;
     Ok(StatusCode::NO_CONTENT)
 }

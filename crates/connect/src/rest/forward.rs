@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use axum::body::{Body, Bytes};
 use axum::extract::{Request, State};
+use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
@@ -15,7 +16,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use ring::hmac;
 pub(super) use service::http::encode_segment as escape;
-use service::http::{client, describe, read_body};
+use service::http::{Access, Caller, Operation, describe, read_body};
 
 use super::Service;
 use super::answers::Answer;
@@ -35,8 +36,8 @@ const TIMEOUT: Duration = Duration::from_secs(90);
 const BODY_MAX: usize = 64 * 1024 * 1024;
 
 /// `http://a:8083/` is `a:8083`.
-fn address(url: &str) -> &str {
-    url.strip_prefix("http://").unwrap_or(url).trim_end_matches('/')
+pub(crate) fn address_of(url: &str) -> &str {
+    url.split_once("://").map_or(url, |(_, address)| address).trim_end_matches('/')
 }
 
 /// Passes a request on when another worker leads.
@@ -49,22 +50,37 @@ pub(super) async fn to_leader(State(service): State<Service>, request: Request, 
     let (parts, body) = request.into_parts();
     let path = parts.uri.path_and_query().map_or("/", |path| path.as_str()).to_owned();
     let passed_on = match axum::body::to_bytes(body, BODY_MAX).await {
-        Ok(bytes) => {
-            let signature = parts.headers.get(SIGNATURE).cloned();
-            pass_on(&leader, parts.method.as_str(), &path, bytes, signature).await
-        }
+        Ok(bytes) => pass_on(&leader, parts.method.as_str(), &path, bytes, Sender::of(&parts)).await,
         Err(error) => Err(Refusal::new(413, error.to_string())),
     };
     passed_on.into_response()
 }
 
-/// Asks another worker, and gives its answer.
+/// How a request reaches another worker, and on whose behalf.
+#[derive(Default)]
+pub(super) struct Sender {
+    access: Arc<Access>,
+    signature: Option<HeaderValue>,
+    authorization: Option<HeaderValue>,
+}
+
+impl Sender {
+    pub(super) fn of(request: &Parts) -> Self {
+        Self {
+            access: request.extensions.get().cloned().unwrap_or_default(),
+            signature: request.headers.get(SIGNATURE).cloned(),
+            authorization: request.headers.get(header::AUTHORIZATION).cloned(),
+        }
+    }
+}
+
+/// Sends a request to another worker and returns its response.
 pub(super) async fn pass_on(
     worker: &str,
     method: &str,
     path: &str,
     body: Bytes,
-    signature: Option<HeaderValue>,
+    Sender { access, signature, authorization }: Sender,
 ) -> Answer<Response> {
     let away = |error: &dyn std::fmt::Display| {
         Refusal::new(
@@ -74,10 +90,15 @@ pub(super) async fn pass_on(
     };
     let ask = async {
         let method = method.parse().map_err(|error| away(&error))?;
-        let mut request = client()
-            .request(method, format!("http://{}{path}", address(worker)))
+        let mut request = access
+            .peer_client()
+            .map_err(|error| away(&error))?
+            .request(method, format!("{}://{}{path}", access.scheme(), address_of(worker)))
             .header(header::CONTENT_TYPE, "application/json")
             .header(PASSED_ON, "1");
+        if let Some(authorization) = authorization {
+            request = request.header(header::AUTHORIZATION, authorization);
+        }
         if let Some(signature) = signature {
             request = request.header(SIGNATURE, signature).header(ALGORITHM, "HmacSHA256");
         }
@@ -98,9 +119,17 @@ pub(super) async fn pass_on(
 
 /// Asks the leader, signed.
 pub fn forward(configs: impl Fn() -> Option<Vec<u8>> + Send + Sync + 'static) -> Forward {
-    let key = Arc::new(configs);
+    forward_by(Access::default(), configs)
+}
+
+/// Like [`forward`], with the protocol and stores of this worker's listener.
+pub(crate) fn forward_by(
+    access: Access,
+    key: impl Fn() -> Option<Vec<u8>> + Send + Sync + 'static,
+) -> Forward {
+    let (key, access) = (Arc::new(key), Arc::new(access));
     Arc::new(move |leader, connector, asked| {
-        let key = key.clone();
+        let (key, access) = (key.clone(), access.clone());
         Box::pin(async move {
             let (method, path, body) = match asked {
                 Asked::Tasks(tasks) => ("POST", "tasks", serde_json::to_vec(&tasks).unwrap_or_default()),
@@ -110,7 +139,9 @@ pub fn forward(configs: impl Fn() -> Option<Vec<u8>> + Send + Sync + 'static) ->
             let signature =
                 key().and_then(|key| HeaderValue::from_str(&STANDARD.encode(sign(&key, &body))).ok());
             let path = format!("/connectors/{}/{path}", escape(&connector));
-            let answer = pass_on(&leader, method, &path, body, signature).await;
+            let answer =
+                pass_on(&leader, method, &path, body, Sender { access, signature, authorization: None })
+                    .await;
             let answer = answer.map_err(|refusal| Error::retriable(refusal.message))?;
             let taken = answer.status().is_success();
             taken
@@ -121,8 +152,15 @@ pub fn forward(configs: impl Fn() -> Option<Vec<u8>> + Send + Sync + 'static) ->
 }
 
 /// Whether another worker of this cluster sent it.
-pub(super) fn check_signature(herder: &Herder, headers: &HeaderMap, body: &Bytes) -> Answer<()> {
-    let Some(key) = herder.session_key() else { return Ok(()) };
+pub(super) fn check_signature(
+    herder: &Herder,
+    caller: &Caller,
+    headers: &HeaderMap,
+    body: &Bytes,
+) -> Answer<()> {
+    let Some(key) = herder.session_key() else {
+        return caller.cluster(Operation::Alter).map_err(|denied| Refusal::new(403, denied.to_string()));
+    };
     let given = headers.get(SIGNATURE).and_then(|value| STANDARD.decode(value.as_bytes()).ok());
     let same = given
         .is_some_and(|given| hmac::verify(&hmac::Key::new(hmac::HMAC_SHA256, &key), body, &given).is_ok());

@@ -1,6 +1,6 @@
 //! The clients of a task: the worker's settings, those under `producer.` and the like, then the connector's overrides.
 
-use client::{AutoOffsetReset, ClientOptions, ConsumerOptions, ProducerOptions};
+use client::{AutoOffsetReset, ClientOptions, ConsumerOptions, ProducerOptions, Secured, Security};
 
 use super::config::WorkerConfig;
 use crate::config::Properties;
@@ -47,6 +47,10 @@ fn settings(worker: &WorkerConfig, connector: &Properties, client: Client) -> Re
             client.name()
         )));
     }
+    for (name, value) in &overrides {
+        Security::check_untrusted(name, value)
+            .map_err(|error| Error::config(format!("{}override.{error}", client.name())))?;
+    }
     // Names without a prefix are meant for all clients, but for those of the worker's own place in its group.
     let own = ["group.id", "client.id", "session.timeout.ms", "heartbeat.interval.ms"];
     let shared = originals.iter().filter(|(name, _)| !own.contains(&name.as_str()));
@@ -70,8 +74,8 @@ pub(crate) fn producer(
     worker: &WorkerConfig,
     connector: &Properties,
     client_id: &str,
-) -> Result<ProducerOptions> {
-    let mut options = ProducerOptions::new("");
+) -> Result<Secured<ProducerOptions>> {
+    let mut options = Secured::from(ProducerOptions::new(""));
     options.client.client_id = client_id.to_owned();
     // As Kafka Connect does, it waits for the cluster however long that takes.
     let ever = std::time::Duration::from_millis(i32::MAX as u64);
@@ -86,8 +90,8 @@ pub(crate) fn consumer(
     connector: &Properties,
     name: &str,
     client_id: &str,
-) -> Result<ConsumerOptions> {
-    let mut options = ConsumerOptions::new("");
+) -> Result<Secured<ConsumerOptions>> {
+    let mut options = Secured::from(ConsumerOptions::new(""));
     options.client.client_id = client_id.to_owned();
     options.group.group_id = Some(group_of(name));
     options.auto_offset_reset = AutoOffsetReset::Earliest;
@@ -97,8 +101,8 @@ pub(crate) fn consumer(
 }
 
 /// An admin client, or what all clients share.
-pub(crate) fn admin(worker: &WorkerConfig, connector: &Properties) -> Result<ClientOptions> {
-    let mut options = ClientOptions::new("");
+pub(crate) fn admin(worker: &WorkerConfig, connector: &Properties) -> Result<Secured<ClientOptions>> {
+    let mut options = Secured::from(ClientOptions::new(""));
     apply(settings(worker, connector, Client::Admin)?, |name, value| options.set(name, value))?;
     Ok(options)
 }

@@ -63,6 +63,13 @@ const KEYS: &[ConfigKey] = &[
         "The name by which other workers reach this one.",
     )
     .null(),
+    ConfigKey::new(
+        "rest.advertised.listener",
+        Type::String,
+        Low,
+        "The protocol by which other workers reach this one: http or https.",
+    )
+    .null(),
     ConfigKey::new("rest.advertised.port", Type::Int, Low, "The port by which other workers reach this one.")
         .null(),
     ConfigKey::new(
@@ -147,6 +154,7 @@ impl WorkerConfig {
                 validation.check_as(format!("{name}.{}", key.name), key, None, -1);
             }
         }
+        crate::rest::access_settings(self.originals())?;
         crate::unused::check_worker(&validation)
     }
 
@@ -183,7 +191,7 @@ mod tests {
         };
         check("plugin.path", "/opt").unwrap();
         for (name, value) in [
-            ("rest.extension.classes", "BasicAuthSecurityRestExtension"),
+            ("rest.extension.classes", "com.example.SecurityRestExtension"),
             ("connector.client.config.override.policy", "Allowlist"),
         ] {
             assert!(check(name, value).unwrap_err().to_string().contains(name));

@@ -76,7 +76,7 @@ pub(super) async fn run(task: Task, source: Box<dyn SourceTask>, context: Source
         commit_at: Instant::now(),
         is_between_offsets: false,
         transaction_deadline: None,
-        producer: super::clients::producer(&task.setup.worker, &task.setup.connector, "")?,
+        producer: super::clients::producer(&task.setup.worker, &task.setup.connector, "")?.options,
         context: context.with_offsets(stored).tolerating(task.errors.tolerates()),
         task,
     };

@@ -154,9 +154,9 @@ impl Followed {
     }
 
     async fn reader(&self, cluster: &str, group: &str) -> Result<Consumer> {
-        let mut options = ConsumerOptions::new("");
+        let mut options = client::Secured::from(ConsumerOptions::new(""));
         apply(&self.config, &[cluster], |name, value| options.set(name, value))?;
-        Ok(options.group_id(group).auto_commit(false).build().await?)
+        Ok(options.map(|options| options.group_id(group).auto_commit(false)).build().await?)
     }
 
     async fn follow(&mut self, group: &str, partitions: &[TopicPartition]) -> Result<()> {

@@ -204,10 +204,13 @@ struct MirrorTask {
 impl SourceTask for MirrorTask {
     async fn start(&mut self, context: SourceTaskContext, config: &Config) -> Result<()> {
         let policy = Policy::of(config)?;
-        let mut options = ConsumerOptions::new("");
+        let mut options = client::Secured::from(ConsumerOptions::new(""));
         apply(config, &["source.cluster.", "source.consumer."], |name, value| options.set(name, value))?;
         options.group.group_id = None;
-        let mut consumer = options.auto_offset_reset(client::AutoOffsetReset::Earliest).build().await?;
+        let mut consumer = options
+            .map(|options| options.auto_offset_reset(client::AutoOffsetReset::Earliest))
+            .build()
+            .await?;
         self.patience = config.millis("consumer.poll.timeout.ms");
         let mut begin = Vec::new();
         for one in config.string("task.assigned.partitions").split(',').filter(|one| !one.is_empty()) {

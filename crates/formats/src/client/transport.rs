@@ -28,11 +28,13 @@ static BACKGROUND: LazyLock<std::io::Result<(Runtime, Client)>> = LazyLock::new(
 pub(super) struct Transport {
     urls: Vec<Url>,
     authorization: Option<String>,
+    /// Present if the registry has TLS settings of its own.
+    client: Option<Client>,
     pub(super) retry_for: Duration,
 }
 
 impl Transport {
-    pub(super) fn new<'a>(setting: &dyn Fn(&str) -> &'a str) -> Result<Self> {
+    pub(super) fn new<'a>(setting: &dyn Fn(&str) -> &'a str, client: Option<Client>) -> Result<Self> {
         let urls: Option<_> = setting("url")
             .split(',')
             .map(|url| Url::parse(url).ok().filter(|url| ["http", "https"].contains(&url.scheme())))
@@ -49,7 +51,7 @@ impl Transport {
             ("", token) => Some(format!("Bearer {token}")),
             (user, _) => Some(format!("Basic {}", base64::engine::general_purpose::STANDARD.encode(user))),
         };
-        Ok(Self { urls, authorization, retry_for: Duration::from_secs(5) })
+        Ok(Self { urls, authorization, client, retry_for: Duration::from_secs(5) })
     }
 
     pub(super) fn request(&self, method: Method, path: &str, body: Option<Json>) -> Result<Json> {
@@ -83,6 +85,7 @@ impl Transport {
             Error::Unavailable(format!("{}: {why}", url.origin().ascii_serialization()))
         };
         let (runtime, client) = BACKGROUND.as_ref().map_err(|error| unavailable(error))?;
+        let client = self.client.as_ref().unwrap_or(client);
         let mut request =
             client.request(method, format!("{}{path}", url.as_str().trim_end_matches('/'))).timeout(TIMEOUT);
         if let Some(authorization) = &self.authorization {

@@ -20,6 +20,7 @@ use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric, text};
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Registry;
+use service::http::{Access, Caller, Operation};
 use tokio::net::TcpListener;
 
 use super::cleaner::CleanerMetrics;
@@ -47,15 +48,18 @@ pub struct Observed {
 ///
 /// # Errors
 /// The socket's own.
-pub async fn serve(listener: TcpListener, observed: Observed) -> io::Result<()> {
+pub async fn serve(listener: TcpListener, observed: Observed, access: Access) -> io::Result<()> {
     let router = Router::new()
         .route("/healthz", get(health))
         .route("/readyz", get(readiness))
         .route("/metrics", get(metrics))
         .with_state(observed);
-    let access = service::http::Access::default()
-        .local_names_only(listener.local_addr()?.to_string() == super::start::HTTP);
-    service::http::serve(listener, router, access).await
+    service::http::serve(
+        listener,
+        router,
+        access.open_to_all(|_, path| ["/healthz", "/readyz"].contains(&path)),
+    )
+    .await
 }
 
 async fn health(State(observed): State<Observed>) -> (StatusCode, &'static str) {
@@ -66,7 +70,7 @@ async fn health(State(observed): State<Observed>) -> (StatusCode, &'static str) 
 }
 
 /// Only problems of this node fail the probe: one that all nodes share would take all of them out of service.
-async fn readiness(State(observed): State<Observed>) -> (StatusCode, String) {
+async fn readiness(State(observed): State<Observed>, caller: Caller) -> (StatusCode, String) {
     let broker = &observed.broker;
     let mut problems = health::node_problems(broker, observed.clock.now());
     if !observed.ready.load(Ordering::Acquire) {
@@ -76,6 +80,10 @@ async fn readiness(State(observed): State<Observed>) -> (StatusCode, String) {
         true => (StatusCode::OK, "ready\n"),
         false => (StatusCode::SERVICE_UNAVAILABLE, "not ready\n"),
     };
+    // The details name topics.
+    if !caller.allows_on_cluster(Operation::Describe) {
+        return (status, verdict.to_owned());
+    }
     let errors = problems.into_iter().map(|problem| format!("error: {problem}\n"));
     let warnings =
         health::replica_problems(broker).into_iter().chain(health::cluster_problems(&broker.image()));
@@ -83,7 +91,8 @@ async fn readiness(State(observed): State<Observed>) -> (StatusCode, String) {
     (status, format!("{verdict}{lines}"))
 }
 
-async fn metrics(State(observed): State<Observed>) -> Result<String, StatusCode> {
+async fn metrics(State(observed): State<Observed>, caller: Caller) -> Result<String, StatusCode> {
+    caller.cluster(Operation::Describe).map_err(|_| StatusCode::FORBIDDEN)?;
     let mut registry = Registry::with_prefix("ottla");
     registry.register_collector(Box::new(observed));
     let mut page = String::new();

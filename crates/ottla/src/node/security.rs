@@ -4,6 +4,7 @@
 
 mod audit_log;
 mod files;
+mod http_users;
 mod loaded;
 
 use std::path::PathBuf;
@@ -21,6 +22,7 @@ use tokio::sync::Notify;
 
 use audit_log::AuditLog;
 use files::{ALLOWED_PATHS, Files};
+pub use http_users::client_settings;
 pub use loaded::Loaded;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);

@@ -7,15 +7,17 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use base::config::node::connection_overrides;
-use base::config::{BrokerConfig, Layers, NodeConfig};
+use base::config::{BrokerConfig, Layers, NodeConfig, Properties};
 use broker::broker::Broker;
 use broker::log_dirs::LogDirs;
+use client::ClientOptions;
 use groups::GroupCoordinator;
 use net::clock::SystemClock;
 use net::connection::Limits;
 use net::listener::{ConnectionLimits, Connections};
 use net::permits::Permits;
 use protocol::messages::broker_registration_request::Listener as RegisteredListener;
+use service::http::Access;
 use storage::disk::os::read_aside;
 use tokio::runtime::{Handle, Runtime, RuntimeFlavor};
 use tokio::sync::oneshot;
@@ -35,9 +37,10 @@ use super::movers::MoverThreads;
 use super::scrubber::ScrubberThread;
 use super::security::NodeSecurity;
 use super::shards::ShardThreads;
+use crate::services::Context;
 
 /// `/metrics` and `/healthz` when nothing else is said; another process may have the port.
-pub(super) const HTTP: &str = "127.0.0.1:9644";
+const HTTP: &str = "127.0.0.1:9644";
 /// Memory for large requests of all connections together when `queued.max.request.bytes` sets no limit.
 const REQUEST_MEMORY: usize = 64 << 20;
 /// How long a node that stops waits for others to take over what it leads.
@@ -48,6 +51,8 @@ pub struct Node {
     runtime: Runtime,
     address: String,
     data: String,
+    /// What services in this process use.
+    for_services: Context,
     ready: Arc<AtomicBool>,
     metadata: MetadataThread,
     groups: Option<CoordinatorThread<GroupCoordinator>>,
@@ -105,7 +110,17 @@ impl Node {
             .map_err(|error| format!("no threads for log compaction: {error}"))?;
         let scrubber = ScrubberThread::start(broker.clone(), clock).map_err(threads)?;
         let address = clients.first().map_or_else(String::new, address_of);
-        service.observe(&runtime, settings.http.as_deref(), cleaned)?;
+        let mut for_services = Context::new(&address, &config.log_dirs.join(","), settings.by_itself);
+        (for_services.users, for_services.https) = (security.http_users(&broker), security.https_settings());
+        if let Some(internal) =
+            clients.iter().find(|bound| bound.context.name == config.inter_broker_listener)
+            && (for_services.users.is_some() || security.current().is_secured)
+        {
+            for_services.client =
+                super::security::client_settings(&config).map_err(|error| error.to_string())?;
+            for_services.client.insert("bootstrap.servers".to_owned(), address_of(internal));
+        }
+        service.observe(&runtime, settings.http, &for_services, cleaned)?;
         service.listen(&runtime, clients);
         drop(entered);
         let data = config.log_dirs.join(", ");
@@ -116,6 +131,7 @@ impl Node {
             runtime,
             address,
             data,
+            for_services,
             ready,
             metadata,
             groups,
@@ -133,6 +149,11 @@ impl Node {
     /// Where the first listener is reached, as `host:port`.
     pub fn address(&self) -> &str {
         &self.address
+    }
+
+    /// How services in this process reach and share it.
+    pub fn context(&self) -> Context {
+        self.for_services.clone()
     }
 
     /// Its log directories.
@@ -234,7 +255,8 @@ impl Serving {
     fn observe(
         &self,
         runtime: &Runtime,
-        http_address: Option<&str>,
+        mut settings: Properties,
+        context: &Context,
         cleaner: Arc<CleanerMetrics>,
     ) -> Result<(), String> {
         self.ready.store(true, Ordering::Release);
@@ -247,16 +269,25 @@ impl Serving {
             clock: self.service.clock,
             security: self.service.security.clone(),
         };
-        match runtime.block_on(tokio::net::TcpListener::bind(http_address.unwrap_or(HTTP))) {
-            Ok(listener) => drop(runtime.spawn(http::serve(listener, observed))),
-            Err(error) => match http_address {
-                Some(address) => {
-                    return Err(format!("ottla.http.address={address} cannot be used: {error}"));
-                }
-                None => {
-                    tracing::info!("no metrics page: {HTTP} is taken; set ottla.http.address for another one")
-                }
-            },
+        let address = settings.remove("address");
+        if let Some(name) = settings.keys().find(|name| !Access::is_setting(name)) {
+            return Err(format!("ottla.http.{name} is not a setting"));
+        }
+        let access = context.access(security::Settings::new(settings), &ClientOptions::new("").into());
+        let mut access =
+            access.map_err(|error| format!("ottla.http: {error}"))?.local_names_only(address.is_none());
+        match (access.listen(address.as_deref().unwrap_or(HTTP)), address) {
+            (Ok(listener), _) => {
+                let listener =
+                    tokio::net::TcpListener::from_std(listener).map_err(|error| error.to_string())?;
+                runtime.spawn(http::serve(listener, observed, access));
+            }
+            (Err(error), Some(address)) => {
+                return Err(format!("ottla.http.address={address} cannot be used: {error}"));
+            }
+            (Err(_), None) => {
+                tracing::info!("no metrics page: {HTTP} is taken; set ottla.http.address for another one")
+            }
         }
         Ok(())
     }

@@ -27,11 +27,16 @@ pub fn sql(arguments: &[String]) -> Result<(), String> {
     if listen.is_some() || !properties.contains_key("ksql.schema.registry.url") {
         let client = properties
             .iter()
-            .filter(|(name, value)| client::ClientOptions::new("").set(name, value) != Ok(false))
+            .filter(|(name, value)| {
+                client::Secured::from(client::ClientOptions::new("")).set(name, value) != Ok(false)
+            })
             .map(|(name, value)| (format!("kafkastore.{name}"), value.clone()));
+        // It needs the same login as SQL.
+        let login =
+            properties.clone().into_iter().filter(|(name, _)| service::http::Access::is_setting(name));
         services.push((
             &registry::KIND,
-            client.chain(listen.map(|address| ("listeners".to_owned(), address))).collect(),
+            client.chain(login).chain(listen.map(|address| ("listeners".to_owned(), address))).collect(),
         ));
     }
     services.push((&sql::KIND, properties));
@@ -69,6 +74,11 @@ fn parse(
         }
     }
     properties.extend(overrides);
+    if properties.contains_key(security::providers::SETTING) {
+        properties = security::providers::resolve_file(&properties, net::system::SYSTEM)
+            .map_err(|error| error.to_string())?;
+        properties.retain(|name, _| !name.starts_with(security::providers::SETTING));
+    }
     if !properties.contains_key("listeners") {
         service::http::bind(&format!("127.0.0.1:{default_port}"))
             .map_err(|error| format!("cannot bind 127.0.0.1:{default_port}: {error}"))?;
@@ -79,6 +89,7 @@ fn parse(
 fn run(services: Vec<(&'static Kind, Properties)>) -> Result<(), String> {
     crate::node::logging::start();
     let mut context = Context::new("127.0.0.1:9092", DATA, false);
+    context.has_companions = services.len() > 1;
     let cluster = services
         .iter()
         .flat_map(|(_, properties)| properties)
@@ -103,8 +114,8 @@ fn run(services: Vec<(&'static Kind, Properties)>) -> Result<(), String> {
             .bound
             .iter()
             .rev()
-            .map(|(kind, address)| {
-                format!("{} on http://{address}, ", kind.title.replace("Schema", "schema"))
+            .map(|super::Bound { kind, scheme, address, .. }| {
+                format!("{} on {scheme}://{address}, ", kind.title.replace("Schema", "schema"))
             })
             .collect();
         println!("{addresses}cluster {cluster}");

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use base::config::Properties;
-use client::ClientOptions;
+use client::Secured;
 use connect::standalone::Surroundings;
 use service::http::Access;
 use service::supervisor::{Service, Step};
@@ -12,7 +12,12 @@ use service::supervisor::{Service, Step};
 use super::{Context, Kind};
 use crate::connect::LogLevels;
 
-pub const KIND: Kind = Kind { name: "connect", title: "Kafka Connect", port: 8083, build };
+pub const KIND: Kind =
+    Kind { name: "connect", title: "Kafka Connect", port: 8083, client_prefix: "", access, build };
+
+fn access(properties: &Properties) -> Result<service::http::Settings, String> {
+    connect::rest::access_settings(properties).map_err(|error| error.to_string())
+}
 
 const CONFIG_TOPIC: &str = "_ottla_connect_configs";
 
@@ -30,7 +35,7 @@ const STORAGE: [(&str, &str); 9] = [
 ];
 
 struct Connect {
-    client: ClientOptions,
+    client: Secured,
     data: PathBuf,
     properties: Properties,
     access: Access,
@@ -57,6 +62,10 @@ fn build(context: &Context, mut properties: Properties, access: Access) -> Resul
 }
 
 impl Service for Connect {
+    fn access(&self) -> &Access {
+        &self.access
+    }
+
     fn has_work(&self) -> Step<'_, bool> {
         let topic = self.properties.get("config.storage.topic").map_or(CONFIG_TOPIC, String::as_str);
         Box::pin(async {

@@ -7,28 +7,30 @@ use service::supervisor::{Service, Step};
 
 use super::{Context, Kind};
 
-pub const KIND: Kind = Kind { name: "registry", title: "Schema registry", port: 8081, build };
+pub const KIND: Kind = Kind {
+    name: "registry",
+    title: "Schema registry",
+    port: 8081,
+    client_prefix: "kafkastore.",
+    access: super::confluent_access,
+    build,
+};
 
 struct Registry {
-    options: Options,
+    options: client::Secured<Options>,
     level: Option<Level>,
     access: Access,
 }
 
 fn build(context: &Context, mut properties: Properties, access: Access) -> Result<Box<dyn Service>, String> {
     let (mut options, mut level) =
-        (Options::new(super::take_client(context, &mut properties, "kafkastore.")?), None);
+        (super::take_client(context, &mut properties, KIND.client_prefix)?.map(Options::new), None);
     for (name, value) in properties {
         let invalid = || format!("invalid value {value} for {name}");
-        let restricts = [
-            "authentication.",
-            "ssl.client.auth",
-            "resource.extension",
-            "rest.servlet.",
-            "confluent.schema.registry.auth",
-        ]
-        .iter()
-        .any(|part| name.contains(part));
+        let restricts =
+            ["authentication.", "resource.extension", "rest.servlet.", "confluent.schema.registry.auth"]
+                .iter()
+                .any(|part| name.contains(part));
         match name.as_str() {
             "kafkastore.topic" => options.topic = value,
             "kafkastore.topic.replication.factor" => {
@@ -36,6 +38,9 @@ fn build(context: &Context, mut properties: Properties, access: Access) -> Resul
             }
             "schema.compatibility.level" | "avro.compatibility.level" => {
                 level = Some(serde_json::from_value(value.to_uppercase().into()).map_err(|_| invalid())?)
+            }
+            "inter.instance.protocol" | "schema.registry.inter.instance.protocol" => {
+                tracing::info!("{name} is not needed: registries do not forward requests")
             }
             _ if restricts && !["", "none", "false"].contains(&&*value.to_lowercase()) => {
                 return Err(format!("{name} is not supported and cannot be ignored safely"));
@@ -47,6 +52,10 @@ fn build(context: &Context, mut properties: Properties, access: Access) -> Resul
 }
 
 impl Service for Registry {
+    fn access(&self) -> &Access {
+        &self.access
+    }
+
     fn has_work(&self) -> Step<'_, bool> {
         Box::pin(async { false })
     }

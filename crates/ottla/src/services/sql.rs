@@ -7,16 +7,20 @@ use sql::{Options, Server};
 
 use super::{Context, Kind};
 
-pub const KIND: Kind = Kind { name: "sql", title: "SQL", port: 8088, build };
+pub const KIND: Kind =
+    Kind { name: "sql", title: "SQL", port: 8088, client_prefix: "", access: super::confluent_access, build };
 
 struct Sql {
     options: Options,
+    client: client::Secured,
     access: Access,
     is_only: bool,
 }
 
 fn build(context: &Context, mut properties: Properties, access: Access) -> Result<Box<dyn Service>, String> {
-    let mut options = Options::new(super::take_client(context, &mut properties, "")?);
+    let client = super::take_client(context, &mut properties, KIND.client_prefix)?;
+    let mut options = Options::new(client.options.clone());
+    options.properties.extend(client.security.properties().clone());
     // A log directory may not contain other directories.
     options.state_dir = format!("{}-sql", context.data.display()).into();
     let defaults = [
@@ -39,13 +43,17 @@ fn build(context: &Context, mut properties: Properties, access: Access) -> Resul
     }
     options.properties.extend(properties);
     options.check().map_err(|error| error.to_string())?;
-    Ok(Box::new(Sql { options, access, is_only: context.is_only }))
+    Ok(Box::new(Sql { options, client, access, is_only: context.is_only }))
 }
 
 impl Service for Sql {
+    fn access(&self) -> &Access {
+        &self.access
+    }
+
     fn has_work(&self) -> Step<'_, bool> {
         Box::pin(async {
-            !self.is_only || super::topic_exists(&self.options.client, &self.options.command_topic()).await
+            !self.is_only || super::topic_exists(&self.client, &self.options.command_topic()).await
         })
     }
 

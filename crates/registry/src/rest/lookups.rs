@@ -12,8 +12,12 @@ use crate::subject::{has_prefix, split};
 
 pub(super) async fn contexts(call: Call) -> Result<Answer> {
     call.registry.read(|registry| {
-        let named =
-            registry.subjects.keys().map(|subject| split(subject).0).filter(|context| !context.is_empty());
+        let named = registry
+            .subjects
+            .keys()
+            .filter(|subject| call.sees(subject))
+            .map(|subject| split(subject).0)
+            .filter(|context| !context.is_empty());
         answer(call.page(named.chain(["."]).collect::<BTreeSet<_>>()))
     })
 }
@@ -28,6 +32,7 @@ pub(super) async fn schemas(call: Call) -> Result<Answer> {
             (registry.everything(call.with_deleted()), call.in_context("subjectPrefix"));
         found.retain(|one| {
             has_prefix(&one.subject, &prefix)
+                && call.sees(&one.subject)
                 && (!call.flag("latestOnly") || registry.latest(&one.subject) == Some(one))
         });
         answer(call.page(found.iter().map(|one| registered(registry, one.value(), call.serialized()))))
@@ -36,6 +41,7 @@ pub(super) async fn schemas(call: Call) -> Result<Answer> {
 
 fn schema(call: &Call, registry: &Registry) -> Result<Value> {
     let (context, stored) = registry.stored(call.id()?, &call.in_context("subject"))?;
+    call.check_id(registry, call.id()?, context)?;
     let parts =
         [json!(stored.contract), json!(registry.formatted(context, &stored.definition, call.serialized()))];
     Ok(parts.iter().filter_map(Value::as_object).flat_map(Clone::clone).collect())
@@ -58,10 +64,11 @@ async fn users(call: &Call) -> Result<Vec<(String, i32)>> {
     call.registry
         .read_soon(|registry| {
             let (context, _) = registry.stored(id, &subject)?;
+            call.check_id(registry, id, context)?;
             let found = registry
                 .everything(call.with_deleted())
                 .into_iter()
-                .filter(|one| one.id == id && split(&one.subject).0 == context);
+                .filter(|one| one.id == id && split(&one.subject).0 == context && call.sees(&one.subject));
             let found = found.filter(|one| ["", split(&one.subject).1].contains(&split(&subject).1));
             Ok(found.map(|one| (one.subject.clone(), one.version)).collect())
         })

@@ -6,6 +6,7 @@ use axum::body::Bytes;
 use axum::extract::{FromRequestParts, Path, Query};
 use axum::http::request::Parts;
 use serde_json::{Map, Value as Json};
+use service::http::{Caller, Operation};
 
 use crate::error::{Error, Result};
 use crate::log::SchemaRegistry;
@@ -52,6 +53,7 @@ pub(super) async fn rewrite(mut request: axum::extract::Request) -> axum::extrac
 /// What every handler gets.
 pub(super) struct Call {
     pub(super) registry: SchemaRegistry,
+    pub(super) caller: Caller,
     context: Option<Context>,
     path: HashMap<String, String>,
     query: Vec<(String, String)>,
@@ -71,7 +73,8 @@ impl FromRequestParts<SchemaRegistry> for Call {
         {
             tracing::warn!(name, "a query parameter has no effect");
         }
-        Ok(Self { registry: registry.clone(), context: parts.extensions.remove(), path, query })
+        let Ok(caller) = Caller::from_request_parts(parts, registry).await;
+        Ok(Self { registry: registry.clone(), caller, context: parts.extensions.remove(), path, query })
     }
 }
 
@@ -110,10 +113,6 @@ impl Call {
         Some(qualified("", &self.in_context("subject"))).filter(|scope| !scope.is_empty())
     }
 
-    pub(super) fn subject(&self, registry: &Registry) -> String {
-        registry.resolve(&self.in_context("subject"))
-    }
-
     pub(super) fn id(&self) -> Result<i32> {
         self.path
             .get("id")
@@ -131,7 +130,11 @@ impl Call {
         registry: &'a Registry,
         with_deleted: bool,
     ) -> Result<&'a Registered> {
-        registry.version(&self.subject(registry), self.version()?.unwrap_or(Version::Latest), with_deleted)
+        registry.version(
+            &self.subject(registry, Operation::Describe)?,
+            self.version()?.unwrap_or(Version::Latest),
+            with_deleted,
+        )
     }
 
     /// Applies `offset` and `limit`.
@@ -154,6 +157,13 @@ impl Call {
                 )));
             }
             tracing::warn!(name, "a field of the request has no effect");
+        }
+        // An error about a schema may quote those that it references.
+        for reference in fields.get("references").and_then(Json::as_array).into_iter().flatten() {
+            let context = crate::subject::split(&self.in_context("subject")).0.to_owned();
+            let subject = qualified(&context, reference["subject"].as_str().unwrap_or_default());
+            self.check(Operation::Describe, &subject)?;
+            self.check(Operation::Describe, &self.registry.read(|registry| registry.resolve(&subject)))?;
         }
         fields.retain(|name, value| name != "schemaType" || value != "");
         fields.entry("schema").or_insert("".into());

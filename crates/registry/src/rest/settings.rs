@@ -3,6 +3,7 @@
 use axum::body::Bytes;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
+use service::http::Operation::{AlterConfigs, Describe};
 
 use super::answers::{Answer, answer};
 use super::request::{Call, body};
@@ -26,6 +27,7 @@ fn check_own(call: &Call, has_own: bool, code: u32, what: &str) -> Result<()> {
 }
 
 pub(super) async fn config(call: Call) -> Result<Answer> {
+    call.check_scope(Describe)?;
     call.registry.read(|registry| {
         check_own(&call, registry.own_config(call.scope().as_deref()).is_some(), 40408, "compatibility")?;
         answer(registry.config(call.scope().as_deref()))
@@ -54,6 +56,7 @@ fn stored_field((name, value): (&String, &Value)) -> Result<(String, Value)> {
 }
 
 pub(super) async fn put_config(call: Call, bytes: Bytes) -> Result<Answer> {
+    call.check_scope(AlterConfigs)?;
     let (given, subject) = (body(&bytes)?, call.scope());
     let fields = given.iter().map(stored_field).collect::<Result<Vec<_>>>()?;
     call.registry
@@ -70,6 +73,7 @@ pub(super) async fn put_config(call: Call, bytes: Bytes) -> Result<Answer> {
 }
 
 pub(super) async fn delete_config(call: Call) -> Result<Answer> {
+    call.check_scope(AlterConfigs)?;
     call.registry
         .write(|registry| {
             let subject = call.scope();
@@ -86,6 +90,7 @@ pub(super) async fn delete_config(call: Call) -> Result<Answer> {
 }
 
 pub(super) async fn mode(call: Call) -> Result<Answer> {
+    call.check_scope(Describe)?;
     call.registry.read(|registry| {
         check_own(&call, registry.own_mode(call.scope().as_deref()).is_some(), 40409, "mode")?;
         answer(ModeValue { mode: registry.mode(call.scope().as_deref()) })
@@ -93,6 +98,7 @@ pub(super) async fn mode(call: Call) -> Result<Answer> {
 }
 
 pub(super) async fn put_mode(call: Call, bytes: Bytes) -> Result<Answer> {
+    call.check_scope(AlterConfigs)?;
     let mode = body(&bytes)?.get("mode").and_then(constant).ok_or_else(|| {
         Error::new(42204, "Invalid mode. Valid values are READWRITE, READONLY, READONLY_OVERRIDE and IMPORT")
     })?;
@@ -112,6 +118,7 @@ pub(super) async fn put_mode(call: Call, bytes: Bytes) -> Result<Answer> {
 }
 
 pub(super) async fn delete_mode(call: Call) -> Result<Answer> {
+    call.check_scope(AlterConfigs)?;
     call.registry
         .write(|registry| {
             let subject = call.scope();

@@ -2,6 +2,7 @@
 
 use axum::body::Bytes;
 use serde_json::{Value, json};
+use service::http::Operation::{Delete, Describe, Write};
 
 use super::answers::{Answer, answer, registered};
 use super::request::Call;
@@ -16,16 +17,20 @@ pub(super) async fn list(call: Call) -> Result<Answer> {
         let is_wanted = |subject: &str| {
             if registry.latest(subject).is_some() { !call.flag("deletedOnly") } else { call.with_deleted() }
         };
-        answer(call.page(
-            registry.subjects.keys().filter(|subject| has_prefix(subject, &prefix) && is_wanted(subject)),
-        ))
+        answer(
+            call.page(
+                registry.subjects.keys().filter(|subject| {
+                    has_prefix(subject, &prefix) && is_wanted(subject) && call.sees(subject)
+                }),
+            ),
+        )
     })
 }
 
 pub(super) async fn versions(call: Call) -> Result<Answer> {
     call.registry
         .read_soon(|registry| {
-            let subject = call.subject(registry);
+            let subject = call.subject(registry, Describe)?;
             let all = registry.all(&subject, call.with_deleted()).map_err(|_| Error::no_subject(&subject))?;
             answer(call.page(
                 all.iter().filter(|one| one.deleted || !call.flag("deletedOnly")).map(|one| one.version),
@@ -38,7 +43,7 @@ pub(super) async fn register(call: Call, bytes: Bytes) -> Result<Answer> {
     let request = call.schema(&bytes)?;
     call.registry
         .write(|registry| {
-            let (value, changes) = registry.register(&call.subject(registry), &request)?;
+            let (value, changes) = registry.register(&call.subject(registry, Write)?, &request)?;
             // A serializer must learn of rules that it did not send.
             let response = if value.contract == Contract::default() {
                 json!({"id": value.id})
@@ -54,7 +59,7 @@ pub(super) async fn find(call: Call, bytes: Bytes) -> Result<Answer> {
     let request = call.schema(&bytes)?;
     call.registry
         .read_soon(|registry| {
-            let found = registry.find(&call.subject(registry), &request, call.with_deleted())?;
+            let found = registry.find(&call.subject(registry, Describe)?, &request, call.with_deleted())?;
             answer(registered(registry, found.value(), call.serialized()))
         })
         .await
@@ -70,7 +75,7 @@ pub(super) async fn with_metadata(call: Call) -> Result<Answer> {
                     .all(|(key, value)| contract.metadata["properties"][key] == value)
             };
             let found = registry
-                .versions(&call.subject(registry), call.with_deleted())
+                .versions(&call.subject(registry, Describe)?, call.with_deleted())
                 .into_iter()
                 .rfind(|one| matches(&one.contract));
             answer(registered(registry, found.ok_or_else(Error::no_schema)?.value(), call.serialized()))
@@ -108,7 +113,9 @@ pub(super) async fn referenced_by(call: Call) -> Result<Answer> {
 pub(super) async fn delete(call: Call) -> Result<Answer> {
     answer(
         call.registry
-            .write(|registry| registry.delete_subject(&call.subject(registry), call.flag("permanent")))
+            .write(|registry| {
+                registry.delete_subject(&call.subject(registry, Delete)?, call.flag("permanent"))
+            })
             .await?,
     )
 }
@@ -118,7 +125,7 @@ pub(super) async fn delete_version(call: Call) -> Result<Answer> {
     answer(
         call.registry
             .write(|registry| {
-                registry.delete_version(&call.subject(registry), version, call.flag("permanent"))
+                registry.delete_version(&call.subject(registry, Delete)?, version, call.flag("permanent"))
             })
             .await?,
     )
@@ -129,7 +136,7 @@ pub(super) async fn compatible(call: Call, bytes: Bytes) -> Result<Answer> {
     let problems = call
         .registry
         .read_soon(|registry| {
-            let subject = call.subject(registry);
+            let subject = call.subject(registry, Describe)?;
             let older = match version {
                 None => registry.versions(&subject, false),
                 Some(Version::Latest) => registry.latest(&subject).into_iter().collect(),

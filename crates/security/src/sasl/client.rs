@@ -6,7 +6,7 @@ use base::time::Now;
 
 use super::oauth::TokenSource;
 use super::{JAAS_CONFIG, Mechanism, scram};
-use crate::jaas::Module;
+use crate::jaas::{Module, quote};
 use crate::kerberos::{Context, Initiator, Ticket};
 use crate::{Environment, Result, Settings, misconfigured, rejected, secrets_match};
 
@@ -64,6 +64,23 @@ impl ClientCredentials {
     ) -> Result<Self> {
         let (settings, module) = mechanism.on_listener(node, listener, environment)?;
         Self::new(mechanism, &settings, module, environment)
+    }
+
+    /// Returns the credentials of [`Self::of_node`] as the settings of a client.
+    pub fn settings_of_node(
+        node: &Settings,
+        listener: &str,
+        mechanism: Mechanism,
+        environment: &dyn Environment,
+    ) -> Result<Settings> {
+        let (mut settings, module) = mechanism.on_listener(node, listener, environment)?;
+        settings.set("sasl.mechanism", mechanism.name());
+        if let Ok(module) = module {
+            let options = module.options.iter().filter(|(name, _)| !name.starts_with("user_"));
+            let options: String = options.map(|(name, value)| format!(" {name}={}", quote(value))).collect();
+            settings.set(JAAS_CONFIG, &format!("{} required{options};", module.class));
+        }
+        Ok(settings)
     }
 
     fn new(

@@ -5,14 +5,16 @@ use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::sync::Arc;
 
 use axum::Router;
-use axum::extract::{Request, State};
+use axum::extract::{ConnectInfo, Request, State};
 use axum::http::{StatusCode, header};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
-use axum::serve::ListenerExt;
 use tokio::net::TcpListener;
+use tokio::task::JoinSet;
 
-use super::Access;
+use super::listener::{Acceptor, Peer};
+use super::login::has_password;
+use super::{Access, Caller};
 use crate::panics;
 
 /// Binds `http://HOST:PORT` or `HOST:PORT` in non-blocking mode. An empty host means all interfaces.
@@ -40,36 +42,88 @@ pub fn bind(url: &str) -> io::Result<std::net::TcpListener> {
     Ok(listener)
 }
 
-/// Serves HTTP/1 and HTTP/2 until the future is dropped. A handler that panics responds with status 500.
+/// Serves HTTP/1 and HTTP/2 on all listeners of `access` until the future is dropped. A handler that panics responds with status 500.
+///
+/// Handlers can extract the request's [`Caller`], and the [`Access`] as an `Extension<Arc<Access>>`.
 ///
 /// # Errors
-/// An error of the socket.
+/// An error of a socket.
 pub async fn serve(listener: TcpListener, router: Router, access: Access) -> io::Result<()> {
-    let router = Router::new().fallback_service(router).layer(from_fn_with_state(Arc::new(access), guard));
-    // Streamed rows must not wait for the acknowledgement of their header.
-    axum::serve(listener.tap_io(|stream| drop(stream.set_nodelay(true))), router).await
+    let access = Arc::new(access);
+    let reopen = |socket: &std::net::TcpListener| TcpListener::from_std(socket.try_clone()?);
+    let mut sockets = vec![(listener, access.tls.clone(), None)];
+    for (socket, tls) in &access.more {
+        sockets.push((reopen(socket)?, tls.clone(), None));
+    }
+    if let Some((socket, password)) = &access.private {
+        sockets.push((reopen(socket)?, None, Some(password.as_str().into())));
+    }
+    let mut servers = JoinSet::new();
+    for (socket, tls, password) in sockets {
+        let guarded = Router::new()
+            .fallback_service(router.clone())
+            .layer(from_fn_with_state((access.clone(), password), guard));
+        servers.spawn(
+            axum::serve(Acceptor::new(socket, tls), guarded.into_make_service_with_connect_info::<Peer>())
+                .into_future(),
+        );
+    }
+    servers.join_next().await.expect("there is a listener")?
 }
 
-async fn guard(State(access): State<Arc<Access>>, request: Request, next: Next) -> Response {
-    let cors = match access.check(&request) {
+/// The state has the password of a private listener.
+async fn guard(
+    State((access, password)): State<(Arc<Access>, Option<Arc<str>>)>,
+    ConnectInfo(peer): ConnectInfo<Peer>,
+    mut request: Request,
+    next: Next,
+) -> Response {
+    if peer.lacks_tls {
+        return (
+            [(header::CONNECTION, "close")],
+            error(StatusCode::BAD_REQUEST, "This port needs TLS: use https://."),
+        )
+            .into_response();
+    }
+    let cors = match access.origins.check(&request) {
         Ok(cors) => cors,
         Err(reason) => return error(StatusCode::FORBIDDEN, reason),
     };
     if !cors.is_empty() && request.method() == "OPTIONS" {
         return (StatusCode::NO_CONTENT, cors).into_response();
     }
+    let (method, uri) = (request.method().clone(), request.uri().clone());
+    let authorization = request.headers().get(header::AUTHORIZATION).cloned();
+    let caller = match (password, &access.login) {
+        (Some(password), _) if has_password(authorization.as_ref(), &password) => Ok(Caller::default()),
+        (Some(_), _) => {
+            Err(error(StatusCode::UNAUTHORIZED, "This port is for services of the same process."))
+        }
+        (None, Some(login)) => {
+            let is_open = access.is_open.is_some_and(|is_open| is_open(&method, uri.path()));
+            login
+                .caller(uri.path(), authorization.as_ref(), (peer.address, peer.principal.as_ref()), is_open)
+                .await
+        }
+        (None, None) => Ok(Caller::default()),
+    };
+    let caller = match caller {
+        Ok(caller) => caller,
+        Err(response) => return (cors, response).into_response(),
+    };
+    request.extensions_mut().insert(caller.clone());
+    request.extensions_mut().insert(access);
     let response = panics::catch(async {
         panics::failpoint("handler");
         next.run(request).await
     })
     .await;
-    (
-        cors,
-        response.unwrap_or_else(|| {
-            error(StatusCode::INTERNAL_SERVER_ERROR, "Internal error: see the server's log.")
-        }),
-    )
-        .into_response()
+    let response = response
+        .unwrap_or_else(|| error(StatusCode::INTERNAL_SERVER_ERROR, "Internal error: see the server's log."));
+    if let Some(permissions) = caller.0.filter(|_| !method.is_safe()) {
+        permissions.record_change(&format!("{method} {}", uri.path()), response.status().as_u16());
+    }
+    (cors, response).into_response()
 }
 
 /// The error body that the clients of all services understand.

@@ -11,8 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use client::admin::NewTopic;
 use client::{
-    Admin, ClientOptions, ConsumerOptions, Error, ProducerOptions, Record, TopicPartition, TransactionError,
-    TransactionalProducer,
+    Admin, ClientOptions, Error, Record, Secured, TopicPartition, TransactionError, TransactionalProducer,
 };
 use tokio::sync::Mutex;
 
@@ -42,6 +41,7 @@ pub struct JournalOptions {
 /// The way to the topic. Lives on the runtime that opened it.
 pub struct Journal {
     options: JournalOptions,
+    client: Secured,
     writer: Mutex<Option<TransactionalProducer>>,
     reader: Reader,
     admin: Admin,
@@ -57,8 +57,10 @@ impl Journal {
     ///
     /// # Errors
     /// When the cluster does not answer, or the topic cannot be made.
-    pub async fn open(options: JournalOptions, replay: Replay) -> Result<Self, Error> {
-        let admin = Admin::connect(options.client.clone()).await?;
+    pub async fn open(options: impl Into<Secured<JournalOptions>>, replay: Replay) -> Result<Self, Error> {
+        let Secured { options, security, .. } = options.into();
+        let client = security.attach(options.client.clone());
+        let admin = client.clone().admin().await?;
         let policy = if options.compacted { "compact" } else { "delete" };
         let mut topic = NewTopic::new(&options.topic).partitions(1).config("cleanup.policy", policy);
         topic.replication_factor = options.replication_factor;
@@ -72,10 +74,8 @@ impl Journal {
                 Ok(_) => {}
             }
         }
-        let mut consumer = ConsumerOptions::new("");
-        consumer.client = options.client.clone();
-        let reader = Reader::start(consumer, &options.topic, replay).await?;
-        let journal = Self { options, writer: Mutex::new(None), reader, admin };
+        let reader = Reader::start(client.consumer(), &options.topic, replay).await?;
+        let journal = Self { options, client, writer: Mutex::new(None), reader, admin };
         journal.write(|| Ok::<_, Error>(((), vec![journal.mark()]))).await?;
         Ok(journal)
     }
@@ -126,8 +126,7 @@ impl Journal {
     }
 
     async fn producer(&self) -> Result<TransactionalProducer, Error> {
-        let mut options = ProducerOptions::new("");
-        options.client = self.options.client.clone();
+        let mut options = self.client.producer();
         options.linger = Duration::ZERO;
         let id = format!("ottla-journal-{}", self.options.topic);
         options.transactional(id).await.map_err(plain)

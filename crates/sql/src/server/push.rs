@@ -63,7 +63,7 @@ impl Server {
             let (id, schema) = (name(query), simple.schema.without_roles());
             let reading = Reading::new(simple)?;
             let problems = reading.problems.clone();
-            let scan = Scan::open(&self.0.options.client, reading, span).await?;
+            let scan = Scan::open(&self.0.client, reading, span).await?;
             return Ok(Results {
                 id,
                 schema,

@@ -7,7 +7,7 @@ use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
 use bytes::Bytes;
-use client::{AutoOffsetReset, ClientOptions, Consumer, ConsumerOptions, IsolationLevel, TopicPartition};
+use client::{AutoOffsetReset, Consumer, IsolationLevel, TopicPartition};
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
 
@@ -122,9 +122,8 @@ impl Drop for Reader {
 }
 
 impl Replicas {
-    pub(super) async fn start(client: &ClientOptions) -> Result<Self, client::Error> {
-        let mut options = ConsumerOptions::new("");
-        options.client = client.clone();
+    pub(super) async fn start(client: &client::Secured) -> Result<Self, client::Error> {
+        let mut options = client.consumer();
         options.isolation_level = IsolationLevel::ReadCommitted;
         options.auto_offset_reset = AutoOffsetReset::Earliest;
         let consumer = options.build().await?;

@@ -9,6 +9,7 @@ mod statements;
 
 use axum::Router;
 use axum::routing::{get, post};
+use service::http::{Caller, Denied, Operation};
 
 use super::Server;
 
@@ -37,7 +38,11 @@ pub(super) fn router(server: Server) -> Router {
         .with_state(server)
 }
 
-async fn metrics(axum::extract::State(server): axum::extract::State<Server>) -> service::metrics::Page {
+async fn metrics(
+    axum::extract::State(server): axum::extract::State<Server>,
+    caller: Caller,
+) -> Result<service::metrics::Page, Denied> {
+    caller.cluster(Operation::Describe)?;
     let mut page = service::metrics::Page::default();
     for id in server.read(|state| state.engine.queries.keys().cloned().collect::<Vec<_>>()) {
         page.gauge(
@@ -47,5 +52,5 @@ async fn metrics(axum::extract::State(server): axum::extract::State<Server>) -> 
             1,
         );
     }
-    page
+    Ok(page)
 }

@@ -9,7 +9,7 @@ use std::sync::{Arc, PoisonError, RwLock};
 use std::time::{Duration, Instant};
 
 use base::error_code::ErrorCode;
-use client::Admin;
+use client::{Admin, Secured};
 use registry::Shared;
 use streams::{OnError, Streams, StreamsOptions, StreamsState};
 use tokio::sync::watch;
@@ -42,7 +42,7 @@ pub(super) struct Queries {
 const END_WITHIN: Duration = Duration::from_secs(20);
 
 impl Queries {
-    pub(super) fn start(options: &Options, state: Shared<State>, replicas: Replicas) -> Self {
+    pub(super) fn start(options: &Secured<Options>, state: Shared<State>, replicas: Replicas) -> Self {
         let health = Arc::<RwLock<BTreeMap<String, Health>>>::default();
         let (ends, ended) = watch::channel(0);
         let runner = Runner {
@@ -120,7 +120,7 @@ const PROBATION: Duration = Duration::from_secs(15);
 
 struct Runner {
     failures: BTreeMap<String, Failure>,
-    options: Options,
+    options: Secured<Options>,
     state: Shared<State>,
     replicas: Replicas,
     health: Arc<RwLock<BTreeMap<String, Health>>>,
@@ -242,15 +242,16 @@ fn is_own(name: &str) -> bool {
 /// Implements `auto.offset.reset=latest` by committing the current end offsets for a new query, so that it misses no record that
 /// arrives between its statement and its first poll. Tables are read whole unless `tables_too`.
 pub(super) async fn skip_history(
-    options: &Options,
+    options: &Secured<Options>,
     application: &str,
     planned: &Planned,
     tables_too: bool,
 ) -> crate::Result<()> {
     let commit = async {
-        let consumer =
-            client::ConsumerOptions { client: options.client.clone(), ..client::ConsumerOptions::new("") };
-        let consumer = consumer.group_id(application).auto_commit(false).build().await?;
+        let consumer = super::client_of(options)
+            .consumer()
+            .map(|options| options.group_id(application).auto_commit(false));
+        let consumer = consumer.build().await?;
         for source in planned
             .reads
             .iter()
@@ -272,14 +273,14 @@ pub(super) async fn skip_history(
 
 /// Starts a topology. What cannot be read is counted and left out: a query goes on.
 pub(super) async fn start(
-    options: &Options,
+    options: &Secured<Options>,
     id: &str,
     properties: &Properties,
     planned: &Planned,
 ) -> streams::Result<Streams> {
     let (problems, late) = (planned.problems.clone(), planned.problems.clone());
     let mut builder: StreamsOptions = Streams::builder(id, "")
-        .client(options.client.clone())
+        .client(super::client_of(options))
         .threads(1)
         .task_colocation(true)
         .output_order(planned.output_order)

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use client::{ClientOptions, Consumer, ConsumerOptions, IsolationLevel, TopicPartition};
+use client::{Consumer, IsolationLevel, TopicPartition};
 use streams::{BoxError, SerdeRef};
 
 use super::unreachable;
@@ -84,9 +84,8 @@ pub(super) struct Scan {
 }
 
 impl Scan {
-    pub(super) async fn open(client: &ClientOptions, reading: Reading, span: Span) -> Result<Self> {
-        let mut options = ConsumerOptions::new("");
-        options.client = client.clone();
+    pub(super) async fn open(client: &client::Secured, reading: Reading, span: Span) -> Result<Self> {
+        let mut options = client.consumer();
         options.isolation_level = IsolationLevel::ReadCommitted;
         let mut consumer = options.build().await.map_err(unreachable)?;
         let partitions = consumer.partitions_of(&reading.pull.source.topic).await.map_err(unreachable)?;

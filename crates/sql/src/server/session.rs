@@ -4,8 +4,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde_json::Value as Json;
+use service::http::{Caller, Operation, ResourceType};
 use tokio::sync::{mpsc, watch};
 
+use super::permissions::Rejection;
 use super::push::{Found, Results, follow};
 use super::scan::{Reading, Scan, Span};
 use super::state::{Entry, FORMAT, Outcome};
@@ -22,6 +24,7 @@ use crate::text::statement::{Kind, Query, Statement};
 pub(super) struct Session {
     pub(super) properties: BTreeMap<String, String>,
     pub(super) variables: BTreeMap<String, String>,
+    pub(super) caller: Caller,
 }
 
 impl Session {
@@ -35,7 +38,7 @@ impl Session {
 
 /// A statement that was refused, and the answers to those before it.
 pub(super) struct Refused {
-    pub(super) error: Error,
+    pub(super) error: Rejection,
     pub(super) statement: String,
     pub(super) before: Vec<Json>,
 }
@@ -57,7 +60,8 @@ impl Server {
 
     /// Carries out all statements of a text.
     pub(super) async fn execute(&self, sql: &str, session: &mut Session) -> Result<Vec<Json>, Refused> {
-        let whole = |error: Error| Refused { error, statement: sql.to_owned(), before: Vec::new() };
+        let whole =
+            |error: Error| Refused { error: error.into(), statement: sql.to_owned(), before: Vec::new() };
         let statements = self.engine(session).prepare(sql).map_err(whole)?;
         let mut warnings = session.warnings().map_err(whole)?;
         let mut answers = Vec::new();
@@ -79,7 +83,15 @@ impl Server {
         text: &str,
         session: &mut Session,
         warnings: &mut Vec<String>,
-    ) -> Result<Option<Json>> {
+    ) -> Result<Option<Json>, Rejection> {
+        // The id of a push query is known only to its client.
+        if let Statement::Terminate(Some(id)) = statement
+            && self.0.clients.remove(id)
+        {
+            let outcome = Outcome { message: String::new(), query: Some(id.clone()) };
+            return Ok(Some(entities::status(statement, text, &outcome)));
+        }
+        self.authorize(statement, session)?;
         match statement {
             Statement::Set { name, value } => {
                 warnings.extend(check::session(name, value)?);
@@ -99,10 +111,6 @@ impl Server {
                     self.insert(record).await?;
                 }
             }
-            Statement::Terminate(Some(id)) if self.0.clients.remove(id) => {
-                let outcome = Outcome { message: String::new(), query: Some(id.clone()) };
-                return Ok(Some(entities::status(statement, text, &outcome)));
-            }
             Statement::Create(_)
             | Statement::CreateType { .. }
             | Statement::DropType { .. }
@@ -115,7 +123,7 @@ impl Server {
                 let outcome = self.change(statement, text, session).await?;
                 return Ok(Some(entities::status(statement, text, &outcome)));
             }
-            other => return entities::answer(self, other, text, session).await.map(Some),
+            other => return Ok(Some(entities::answer(self, other, text, session).await?)),
         }
         Ok(None)
     }
@@ -127,7 +135,12 @@ impl Server {
     }
 
     /// Carries out a statement that changes something for all servers.
-    async fn change(&self, statement: &Statement, text: &str, session: &Session) -> Result<Outcome> {
+    async fn change(
+        &self,
+        statement: &Statement,
+        text: &str,
+        session: &Session,
+    ) -> Result<Outcome, Rejection> {
         let mut entry = Entry {
             format: FORMAT,
             sql: text.to_owned(),
@@ -148,6 +161,7 @@ impl Server {
                 }
                 _ => continue,
             };
+            self.check_topic_of(&session.caller, source, query.is_some()).await?;
             let window = if let Statement::Create(create) = statement {
                 create.query.as_ref().and_then(|query| query.window)
             } else {
@@ -165,7 +179,9 @@ impl Server {
             };
             let partitions = topics::ensure(&self.0.admin, source, retention).await?;
             entry.partitions.insert(source.topic.clone(), partitions);
-            schemas::register(&self.0.registry, source, query.is_some()).await?;
+            if session.caller.allows(Operation::Write, ResourceType::Topic, &source.topic) {
+                schemas::register(&self.0.registry, source, query.is_some()).await?;
+            }
             if let Some(query) = query
                 .filter(|query| !before.contains_key(&query.id) && !query.properties.starts_at_earliest())
             {
@@ -210,7 +226,7 @@ impl Server {
         let (schema, problems) = (reading.pull.schema.clone(), reading.problems.clone());
         let is_lookup = reading.pull.source.kind == Kind::Table;
         let rows = if !is_lookup {
-            follow(Scan::open(&self.0.options.client, reading, Span::Past).await?, stop)
+            follow(Scan::open(&self.0.client, reading, Span::Past).await?, stop)
         } else {
             let found = self.look_up(&mut reading).await?;
             let (sender, rows) = mpsc::channel(found.len().max(1));

@@ -27,7 +27,7 @@ impl From<client::Error> for Refused {
 }
 
 impl Statements {
-    pub(super) async fn open(options: &Options, state: Shared<State>) -> Result<Self> {
+    pub(super) async fn open(options: &client::Secured<Options>, state: Shared<State>) -> Result<Self> {
         let told = state.clone();
         let replay = move |offset: i64, key: &Bytes, value: Option<&Bytes>| {
             let id = String::from_utf8_lossy(key);
@@ -41,14 +41,15 @@ impl Statements {
                 }
             }
         };
-        let options = JournalOptions {
+        let journal = JournalOptions {
             client: options.client.clone(),
             topic: options.command_topic(),
             replication_factor: None,
             compacted: false,
             mark: (MARK.into(), "{}".into()),
         };
-        let journal = Journal::open(options, Box::new(replay)).await.map_err(unreachable)?;
+        let journal =
+            Journal::open(options.security.attach(journal), Box::new(replay)).await.map_err(unreachable)?;
         Ok(Self { journal, state })
     }
 

@@ -48,6 +48,12 @@ pub(crate) fn bare(name: &str) -> &str {
     name.strip_prefix("ksql.streams.").unwrap_or(name)
 }
 
+/// Whether a property is a TLS, SASL or config provider setting of any client.
+pub(crate) fn is_security(name: &str) -> bool {
+    let starts = std::iter::once(0).chain(name.match_indices('.').map(|(at, _)| at + 1)).take(6);
+    starts.into_iter().any(|at| client::Security::is_setting(&name[at..]))
+}
+
 /// Whether a property takes effect. Fails for an invalid value and for a guarded property.
 fn is_effective(name: &str, value: &str) -> Result<bool> {
     let is_one_of = |words: &[&str]| words.iter().any(|word| word.eq_ignore_ascii_case(value.trim()));
@@ -95,7 +101,7 @@ pub(crate) fn server(name: &str, value: &str) -> Result<Option<String>> {
 
 /// Checks a property of SET or of a request, where an unknown name is an error.
 pub(crate) fn session(name: &str, value: &str) -> Result<Option<String>> {
-    if SERVER_ONLY.contains(&bare(name)) || name.ends_with(".bootstrap.servers") {
+    if SERVER_ONLY.contains(&bare(name)) || name.ends_with(".bootstrap.servers") || is_security(name) {
         return Err(Error::statement(format!(
             "The property '{name}' can only be set when the server starts."
         )));

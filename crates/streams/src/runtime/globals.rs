@@ -33,7 +33,8 @@ pub(crate) struct GlobalReader {
 impl GlobalReader {
     /// A reader that has come to the end of its topics.
     pub(crate) async fn restored(shared: &Shared, partitions: &[TopicPartition]) -> Result<Self> {
-        let options = shared.options.consumer()?.auto_offset_reset(AutoOffsetReset::Earliest);
+        let options =
+            shared.options.consumer()?.map(|options| options.auto_offset_reset(AutoOffsetReset::Earliest));
         let mut consumer = options.build().await?;
         let ends = consumer.end_offsets(partitions).await?;
         consumer.assign(partitions.iter().cloned())?;

@@ -37,7 +37,7 @@ enum Writer {
     InTransactions {
         producer: TransactionalProducer,
         /// To begin anew when a time-out ended what the producer had begun.
-        options: ProducerOptions,
+        options: client::Secured<ProducerOptions>,
         id: String,
     },
 }

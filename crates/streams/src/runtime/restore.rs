@@ -44,7 +44,8 @@ pub(crate) struct Restorer {
 
 impl Restorer {
     pub(crate) async fn new(shared: Arc<Shared>) -> Result<Self> {
-        let options = shared.options.consumer()?.auto_offset_reset(AutoOffsetReset::Earliest);
+        let options =
+            shared.options.consumer()?.map(|options| options.auto_offset_reset(AutoOffsetReset::Earliest));
         let consumer = options.build().await?;
         Ok(Self { shared, consumer, tasks: BTreeMap::new(), logs: HashMap::new(), committed: Instant::now() })
     }

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::{ClientOptions, ConsumerOptions, IsolationLevel, ProducerOptions};
+use client::{ClientOptions, ConsumerOptions, IsolationLevel, ProducerOptions, Secured};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -53,7 +53,7 @@ pub(crate) enum Guarantee {
 pub struct StreamsOptions {
     pub(crate) application_id: String,
     /// The base of all its clients.
-    client: ClientOptions,
+    client: Secured,
     pub(crate) threads: usize,
     pub(crate) guarantee: Guarantee,
     /// Nothing: as the guarantee needs it.
@@ -104,7 +104,7 @@ impl StreamsOptions {
     pub(crate) fn new(application_id: &str, bootstrap_servers: &str) -> Self {
         Self {
             application_id: application_id.to_owned(),
-            client: ClientOptions::new(bootstrap_servers),
+            client: ClientOptions::new(bootstrap_servers).into(),
             threads: 1,
             guarantee: Guarantee::default(),
             commit_interval: None,
@@ -132,12 +132,12 @@ impl StreamsOptions {
 
     /// Replaces the options that all clients of the application start from, including the bootstrap servers. The client id
     /// remains the application id, and [`set`](Self::set) takes precedence.
-    pub fn client(mut self, client: ClientOptions) -> Self {
-        self.client = client;
+    pub fn client(mut self, client: impl Into<Secured>) -> Self {
+        self.client = client.into();
         self
     }
 
-    fn base_client(&self) -> ClientOptions {
+    fn base_client(&self) -> Secured {
         let mut client = self.client.clone();
         client.client_id.clone_from(&self.application_id);
         client
@@ -329,9 +329,8 @@ impl StreamsOptions {
         Ok(unused)
     }
 
-    pub(crate) fn consumer(&self) -> Result<ConsumerOptions> {
-        let mut options = ConsumerOptions::new("");
-        options.client = self.base_client();
+    pub(crate) fn consumer(&self) -> Result<Secured<ConsumerOptions>> {
+        let mut options = self.base_client().consumer();
         options.max_poll_records = 1000;
         options.auto_offset_reset = client::AutoOffsetReset::Earliest;
         for (name, value) in &self.clients {
@@ -343,9 +342,13 @@ impl StreamsOptions {
         Ok(options)
     }
 
-    pub(crate) fn producer(&self) -> Result<ProducerOptions> {
-        let mut options = ProducerOptions::new("");
-        options.client = self.base_client();
+    /// Opens a connection pool with the consumer's settings.
+    pub(crate) async fn connect(&self) -> Result<client::Cluster> {
+        Ok(self.consumer()?.map(|consumer| consumer.client).connect().await?)
+    }
+
+    pub(crate) fn producer(&self) -> Result<Secured<ProducerOptions>> {
+        let mut options = self.base_client().producer();
         options.linger = Duration::from_millis(100);
         // Whoever takes over from an instance that died waits for the end of what it left open.
         options.transaction_timeout = Duration::from_secs(10);

@@ -16,7 +16,7 @@ use std::sync::{Arc, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
 use base::ids::Offset;
-use client::{AutoOffsetReset, Cluster, Consumer, OffsetAndMetadata, RecordMetadata, TopicPartition};
+use client::{AutoOffsetReset, Consumer, OffsetAndMetadata, RecordMetadata, TopicPartition};
 use tokio::sync::Notify;
 
 use super::Shared;
@@ -82,11 +82,16 @@ pub(crate) struct Worker {
 
 impl Worker {
     pub(crate) async fn new(shared: Arc<Shared>, number: usize, questions: Questions) -> Result<Self> {
-        let consumer = shared.options.consumer()?.group_id(shared.application_id()).auto_commit(false);
-        let consumer = consumer.auto_offset_reset(AutoOffsetReset::Earliest).build().await?;
+        let consumer = shared.options.consumer()?.map(|options| {
+            options
+                .group_id(shared.application_id())
+                .auto_commit(false)
+                .auto_offset_reset(AutoOffsetReset::Earliest)
+        });
+        let consumer = consumer.build().await?;
         let output = Output::open(&shared, number).await?;
         // Joining waits for the others, and whatever follows on the same connection waits with it.
-        let cluster = Cluster::connect(shared.options.consumer()?.client).await?;
+        let cluster = shared.options.connect().await?;
         Ok(Self {
             number,
             membership: Membership::new(&shared, number, cluster),

@@ -26,7 +26,14 @@ fn listed(source: &Source) -> Json {
 pub(super) async fn show(server: &Server, show: &Show, text: &str, session: &Session) -> Result<Json> {
     let sources = |kind: Kind| -> Vec<Arc<Source>> {
         server.read(|state| {
-            state.engine.catalog.sources.values().filter(|one| one.kind == kind).cloned().collect()
+            state
+                .engine
+                .catalog
+                .sources
+                .values()
+                .filter(|one| one.kind == kind && session.caller.sees_topic(&one.topic))
+                .cloned()
+                .collect()
         })
     };
     match show {
@@ -40,7 +47,7 @@ pub(super) async fn show(server: &Server, show: &Show, text: &str, session: &Ses
             let all: Vec<Json> = sources(Kind::Table).iter().map(|source| listed(source)).collect();
             Ok(entity("tables", text, &[("tables", all.into())]))
         }
-        Show::Topics { all, extended } => topics(server, *all, *extended, text).await,
+        Show::Topics { all, extended } => topics(server, *all, *extended, text, session).await,
         Show::Queries { extended } => {
             let ids: Vec<String> = server.read(|state| state.engine.queries.keys().cloned().collect());
             let all = ids
@@ -54,7 +61,12 @@ pub(super) async fn show(server: &Server, show: &Show, text: &str, session: &Ses
         Show::Properties => {
             let own = server.0.properties.0.iter().map(|(name, value)| (name, value, "SERVER"));
             let given = session.properties.iter().map(|(name, value)| (name, value, "SESSION"));
-            let one = |(name, value, level)| json!({"name": name, "scope": "KSQL", "value": value, "editable": true, "level": level});
+            let one = |(name, value, level): (&String, &String, _)| {
+                let is_secret = crate::settings::check::is_security(name)
+                    || name.contains("password")
+                    || (name.ends_with(".url") && value.contains('@'));
+                json!({"name": name, "scope": "KSQL", "value": if is_secret { "[hidden]" } else { value }, "editable": true, "level": level})
+            };
             let all: Vec<Json> = own.chain(given).map(one).collect();
             let changed: Vec<&String> = session.properties.keys().collect();
             let fields = [
@@ -113,10 +125,10 @@ fn query(server: &Server, id: &str) -> Result<Json> {
     })
 }
 
-async fn topics(server: &Server, all: bool, extended: bool, text: &str) -> Result<Json> {
+async fn topics(server: &Server, all: bool, extended: bool, text: &str, session: &Session) -> Result<Json> {
     let admin = &server.0.admin;
     let mut names = admin.list_topics(all).await.map_err(unreachable)?;
-    names.retain(|name| all || !name.starts_with('_'));
+    names.retain(|name| (all || !name.starts_with('_')) && session.caller.sees_topic(name));
     names.sort();
     let found = admin.describe_topics(&names).await.map_err(unreachable)?;
     let one = |topic: client::admin::TopicDescription| {

@@ -12,6 +12,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value as Json, json};
 use tokio::sync::mpsc;
 
+use super::super::permissions::Rejection;
 use crate::error::{Error, ErrorKind};
 
 /// A refused request.
@@ -44,8 +45,25 @@ impl Failure {
         failure
     }
 
+    pub(super) fn rejected(rejection: Rejection, sql: &str, before: Vec<Json>) -> Self {
+        match rejection {
+            Rejection::Invalid(error) => Self::statement(&error, sql, before),
+            Rejection::Denied(denied) => {
+                let mut failure = Self::from(denied);
+                (failure.body["statementText"], failure.body["entities"]) = (sql.into(), before.into());
+                failure
+            }
+        }
+    }
+
     pub(super) fn body(self) -> Json {
         self.body
+    }
+}
+
+impl From<service::http::Denied> for Failure {
+    fn from(denied: service::http::Denied) -> Self {
+        Self::new(40301, "generic_error", denied.to_string())
     }
 }
 

@@ -3,6 +3,7 @@
 use axum::extract::{Path, State};
 use axum::response::{IntoResponse, Redirect, Response};
 use serde_json::json;
+use service::http::{Caller, Operation};
 
 use super::super::Server;
 use super::answers::{Answer, Failure, json};
@@ -24,11 +25,11 @@ pub(super) async fn info(State(server): State<Server>) -> Response {
 }
 
 /// Healthy is a server that answers; statements that it set aside are shown besides.
-pub(super) async fn health(State(server): State<Server>) -> Response {
+pub(super) async fn health(State(server): State<Server>, caller: Caller) -> Response {
     let reached = server.0.admin.describe_cluster().await.is_ok();
     let aside = server.read(|state| {
         let one = |one: &super::super::state::SetAside| json!({"offset": one.offset, "statement": one.sql, "reason": one.why});
-        state.set_aside.iter().map(one).collect::<Vec<_>>()
+        state.set_aside.iter().filter(|_| caller.allows_on_cluster(Operation::Describe)).map(one).collect::<Vec<_>>()
     });
     json(&json!({
         "isHealthy": reached,
@@ -41,7 +42,8 @@ pub(super) async fn health(State(server): State<Server>) -> Response {
     }))
 }
 
-pub(super) async fn statuses(State(server): State<Server>) -> Response {
+pub(super) async fn statuses(State(server): State<Server>, caller: Caller) -> Answer {
+    caller.cluster(Operation::Describe)?;
     let all = server.read(|state| {
         let sources = state.engine.catalog.sources.values();
         let id = |source: &std::sync::Arc<crate::catalog::Source>| {
@@ -49,26 +51,29 @@ pub(super) async fn statuses(State(server): State<Server>) -> Response {
         };
         sources.map(|source| (id(source), "SUCCESS".into())).collect::<serde_json::Map<_, _>>()
     });
-    json(&json!({"commandStatuses": all}))
+    Ok(json(&json!({"commandStatuses": all})))
 }
 
 /// Statements are answered when they were carried out, so that what is there has succeeded.
 pub(super) async fn status(
     State(server): State<Server>,
+    caller: Caller,
     Path((_, name, _)): Path<(String, String, String)>,
 ) -> Answer {
     let name = name.trim_matches('`');
+    server.authorize_source(&caller, Operation::Describe, name)?;
     match server.read(|state| state.engine.catalog.sources.contains_key(name)) {
         true => Ok(json(&json!({"status": "SUCCESS", "message": "", "queryId": null}))),
         false => Err(Failure::generic(404, "Command not found")),
     }
 }
 
-pub(super) async fn cluster(State(server): State<Server>) -> Response {
+pub(super) async fn cluster(State(server): State<Server>, caller: Caller) -> Answer {
+    caller.cluster(Operation::Describe)?;
     let host = server.0.options.client.bootstrap_servers.join(",");
-    json(
+    Ok(json(
         &json!({"clusterStatus": {host: {"hostAlive": true, "lastStatusUpdateMs": 0, "activeStandbyPerQuery": {}, "hostStoreLags": {"stateStoreLags": {}}}}}),
-    )
+    ))
 }
 
 fn scope(server: &Server) -> serde_json::Value {

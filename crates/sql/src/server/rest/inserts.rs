@@ -9,6 +9,7 @@ use tokio::sync::mpsc;
 
 use super::super::{Server, unreachable};
 use super::answers::{Answer, Failure, JSON, read, streamed};
+use crate::catalog::Source;
 use crate::insert;
 use crate::text::parser::identifier;
 
@@ -52,6 +53,7 @@ impl Lines {
 
 pub(super) async fn insert(
     State(server): State<Server>,
+    caller: service::http::Caller,
     headers: axum::http::HeaderMap,
     body: Body,
 ) -> Answer {
@@ -63,6 +65,7 @@ pub(super) async fn insert(
     let first = lines.next().await.unwrap_or_default();
     let Target { target } = read(&first)?;
     let name = identifier(&target);
+    server.authorize_source(&caller, service::http::Operation::Write, &name)?;
     let known = server.read(|state| insert::target(&state.engine.catalog, &name).cloned());
     let refused = |error| Failure::statement(&error, &target, Vec::new());
     let source = known.map_err(refused)?;
@@ -70,16 +73,16 @@ pub(super) async fn insert(
     let is_array = super::queries::accepted(&headers).contains(JSON);
     let (sender, response) = streamed(if is_array { JSON } else { super::queries::DELIMITED });
     let (sent, unanswered) = mpsc::channel(UNANSWERED_MAX);
-    tokio::spawn(send_rows(server, name, lines, sent));
+    tokio::spawn(send_rows(server, source, lines, sent));
     tokio::spawn(answer_rows(unanswered, sender, is_array));
     Ok(response)
 }
 
 /// Sends row after row without waiting for any, so that they share batches.
-async fn send_rows(server: Server, name: String, mut lines: Lines, sent: mpsc::Sender<Sent>) {
+async fn send_rows(server: Server, target: Source, mut lines: Lines, sent: mpsc::Sender<Sent>) {
     while let Some(line) = lines.next().await {
         let Ok(place) = sent.reserve().await else { return };
-        place.send(row(&server, &name, &line).await);
+        place.send(row(&server, &target, &line).await);
     }
 }
 
@@ -108,13 +111,17 @@ async fn answer_rows(mut sent: mpsc::Receiver<Sent>, sender: mpsc::Sender<Bytes>
     }
 }
 
-async fn row(server: &Server, name: &str, line: &Bytes) -> Sent {
+async fn row(server: &Server, target: &Source, line: &Bytes) -> Sent {
     let fields: serde_json::Map<String, Json> =
         serde_json::from_slice(line).map_err(|error| error.to_string())?;
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
     let now = now.map_or(0, |now| now.as_millis() as i64);
     let record = server.read(|state| {
-        let source = insert::target(&state.engine.catalog, name)?;
+        let source = insert::target(&state.engine.catalog, &target.name)?;
+        // The caller was authorized for this topic.
+        if source.topic != target.topic {
+            return Err(crate::Error::statement(format!("{} has been replaced", target.name)));
+        }
         insert::from_json(source, &fields, now)
     });
     let record = record.map_err(|error| error.message)?;

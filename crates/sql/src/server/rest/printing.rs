@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use axum::body::Bytes;
 use base64::Engine as _;
-use client::{ConsumerOptions, ConsumerRecord};
+use client::ConsumerRecord;
 
 use super::super::{Server, topics, unreachable};
 use super::answers::{Answer, Failure, streamed};
@@ -58,18 +58,25 @@ fn line(record: &ConsumerRecord, schemas: &Readers, source: Option<&Source>) -> 
     format!("rowtime: {time}Z, key: {key}, value: {value}, partition: {}\n", record.partition.0)
 }
 
-pub(super) async fn print(server: &Server, statement: &Statement, sql: &str) -> Answer {
+pub(super) async fn print(
+    server: &Server,
+    statement: &Statement,
+    sql: &str,
+    caller: &service::http::Caller,
+) -> Answer {
     let Statement::Print { topic, from_beginning, interval, limit } = statement else {
         return Err(Failure::generic(400, "that is no PRINT"));
     };
     let refused = |error: Error| Failure::statement(&error, sql, Vec::new());
     if topics::describe(&server.0.admin, topic).await.map_err(refused)?.is_none() {
         let all = server.0.admin.list_topics(false).await.unwrap_or_default();
-        let near = crate::error::did_you_mean(topic, all.iter().map(|name| &**name));
+        let near = crate::error::did_you_mean(
+            topic,
+            all.iter().map(|name| &**name).filter(|name| caller.sees_topic(name)),
+        );
         return Err(refused(Error::statement(format!("Could not find topic '{topic}'.{near}"))));
     }
-    let mut options = ConsumerOptions::new("");
-    options.client = server.0.options.client.clone();
+    let options = server.0.client.consumer();
     let open = async || {
         let mut consumer = options.build().await?;
         let partitions = consumer.partitions_of(topic).await?;

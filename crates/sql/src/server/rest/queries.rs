@@ -8,6 +8,7 @@ use axum::http::{HeaderMap, Uri, header};
 use axum::response::{IntoResponse, Response};
 use serde::Deserialize;
 use serde_json::{Map, Value as Json, json};
+use service::http::Caller;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
@@ -38,7 +39,10 @@ fn only(server: &Server, sql: &str, session: &Session) -> Result<Statement, Fail
     let refused = |error: Error| Failure::statement(&error, sql, Vec::new());
     let mut statements = server.engine(session).prepare(sql).map_err(refused)?;
     match (statements.pop(), statements.is_empty()) {
-        (Some((statement @ (Statement::Select(_) | Statement::Print { .. }), _)), true) => Ok(statement),
+        (Some((statement @ (Statement::Select(_) | Statement::Print { .. }), _)), true) => {
+            server.authorize(&statement, session)?;
+            Ok(statement)
+        }
         _ => Err(refused(Error::statement(
             "Expected exactly one query or PRINT; other statements go to /ksql",
         ))),
@@ -124,13 +128,13 @@ async fn write(
     server.0.clients.remove(&results.id);
 }
 
-pub(super) async fn query(State(server): State<Server>, bytes: Bytes) -> Answer {
+pub(super) async fn query(State(server): State<Server>, caller: Caller, bytes: Bytes) -> Answer {
     let request: Request = read(&bytes)?;
     let sql = request.ksql.clone();
-    let session = request.session();
+    let session = request.session(caller);
     let statement = only(&server, &sql, &session)?;
     if let Statement::Print { .. } = &statement {
-        return super::printing::print(&server, &statement, &sql).await;
+        return super::printing::print(&server, &statement, &sql, &session.caller).await;
     }
     let results = begin(&server, &statement, &sql, &session).await?;
     Ok(objects(server, results, JSON).await)
@@ -175,17 +179,18 @@ const OBJECTS: &str = "application/vnd.ksql.v1+json";
 
 pub(super) async fn query_stream(
     State(server): State<Server>,
+    caller: Caller,
     uri: Uri,
     headers: HeaderMap,
     bytes: Bytes,
 ) -> Answer {
     let StreamRequest { sql, properties, session_variables } = read(&bytes)?;
-    let session = Session { properties: texts(properties), variables: texts(session_variables) };
+    let session = Session { properties: texts(properties), variables: texts(session_variables), caller };
     let statement = only(&server, &sql, &session)?;
     let accepts = accepted(&headers);
     let is_array = accepts.contains(JSON);
     if let (Statement::Print { .. }, false) = (&statement, is_array) {
-        return super::printing::print(&server, &statement, &sql).await;
+        return super::printing::print(&server, &statement, &sql, &session.caller).await;
     }
     let results = begin(&server, &statement, &sql, &session).await?;
     if accepts.contains(OBJECTS) {

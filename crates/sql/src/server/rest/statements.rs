@@ -4,6 +4,7 @@ use axum::body::Bytes;
 use axum::extract::State;
 use serde::Deserialize;
 use serde_json::{Map, Value as Json, json};
+use service::http::{Caller, Operation};
 
 use super::super::Server;
 use super::super::session::{Refused, Session};
@@ -20,27 +21,32 @@ pub(super) struct Request {
 }
 
 impl Request {
-    pub(super) fn session(self) -> Session {
-        Session { properties: texts(self.streams_properties), variables: texts(self.session_variables) }
+    pub(super) fn session(self, caller: Caller) -> Session {
+        Session {
+            properties: texts(self.streams_properties),
+            variables: texts(self.session_variables),
+            caller,
+        }
     }
 }
 
-pub(super) async fn execute(State(server): State<Server>, bytes: Bytes) -> Answer {
+pub(super) async fn execute(State(server): State<Server>, caller: Caller, bytes: Bytes) -> Answer {
     let request: Request = read(&bytes)?;
     let sql = request.ksql.clone();
-    match server.execute(&sql, &mut request.session()).await {
+    match server.execute(&sql, &mut request.session(caller)).await {
         Ok(answers) => Ok(json(&Json::Array(answers))),
-        Err(Refused { error, statement, before }) => Err(Failure::statement(&error, &statement, before)),
+        Err(Refused { error, statement, before }) => Err(Failure::rejected(error, &statement, before)),
     }
 }
 
 /// Ends all queries and drops everything; topics go whose names fit one of the patterns.
-pub(super) async fn terminate(State(server): State<Server>, bytes: Bytes) -> Answer {
+pub(super) async fn terminate(State(server): State<Server>, caller: Caller, bytes: Bytes) -> Answer {
     #[derive(Debug, Default, Deserialize)]
     #[serde(rename_all = "camelCase", default)]
     struct Terminate {
         delete_topic_list: Vec<String>,
     }
+    caller.cluster(Operation::Alter)?;
     let Terminate { delete_topic_list } = if bytes.is_empty() { Terminate::default() } else { read(&bytes)? };
     let patterns: Vec<::formats::regex::Regex> = delete_topic_list
         .iter()
@@ -60,13 +66,15 @@ pub(super) async fn terminate(State(server): State<Server>, bytes: Bytes) -> Ans
             let word = source.kind.word().to_uppercase();
             let name = crate::text::print::quoted(&source.name);
             let sql = format!("DROP {word} {name}{};", if deletes { " DELETE TOPIC" } else { "" });
-            if let Err(error) = server.execute(&sql, &mut Session::default()).await {
+            if let Err(error) =
+                server.execute(&sql, &mut Session { caller: caller.clone(), ..Session::default() }).await
+            {
                 refused = Some(error);
                 left.push(source);
             }
         }
         if let Some(Refused { error, statement, .. }) = refused.filter(|_| left.len() == before) {
-            return Err(Failure::statement(&error, &statement, Vec::new()));
+            return Err(Failure::rejected(error, &statement, Vec::new()));
         }
     }
     Ok(json(&json!([])))

@@ -1,0 +1,171 @@
+//! The node's own users and ACLs, for its HTTP ports.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use base::config::{NodeConfig, Properties, SecurityProtocol};
+use broker::access::Rights;
+use broker::broker::Broker;
+use net::system::SYSTEM;
+use security::acl::{Operation, ResourceType};
+use security::sasl::{ClientCredentials, Login, Mechanism};
+use security::{Error, Principal, Result};
+use serde_json::json;
+use service::http::{Caller, Credentials, Pending, Permissions, Users};
+
+use super::{NodeSecurity, relevant};
+
+/// The listener of audit events.
+const HTTP: &str = "HTTP";
+
+struct NodeUsers {
+    broker: Arc<Broker>,
+    security: Arc<NodeSecurity>,
+    /// The listeners whose users may log in: those for clients, or a controller's own.
+    listeners: Vec<String>,
+    requires_login: bool,
+}
+
+struct NodePermissions {
+    broker: Arc<Broker>,
+    caller: Arc<broker::access::Caller>,
+    rights: Rights,
+}
+
+impl NodeSecurity {
+    fn user_listeners(&self) -> Vec<&base::config::Listener> {
+        let config = &self.config;
+        if config.roles.broker {
+            config.broker_listeners().collect()
+        } else {
+            config.controller_listeners().collect()
+        }
+    }
+
+    fn checks_certificates(&self, listener: &base::config::Listener) -> bool {
+        let settings = relevant(&self.config.layers).for_listener(&listener.name);
+        listener.security_protocol == SecurityProtocol::Ssl
+            && settings.get("ssl.client.auth").is_some_and(|mode| !mode.eq_ignore_ascii_case("none"))
+    }
+
+    /// Returns `None` if the node has neither logins nor ACLs.
+    pub fn http_users(self: &Arc<Self>, broker: &Arc<Broker>) -> Option<Arc<dyn Users>> {
+        let listeners = self.user_listeners();
+        let requires_login =
+            listeners.iter().any(|one| one.security_protocol.has_sasl() || self.checks_certificates(one));
+        let listeners = listeners.into_iter().map(|listener| listener.name.clone()).collect();
+        (requires_login || broker.access().policy().is_some()).then(|| {
+            Arc::new(NodeUsers { broker: broker.clone(), security: self.clone(), listeners, requires_login })
+                as _
+        })
+    }
+
+    /// The default `ssl.*` settings of HTTPS ports: those of the first TLS listener. Its client certificates are accepted.
+    pub fn https_settings(&self) -> Properties {
+        let Some(listener) = self.user_listeners().into_iter().find(|one| one.security_protocol.has_tls())
+        else {
+            return Properties::new();
+        };
+        let mut settings = relevant(&self.config.layers).for_listener(&listener.name);
+        settings.retain(|name| name.starts_with("ssl."));
+        settings
+            .set("ssl.client.auth", if self.checks_certificates(listener) { "requested" } else { "none" });
+        settings.properties().clone()
+    }
+}
+
+/// Returns the settings with which a client connects to the inter-broker listener as this node does.
+pub fn client_settings(config: &NodeConfig) -> Result<Properties> {
+    let (node, listener) = (relevant(&config.layers), &config.inter_broker_listener);
+    let protocol = config.protocol_of(listener).unwrap_or(SecurityProtocol::Plaintext);
+    let mut settings = match protocol {
+        SecurityProtocol::Plaintext => return Ok(Properties::new()),
+        SecurityProtocol::Ssl => node.for_listener(listener),
+        _ => {
+            let mechanism =
+                Mechanism::parse(node.get("sasl.mechanism.inter.broker.protocol").unwrap_or("GSSAPI"))?;
+            ClientCredentials::settings_of_node(&node, listener, mechanism, SYSTEM)?
+        }
+    };
+    settings.retain(|name| client::Security::is_setting(name) && name != "ssl.client.auth");
+    settings.set("security.protocol", protocol.name());
+    Ok(settings.properties().clone())
+}
+
+impl NodeUsers {
+    fn verify(
+        broker: &Broker,
+        security: &NodeSecurity,
+        listeners: &[String],
+        credentials: &Credentials,
+    ) -> Result<Login> {
+        let loaded = security.current();
+        let mut servers = listeners.iter().filter_map(|name| loaded.sasl.get(name));
+        match credentials {
+            Credentials::Basic(user, password)
+                if servers.any(|server| server.accepts_password(user, password, broker)) =>
+            {
+                Ok(Login::new(Principal::user(user)))
+            }
+            Credentials::Basic(user, _) => Err(Error::Authentication(format!(
+                "unknown user or wrong password for {user:?}; use a PLAIN or SCRAM user of the cluster"
+            ))),
+            Credentials::Bearer(token) => {
+                let results = servers.filter_map(|server| {
+                    Some(server.validator.as_ref()?.validate(token, security.clock.now().wall))
+                });
+                results
+                    .reduce(Result::or)
+                    .unwrap_or_else(|| Err(Error::Authentication("no listener has OAUTHBEARER".to_owned())))
+            }
+            _ => Err(Error::Authentication("this kind of login is not supported".to_owned())),
+        }
+    }
+}
+
+impl Users for NodeUsers {
+    fn requires_login(&self) -> bool {
+        self.requires_login
+    }
+
+    fn authenticate<'a>(&'a self, credentials: &'a Credentials) -> Pending<'a, Login> {
+        let (broker, security, listeners, credentials) =
+            (self.broker.clone(), self.security.clone(), self.listeners.clone(), credentials.clone());
+        // Salting a password takes milliseconds.
+        let verified =
+            tokio::task::spawn_blocking(move || Self::verify(&broker, &security, &listeners, &credentials));
+        Box::pin(async { verified.await.map_err(|error| Error::Unavailable(error.to_string()))? })
+    }
+
+    fn authorize<'a>(&'a self, principal: &'a Principal, address: IpAddr) -> Pending<'a, Caller> {
+        let caller = self.broker.access().caller(principal.clone(), address, HTTP, false);
+        let rights = Rights::new(&self.broker, &caller, || HTTP);
+        Box::pin(std::future::ready(Ok(Caller::new(NodePermissions {
+            broker: self.broker.clone(),
+            caller,
+            rights,
+        }))))
+    }
+
+    fn record_login(&self, address: IpAddr, mechanism: &str, result: std::result::Result<&Principal, &str>) {
+        let access = self.broker.access();
+        let principal = result.cloned().unwrap_or_else(|_| Principal::anonymous());
+        access.audit_login(&access.caller(principal, address, HTTP, false), mechanism, result.map(drop));
+    }
+}
+
+impl Permissions for NodePermissions {
+    fn allows(&self, operation: Operation, kind: ResourceType, name: &str) -> bool {
+        self.rights.allows(operation, kind, name)
+    }
+
+    fn record_denial(&self, operation: Operation, kind: ResourceType, name: &str) {
+        let _denied = self.rights.check(operation, kind, name);
+    }
+
+    fn record_change(&self, request: &str, status: u16) {
+        if self.broker.access().is_auditing() {
+            self.broker.access().audit(&self.caller, "change", json!({"api": request, "status": status}));
+        }
+    }
+}

@@ -1,0 +1,84 @@
+//! Runs the commands of the manual as they are written, in network and process namespaces where the default ports are free.
+//!
+//! Each `sh` block runs in order in one shell. A line that ends in `&` starts a server, one with `# fails` must fail, and each line
+//! of a `text` block that follows must appear in the output. A `properties` block that starts with `# NAME` is written to that file.
+
+use std::fmt::Write;
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+const ISOLATE: [&str; 7] =
+    ["--user", "--map-root-user", "--net", "--pid", "--fork", "--kill-child", "--mount-proc"];
+
+/// Runs a Bash script in namespaces of its own, which end with it. Returns `None` if the machine cannot do that.
+pub fn run_isolated(directory: &Path, script: &str) -> Option<String> {
+    let probe = Command::new("unshare").args(ISOLATE).args(["ip", "link", "set", "lo", "up"]).output();
+    testkit::require(
+        probe
+            .ok()
+            .filter(|output| output.status.success())
+            .ok_or("unshare or ip cannot create a network namespace"),
+    )?;
+    let binaries = Path::new(env!("CARGO_BIN_EXE_ottla")).parent().unwrap();
+    let output = Command::new("unshare")
+        .args(ISOLATE)
+        .args(["timeout", "400", "bash", "-c", &format!("set -e; ip link set lo up; exec 2>&1\n{script}")])
+        .current_dir(directory)
+        .env("PATH", format!("{}:{}", binaries.display(), std::env::var("PATH").unwrap()))
+        .env("HOME", directory)
+        .env("no_proxy", "*")
+        .stdin(Stdio::null())
+        .output()
+        .unwrap();
+    let text = String::from_utf8_lossy(&output.stdout).into_owned();
+    assert!(
+        output.status.success(),
+        "{text}\n{}",
+        std::fs::read_to_string(directory.join("server.log")).unwrap_or_default()
+    );
+    Some(text)
+}
+
+fn script_of(page: &str) -> String {
+    let mut script = "exec 3>&1; trap 'echo \"failed: $BASH_COMMAND\" >&3; cat output >&3' ERR\n".to_owned();
+    for (kind, body) in page.split("```").skip(1).step_by(2).filter_map(|block| block.split_once('\n')) {
+        match kind {
+            "sh" => {
+                script += "{\n";
+                for line in body.replace("\\\n", "").lines().filter(|line| !line.starts_with("cargo ")) {
+                    script += &match line.split(" # ").next().unwrap().trim_end().strip_suffix(" &") {
+                        Some(server) => {
+                            let ready = if server.contains(" server") { "serving" } else { "^SQL " };
+                            format!(
+                                ": >server.log; {server} >>server.log 2>&1 &\nuntil grep -q '{ready}' server.log; do kill -0 $!; sleep 0.1; done\n"
+                            )
+                        }
+                        None if line.contains("# fails") => format!("if {line}\nthen false; fi\n"),
+                        None => format!("{line}\n"),
+                    };
+                }
+                script += "} >output 2>&1\n";
+            }
+            "text" => body.lines().for_each(|line| {
+                writeln!(script, "grep -qF -- '{}' output", line.trim().replace('\'', r"'\''")).unwrap()
+            }),
+            "properties" if body.starts_with("# ") => {
+                write!(script, "cat >>{} <<'END'\n{body}END\n", body[2..].split_whitespace().next().unwrap())
+                    .unwrap()
+            }
+            _ => {}
+        }
+    }
+    script + "echo finished"
+}
+
+fn check(page: &str) {
+    if let Some(output) = run_isolated(tempfile::tempdir().unwrap().path(), &script_of(page)) {
+        assert!(output.ends_with("finished\n"), "{output}");
+    }
+}
+
+#[test]
+fn security() {
+    check(include_str!("../../../../docs/security.md"));
+}

@@ -1,0 +1,260 @@
+//! Logins and ACLs of the HTTP services, with curl.
+
+use serde_json::json;
+
+use super::{PASSWORD, Site, address, eventually};
+
+/// Returns the status and the body. `user` is empty, a name, or `name:password`.
+fn call(site: &Site, user: &str, method: &str, url: &str, body: &str) -> (u16, String) {
+    site.write("body", body);
+    let login = match user {
+        "" => String::new(),
+        _ if user.contains(':') => format!("-u {user}"),
+        _ => format!("-u {user}:{PASSWORD}"),
+    };
+    let line = format!(
+        "curl -sS -m 60 --retry 30 --retry-delay 1 --retry-connrefused --cacert keys/ca.pem {login} -X {method} -H Content-Type:application/json --data-binary '@body' -w %{{http_code}} '{url}'"
+    );
+    let mut text = site.sh(&line);
+    (text.split_off(text.len() - 3).parse().unwrap(), text)
+}
+
+fn ksql(site: &Site, user: &str, url: &str, statement: &str) -> (u16, String) {
+    let path = if ["SELECT", "PRINT", "WITH"].iter().any(|word| statement.starts_with(word)) {
+        "query"
+    } else {
+        "ksql"
+    };
+    call(site, user, "POST", &format!("{url}/{path}"), &json!({"ksql": statement}).to_string())
+}
+
+/// A node with the registry, Connect and SQL on HTTPS. Each has a resource `target` and data that contains `classified`.
+fn platform() -> (Site, [String; 3]) {
+    let urls = [(); 3].map(|()| format!("https://{}", address()));
+    let [registry, connect, sql] = &urls;
+    let site = Site::start(&format!(
+        "ottla.services=all\nottla.registry.listeners={registry}\nottla.connect.listeners={connect}\nottla.sql.listeners={sql}"
+    ));
+    let created = ksql(&site, "admin", sql, "CREATE STREAM target (`classified` STRING) WITH (kafka_topic='target', value_format='avro', partitions=3);
+        CREATE STREAM `classified` AS SELECT * FROM target; INSERT INTO target VALUES ('classified');
+        CREATE SINK CONNECTOR `target` WITH ('connector.class'='FileStreamSink', 'topics'='classified', 'file'='classified',
+          'value.converter'='io.confluent.connect.avro.AvroConverter');");
+    assert_eq!(created.0, 200, "{}", created.1);
+    eventually("a record passes all services", || site.read("classified").contains("classified"));
+    (site, urls)
+}
+
+/// CVE-2026-115644.
+#[test]
+fn no_route_discloses_or_changes_anything_without_a_login_or_rights() {
+    let (site, [registry, connect, sql]) = platform();
+    let state = || {
+        let pages = [
+            format!("{registry}/schemas"),
+            format!("{registry}/config"),
+            format!("{registry}/mode"),
+            format!("{connect}/connectors?expand=info&expand=status"),
+            format!("{sql}/status"),
+        ];
+        (
+            pages.map(|url| call(&site, "admin", "GET", &url, "")),
+            site.sh("ottla kafka-get-offsets @admin --topic 'target|_schemas'"),
+        )
+    };
+    let before = state();
+    let body = json!({"ksql": "DROP STREAM target;", "sql": "SELECT * FROM target;", "target": "target", "schema": "\"int\"", "compatibility": "NONE", "mode": "READONLY", "name": "new", "config": {}, "level": "ERROR"}).to_string();
+    // With the number of routes, and those that succeed for a user without rights.
+    let routers = [
+        (
+            include_str!("../../../../registry/src/rest.rs"),
+            &registry,
+            20,
+            "/ /contexts /schemas /schemas/types /subjects /config /mode",
+        ),
+        (include_str!("../../../../connect/src/rest.rs"), &connect, 25, "/ /health"),
+        (
+            include_str!("../../../../sql/src/server/rest.rs"),
+            &sql,
+            15,
+            "/ /info /healthcheck /v1/metadata /v1/metadata/id /chc/ready /chc/live",
+        ),
+        (
+            include_str!("../../../src/node/http.rs"),
+            &format!("http://{}", site.metrics),
+            3,
+            "/healthz /readyz",
+        ),
+    ];
+    for (source, base, at_least, harmless) in routers {
+        let routes: Vec<_> =
+            source.split(".route(").skip(1).map(|rest| rest.split('"').nth(1).unwrap()).collect();
+        assert!(routes.len() >= at_least);
+        for (route, method) in routes
+            .iter()
+            .flat_map(|route| ["GET", "POST", "PUT", "PATCH", "DELETE"].map(|method| (route, method)))
+        {
+            let path: Vec<_> = route
+                .split('/')
+                .map(|part| match part {
+                    "{id}" | "{version}" => "1",
+                    "{task}" => "0",
+                    "{subject}" => "target-value",
+                    _ if part.starts_with('{') => "target",
+                    _ => part,
+                })
+                .collect();
+            let [anonymous, guest] = ["", "guest"]
+                .map(|user| call(&site, user, method, &format!("{base}{}", path.join("/")), &body));
+            let context = format!("{method} {route}: {anonymous:?} {guest:?}");
+            assert!(
+                matches!(anonymous.0, 401 | 403)
+                    || (method == "GET" && ["/healthz", "/readyz"].contains(route)),
+                "{context}"
+            );
+            let is_invalid =
+                guest.0 == 400 && ["/query", "/close-query", "/is_valid_property/{name}"].contains(route);
+            assert!(
+                matches!(guest.0, 403 | 405)
+                    || is_invalid
+                    || (method == "GET" && harmless.split(' ').any(|one| one == *route)),
+                "{context}"
+            );
+            assert!(!context.contains("classified"), "{context}");
+        }
+    }
+    assert_eq!(state(), before);
+    assert_eq!(call(&site, "admin:wrong", "GET", &registry, "").0, 401);
+    assert!(call(&site, "admin", "GET", &registry.replace("https", "http"), "").1.contains("use https"));
+}
+
+#[test]
+fn topic_acls_decide_about_statements_and_subjects() {
+    let (site, [registry, _, sql]) = platform();
+    site.sh("ottla kafka-acls @admin --add --allow-principal User:alice --topic own --resource-pattern-type prefixed");
+    let alice = |statement| ksql(&site, "alice", &sql, statement);
+    assert_eq!(alice("CREATE STREAM own (v STRING) WITH (kafka_topic='own', value_format='avro', partitions=3); INSERT INTO own VALUES ('mine');").0, 200);
+    assert!(alice("SELECT * FROM own;").1.contains("mine"));
+    for statement in [
+        "SELECT * FROM target;",
+        "SELECT * FROM (SELECT * FROM target) t EMIT CHANGES LIMIT 1;",
+        "WITH t AS (SELECT * FROM target) SELECT * FROM t;",
+        "PRINT 'target' FROM BEGINNING LIMIT 1;",
+        "SELECT * FROM own o JOIN target t WITHIN 1 HOUR ON o.v = t.x EMIT CHANGES;",
+        "INSERT INTO target VALUES ('x');",
+        "INSERT INTO own SELECT * FROM target;",
+        "DESCRIBE target;",
+        "CREATE STREAM a WITH (kafka_topic='target', value_format='avro');",
+        "CREATE STREAM a WITH (kafka_topic='own2', value_format='avro', value_schema_id=1, partitions=1);",
+        "CREATE STREAM a WITH (kafka_topic='own2') AS SELECT * FROM target;",
+        "CREATE STREAM elsewhere AS SELECT * FROM own;",
+        "EXPLAIN SELECT * FROM target;",
+        "DROP STREAM target DELETE TOPIC;",
+        "TERMINATE ALL;",
+        "SHOW QUERIES;",
+        "SHOW PROPERTIES;",
+        "DESCRIBE CONNECTOR `target`;",
+        "DROP CONNECTOR `target`;",
+    ] {
+        let (status, body) = alice(statement);
+        assert!(status == 403 && !body.contains("classified"), "{statement}: {body}");
+    }
+    let listed = alice("SHOW STREAMS; SHOW ALL TOPICS EXTENDED;").1;
+    assert!(listed.contains("\"own\"") && !listed.contains("target"), "{listed}");
+    for setting in ["consumer.ssl.truststore.location", "ksql.streams.sasl.jaas.config", "security.protocol"]
+    {
+        assert_eq!(ksql(&site, "alice", &sql, &format!("SET '{setting}'='SSL';")).0, 400);
+    }
+    let get = |path| call(&site, "alice", "GET", &format!("{registry}{path}"), "");
+    assert_eq!(get("/subjects"), (200, r#"["own-value"]"#.to_owned()));
+    assert_eq!(
+        call(&site, "alice", "PUT", &format!("{registry}/config/own-alias"), r#"{"alias":"target-value"}"#).0,
+        200
+    );
+    let paths = [
+        "/schemas/ids/1",
+        "/subjects/own-alias/versions/1",
+        "/contexts/./subjects/target-value/versions/1",
+        "/subjects/:.:target-value/versions/1",
+    ];
+    assert_eq!(paths.map(|path| get(path).0), [403; 4]);
+    site.sh("ottla kafka-acls @admin --add --allow-principal User:alice --operation Read --topic target");
+    assert_eq!(paths.map(|path| get(path).0), [200; 4]);
+    assert!(alice("SELECT * FROM target;").1.contains("classified"));
+}
+
+#[test]
+fn a_separate_registry_takes_password_files_tokens_or_kafka_users() {
+    let mut site = Site::start("");
+    site.write(
+        "jaas",
+        "Registry { org.eclipse.jetty.jaas.spi.PropertyFileLoginModule required file=\"users\"; };",
+    );
+    site.write("users", "a: MD5:5f4dcc3b5aa765d61d8327deb882cf99,dev\r\nb: OBF:1v2j1uum1xtv1zej1zer1xtn1uvk1v1v, x, dev\r\nc: password,other\r\n");
+    let client: Vec<_> = site.read("admin").lines().map(|line| format!("kafkastore.{line}\n")).collect();
+    let methods = [
+        (
+            "file",
+            "BASIC\nauthentication.realm=Registry\nauthentication.roles=dev\noauthbearer.allow.unsigned=true\nauthentication.skip.paths=/schemas/*",
+        ),
+        ("kafka", "KAFKA"),
+    ];
+    let [file, kafka] = methods.map(|(name, method)| {
+        let url = format!("https://{}", address());
+        site.write(
+            name,
+            &format!(
+                "{}listeners={url}\nssl.keystore.location=keys/node-1.pem\nauthentication.method={method}",
+                client.concat()
+            ),
+        );
+        site.spawn(&format!(
+            "SCHEMA_REGISTRY_OPTS=-Djava.security.auth.login.config=jaas ottla registry {name}"
+        ));
+        url
+    });
+    assert_eq!(
+        ["a:password", "b:password", "c:password", "a:wrong", "d:", "admin", ""]
+            .map(|user| call(&site, user, "GET", &file, "").0),
+        [200, 200, 403, 401, 401, 401, 401]
+    );
+    assert_eq!(call(&site, "", "GET", &format!("{file}/schemas/types"), "").0, 200);
+    let with_token = |expiry| {
+        format!(
+            r#"curl -sSf --cacert keys/ca.pem {file} --oauth2-bearer eyJhbGciOiJub25lIn0.$(printf '{{"sub":"a","exp":{expiry}}}' | base64)."#
+        )
+    };
+    site.sh(&with_token("9e9"));
+    site.fails(&with_token("9"), "401");
+    site.sh("ottla kafka-acls @admin --add --allow-principal User:alice --operation Write --topic t");
+    let register = |user| {
+        call(&site, user, "POST", &format!("{kafka}/subjects/t-value/versions"), r#"{"schema":"\"int\""}"#).0
+    };
+    assert_eq!(["alice", "guest", "alice:wrong", ""].map(register), [200, 403, 401, 401]);
+}
+
+#[test]
+fn connect_workers_forward_over_https_with_the_users_login() {
+    let mut site = Site::start("");
+    site.write("jaas", "KafkaConnect { org.apache.kafka.connect.rest.basic.auth.extension.PropertyFileLoginModule required file=\"users\"; };");
+    site.write("users", "operator=a,b\n");
+    let client: Vec<_> =
+        site.read("admin").lines().map(|line| format!("{line}\nproducer.{line}\n")).collect();
+    let storage = ["config", "offset", "status"]
+        .map(|name| format!("{name}.storage.topic={name}\n{name}.storage.replication.factor=1\n"));
+    let workers = ["one", "two"].map(|name| {
+        let url = format!("https://{}", address());
+        site.write(name, &format!("{}{}group.id=g\nkey.converter=StringConverter\nvalue.converter=StringConverter\nlisteners={url}\n\
+             listeners.https.ssl.keystore.location=keys/node-1.pem\nlisteners.https.ssl.truststore.location=keys/ca.pem\n\
+             rest.extension.classes=org.apache.kafka.connect.rest.basic.auth.extension.BasicAuthSecurityRestExtension", client.concat(), storage.concat()));
+        site.spawn(&format!("KAFKA_OPTS=-Djava.security.auth.login.config=jaas ottla connect-distributed {name}"));
+        assert_eq!(call(&site, "", "GET", &url, "").0, 401);
+        (name, url)
+    });
+    let config = json!({"connector.class": "FileStreamSource", "file": "users", "topic": "t"}).to_string();
+    for (name, url) in workers {
+        eventually(name, || {
+            call(&site, "operator:a,b", "PUT", &format!("{url}/connectors/{name}/config"), &config).0 < 300
+        });
+    }
+    assert_eq!(site.sh("ottla kafka-console-consumer @admin --topic t --from-beginning --max-messages 2 --timeout-ms 60000"), "operator=a,b\n".repeat(2));
+}

@@ -1,0 +1,66 @@
+//! The ACLs of a topic apply to its subjects.
+//!
+//! `T-key` and `T-value` belong to the topic `T`, in any context. Any other subject is checked as a topic of its own name.
+
+use service::http::{Denied, Operation};
+
+use super::request::Call;
+use crate::error::{Error, Result};
+use crate::registry::Registry;
+use crate::subject::split;
+
+fn topic_of(subject: &str) -> &str {
+    let name = split(subject).1;
+    name.strip_suffix("-value").or_else(|| name.strip_suffix("-key")).unwrap_or(name)
+}
+
+impl From<Denied> for Error {
+    fn from(denied: Denied) -> Self {
+        Self::new(40301, denied.to_string())
+    }
+}
+
+impl Call {
+    pub(super) fn sees(&self, subject: &str) -> bool {
+        self.caller.sees_topic(topic_of(subject))
+    }
+
+    pub(super) fn check(&self, operation: Operation, subject: &str) -> Result<()> {
+        Ok(self.caller.topic(operation, topic_of(subject))?)
+    }
+
+    /// Returns the subject of the path, after its alias, if the operation is allowed on it.
+    pub(super) fn subject(&self, registry: &Registry, operation: Operation) -> Result<String> {
+        let subject = registry.resolve(&self.in_context("subject"));
+        self.check(operation, &subject).map(|()| subject)
+    }
+
+    /// Checks an operation on a config or mode. Every user may read those of the registry and of contexts.
+    pub(super) fn check_scope(&self, operation: Operation) -> Result<()> {
+        match self.scope().filter(|scope| !split(scope).1.is_empty()) {
+            Some(subject) => self.check(operation, &subject),
+            None if operation == Operation::Describe => Ok(()),
+            None => Ok(self.caller.cluster(operation)?),
+        }
+    }
+
+    /// A schema can be read through any visible subject that has or had it.
+    pub(super) fn check_id(&self, registry: &Registry, id: i32, context: &str) -> Result<()> {
+        let is_visible = || {
+            let mut versions = registry
+                .subjects
+                .iter()
+                .filter(|(subject, _)| split(subject).0 == context && self.sees(subject));
+            versions.any(|(subject, _)| registry.versions(subject, true).iter().any(|one| one.id == id))
+        };
+        if !self.caller.allows_on_cluster(Operation::Alter) && !is_visible() {
+            return Err(Error::new(
+                40301,
+                format!(
+                    "Not authorized: this needs DESCRIBE on the topic of a subject that has schema {id}."
+                ),
+            ));
+        }
+        Ok(())
+    }
+}
