@@ -4,7 +4,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use client::{Producer, ProducerOptions, Record, Secured};
+use client::{
+    Producer, ProducerOptions, Record, RecordMetadata, Secured, TransactionError, TransactionalProducer,
+};
 use indicatif::ProgressBar;
 
 use super::Tool;
@@ -37,8 +39,12 @@ pub(crate) const TOOL: Tool = Tool {
         deprecated(value("producer.config", "FILE", "A properties file."), "command-config"),
         deprecated(several("producer-props", "NAME=VALUE", "Producer configs."), "command-property"),
         switch("print-metrics", "Taken for compatibility; this client keeps no metrics."),
-        value("transactional-id", "ID", "Not built yet."),
-        value("transaction-duration-ms", "MS", "Not built yet."),
+        value("transactional-id", "ID", "Send in transactions, with this transactional id."),
+        value(
+            "transaction-duration-ms",
+            "MS",
+            "Send in transactions, and commit after this time (default: 3000).",
+        ),
         value(
             "warmup-records",
             "RECORDS",
@@ -56,6 +62,8 @@ struct Work {
     throughput: f64,
     warmup: u64,
     interval: Duration,
+    transactional_id: Option<String>,
+    transaction_duration: Duration,
 }
 
 /// What is sent.
@@ -105,9 +113,6 @@ fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
 }
 
 fn work(arguments: &Arguments, console: &mut Console) -> Result<Work> {
-    if arguments.has("transactional-id") || arguments.has("transaction-duration-ms") {
-        return failed("This tool does not send in transactions yet.");
-    }
     let sources = ["record-size", "payload-file", "payload-monotonic"];
     match sources.iter().filter(|source| arguments.has(source)).count() {
         1 => {}
@@ -136,6 +141,15 @@ fn work(arguments: &Arguments, console: &mut Console) -> Result<Work> {
         throughput: arguments.parsed("throughput")?.unwrap_or(-1.0),
         warmup,
         interval: Duration::from_millis(interval),
+        transactional_id: arguments
+            .get("transactional-id")
+            .or(arguments
+                .has("transaction-duration-ms")
+                .then_some("performance-producer-default-transactional-id"))
+            .map(str::to_owned),
+        transaction_duration: Duration::from_millis(
+            arguments.parsed("transaction-duration-ms")?.unwrap_or(3000),
+        ),
     })
 }
 
@@ -218,7 +232,7 @@ impl Counted {
 }
 
 async fn measure(options: Secured<ProducerOptions>, work: Work, console: &mut Console) -> Result<()> {
-    let producer = options.build().await?;
+    let mut producer = Sender::new(options, &work).await?;
     let start = Instant::now();
     let counted = Arc::new(Mutex::new(Counted {
         total: Latencies::new(work.records),
@@ -232,14 +246,68 @@ async fn measure(options: Secured<ProducerOptions>, work: Work, console: &mut Co
         failures: Vec::new(),
     }));
     let bar = progress::bar(work.records, "records");
-    send_all(&producer, &work, start, &counted, &bar, console).await?;
-    producer.flush().await;
+    send_all(&mut producer, &work, start, &counted, &bar, console).await?;
+    producer.flush().await?;
     let elapsed = start.elapsed();
     bar.finish_and_clear();
     print_lines(&counted, &bar, console);
     print_totals(&counted, elapsed, console);
-    producer.close().await?;
-    Ok(())
+    match producer {
+        Sender::Plain(producer) => Ok(producer.close().await?),
+        Sender::Transactional { producer, .. } => producer.close().await.or_else(transaction_failed),
+    }
+}
+
+enum Sender {
+    Plain(Producer),
+    Transactional { producer: Box<TransactionalProducer>, duration: Duration, began: Instant },
+}
+
+impl Sender {
+    async fn new(options: Secured<ProducerOptions>, work: &Work) -> Result<Self> {
+        let Some(id) = &work.transactional_id else { return Ok(Self::Plain(options.build().await?)) };
+        let producer = Box::new(options.transactional(id).await.or_else(transaction_failed)?);
+        Ok(Self::Transactional { producer, duration: work.transaction_duration, began: Instant::now() })
+    }
+
+    async fn send_then(
+        &mut self,
+        record: Record,
+        delivered: impl FnOnce(client::error::Result<RecordMetadata>) + Send + 'static,
+    ) -> Result<()> {
+        let (producer, duration, began) = match self {
+            Self::Plain(producer) => return Ok(producer.send_then(record, delivered).await?),
+            Self::Transactional { producer, duration, began } => (producer, *duration, began),
+        };
+        if producer.current().is_none() {
+            producer.begin().await.or_else(transaction_failed)?;
+            *began = Instant::now();
+        }
+        producer
+            .current()
+            .expect("it has begun")
+            .send_then(record, delivered)
+            .await
+            .or_else(transaction_failed)?;
+        if began.elapsed() >= duration { self.flush().await } else { Ok(()) }
+    }
+
+    /// Waits for all acknowledgements, and commits.
+    async fn flush(&mut self) -> Result<()> {
+        match self {
+            Self::Plain(producer) => producer.flush().await,
+            Self::Transactional { producer, .. } => {
+                if let Some(mut transaction) = producer.current() {
+                    transaction.commit().await.or_else(transaction_failed)?;
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+fn transaction_failed<T>(error: TransactionError) -> Result<T> {
+    failed(error.to_string())
 }
 
 fn print_totals(counted: &Mutex<Counted>, elapsed: Duration, console: &mut Console) {
@@ -252,7 +320,7 @@ fn print_totals(counted: &Mutex<Counted>, elapsed: Duration, console: &mut Conso
 }
 
 async fn send_all(
-    producer: &Producer,
+    producer: &mut Sender,
     work: &Work,
     start: Instant,
     counted: &Arc<Mutex<Counted>>,

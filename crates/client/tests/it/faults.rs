@@ -1,5 +1,6 @@
 //! The producer against a broker that refuses, drops connections before and after an append, and forgets producers: what is
-//! reported as delivered stands in the log once, in the order of `send`.
+//! reported as delivered stands in the log once, in the order of `send`. A batch that is in flight or retried keeps its
+//! own bytes (CVE-2026-35554).
 
 mod broker;
 

@@ -21,7 +21,7 @@ public class Decisions {
         return all[RANDOM.nextInt(all.length)];
     }
 
-    static String name() { return pick("a ab abc abd b ba é éa ê * *a"); }
+    static String name() { return pick("a ab abc abd b ba é éa ê * a*"); }
 
     static ResourceType type() { return ResourceType.valueOf(pick("TOPIC TOPIC TOPIC GROUP")); }
 

@@ -66,3 +66,18 @@ fn the_index_equals_a_fresh_one_after_every_change() {
         assert_eq!(index, acls.iter().cloned().collect());
     }
 }
+
+/// Apache Kafka 4.3.0 skips wildcard ACLs, denials included, for such a name.
+#[test]
+fn a_wildcard_acl_applies_to_a_name_that_starts_with_an_asterisk() {
+    let deny = Acl::new(
+        (ResourceType::Group, "*".into(), PatternType::Literal),
+        ("User:*".into(), "*".into(), Operation::All, PermissionType::Deny),
+    );
+    let (index, subject) =
+        (AclIndex::from_iter([deny.clone()]), Subject::new(&Principal::user("a"), [127, 0, 0, 1].into()));
+    assert_eq!(
+        index.decide(&subject, Operation::Read, ResourceType::Group, "*a"),
+        security::acl::Decision::ByAcl(&deny)
+    );
+}

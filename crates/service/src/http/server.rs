@@ -5,8 +5,9 @@ use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::sync::Arc;
 
 use axum::Router;
+use axum::body::HttpBody;
 use axum::extract::{ConnectInfo, Request, State};
-use axum::http::{StatusCode, header};
+use axum::http::{StatusCode, Version, header};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use tokio::net::TcpListener;
@@ -16,6 +17,9 @@ use super::listener::{Acceptor, Peer};
 use super::login::has_password;
 use super::{Access, Caller};
 use crate::panics;
+
+const SMALL_BODY_MAX: usize = 16 << 10;
+const SMALL_BODY_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(10);
 
 /// Binds `http://HOST:PORT` or `HOST:PORT` in non-blocking mode. An empty host means all interfaces.
 ///
@@ -75,7 +79,7 @@ pub async fn serve(listener: TcpListener, router: Router, access: Access) -> io:
 async fn guard(
     State((access, password)): State<(Arc<Access>, Option<Arc<str>>)>,
     ConnectInfo(peer): ConnectInfo<Peer>,
-    mut request: Request,
+    request: Request,
     next: Next,
 ) -> Response {
     if peer.lacks_tls {
@@ -92,6 +96,9 @@ async fn guard(
     if !cors.is_empty() && request.method() == "OPTIONS" {
         return (StatusCode::NO_CONTENT, cors).into_response();
     }
+    let Some(mut request) = buffer_small_body(request).await else {
+        return error(StatusCode::REQUEST_TIMEOUT, "The body of the request did not arrive.");
+    };
     let (method, uri) = (request.method().clone(), request.uri().clone());
     let authorization = request.headers().get(header::AUTHORIZATION).cloned();
     let caller = match (password, &access.login) {
@@ -124,6 +131,20 @@ async fn guard(
         permissions.record_change(&format!("{method} {}", uri.path()), response.status().as_u16());
     }
     (cors, response).into_response()
+}
+
+/// HTTP/2 resets a stream whose body was not read, and some versions of curl then drop the response.
+async fn buffer_small_body(request: Request) -> Option<Request> {
+    let size = request.body().size_hint().exact().filter(|size| (1..=SMALL_BODY_MAX as u64).contains(size));
+    if request.version() != Version::HTTP_2 || size.is_none() {
+        return Some(request);
+    }
+    let (parts, body) = request.into_parts();
+    let bytes = tokio::time::timeout(SMALL_BODY_TIMEOUT, axum::body::to_bytes(body, SMALL_BODY_MAX))
+        .await
+        .ok()?
+        .ok()?;
+    Some(Request::from_parts(parts, bytes.into()))
 }
 
 /// The error body that the clients of all services understand.

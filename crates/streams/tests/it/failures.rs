@@ -162,6 +162,7 @@ async fn the_partitioner_applies_before_metadata_is_cached() {
     assert_eq!(partitions, [3].into());
 }
 
+/// CVE-2026-111496.
 #[test]
 fn punctuation_ends_at_the_largest_timestamp() {
     use streams::{BoxError, Processor, ProcessorContext, PunctuationType, TestDriver};

@@ -179,6 +179,7 @@ fn all_levels_are_taken() {
     }
 }
 
+/// CVE-2023-34455, CVE-2026-114349.
 #[test]
 fn a_bomb_costs_its_limit_and_no_more() {
     let zeros = vec![0; 1 << 19];

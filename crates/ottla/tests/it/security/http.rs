@@ -173,7 +173,7 @@ fn topic_acls_decide_about_statements_and_subjects() {
     let paths = [
         "/schemas/ids/1",
         "/subjects/own-alias/versions/1",
-        "/contexts/./subjects/target-value/versions/1",
+        "/contexts/:.:/subjects/target-value/versions/1",
         "/subjects/:.:target-value/versions/1",
     ];
     assert_eq!(paths.map(|path| get(path).0), [403; 4]);
