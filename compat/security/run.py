@@ -3,6 +3,7 @@
 
     run.py clients      each client logs in to Ottla with each mechanism that it has
     run.py apache       Ottla's tools log in to Apache Kafka with each mechanism
+    run.py services     Connect, the registry and SQL (and so Streams) run against a secured Apache Kafka
     run.py quotas       throttled rates of both servers
     run.py migration    Ottla replaces three secured Apache nodes one by one, under load
     run.py speed        TLS and login costs of both servers, and the cost of 10,000 ACLs
@@ -18,7 +19,20 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from rig import HERE, MECHANISMS, OTTLA, SCRAM, Rig, Settings, java, run, token, wait, write
+from rig import (
+    HERE,
+    MECHANISMS,
+    OTTLA,
+    SCRAM,
+    Rig,
+    Settings,
+    java,
+    listens,
+    run,
+    token,
+    wait,
+    write,
+)
 from speed import speed
 
 CACHE = Path(os.environ.get("COMPAT_HOME", Path.home() / ".cache/ottla-compat"))
@@ -76,6 +90,40 @@ def logins(is_apache: bool) -> None:
         missing = set(expected) - set(consume(rig, len(expected)))
         print(f"{len(expected) - len(missing)} of {len(expected)} logins wrote their record")
         assert not missing, missing
+
+
+def services() -> None:
+    """Lines pass from a file through Connect, a topic, an exactly-once query and Avro to a pull query. Kafka's users log in to SQL."""
+    with Rig() as rig:
+        rig.extra = {"transaction.state.log.replication.factor": "1", "transaction.state.log.min.isr": "1", "transaction.state.log.num.partitions": "3"}
+        rig.start(1, True)
+        rig.prepare_topic(4)
+        admin, port = rig.client(user="admin"), rig.port + 2
+        Path("lines").write_text("".join(f'{{"n": {number}}}\n' for number in range(1000)))
+        worker = {"key.converter": "StringConverter", "value.converter": "StringConverter", "offset.storage.file.filename": "offsets",
+                  "listeners": "http://127.0.0.1:0", **admin, **{f"producer.{name}": value for name, value in admin.items()}}
+        source = {"name": "lines", "connector.class": "FileStreamSource", "file": "lines", "topic": "events"}
+        rig.spawn("connect.log", OTTLA, "connect-standalone", write("worker.properties", worker), write("source.properties", source))
+        sql = {"listeners": f"http://127.0.0.1:{port}", "authentication.method": "KAFKA", "super.users": "User:admin",
+               "ksql.streams.processing.guarantee": "exactly_once_v2", **admin}
+        rig.spawn("sql.log", OTTLA, "sql", "server", write("sql.properties", sql), "--registry", f"127.0.0.1:{port + 1}")
+        wait("SQL", lambda: listens(port))
+
+        def execute(login: str, statements: str) -> str:
+            return run(OTTLA, "sql", f"http://{login}@127.0.0.1:{port}", "--execute", statements)
+
+        execute("admin:secret", "CREATE STREAM events (n INT) WITH (kafka_topic='events', value_format='json'); CREATE TABLE totals "
+                "WITH (value_format='avro') AS SELECT n % 2 AS k, SUM(n) AS total FROM events GROUP BY n % 2;")
+        wait("the totals", lambda: all(total in execute("admin:secret", "SELECT * FROM totals;") for total in ("249500", "250000")))
+        assert "999" in execute("alice:secret", "SELECT * FROM events;")
+        for login, expected in (("alice:secret", "not authorized"), ("alice:wrong", "Unauthorized")):
+            try:
+                execute(login, "SELECT * FROM totals;")
+            except RuntimeError as error:
+                assert expected in str(error), error
+            else:
+                raise AssertionError(f"{login} read the table")
+        print("the totals are right, and only users with ACLs can read them")
 
 
 def throttled_rates(rig: Rig) -> dict[str, float]:
@@ -138,7 +186,7 @@ def migration() -> None:
 
 
 def main() -> None:
-    commands = {"clients": lambda: logins(False), "apache": lambda: logins(True), "quotas": quotas, "migration": migration, "speed": speed}
+    commands = {"clients": lambda: logins(False), "apache": lambda: logins(True), "services": services, "quotas": quotas, "migration": migration, "speed": speed}
     if len(sys.argv) != 2 or sys.argv[1] not in commands:
         sys.exit(__doc__)
     directory = tempfile.mkdtemp(prefix="ottla-security-")

@@ -55,5 +55,6 @@ pub mod offset_for_leader_epoch;
 pub mod produce;
 pub(crate) mod sasl;
 pub mod sync_group;
+pub(crate) mod telemetry;
 pub mod txn_offset_commit;
 pub mod write_txn_markers;

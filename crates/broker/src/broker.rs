@@ -33,6 +33,7 @@ use crate::others::Others;
 use crate::producer_ids::ProducerIds;
 use crate::quotas::Quotas;
 use crate::refused_batches::RefusedBatches;
+use crate::telemetry::Telemetry;
 use crate::throttled::Throttled;
 use crate::transactions::{TransactionCoordinators, TransactionQueue};
 
@@ -77,6 +78,7 @@ pub struct Broker {
     access: AccessControl,
     quotas: Quotas,
     metrics: Metrics,
+    telemetry: Telemetry,
     pub(crate) refused_batches: RefusedBatches,
 }
 
@@ -112,6 +114,7 @@ impl Broker {
             random,
             failover: Failover::default(),
             metrics: Metrics::default(),
+            telemetry: Telemetry::default(),
             refused_batches: RefusedBatches::default(),
         }
     }
@@ -182,6 +185,11 @@ impl Broker {
         &self.metrics
     }
 
+    /// The metrics that clients have pushed.
+    pub fn telemetry(&self) -> &Telemetry {
+        &self.telemetry
+    }
+
     /// The way to the active controller.
     pub fn controller(&self) -> &ControllerHandle {
         &self.controller
@@ -241,6 +249,10 @@ impl Broker {
 
     /// The image changes; the caller keeps the order of the type's invariant.
     pub fn set_image(&self, image: Arc<Image>) {
+        if image.topic_count() < self.image().topic_count() {
+            self.metrics.retain_topics(&image);
+        }
+        self.telemetry.follow(&image);
         let before = std::mem::replace(
             &mut *self.image.write().unwrap_or_else(PoisonError::into_inner),
             image.clone(),

@@ -61,6 +61,8 @@ pub struct Gathered {
     pub(crate) login: Option<Box<LoginState>>,
     /// Present while the cluster has client quotas.
     pub(crate) throttle: Option<Box<Throttle>>,
+    /// The name and version of the client library, from ApiVersions.
+    pub(crate) software: Option<Box<(String, String)>>,
     /// The broker that beats by this connection.
     pub heard: Option<(NodeId, BrokerEpoch)>,
     /// The fetch that waits for bytes or its time.

@@ -79,7 +79,9 @@ fn warn_of_surprises(node: NodeId, before: &Layers, after: &Layers) {
                 continue;
             };
             let in_file = after.static_broker.get(name).filter(|in_file| in_file.trim() != value.trim());
-            if !definition.built {
+            if let Some(reason) = definition.not_applicable() {
+                tracing::warn!("the dynamic config {name} is stored, but has no effect: {reason}");
+            } else if !definition.built {
                 tracing::warn!("the dynamic config {name} is stored, but has no effect yet");
             } else if definition.at_start {
                 tracing::warn!(

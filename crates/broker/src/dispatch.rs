@@ -154,6 +154,8 @@ static HANDLERS: &[Row] = &[
         Each(&[(Describe, Group), (Describe, Topic)]),
         apis::consumer_group_describe::handle,
     ),
+    (ApiKey::GET_TELEMETRY_SUBSCRIPTIONS, AnyUser, apis::telemetry::subscriptions),
+    (ApiKey::PUSH_TELEMETRY, AnyUser, apis::telemetry::push),
     (ApiKey::LIST_CONFIG_RESOURCES, OnCluster(&[DescribeConfigs]), apis::list_config_resources::handle),
     (ApiKey::DESCRIBE_TOPIC_PARTITIONS, Each(&[(Describe, Topic)]), apis::describe_topic_partitions::handle),
     (ApiKey::ADD_RAFT_VOTER, OnCluster(&[Alter]), apis::of_brokers::handle),

@@ -39,6 +39,8 @@ pub mod replies;
 pub mod scrubber;
 pub mod session;
 pub mod shard;
+pub mod statistics;
+pub mod telemetry;
 #[cfg(test)]
 mod testing;
 pub mod throttled;

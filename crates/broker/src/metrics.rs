@@ -1,55 +1,193 @@
-//! What a broker counts: plain atomics, read by the metrics page.
+//! The counters of a broker: plain atomics, updated once per request or batch and read by the metrics page.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::collections::BTreeMap;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use base::error_code::ErrorCode;
+use base::ids::TopicId;
+use metadata::image::Image;
 use protocol::api::ApiKey;
 
-/// The highest api key that is counted on its own.
-const KEYS: usize = 100;
+use crate::partition::PartitionShared;
 
-/// Counters of one broker.
+/// The highest API key that is counted on its own.
+const KEYS: usize = 100;
+/// The first latency bucket ends at 2^16 ns, about 66 µs, and each further one at twice that, up to 34 s.
+const FIRST_BUCKET_BITS: u32 = 16;
+const BUCKETS: usize = 21;
+
+/// The counters of one broker.
 pub struct Metrics {
-    requests: [AtomicU64; KEYS],
-    /// ISRs of led partitions that lost a member, and that got one.
+    apis: Box<[ApiCounters]>,
+    errors: Mutex<BTreeMap<(ApiKey, i16), u64>>,
+    topics: Mutex<BTreeMap<TopicId, Arc<Traffic>>>,
+    /// ISRs of led partitions that shrank, and that expanded.
     isr_changes: [AtomicU64; 2],
+}
+
+#[derive(Default)]
+struct ApiCounters {
+    requests: AtomicU64,
+    nanoseconds: AtomicU64,
+    buckets: [AtomicU64; BUCKETS],
+}
+
+/// The traffic of one topic on this broker.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct Traffic {
+    /// Batches that producers appended.
+    pub batches_in: AtomicU64,
+    /// Their bytes.
+    pub bytes_in: AtomicU64,
+    /// Their records.
+    pub records_in: AtomicU64,
+    /// Batches that the log refused.
+    pub batches_refused: AtomicU64,
+    /// Partitions in fetch responses to consumers that had records.
+    pub fetches: AtomicU64,
+    /// Bytes sent to consumers.
+    pub bytes_out: AtomicU64,
+    /// Bytes sent to followers.
+    pub replication_bytes_out: AtomicU64,
+}
+
+/// The times from request to response of one API.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Latency {
+    /// Their sum, in seconds.
+    pub sum: f64,
+    /// The upper bound of each bucket in seconds, and its own count. The last bound is infinite.
+    pub buckets: Vec<(f64, u64)>,
 }
 
 impl Default for Metrics {
     fn default() -> Self {
-        Self { requests: [const { AtomicU64::new(0) }; KEYS], isr_changes: [const { AtomicU64::new(0) }; 2] }
+        Self {
+            apis: std::iter::repeat_with(ApiCounters::default).take(KEYS).collect(),
+            errors: Mutex::default(),
+            topics: Mutex::default(),
+            isr_changes: Default::default(),
+        }
     }
 }
 
 impl Metrics {
-    /// A request of this api was taken up.
+    fn api(&self, key: ApiKey) -> Option<&ApiCounters> {
+        self.apis.get(key.0 as usize)
+    }
+
+    /// Counts a request.
     pub fn count_request(&self, key: ApiKey) {
-        if let Some(count) = usize::try_from(key.0).ok().and_then(|key| self.requests.get(key)) {
-            count.fetch_add(1, Ordering::Relaxed);
+        if let Some(api) = self.api(key) {
+            api.requests.fetch_add(1, Relaxed);
         }
     }
 
-    /// The ISR of a partition that this node leads had `before` members, and has `after`.
+    /// Counts a response that was ready after this time.
+    pub(crate) fn count_response(&self, key: ApiKey, nanoseconds: u64) {
+        if let Some(api) = self.api(key) {
+            let bucket = (u64::BITS - (nanoseconds >> FIRST_BUCKET_BITS).leading_zeros()) as usize;
+            api.buckets[bucket.min(BUCKETS - 1)].fetch_add(1, Relaxed);
+            api.nanoseconds.fetch_add(nanoseconds, Relaxed);
+        }
+    }
+
+    #[cold]
+    pub(crate) fn count_error(&self, key: ApiKey, code: i16) {
+        *lock(&self.errors).entry((key, code)).or_default() += 1;
+    }
+
+    /// The counters of a partition's topic.
+    pub(crate) fn traffic_of<'a>(&self, partition: &'a PartitionShared) -> &'a Arc<Traffic> {
+        partition.traffic.get_or_init(|| lock(&self.topics).entry(partition.topic_id).or_default().clone())
+    }
+
+    /// Drops the counters of deleted topics.
+    pub(crate) fn retain_topics(&self, image: &Image) {
+        lock(&self.topics)
+            .retain(|id, traffic| Arc::strong_count(traffic) > 1 || image.topic_by_id(*id).is_some());
+    }
+
+    /// Counts a change of the ISR of a led partition from `before` members to `after`.
     pub(crate) fn count_isr(&self, before: usize, after: usize) {
         if before != after {
-            self.isr_changes[usize::from(before < after)].fetch_add(1, Ordering::Relaxed);
+            self.isr_changes[usize::from(before < after)].fetch_add(1, Relaxed);
         }
     }
 
     /// ISRs of led partitions that shrank.
     pub fn isr_shrinks(&self) -> u64 {
-        self.isr_changes[0].load(Ordering::Relaxed)
+        self.isr_changes[0].load(Relaxed)
     }
 
-    /// Those that expanded.
+    /// ISRs of led partitions that expanded.
     pub fn isr_expands(&self) -> u64 {
-        self.isr_changes[1].load(Ordering::Relaxed)
+        self.isr_changes[1].load(Relaxed)
     }
 
-    /// Requests taken up so far, by api; those that never came are left out.
+    /// The number of requests of each API that has had any.
     pub fn requests(&self) -> impl Iterator<Item = (ApiKey, u64)> {
-        let counted = self.requests.iter().enumerate();
-        counted
-            .map(|(key, count)| (ApiKey(key as i16), count.load(Ordering::Relaxed)))
-            .filter(|(_, count)| *count > 0)
+        let counts = (0..).zip(&self.apis).map(|(key, api)| (ApiKey(key), api.requests.load(Relaxed)));
+        counts.filter(|(_, count)| *count > 0)
+    }
+
+    /// The latency of each API that has had requests.
+    pub fn latencies(&self) -> impl Iterator<Item = (ApiKey, Latency)> {
+        let bound = |bucket: usize| {
+            if bucket + 1 == BUCKETS {
+                f64::INFINITY
+            } else {
+                (1_u64 << (FIRST_BUCKET_BITS as usize + bucket)) as f64 / 1e9
+            }
+        };
+        self.requests().filter_map(move |(key, _)| {
+            let api = self.api(key)?;
+            let buckets = api
+                .buckets
+                .iter()
+                .enumerate()
+                .map(|(bucket, count)| (bound(bucket), count.load(Relaxed)))
+                .collect();
+            Some((key, Latency { sum: api.nanoseconds.load(Relaxed) as f64 / 1e9, buckets }))
+        })
+    }
+
+    /// The number of responses with each first error.
+    pub fn errors(&self) -> Vec<(ApiKey, ErrorCode, u64)> {
+        lock(&self.errors).iter().map(|(&(key, code), count)| (key, ErrorCode(code), *count)).collect()
+    }
+
+    /// The traffic of each topic that has had any.
+    pub fn traffic(&self) -> Vec<(TopicId, Arc<Traffic>)> {
+        lock(&self.topics).iter().map(|(id, traffic)| (*id, traffic.clone())).collect()
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_latency_is_counted_in_the_first_bucket_that_holds_it() {
+        for nanoseconds in [0, 65_535, 65_536, 1_000_000, 3_000_000_000, u64::MAX] {
+            let metrics = Metrics::default();
+            metrics.count_request(ApiKey::FETCH);
+            metrics.count_response(ApiKey::FETCH, nanoseconds);
+            let (_, latency) = metrics.latencies().next().unwrap();
+            let counted = latency.buckets.iter().position(|(_, count)| *count == 1);
+            assert_eq!(
+                counted,
+                latency.buckets.iter().position(|(bound, _)| nanoseconds as f64 / 1e9 < *bound),
+                "{nanoseconds}"
+            );
+        }
     }
 }

@@ -158,6 +158,8 @@ pub struct PartitionShared {
     waiting_since: AtomicU64,
     /// Its inventory entry, and its last known high watermark when it was adopted.
     pub(crate) inventory: OnceLock<(Arc<Entry>, Offset)>,
+    /// The counters of its topic.
+    pub(crate) traffic: OnceLock<Arc<crate::metrics::Traffic>>,
 }
 
 /// Fetches that wait for one of a log's ends.
@@ -196,6 +198,7 @@ impl PartitionShared {
             leads: AtomicBool::new(standing.leads()),
             health: AtomicU8::new(Health::of(standing) as u8),
             lag: AtomicI64::new(0),
+            traffic: OnceLock::new(),
             synced: AtomicBool::new(false),
             offline: AtomicBool::new(false),
             readers: Waiters::default(),

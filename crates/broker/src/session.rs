@@ -58,6 +58,10 @@ pub struct BrokerSession {
     exclusive: bool,
     /// The request in flight, if it is for the audit log.
     change: Option<Box<Change>>,
+    /// The API and start of each request whose latency is not counted yet, oldest first.
+    started: VecDeque<(ApiKey, MonoTime)>,
+    /// How many of those have their response.
+    responded: usize,
 }
 
 impl BrokerSession {
@@ -80,10 +84,13 @@ impl BrokerSession {
                 caller,
                 login: None,
                 throttle: None,
+                software: None,
             },
             held: None,
             exclusive: false,
             change: None,
+            started: VecDeque::new(),
+            responded: 0,
         }
     }
 
@@ -169,6 +176,7 @@ impl BrokerSession {
         self.count_against_quotas(&header, permission, frame.bytes.len(), now);
         self.exclusive = header.api_key != ApiKey::PRODUCE;
         self.broker.metrics().count_request(header.api_key);
+        self.started.push_back((header.api_key, now.mono));
         self.stay_awake();
         let call = Call {
             broker: &self.broker,
@@ -275,12 +283,18 @@ impl Session for BrokerSession {
         loop {
             match self.ready.pop_front() {
                 Some(Reply::Send(mut output)) => {
+                    if output.first_error() != 0
+                        && let Some((key, _)) = self.started.get(self.responded)
+                    {
+                        self.broker.metrics().count_error(*key, output.first_error());
+                    }
+                    self.responded += 1;
                     if self.ready.is_empty() && self.tickets.outstanding() == 0 {
                         self.finish_last(&mut output);
                     }
                     return Some(Ok(output));
                 }
-                Some(Reply::Silent) => {}
+                Some(Reply::Silent) => self.responded += 1,
                 Some(Reply::Close(reason)) => return Some(Err(Close(reason))),
                 None if self.must_look => self.look(),
                 None => break,
@@ -291,6 +305,17 @@ impl Session for BrokerSession {
             self.gathered.waker.wake_by_ref();
         }
         None
+    }
+
+    fn after_output(&mut self, clock: &dyn Fn() -> MonoTime) {
+        if self.responded == 0 {
+            return;
+        }
+        let now = clock();
+        for _ in 0..std::mem::take(&mut self.responded) {
+            let Some((key, start)) = self.started.pop_front() else { break };
+            self.broker.metrics().count_response(key, now.0.saturating_sub(start.0));
+        }
     }
 
     fn next_timeout(&self) -> Option<MonoTime> {

@@ -48,6 +48,8 @@ struct Config {
     built: bool,
     /// What is set while running has no effect yet.
     at_start: bool,
+    /// Why it has no use in Ottla.
+    not_applicable: Option<String>,
     /// `or`: other configs of the same table that stand in for this one.
     stand_ins: Vec<String>,
     /// `from`: configs of the broker table, with the factor that turns their unit into this one's.

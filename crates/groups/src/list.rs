@@ -94,3 +94,11 @@ pub fn list(
     listed.sort_by_cached_key(|group| in_timeline(&group.group_id));
     listed
 }
+
+/// The number of members of a group.
+pub fn member_count(coordinator: &GroupCoordinator, groups: &Groups, id: &str) -> usize {
+    match groups.consumer_group(id) {
+        Some(group) => group.member_count(),
+        None => coordinator.classic.get(id).map_or(0, |group| group.members().len()),
+    }
+}

@@ -210,3 +210,12 @@ impl Image {
         found.is_some_and(|(broker, directory)| broker.has_online_directory(directory))
     }
 }
+
+impl Image {
+    /// The configs of all resources of one type, by name.
+    pub fn configs_of(&self, kind: ResourceType) -> impl Iterator<Item = (&Resource, &ConfigOverrides)> {
+        self.configs
+            .range(Resource { kind, name: "".into() }..)
+            .take_while(move |(resource, _)| resource.kind == kind)
+    }
+}

@@ -553,13 +553,18 @@ fn open_log(disk: &Arc<dyn Disk>, settings: &NodeSettings, now: Now) -> Result<(
     let files = Files::new(disk.clone(), dir.clone());
     files.remove_leftovers()?;
     // Age and size of snapshots decide what goes; segments go only below the log start.
+    let (broker, default) = (settings.controller.configs.broker_config().ok(), LogConfig::default());
     let config = LogConfig {
+        segment_bytes: broker
+            .as_ref()
+            .map_or(default.segment_bytes, |broker| broker.metadata_log_segment_bytes.unsigned_abs()),
+        segment_ms: broker.as_ref().map_or(default.segment_ms, |broker| broker.metadata_log_segment_ms),
         retention_ms: -1,
         retention_bytes: -1,
         max_message_bytes: BATCH_BYTES_MAX,
         timestamp_after_max_ms: i64::MAX,
         cleanup_policy: CleanupPolicy::DELETE,
-        ..LogConfig::default()
+        ..default
     };
     let spec = LogSpec {
         disk: disk.clone(),

@@ -21,7 +21,13 @@ impl SystemClock {
     #[expect(clippy::disallowed_methods, reason = "this is the place the others are pointed to")]
     pub fn now(&self) -> Now {
         let wall = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as i64);
-        Now { wall: WallTime(wall), mono: MonoTime(self.start.elapsed().as_nanos() as u64) }
+        Now { wall: WallTime(wall), mono: self.mono() }
+    }
+
+    /// The monotonic clock alone.
+    #[expect(clippy::disallowed_methods, reason = "this is the place the others are pointed to")]
+    pub fn mono(&self) -> MonoTime {
+        MonoTime(self.start.elapsed().as_nanos() as u64)
     }
 
     /// The operating system's form of a monotonic moment, for timers.

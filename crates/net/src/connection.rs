@@ -195,6 +195,7 @@ impl<S: Session> Connection<S> {
                 Err(close) => return self.write(cx, now).and(Err(close.into())),
             }
         }
+        self.session.after_output(&|| self.clock.mono());
         self.write(cx, now)
     }
 

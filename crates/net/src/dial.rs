@@ -6,13 +6,13 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
-use tokio::net::TcpStream;
 use tokio::time::{sleep_until, timeout};
 
 use crate::clock::SystemClock;
 use crate::connection::{Closed, Limits, serve};
 use crate::connector::Connector;
 use crate::peer::Peer;
+use crate::socket_options::SocketOptions;
 use crate::transport::{LOGIN_TIMEOUT_MS, tls_failure};
 
 /// How long a node may take to accept a connection.
@@ -20,7 +20,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Serves the peer until the task is aborted.
 pub async fn keep(peer: Arc<Peer>, limits: Limits, clock: SystemClock) {
-    keep_secured(peer, limits, clock, || Ok(Connector::default())).await;
+    keep_secured(peer, limits, clock, SocketOptions::default(), || Ok(Connector::default())).await;
 }
 
 /// Like [`keep`]. `connector` is called for each connection, so that it can return renewed credentials.
@@ -28,6 +28,7 @@ pub async fn keep_secured(
     peer: Arc<Peer>,
     limits: Limits,
     clock: SystemClock,
+    options: SocketOptions,
     connector: impl Fn() -> security::Result<Connector>,
 ) {
     loop {
@@ -40,7 +41,12 @@ pub async fn keep_secured(
                 continue;
             }
         };
-        let stream = match timeout(CONNECT_TIMEOUT, TcpStream::connect(peer.address())).await {
+        let stream = match timeout(
+            options.connect_timeout.unwrap_or(CONNECT_TIMEOUT),
+            options.connect(peer.address()),
+        )
+        .await
+        {
             Ok(Ok(stream)) => stream,
             Ok(Err(error)) => {
                 peer.refused(error.kind() == ErrorKind::ConnectionRefused, &error, clock.now());

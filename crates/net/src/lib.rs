@@ -18,5 +18,6 @@ pub mod permits;
 pub mod read_ahead;
 pub mod send;
 pub mod session;
+pub mod socket_options;
 pub mod system;
 pub mod transport;

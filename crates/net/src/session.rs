@@ -51,6 +51,9 @@ pub trait Session: Send {
     /// The request asks for the connection to close.
     fn next_output(&mut self) -> Option<Result<Output, Close>>;
 
+    /// Called after the outputs of a turn were taken. `clock` is read only if needed.
+    fn after_output(&mut self, _clock: &dyn Fn() -> MonoTime) {}
+
     /// When [`Session::advance`] must be called at the latest.
     fn next_timeout(&self) -> Option<MonoTime>;
 

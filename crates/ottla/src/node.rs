@@ -17,6 +17,7 @@ mod log_dirs;
 pub mod logging;
 mod machine;
 mod metadata;
+mod metrics;
 mod movers;
 mod random;
 mod runner;
@@ -134,6 +135,12 @@ impl Settings {
         }
         let mut idle = config.set_without_effect();
         idle.retain(|name| set.contains(*name));
+        for name in std::mem::take(&mut idle) {
+            match base::config::BROKER.get(name).and_then(|definition| definition.not_applicable()) {
+                Some(reason) => tracing::info!("{name} has no effect: {reason}"),
+                None => idle.push(name),
+            }
+        }
         if !idle.is_empty() {
             tracing::warn!(configs = idle.join(", "), "these configs are accepted and have no effect yet");
         }

@@ -65,6 +65,7 @@ pub struct Output {
     pieces_length: usize,
     /// The end of the throttle time field in `memory`; 0 without one.
     throttle_end: usize,
+    first_error: i16,
 }
 
 impl Output {
@@ -122,6 +123,20 @@ impl Output {
     #[inline]
     pub fn put_i32(&mut self, value: i32) {
         self.memory.extend_from_slice(&value.to_be_bytes());
+    }
+
+    /// Writes an error code, so that [`Output::first_error`] can return it.
+    #[inline]
+    pub fn put_error_code(&mut self, code: i16) {
+        self.put_i16(code);
+        if code != 0 && self.first_error == 0 {
+            self.first_error = code;
+        }
+    }
+
+    /// The first error code that was written and is not 0; otherwise 0.
+    pub fn first_error(&self) -> i16 {
+        self.first_error
     }
 
     /// Writes the throttle time of a response, so that [`Output::raise_throttle_time`] can find it.
@@ -261,7 +276,7 @@ impl Output {
     pub fn clear(&mut self) {
         self.memory.clear();
         self.pieces.clear();
-        self.throttle_end = 0;
+        (self.throttle_end, self.first_error) = (0, 0);
         self.pieces_length = 0;
     }
 

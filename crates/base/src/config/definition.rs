@@ -177,6 +177,11 @@ impl Inherited {
 }
 
 impl Definition {
+    /// Why it has no effect, if that is not for want of a feature. The reason ends its description.
+    pub fn not_applicable(&self) -> Option<&'static str> {
+        self.doc.split_once(" Not applicable to Ottla: ")?.1.strip_suffix('.')
+    }
+
     /// Whether the value is never shown.
     pub fn sensitive(&self) -> bool {
         self.kind == Kind::Password
@@ -224,7 +229,9 @@ impl Table {
 
     /// The configs that are accepted and have no effect yet, in the table's order.
     pub fn without_effect(&self) -> impl Iterator<Item = &'static Definition> {
-        self.definitions.iter().filter(|definition| !definition.built)
+        self.definitions
+            .iter()
+            .filter(|definition| !definition.built && definition.not_applicable().is_none())
     }
 
     /// Reads and checks every config of this table that `properties` sets; the others get their defaults. Names that

@@ -46,6 +46,8 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
         Identity::new(broker.image().cluster_id(), broker.node(), broker.producer_ids().epoch())
             .write(&mut response);
     }
+    let software = (request.client_software_name, request.client_software_version);
+    call.gathered.software = (software.0.len() + software.1.len() <= 256).then(|| Box::new(software));
     call.answer(&response)
 }
 
@@ -55,8 +57,13 @@ fn response(broker: &Broker, is_controller: bool, version: i16) -> ApiVersionsRe
     // Clients before version 4 stumble over a range that starts at 0 (KAFKA-17492).
     let supported = supported.filter(|feature| version >= 4 || feature.min > 0);
     let finalized = image.finalized_features();
+    // Clients would otherwise keep asking for subscriptions.
+    let is_offered = |api: &&Api| {
+        ![ApiKey::GET_TELEMETRY_SUBSCRIPTIONS, ApiKey::PUSH_TELEMETRY].contains(&api.key)
+            || broker.telemetry().is_enabled()
+    };
     ApiVersionsResponse {
-        api_keys: dispatch::built(is_controller).map(|api| row(broker, api)).collect(),
+        api_keys: dispatch::built(is_controller).filter(is_offered).map(|api| row(broker, api)).collect(),
         supported_features: supported
             .map(|feature| SupportedFeatureKey {
                 name: feature.name.to_owned(),

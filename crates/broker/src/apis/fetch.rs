@@ -279,6 +279,9 @@ impl Fetch {
         if let Some(news) = &self.open.news {
             self.keep_unread(news, &reads);
         }
+        if reads.bytes > 0 {
+            reads.found.iter().for_each(|found| found.count_sent(broker, self.fetcher.replica));
+        }
         let outcomes: Vec<Outcome> = reads.found.iter().map(Found::outcome).collect();
         let told = broker.answer_fetch_session(&self.open, &outcomes);
         let mut response = FetchResponse {

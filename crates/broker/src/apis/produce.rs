@@ -4,6 +4,7 @@
 //! the response leaves when the last one is.
 
 use std::collections::BTreeSet;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use base::error_code::ErrorCode;
@@ -29,6 +30,7 @@ use crate::access::Rights;
 use crate::broker::Broker;
 use crate::call::{self, Call};
 use crate::context::RequestContext;
+use crate::metrics::Traffic;
 use crate::partition::PartitionHandle;
 use crate::refused_batches::Stream;
 use crate::replies::{Expire, Replies, Reply, Ticket};
@@ -71,6 +73,7 @@ struct Admitted {
     batch: bytes::Bytes,
     /// What must be known first, of one that is part of a transaction.
     verification: Option<Verification>,
+    records: i32,
 }
 
 /// One partition of a produce.
@@ -80,6 +83,8 @@ pub struct ProducePart {
     partition: u32,
     /// The producer and base sequence of an idempotent batch.
     sequenced: Option<(Producer, Sequence)>,
+    /// The counters of the topic, with the bytes and records of an admitted batch.
+    traffic: Option<(Arc<Traffic>, u32, i32)>,
 }
 
 /// Takes up a produce.
@@ -117,11 +122,12 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
         let is_denied = allowed.is_err_and(|code| code != ErrorCode::UNKNOWN_TOPIC_ID);
         let found = allowed.and(found);
         for (place, data) in topic.partition_data.into_iter().enumerate() {
-            let part = ProducePart {
+            let mut part = ProducePart {
                 pending: pending.clone(),
                 topic: topic_place as u32,
                 partition: place as u32,
                 sequenced: sequenced(&data).filter(|_| !is_denied),
+                traffic: None,
             };
             let admitted = match (&whole, acks, &found) {
                 (Some(refused), ..) => Err(AppendRefusal::from(refused.as_ref().clone())),
@@ -130,7 +136,12 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
                 (None, Some(acks), Ok(id)) => pending.admit(*id, data).map(|admitted| (admitted, acks)),
             };
             match admitted {
-                Ok((Admitted { handle, batch, verification }, acks)) => {
+                Ok((Admitted { handle, batch, verification, records }, acks)) => {
+                    part.traffic = Some((
+                        broker.metrics().traffic_of(&handle.shared).clone(),
+                        batch.len() as u32,
+                        records,
+                    ));
                     let append =
                         Append { slot: handle.slot, batch, acks, appender: Appender::Producer(part) };
                     gathered.push(
@@ -227,7 +238,8 @@ impl PendingProduce {
                 self.verification(&handle, id.clone(), producer, header.base_sequence())
             }
         };
-        Ok(Admitted { handle, batch, verification })
+        let records = header.record_count();
+        Ok(Admitted { handle, batch, verification, records })
     }
 
     /// How the transaction's coordinator is asked about the partition; nothing where that was switched off.
@@ -370,6 +382,11 @@ impl Expire for PendingProduce {
 impl ProducePart {
     /// The batch is in the log as far as the producer asked.
     pub(crate) fn accept(self, appended: Appended, effects: &mut Effects) {
+        if let Some((traffic, bytes, records)) = &self.traffic {
+            traffic.batches_in.fetch_add(1, Relaxed);
+            traffic.bytes_in.fetch_add((*bytes).into(), Relaxed);
+            traffic.records_in.fetch_add(records.unsigned_abs().into(), Relaxed);
+        }
         let fill = |response: &mut PartitionProduceResponse| {
             response.base_offset = appended.first_offset.0;
             response.log_append_time_ms = appended.log_append_time.map_or(-1, |time| time.0);
@@ -405,6 +422,9 @@ impl ProducePart {
 
     /// The batch is not taken by a log that starts at `log_start`, which some errors tell.
     pub(crate) fn refuse_at(self, log_start: Offset, refusal: AppendRefusal, effects: &mut Effects) {
+        if let Some((traffic, ..)) = &self.traffic {
+            traffic.batches_refused.fetch_add(1, Relaxed);
+        }
         if let Some((producer, sequence)) = self.sequenced
             && let Some(stream) = self.stream(producer)
         {

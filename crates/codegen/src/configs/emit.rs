@@ -26,7 +26,10 @@ pub(super) fn table(out: &mut String, name: &str, table: &Table) {
 }
 
 fn definition(out: &mut String, config: &Config, table: &Table) {
-    let Config { name, section, doc, listener, internal, built, at_start, .. } = config;
+    let Config { name, section, doc, listener, internal, built, at_start, not_applicable, .. } = config;
+    let doc = not_applicable
+        .as_ref()
+        .map_or_else(|| doc.clone(), |reason| format!("{doc} Not applicable to Ottla: {reason}."));
     let default = match &config.default {
         Default::Required => "Required".to_owned(),
         Default::Null => "Null".to_owned(),

@@ -91,6 +91,7 @@ fn head(line: usize, section: &str, text: &str) -> Result<Config, String> {
         field: None,
         built: false,
         at_start: false,
+        not_applicable: None,
         stand_ins: Vec::new(),
         inherits: Vec::new(),
         doc: String::new(),
@@ -171,6 +172,7 @@ fn clause(config: &mut Config, text: &str) -> Result<(), String> {
         ("internal", "") => config.internal = true,
         ("built", "") => config.built = true,
         ("built", "at start") => (config.built, config.at_start) = (true, true),
+        ("unused", reason) if !reason.is_empty() => config.not_applicable = Some(reason.to_owned()),
         ("as", name) => config.field = Some(name.to_owned()),
         _ => return Err(format!("`{text}` is not a clause")),
     }

@@ -104,7 +104,7 @@ fn value(message: &Message, one: &Struct, field: &Field) -> String {
         (Type::Struct(_), _) if optional => format!("codec::put_nullable_struct(out, {place}.as_ref(), v)?;"),
         (Type::Struct(_), _) => format!("{place}.write(out, v)?;"),
         (Type::I32, _) if name == "ThrottleTimeMs" => format!("out.put_throttle_time({place});"),
-        (Type::Error, _) => format!("out.put_i16({place}.0);"),
+        (Type::Error, _) => format!("out.put_error_code({place}.0);"),
         (r#type, _) => format!("out.put_{}({place});", primitive(r#type)),
     };
     match field.nullable.and_then(|nullable| within(nullable, field.versions)) {

@@ -1,4 +1,4 @@
-//! `/metrics`: every task's counters and progress.
+//! `/metrics`: the states of connectors, and every task's counters and progress.
 
 use axum::extract::State;
 use service::metrics::Page;
@@ -7,6 +7,22 @@ use super::Service;
 
 pub(super) async fn page(State(service): State<Service>) -> Page {
     let mut page = Page::default();
+    for (name, status) in
+        service.herder.names().iter().filter_map(|name| Some((name, service.herder.status_of(name).ok()?)))
+    {
+        let state = |of: &serde_json::Value| of["state"].as_str().unwrap_or_default().to_owned();
+        page.gauge(
+            "connect_connector_status",
+            "The state of a connector",
+            &[("connector", name), ("status", &state(&status["connector"]))],
+            1,
+        );
+        for task in status["tasks"].as_array().into_iter().flatten() {
+            let labels =
+                [("connector", name.as_str()), ("task", &task["id"].to_string()), ("status", &state(task))];
+            page.gauge("connect_task_status", "The state of a task", &labels, 1);
+        }
+    }
     for (id, task) in &service.herder.observe() {
         let number = id.task.to_string();
         let labels = [("connector", id.connector.as_str()), ("task", &number)];

@@ -172,3 +172,9 @@ pub(super) fn normal(mut profile: Profile) -> Profile {
     profile.subscribed_topic_names.dedup();
     profile
 }
+
+impl ConsumerGroup {
+    pub(crate) fn member_count(&self) -> usize {
+        self.members.len()
+    }
+}

@@ -10,6 +10,7 @@ use broker::context::{Advertised, ListenerContext};
 use net::clock::SystemClock;
 use net::connection::Limits;
 use net::listener::{Connections, accept_paced, bind};
+use net::socket_options::SocketOptions;
 use tokio::net::TcpListener;
 
 use super::admission::Admission;
@@ -63,11 +64,14 @@ const BACKLOG_MIN: u32 = 4096;
 /// One sentence that names the listener and says what to do.
 pub fn bind_all(config: &NodeConfig) -> Result<Vec<Bound>, String> {
     let backlog = u32::try_from(config.broker.socket_listen_backlog_size).unwrap_or(0).max(BACKLOG_MIN);
-    let mut all = Vec::new();
+    let (mut all, options) = (Vec::new(), socket_options(config, "socket.receive.buffer.bytes"));
     for listener in &config.listeners {
         let is_controller = config.is_controller_listener(&listener.name);
         let address = resolve(listener)?;
-        let socket = match bind(address, backlog).map_err(|error| why_not(listener, address, &error)) {
+        let socket = match bind(address, backlog)
+            .and_then(|socket| options.apply(&socket).map(|()| socket))
+            .map_err(|error| why_not(listener, address, &error))
+        {
             Ok(socket) => socket,
             // A broker that is its own controller needs nobody to come through it.
             Err(why) if is_controller && config.roles.broker => {
@@ -81,6 +85,18 @@ pub fn bind_all(config: &NodeConfig) -> Result<Vec<Bound>, String> {
         all.push(Bound { socket, context });
     }
     Ok(all)
+}
+
+/// Returns the socket settings that are set explicitly. Kafka's defaults would turn off the kernel's autotuning.
+pub fn socket_options(config: &NodeConfig, receive_buffer: &str) -> SocketOptions {
+    let set = |name: &str| {
+        config.layers.static_broker.get(name)?.trim().parse().ok().filter(|value| *value > 0_usize)
+    };
+    let mut options = SocketOptions::default();
+    (options.send_buffer, options.receive_buffer) = (set("socket.send.buffer.bytes"), set(receive_buffer));
+    options.connect_timeout =
+        set("socket.connection.setup.timeout.ms").map(|ms| std::time::Duration::from_millis(ms as u64));
+    options
 }
 
 /// Serves every connection of a listener, until the task is aborted.

@@ -2,10 +2,19 @@
 //! broker's loggers, once one is set while it runs, take its place.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::io::IsTerminal;
 use std::sync::OnceLock;
 
-use tracing_subscriber::EnvFilter;
+use tracing::field::Field;
+use tracing::{Event, Subscriber};
+use tracing_subscriber::fmt::format::Writer;
+use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields};
+use tracing_subscriber::prelude::*;
+use tracing_subscriber::registry::LookupSpan;
+use tracing_subscriber::{EnvFilter, reload};
+
+const FORMAT: &str = "OTTLA_LOG_FORMAT";
 
 /// Puts another filter into force.
 type Reload = Box<dyn Fn(EnvFilter) + Send + Sync>;
@@ -15,17 +24,47 @@ static RELOAD: OnceLock<Reload> = OnceLock::new();
 /// Sends what is traced to standard error, once per process.
 pub fn start() {
     let filter = EnvFilter::try_from_env("OTTLA_LOG").unwrap_or_else(|_| EnvFilter::new("info"));
-    let subscriber = tracing_subscriber::fmt()
-        .with_env_filter(filter)
-        .with_writer(std::io::stderr)
-        .with_ansi(std::io::stderr().is_terminal())
-        .with_target(false)
-        .with_filter_reloading();
-    let handle = subscriber.reload_handle();
+    let (filter, handle) = reload::Layer::new(filter);
+    let lines = tracing_subscriber::fmt::layer().with_writer(std::io::stderr).with_target(false);
+    let format = std::env::var(FORMAT).unwrap_or_default().to_lowercase();
+    let lines = if format == "json" {
+        lines.event_format(JsonLine).boxed()
+    } else {
+        lines.with_ansi(std::io::stderr().is_terminal()).boxed()
+    };
     // A second node of the same process logs into the first one's.
-    if subscriber.try_init().is_ok() {
+    if tracing_subscriber::registry().with(filter).with(lines).try_init().is_ok() {
         // The only failure is that nothing is logged any more.
         let _ = RELOAD.set(Box::new(move |filter| drop(handle.reload(filter))));
+    }
+    if !["", "text", "json"].contains(&&*format) {
+        tracing::warn!("{FORMAT}={format} has no effect; use text or json");
+    }
+}
+
+/// One JSON object per event: `time`, `level`, `logger`, `message` and the event's own fields.
+struct JsonLine;
+
+impl<S: Subscriber + for<'a> LookupSpan<'a>, N: for<'a> FormatFields<'a> + 'static> FormatEvent<S, N>
+    for JsonLine
+{
+    fn format_event(
+        &self,
+        _: &FmtContext<'_, S, N>,
+        mut writer: Writer<'_>,
+        event: &Event<'_>,
+    ) -> fmt::Result {
+        let about = event.metadata();
+        let time = format!("{:.3}", jiff::Timestamp::now());
+        let mut line =
+            serde_json::json!({"time": time, "level": about.level().as_str(), "logger": about.target()});
+        event.record(&mut |field: &Field, value: &dyn fmt::Debug| {
+            let text = format!("{value:?}");
+            // Strings arrive quoted, and numbers as their digits.
+            line[field.name()] =
+                serde_json::from_str(&text).ok().filter(|_| field.name() != "message").unwrap_or(text.into());
+        });
+        writeln!(writer, "{line}")
     }
 }
 

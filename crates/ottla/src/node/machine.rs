@@ -50,6 +50,8 @@ pub struct Machine {
     pub transactions: Option<CoordinatorThread<TransactionCoordinator>>,
     /// The shards of each log directory.
     pub shards: Vec<ShardThreads>,
+    /// For connections to other nodes.
+    pub peer_sockets: net::socket_options::SocketOptions,
     security: Arc<NodeSecurity>,
     network: Handle,
     max_idle_ms: i64,
@@ -74,6 +76,7 @@ impl Machine {
             groups: None,
             transactions: None,
             shards: Vec::new(),
+            peer_sockets: Default::default(),
             security,
             network,
             max_idle_ms,
@@ -142,7 +145,7 @@ impl Host for Machine {
     }
 
     fn dial(&self) -> Dial {
-        let (network, clock) = (self.network.clone(), self.clock);
+        let (network, clock, sockets) = (self.network.clone(), self.clock, self.peer_sockets);
         let limits = Limits {
             request_max_bytes: ANSWER_BYTES_MAX,
             max_idle_ms: self.max_idle_ms,
@@ -151,7 +154,7 @@ impl Host for Machine {
         let security = self.security.clone();
         Box::new(move |peer| {
             let (security, route) = (security.clone(), peer.route());
-            network.spawn(dial::keep_secured(peer.clone(), limits.clone(), clock, move || {
+            network.spawn(dial::keep_secured(peer.clone(), limits.clone(), clock, sockets, move || {
                 security.current().connector(route)
             }));
         })

@@ -84,6 +84,7 @@ impl Node {
         let max_idle_ms = config.broker.connections_max_idle_ms;
         let mut machine =
             Machine::new(clock, runtime.handle().clone(), max_idle_ms, budget.files, security.clone());
+        machine.peer_sockets = listeners::socket_options(&config, "replica.socket.receive.buffer.bytes");
         let node::Node { broker, dirs, metadata } =
             node::start(&config, registered(&config, &bound), &mut machine)?;
         broker.access().set_host(security.clone());
@@ -268,6 +269,10 @@ impl Serving {
             cleaner,
             clock: self.service.clock,
             security: self.service.security.clone(),
+            exporter: Arc::new(super::metrics::Exporter::new(
+                settings.remove("metrics.compatibility").as_deref(),
+                &context.client,
+            )?),
         };
         let address = settings.remove("address");
         if let Some(name) = settings.keys().find(|name| !Access::is_setting(name)) {

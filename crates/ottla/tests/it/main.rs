@@ -17,6 +17,7 @@ mod demos;
 mod first_light;
 mod log_dirs;
 mod manual;
+mod monitoring;
 mod node;
 mod operations;
 mod quorum;

@@ -82,3 +82,24 @@ fn check(page: &str) {
 fn security() {
     check(include_str!("../../../../docs/security.md"));
 }
+
+#[test]
+fn a_secure_local_cluster_protects_its_services() {
+    check(
+        r#"```sh
+ottla cluster --secure --dir c &
+ottla kafka-topics --command-config c/security/admin.properties --create --topic t --partitions 3
+curl -sSf localhost:8081/subjects # fails
+curl -sSf -u admin:wrong localhost:8083/connectors # fails
+ottla sql "http://admin:$(cat c/security/admin.password)@localhost:8088" --execute "CREATE STREAM s (v STRING) WITH (kafka_topic='t', value_format='avro'); INSERT INTO s VALUES ('stored'); SELECT * FROM s;"
+```
+```text
+stored
+```"#,
+    );
+}
+
+#[test]
+fn monitoring() {
+    check(include_str!("../../../../docs/monitoring.md"));
+}

@@ -44,7 +44,13 @@ async fn metrics(
 ) -> Result<service::metrics::Page, Denied> {
     caller.cluster(Operation::Describe)?;
     let mut page = service::metrics::Page::default();
-    for id in server.read(|state| state.engine.queries.keys().cloned().collect::<Vec<_>>()) {
+    for (id, query) in server.read(|state| state.engine.queries.clone()) {
+        page.counter(
+            "ksql_query_skipped_records",
+            "Records or values that a query left out",
+            &[("query", &id)],
+            query.planned.problems.count(),
+        );
         page.gauge(
             "ksql_query_status",
             "The state of a persistent query",

@@ -4,6 +4,7 @@
 //! hold, so that a fetcher always makes progress and never gets much more than it asked for (KIP-74).
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 use base::error_code::ErrorCode;
 use base::ids::{LeaderEpoch, NodeId, Offset};
@@ -86,6 +87,17 @@ impl Found {
     /// Whether it goes on where the fetcher is: what that has below its offset is what this log has there.
     pub(super) fn goes_on(&self) -> bool {
         self.data.error_code == ErrorCode::NONE && !self.diverges()
+    }
+
+    pub(super) fn count_sent(&self, broker: &Broker, replica: NodeId) {
+        let (Some(handle), bytes @ 1..) = (&self.handle, self.bytes() as u64) else { return };
+        let traffic = broker.metrics().traffic_of(&handle.shared);
+        if replica.0 >= 0 {
+            traffic.replication_bytes_out.fetch_add(bytes, Relaxed);
+        } else {
+            traffic.fetches.fetch_add(1, Relaxed);
+            traffic.bytes_out.fetch_add(bytes, Relaxed);
+        }
     }
 
     fn bytes(&self) -> usize {

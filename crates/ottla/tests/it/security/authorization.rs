@@ -33,8 +33,8 @@ struct Requests {
 
 impl Requests {
     fn new(site: &Site) -> Self {
-        site.sh("for name in target classified; do
-              ottla kafka-topics @admin --create --topic $name --partitions 3
+        site.sh("for name in classified target; do
+              ottla kafka-topics @admin --create --topic $name --partitions 3 --if-not-exists
               ottla kafka-console-producer @admin --topic $name <<<classified
               ottla kafka-console-consumer @admin --topic $name --group $name --from-beginning --max-messages 1
               ottla kafka-producer-perf-test @admin --topic classified --num-records 1 --record-size 1 --throughput -1 --transactional-id $name
@@ -144,7 +144,13 @@ fn assert_denied(errors: &[ErrorCode], (key, version, permission): (ApiKey, i16,
             ErrorCode::INVALID_PRINCIPAL_TYPE,
         ],
         Permission::Filtered(_) => return,
-        _ => return assert_eq!(key, ApiKey::DESCRIBE_CLUSTER, "only this API needs no permission"),
+        _ => {
+            return assert!(
+                [ApiKey::DESCRIBE_CLUSTER, ApiKey::GET_TELEMETRY_SUBSCRIPTIONS, ApiKey::PUSH_TELEMETRY]
+                    .contains(&key),
+                "only these APIs need no permission"
+            );
+        }
     };
     // These versions have no error field outside their results.
     let is_mute = (key == ApiKey::DESCRIBE_LOG_DIRS && version < 3)

@@ -1,0 +1,74 @@
+//! What the coordinators of this node know, for the metrics page. A partition that is still loading contributes nothing.
+
+use base::ids::Offset;
+use base::time::WallTime;
+use groups::list::{list, member_count};
+use protocol::messages::list_groups_request::ListGroupsRequest;
+
+use crate::apis::gather::gather;
+use crate::broker::Broker;
+
+/// A group that this node coordinates.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct GroupStatistics {
+    /// Its id.
+    pub id: String,
+    /// Its state, as ListGroups names it.
+    pub state: String,
+    /// The number of its members.
+    pub members: usize,
+    /// Its committed offsets, by topic and partition.
+    pub offsets: Vec<(String, i32, Offset)>,
+}
+
+impl Broker {
+    /// Calls `finish` with all groups, on any thread.
+    pub fn group_statistics(&self, finish: impl FnOnce(Vec<GroupStatistics>) + Send + 'static) {
+        let partitions = self.groups().partitions();
+        let parts =
+            gather(vec![Vec::new(); partitions.len()], |all| finish(all.into_iter().flatten().collect()));
+        for (partition, part) in partitions.into_iter().zip(parts) {
+            self.groups().look_at(partition, move |shard| {
+                let Ok(shard) = shard else { return };
+                let (coordinator, groups) = (shard.soft(), shard.committed());
+                let listed =
+                    list(coordinator, groups, &ListGroupsRequest::default()).into_iter().map(|group| {
+                        let offsets = groups.offsets().of_group(&group.group_id);
+                        GroupStatistics {
+                            members: member_count(coordinator, groups, &group.group_id),
+                            offsets: offsets
+                                .map(|(topic, partition, committed)| {
+                                    (topic.to_owned(), partition, committed.offset)
+                                })
+                                .collect(),
+                            id: group.group_id,
+                            state: group.group_state,
+                        }
+                    });
+                part.give(listed.collect());
+            });
+        }
+    }
+
+    /// Calls `finish` with the state and the start of the latest transaction of each transactional id, on any thread.
+    pub fn transaction_statistics(
+        &self,
+        finish: impl FnOnce(Vec<(&'static str, Option<WallTime>)>) + Send + 'static,
+    ) {
+        let partitions = self.transactions().partitions();
+        let parts = gather(vec![Vec::new(); partitions.len()], |all| finish(all.concat()));
+        for (partition, part) in partitions.into_iter().zip(parts) {
+            self.transactions().look_at(partition, move |shard| {
+                let Ok(shard) = shard else { return };
+                part.give(
+                    shard
+                        .committed()
+                        .iter()
+                        .map(|(_, transaction)| (transaction.state.name(), transaction.began))
+                        .collect(),
+                );
+            });
+        }
+    }
+}

@@ -1,0 +1,53 @@
+//! Socket settings that an operator has chosen. Without them the kernel sizes the buffers, which is usually best.
+
+use std::io;
+use std::os::fd::AsFd;
+use std::time::Duration;
+
+use rustix::net::sockopt;
+use tokio::net::{TcpSocket, TcpStream, lookup_host};
+
+/// See the module.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct SocketOptions {
+    /// `SO_SNDBUF`.
+    pub send_buffer: Option<usize>,
+    /// `SO_RCVBUF`.
+    pub receive_buffer: Option<usize>,
+    /// How long an outgoing connection may take.
+    pub connect_timeout: Option<Duration>,
+}
+
+impl SocketOptions {
+    /// Sets the buffers. Accepted connections inherit those of their listener.
+    ///
+    /// # Errors
+    /// The socket's own.
+    pub fn apply(&self, socket: impl AsFd) -> io::Result<()> {
+        self.send_buffer
+            .iter()
+            .try_for_each(|bytes| sockopt::set_socket_send_buffer_size(&socket, *bytes))?;
+        self.receive_buffer
+            .iter()
+            .try_for_each(|bytes| sockopt::set_socket_recv_buffer_size(&socket, *bytes))?;
+        Ok(())
+    }
+
+    /// The buffers are set before the handshake, which fixes the window scale.
+    pub(crate) async fn connect(&self, address: &str) -> io::Result<TcpStream> {
+        let mut result = Err(io::Error::new(io::ErrorKind::InvalidInput, "the host has no address"));
+        for address in lookup_host(address).await? {
+            result = async {
+                let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+                self.apply(&socket)?;
+                socket.connect(address).await
+            }
+            .await;
+            if result.is_ok() {
+                break;
+            }
+        }
+        result
+    }
+}

@@ -1,0 +1,57 @@
+//! The `/metrics` page of a node.
+//!
+//! Invariant: a series that describes the cluster and not this node is reported by one node only, so that sums are right.
+
+mod clients;
+mod compatibility;
+mod groups;
+mod node;
+mod page;
+mod topics;
+
+use base::config::Properties;
+use client::{ClientOptions, Secured};
+
+use super::http::Observed;
+use compatibility::Naming;
+use page::Page;
+
+/// The options of the page, and what it keeps between scrapes.
+pub struct Exporter {
+    namings: Vec<Naming>,
+    leaders: groups::Leaders,
+}
+
+impl Exporter {
+    /// `namings` is `ottla.http.metrics.compatibility`; `client` has the settings with which this node reaches other brokers.
+    ///
+    /// # Errors
+    /// An invalid setting.
+    pub fn new(namings: Option<&str>, client: &Properties) -> Result<Self, String> {
+        let mut options = Secured::from(ClientOptions::new(""));
+        for (name, value) in client {
+            options.set(name, value).map_err(|error| error.to_string())?;
+        }
+        options.client_id = "ottla-metrics".to_owned();
+        Ok(Self {
+            namings: Naming::parse_list(namings.unwrap_or_default())?,
+            leaders: groups::Leaders::new(options),
+        })
+    }
+}
+
+/// Returns the page in Prometheus' text format.
+pub async fn scrape(observed: Observed) -> String {
+    let coordinated = groups::Coordinated::collect(&observed).await;
+    let render = move || {
+        let mut page = Page::default();
+        node::add(&mut page, &observed);
+        topics::add(&mut page, &observed.broker);
+        coordinated.add(&mut page, observed.clock.now().wall);
+        clients::add(&mut page, &observed.broker.telemetry().pushed(observed.clock.mono()));
+        observed.exporter.namings.iter().for_each(|naming| naming.add(&mut page, &observed.broker));
+        page.into_text()
+    };
+    // The task fails only when the runtime shuts down.
+    tokio::task::spawn_blocking(render).await.unwrap_or_default()
+}

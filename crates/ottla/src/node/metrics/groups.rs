@@ -1,0 +1,257 @@
+//! Groups, consumer lag and transactions, reported by their coordinator.
+//!
+//! Lag in seconds is the age of the first batch that a group has not committed. What only another broker knows is requested with a
+//! deadline; a series that misses it is left out, never guessed.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Arc;
+use std::time::Duration;
+
+use base::ids::{Offset, PartitionIndex};
+use base::time::WallTime;
+use broker::broker::Broker;
+use broker::statistics::GroupStatistics;
+use client::{Admin, Cluster, OffsetSpec, Secured, TopicPartition};
+use protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
+use tokio::sync::{Mutex, OnceCell, oneshot};
+use tokio::time::timeout;
+use wire::batch::Batch;
+use wire::piece::Piece;
+
+use super::super::http::Observed;
+use super::page::Page;
+
+/// For each of: the coordinators, end offsets, timestamps.
+const STEP_TIMEOUT: Duration = Duration::from_secs(1);
+
+type Position = (Arc<str>, i32, Offset);
+
+/// The way to partitions that this node does not lead.
+pub(super) struct Leaders {
+    options: Secured,
+    admin: OnceCell<Admin>,
+    /// The timestamps at the positions of the last scrape. A stalled group costs no reads.
+    timestamps: Mutex<HashMap<Position, i64>>,
+}
+
+pub(super) struct Coordinated {
+    groups: Vec<GroupStatistics>,
+    transactions: Vec<(&'static str, Option<WallTime>)>,
+    ends: HashMap<(Arc<str>, i32), Offset>,
+    timestamps: HashMap<Position, i64>,
+}
+
+impl Leaders {
+    pub(super) fn new(options: Secured) -> Self {
+        Self { options, admin: OnceCell::new(), timestamps: Mutex::default() }
+    }
+
+    async fn admin(&self) -> Option<&Admin> {
+        self.admin.get_or_try_init(|| self.options.clone().admin()).await.ok()
+    }
+
+    async fn ends(
+        &self,
+        broker: &Broker,
+        positions: &BTreeSet<Position>,
+    ) -> HashMap<(Arc<str>, i32), Offset> {
+        let (image, mut ends, mut remote) = (broker.image(), HashMap::new(), BTreeSet::new());
+        for (name, index, _) in positions {
+            let Some(topic) = image.topic_by_name(name) else { continue };
+            match broker.led(topic.id, PartitionIndex(*index)) {
+                Ok(handle) => {
+                    ends.insert((name.clone(), *index), handle.shared.reader().ends().high_watermark);
+                }
+                // The client would retry a partition without a leader until the deadline.
+                Err(_)
+                    if image
+                        .partition(topic.id, PartitionIndex(*index))
+                        .is_some_and(|partition| partition.leader.0 >= 0) =>
+                {
+                    remote.insert((TopicPartition::new(name.clone(), *index), name.clone(), *index));
+                }
+                Err(_) => {}
+            }
+        }
+        if !remote.is_empty() {
+            let wanted: Vec<_> =
+                remote.iter().map(|(partition, ..)| (partition.clone(), OffsetSpec::Latest)).collect();
+            let listed =
+                timeout(STEP_TIMEOUT, async { self.admin().await?.list_offsets(&wanted).await.ok() }).await;
+            let mut listed = listed.ok().flatten().unwrap_or_default();
+            ends.extend(remote.into_iter().filter_map(|(partition, name, index)| {
+                Some(((name, index), listed.remove(&partition)?.ok()?.offset))
+            }));
+        }
+        ends
+    }
+
+    async fn timestamps(&self, broker: &Arc<Broker>, lagging: BTreeSet<Position>) -> HashMap<Position, i64> {
+        let mut known = self.timestamps.lock().await;
+        known.retain(|position, _| lagging.contains(position));
+        let missing: Vec<_> = lagging.into_iter().filter(|position| !known.contains_key(position)).collect();
+        let deadline = std::time::Instant::now() + STEP_TIMEOUT;
+        let local = broker.clone();
+        let read = move || {
+            missing
+                .into_iter()
+                .take_while(|_| std::time::Instant::now() < deadline)
+                .map(|position| (read_local(&local, &position), position))
+                .collect()
+        };
+        let read: Vec<_> = tokio::task::spawn_blocking(read).await.unwrap_or_default();
+        for (timestamp, position) in read {
+            let remote = async { fetch_remote(self.admin().await?.cluster(), broker, &position).await };
+            let timestamp = match timestamp {
+                None if std::time::Instant::now() < deadline => {
+                    tokio::time::timeout_at(deadline.into(), remote).await.ok().flatten()
+                }
+                local => local,
+            };
+            known.extend(timestamp.map(|timestamp| (position.clone(), timestamp)));
+        }
+        known.clone()
+    }
+}
+
+fn read_local(broker: &Broker, (name, index, offset): &Position) -> Option<i64> {
+    let handle = broker.hosted(broker.image().topic_by_name(name)?.id, PartitionIndex(*index))?;
+    let (reader, ends) = (handle.shared.reader(), handle.shared.reader().ends());
+    first_timestamp(reader.read(ends.log_start.max(*offset), ends.high_watermark, 1, true).ok()?.records?)
+}
+
+async fn fetch_remote(cluster: &Cluster, broker: &Broker, (name, index, offset): &Position) -> Option<i64> {
+    let image = broker.image();
+    let id = image.topic_by_name(name)?.id;
+    let leader = image.partition(id, PartitionIndex(*index))?.leader;
+    let mut fetch_offset = offset.0;
+    // The second attempt is for an offset that retention has passed.
+    for _ in 0..2 {
+        let partitions = vec![FetchPartition {
+            partition: *index,
+            fetch_offset,
+            partition_max_bytes: 1,
+            ..Default::default()
+        }];
+        let topics = vec![FetchTopic { topic: name.to_string(), topic_id: id.0, partitions }];
+        let response =
+            cluster.call(leader, &FetchRequest { topics, max_bytes: 1, ..Default::default() }).await.ok()?;
+        let data = response.responses.into_iter().next()?.partitions.into_iter().next()?;
+        if data.error_code.is_none() {
+            return first_timestamp(data.records?);
+        }
+        let earliest = [(TopicPartition::new(name.clone(), *index), OffsetSpec::Earliest)];
+        fetch_offset = fetch_offset.max(
+            Admin::of(cluster.clone())
+                .list_offsets(&earliest)
+                .await
+                .ok()?
+                .into_values()
+                .next()?
+                .ok()?
+                .offset
+                .0,
+        );
+    }
+    None
+}
+
+fn first_timestamp(records: Piece) -> Option<i64> {
+    Some(Batch::parse_header(&records.to_bytes().ok()?).ok()?.max_timestamp())
+}
+
+impl Coordinated {
+    pub(super) async fn collect(observed: &Observed) -> Self {
+        let (broker, leaders) = (&observed.broker, &observed.exporter.leaders);
+        let ((for_groups, groups), (for_transactions, transactions)) =
+            (oneshot::channel(), oneshot::channel());
+        broker.group_statistics(|groups| drop(for_groups.send(groups)));
+        broker.transaction_statistics(|transactions| drop(for_transactions.send(transactions)));
+        let (groups, transactions) =
+            tokio::join!(timeout(STEP_TIMEOUT, groups), timeout(STEP_TIMEOUT, transactions));
+        let groups: Vec<GroupStatistics> = groups.ok().and_then(Result::ok).unwrap_or_default();
+        let offsets = groups.iter().flat_map(|group| &group.offsets);
+        let mut positions: BTreeSet<Position> =
+            offsets.map(|(topic, index, offset)| (topic.as_str().into(), *index, *offset)).collect();
+        let ends = leaders.ends(broker, &positions).await;
+        positions.retain(|(topic, index, offset)| {
+            ends.get(&(topic.clone(), *index)).is_some_and(|end| offset < end)
+        });
+        let timestamps = leaders.timestamps(broker, positions).await;
+        Self {
+            groups,
+            transactions: transactions.ok().and_then(Result::ok).unwrap_or_default(),
+            ends,
+            timestamps,
+        }
+    }
+
+    pub(super) fn add(&self, page: &mut Page, now: WallTime) {
+        let family = page.gauge("ottla_group_members", "Members of a group", &["group"]);
+        self.groups.iter().for_each(|group| family.add([group.id.as_str().into()], group.members as f64));
+        let family = page.gauge("ottla_groups", "Groups that this node coordinates", &["state"]);
+        for (state, count) in tally(self.groups.iter().map(|group| group.state.as_str())) {
+            family.add([state.into()], count);
+        }
+        self.add_lag(page, now);
+        let family =
+            page.gauge("ottla_transactions", "Transactional ids that this node coordinates", &["state"]);
+        for (state, count) in tally(self.transactions.iter().map(|(state, _)| *state)) {
+            family.add([state.into()], count);
+        }
+        let open =
+            self.transactions.iter().filter(|(state, _)| *state == "Ongoing" || state.starts_with("Prepare"));
+        let oldest = open.filter_map(|(_, began)| *began).min();
+        page.gauge(
+            "ottla_oldest_open_transaction_seconds",
+            "Age of the oldest transaction that is not complete",
+            &[],
+        )
+        .add([], oldest.map_or(0.0, |began| seconds_since(began.0, now)));
+    }
+
+    fn add_lag(&self, page: &mut Page, now: WallTime) {
+        let mut rows = Vec::new();
+        for group in &self.groups {
+            let id: Arc<str> = group.id.as_str().into();
+            for (topic, index, offset) in group.offsets.iter().filter(|(_, _, offset)| offset.0 >= 0) {
+                let topic: Arc<str> = topic.as_str().into();
+                let lag = self.ends.get(&(topic.clone(), *index)).map(|end| (end.0 - offset.0).max(0) as f64);
+                let timestamp = self
+                    .timestamps
+                    .get(&(topic.clone(), *index, *offset))
+                    .filter(|timestamp| **timestamp >= 0);
+                let seconds = if lag == Some(0.0) {
+                    lag
+                } else {
+                    timestamp.map(|timestamp| seconds_since(*timestamp, now))
+                };
+                rows.push((
+                    [id.clone(), topic, index.to_string().into()],
+                    [Some(offset.0 as f64), lag, seconds],
+                ));
+            }
+        }
+        let families = [
+            ("ottla_group_committed_offset", "Committed offset of a group"),
+            ("ottla_group_lag_records", "High watermark minus the committed offset"),
+            ("ottla_group_lag_seconds", "Age of the first batch that the group has not committed"),
+        ];
+        for (column, (name, help)) in families.into_iter().enumerate() {
+            let family = page.gauge(name, help, &["group", "topic", "partition"]);
+            for (labels, values) in &rows {
+                values[column].into_iter().for_each(|value| family.add(labels.clone(), value));
+            }
+        }
+    }
+}
+
+fn seconds_since(timestamp: i64, now: WallTime) -> f64 {
+    now.0.saturating_sub(timestamp).max(0) as f64 / 1000.0
+}
+
+fn tally<'a>(names: impl Iterator<Item = &'a str>) -> BTreeMap<&'a str, f64> {
+    let mut counts = BTreeMap::new();
+    names.for_each(|name| *counts.entry(name).or_default() += 1.0);
+    counts
+}

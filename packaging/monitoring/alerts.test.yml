@@ -1,0 +1,124 @@
+# Each input is healthy for 20 minutes and then unhealthy.
+rule_files: [alerts.yml]
+tests:
+  - interval: 1m
+    input_series:
+      - {series: 'up{job="ottla",instance="a"}', values: 1+0x19 0+0x20}
+    alert_rule_test:
+      - {alertname: OttlaNodeDown, eval_time: 19m}
+      - alertname: OttlaNodeDown
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: ottla, instance: a}
+            exp_annotations: {summary: "Prometheus cannot scrape a node."}
+  - interval: 1m
+    input_series:
+      - {series: 'ottla_ready{job="ottla",instance="a"}', values: 1+0x19 0+0x20}
+    alert_rule_test:
+      - {alertname: OttlaNodeNotReady, eval_time: 19m}
+      - alertname: OttlaNodeNotReady
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: ottla, instance: a}
+            exp_annotations: {summary: "A node is not ready; its /readyz says why."}
+  - interval: 1m
+    input_series:
+      - {series: 'ottla_active_controller{job="ottla",instance="a"}', values: 1+0x19 0+0x20}
+    alert_rule_test:
+      - {alertname: OttlaNoActiveController, eval_time: 19m}
+      - alertname: OttlaNoActiveController
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: ottla}
+            exp_annotations: {summary: "The cluster does not have exactly one active controller."}
+  - interval: 1m
+    input_series:
+      - {series: 'ottla_offline_partitions_count{job="ottla",instance="a"}', values: 0+0x19 2+0x20}
+    alert_rule_test:
+      - {alertname: OttlaOfflinePartitions, eval_time: 19m}
+      - alertname: OttlaOfflinePartitions
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: ottla}
+            exp_annotations: {summary: "Partitions have no leader."}
+  - interval: 1m
+    input_series:
+      - {series: 'ottla_under_min_isr_partition_count{job="ottla",instance="a"}', values: 0+0x19 2+0x20}
+    alert_rule_test:
+      - {alertname: OttlaUnderMinIsr, eval_time: 19m}
+      - alertname: OttlaUnderMinIsr
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: ottla, instance: a}
+            exp_annotations: {summary: "Partitions refuse writes with acks=all."}
+  - interval: 1m
+    input_series:
+      - {series: 'ottla_under_replicated_partitions{job="ottla",instance="a"}', values: 0+0x19 2+0x20}
+    alert_rule_test:
+      - {alertname: OttlaUnderReplicated, eval_time: 19m}
+      - alertname: OttlaUnderReplicated
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: ottla, instance: a}
+            exp_annotations: {summary: "Replicas are out of sync."}
+  - interval: 1m
+    input_series:
+      - {series: 'ottla_log_directory_usable_bytes{job="ottla",instance="a"}', values: 50+0x19 10+0x20}
+      - {series: 'ottla_log_directory_total_bytes{job="ottla",instance="a"}', values: 100+0x40}
+    alert_rule_test:
+      - {alertname: OttlaDiskAlmostFull, eval_time: 19m}
+      - alertname: OttlaDiskAlmostFull
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: ottla, instance: a}
+            exp_annotations: {summary: "Less than 15 % of a log volume is free."}
+  - interval: 1m
+    input_series:
+      - {series: 'ottla_group_lag_seconds{job="ottla",instance="a"}', values: 3+0x19 900+0x20}
+    alert_rule_test:
+      - {alertname: OttlaConsumerLag, eval_time: 19m}
+      - alertname: OttlaConsumerLag
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: ottla}
+            exp_annotations: {summary: "A consumer group is more than 10 minutes behind."}
+  - interval: 1m
+    input_series:
+      - {series: 'ottla_oldest_open_transaction_seconds{job="ottla",instance="a"}', values: 1+0x19 1000+0x20}
+    alert_rule_test:
+      - {alertname: OttlaHangingTransaction, eval_time: 19m}
+      - alertname: OttlaHangingTransaction
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: ottla, instance: a}
+            exp_annotations: {summary: "A transaction has blocked read_committed consumers for 15 minutes."}
+  - interval: 1m
+    input_series:
+      - {series: 'ottla_tls_certificate_expiry_timestamp_seconds{job="ottla",instance="a"}', values: 9000000+0x19 500000+0x20}
+    alert_rule_test:
+      - {alertname: OttlaCertificateExpiring, eval_time: 19m}
+      - alertname: OttlaCertificateExpiring
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: ottla, instance: a}
+            exp_annotations: {summary: "A TLS certificate expires within 14 days."}
+  - interval: 1m
+    input_series:
+      - {series: 'connect_task_status{job="ottla",instance="a",status="FAILED"}', values: 0+0x19 1+0x20}
+    alert_rule_test:
+      - {alertname: OttlaConnectorTaskFailed, eval_time: 19m}
+      - alertname: OttlaConnectorTaskFailed
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: ottla}
+            exp_annotations: {summary: "A connector task has failed."}
+  - interval: 1m
+    input_series:
+      - {series: 'ksql_query_status{job="ottla",instance="a",status="ERROR"}', values: 0+0x19 1+0x20}
+    alert_rule_test:
+      - {alertname: OttlaQueryFailed, eval_time: 19m}
+      - alertname: OttlaQueryFailed
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: ottla}
+            exp_annotations: {summary: "A persistent SQL query has failed."}

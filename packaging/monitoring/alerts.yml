@@ -1,0 +1,64 @@
+# Prometheus alert rules. Test them with: promtool test rules alerts.test.yml
+groups:
+  - name: ottla
+    rules:
+      - alert: OttlaNodeDown
+        expr: up{job=~".*ottla.*"} == 0
+        for: 2m
+        labels: {severity: critical}
+        annotations: {summary: "Prometheus cannot scrape a node."}
+      - alert: OttlaNodeNotReady
+        expr: ottla_ready == 0
+        for: 2m
+        labels: {severity: critical}
+        annotations: {summary: "A node is not ready; its /readyz says why."}
+      - alert: OttlaNoActiveController
+        expr: sum by (job) (ottla_active_controller) != 1
+        for: 1m
+        labels: {severity: critical}
+        annotations: {summary: "The cluster does not have exactly one active controller."}
+      - alert: OttlaOfflinePartitions
+        expr: max by (job) (ottla_offline_partitions_count) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations: {summary: "Partitions have no leader."}
+      - alert: OttlaUnderMinIsr
+        expr: ottla_under_min_isr_partition_count > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations: {summary: "Partitions refuse writes with acks=all."}
+      - alert: OttlaUnderReplicated
+        expr: ottla_under_replicated_partitions > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations: {summary: "Replicas are out of sync."}
+      - alert: OttlaDiskAlmostFull
+        expr: ottla_log_directory_usable_bytes / ottla_log_directory_total_bytes < 0.15
+        for: 5m
+        labels: {severity: warning}
+        annotations: {summary: "Less than 15 % of a log volume is free."}
+      - alert: OttlaConsumerLag
+        expr: max by (job, group) (ottla_group_lag_seconds) > 600
+        for: 5m
+        labels: {severity: warning}
+        annotations: {summary: "A consumer group is more than 10 minutes behind."}
+      - alert: OttlaHangingTransaction
+        expr: ottla_oldest_open_transaction_seconds > 900
+        for: 5m
+        labels: {severity: warning}
+        annotations: {summary: "A transaction has blocked read_committed consumers for 15 minutes."}
+      - alert: OttlaCertificateExpiring
+        expr: ottla_tls_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+        for: 5m
+        labels: {severity: warning}
+        annotations: {summary: "A TLS certificate expires within 14 days."}
+      - alert: OttlaConnectorTaskFailed
+        expr: max by (job, connector) (connect_task_status{status="FAILED"}) > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations: {summary: "A connector task has failed."}
+      - alert: OttlaQueryFailed
+        expr: max by (job, query) (ksql_query_status{status="ERROR"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations: {summary: "A persistent SQL query has failed."}
