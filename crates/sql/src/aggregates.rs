@@ -15,6 +15,8 @@ use crate::data::types::SqlType;
 use crate::data::value::Value;
 use crate::error::{Error, Result};
 use crate::functions::signature::{Signature, parse, resolve};
+#[cfg(test)]
+pub(crate) use table_functions::TableFunction;
 pub(crate) use table_functions::{is_table_function, table_function};
 
 /// An aggregate at work. `arguments` are the values of the columns, without the literals behind them.
@@ -66,12 +68,14 @@ fn known() -> &'static BTreeMap<&'static str, (&'static Definition, Vec<Signatur
     static KNOWN: OnceLock<BTreeMap<&'static str, (&'static Definition, Vec<Signature>)>> = OnceLock::new();
     KNOWN.get_or_init(|| {
         let all = TABLES.iter().flat_map(|table| *table);
+        #[cfg(test)]
+        let all = all.chain(crate::conformance::udfs::AGGREGATES);
         all.map(|definition| (definition.name, (definition, parse(definition.signatures)))).collect()
     })
 }
 
 pub(crate) fn names() -> impl Iterator<Item = &'static str> {
-    known().keys().copied()
+    TABLES.iter().copied().flatten().map(|definition| definition.name)
 }
 
 pub(crate) fn is_aggregate(name: &str) -> bool {

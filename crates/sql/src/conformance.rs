@@ -10,6 +10,7 @@ mod memory;
 mod rest;
 mod run;
 mod server;
+pub(crate) mod udfs;
 
 use std::sync::Mutex;
 

@@ -144,6 +144,8 @@ fn known() -> &'static BTreeMap<&'static str, Known> {
     static KNOWN: OnceLock<BTreeMap<&'static str, Known>> = OnceLock::new();
     KNOWN.get_or_init(|| {
         let all = CATEGORIES.iter().flat_map(|(_, functions)| *functions);
+        #[cfg(test)]
+        let all = all.chain(crate::conformance::udfs::SCALARS);
         let read = |function: &'static Function| {
             let signatures = signature::parse(function.signatures);
             (function.name, Known { function, signatures })
@@ -152,9 +154,10 @@ fn known() -> &'static BTreeMap<&'static str, Known> {
     })
 }
 
-/// All names, in their order.
+/// The names of all built-in scalar functions.
 pub(crate) fn names() -> impl Iterator<Item = &'static str> {
-    known().keys().copied().chain(LAMBDAS.iter().map(|(name, ..)| *name))
+    let scalars = CATEGORIES.iter().flat_map(|(_, functions)| *functions).map(|function| function.name);
+    scalars.chain(LAMBDAS.iter().map(|(name, ..)| *name))
 }
 
 pub(crate) fn find(name: &str) -> Option<&'static Known> {

@@ -81,9 +81,9 @@ impl DateFormat {
         Ok(Self { pattern: pattern.to_owned(), tokens })
     }
 
-    /// A moment as text.
+    /// Formats a timestamp. One beyond the calendar is written as its number.
     pub fn format(&self, ms: i64) -> String {
-        let moment = DateTime::from_timestamp_millis(ms).unwrap_or_default();
+        let Some(moment) = DateTime::from_timestamp_millis(ms) else { return ms.to_string() };
         let mut text = String::new();
         for token in &self.tokens {
             match token {
@@ -290,6 +290,7 @@ mod tests {
         assert_eq!(format.read("1969-12-31 19:00-05:00"), Some(0));
         assert_eq!(format.read("1970-13-01 00:00Z"), None);
         assert_eq!(format.read("today"), None);
+        assert_eq!(format.format(i64::MAX), i64::MAX.to_string());
         assert!(DateFormat::parse("yyyy-bb").is_err());
         assert!(DateFormat::parse("yyyy 'o").is_err());
     }

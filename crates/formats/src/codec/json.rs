@@ -99,11 +99,11 @@ pub fn read_value(raw: &str, kind: &SqlType) -> Result<Value, String> {
             .ok_or_else(wrong),
         SqlType::Bigint => whole(&plain(raw)?).map(Value::Bigint).ok_or_else(wrong),
         SqlType::Date => match whole(&plain(raw)?) {
-            Some(days) => Ok(Value::Date(days as i32)),
+            Some(days) => days.try_into().map(Value::Date).map_err(|_| wrong()),
             None => cast::parse(&plain(raw)?, kind),
         },
         SqlType::Time => match whole(&plain(raw)?) {
-            Some(millis) => Ok(Value::Time(millis as i32)),
+            Some(millis) => millis.try_into().map(Value::Time).map_err(|_| wrong()),
             None => cast::parse(&plain(raw)?, kind),
         },
         SqlType::Timestamp => match whole(&plain(raw)?) {

@@ -480,10 +480,10 @@ pub fn time_of_day(text: &str) -> Result<i32, String> {
     found.time().map_err(|_| wrong())
 }
 
-/// `1970-01-01`
+/// `1970-01-01`, or the number if it is beyond the calendar.
 pub fn show_date(days: i32) -> String {
-    let moment = DateTime::from_timestamp_millis(i64::from(days) * DAY).unwrap_or_default();
-    moment.format("%Y-%m-%d").to_string()
+    let moment = DateTime::from_timestamp_millis(i64::from(days) * DAY);
+    moment.map_or_else(|| days.to_string(), |moment| moment.format("%Y-%m-%d").to_string())
 }
 
 /// `00:00`, with seconds and milliseconds only where there are any, as Java has it.
@@ -497,9 +497,10 @@ pub fn show_time(millis: i32) -> String {
     }
 }
 
-/// `1970-01-01T00:00:00.000`
+/// `1970-01-01T00:00:00.000`, or the number if it is beyond the calendar.
 pub fn show_timestamp(millis: i64) -> String {
-    DateTime::from_timestamp_millis(millis).unwrap_or_default().format("%Y-%m-%dT%H:%M:%S%.3f").to_string()
+    DateTime::from_timestamp_millis(millis)
+        .map_or_else(|| millis.to_string(), |moment| moment.format("%Y-%m-%dT%H:%M:%S%.3f").to_string())
 }
 
 #[cfg(test)]
@@ -540,6 +541,12 @@ mod tests {
         assert_eq!(time_of_day("00:01"), Ok(60_000));
         assert_eq!((date("1970-01"), date("1969-12-31")), (Ok(0), Ok(-1)));
         assert_eq!((show_time(1000), show_time(10)), ("00:00:01".into(), "00:00:00.010".into()));
+    }
+
+    #[test]
+    fn a_time_beyond_the_calendar_is_not_shown_as_1970() {
+        assert_eq!(show_timestamp(1_700_000_000_000_000_000), "1700000000000000000");
+        assert_eq!(show_date(1_700_000_000), "1700000000");
     }
 
     /// `testdata/DatePatterns.java` wrote the expected values.

@@ -2,43 +2,46 @@
 
 use crate::data::types::SqlType;
 use crate::data::value::Value;
-use crate::error::{Error, Result};
+use crate::error::Result;
+use crate::functions::Call;
+use crate::functions::signature::{parse, resolve};
 
-pub(crate) type TableFunction = fn(&Value) -> Vec<Value>;
+/// Returns one value for each output row.
+pub(crate) type TableFunction = fn(&Call<'_>) -> Result<Vec<Value>, String>;
 
-/// Name, signature, what it does.
-pub(crate) const ALL: &[(&str, &str, &str)] = &[
-    ("CUBE_EXPLODE", "(ARRAY<T>) -> ARRAY<T>", "A row for each choice of items, the others being null."),
-    ("EXPLODE", "(ARRAY<T>) -> T", "A row for each item."),
+/// Name, signatures and implementation.
+const ALL: &[&[(&str, &str, TableFunction)]] = &[
+    &[
+        ("CUBE_EXPLODE", "(ARRAY<T>) -> ARRAY<T>", |call| cube(&call.arguments[0])),
+        ("EXPLODE", "(ARRAY<T>) -> T", |call| Ok(call.items(0).to_vec())),
+    ],
+    #[cfg(test)]
+    crate::conformance::udfs::TABLE_FUNCTIONS,
 ];
 
+fn find(name: &str) -> Option<&'static (&'static str, &'static str, TableFunction)> {
+    ALL.iter().copied().flatten().find(|(known, ..)| *known == name)
+}
+
 pub(crate) fn is_table_function(name: &str) -> bool {
-    ALL.iter().any(|(known, ..)| *known == name)
+    find(name).is_some()
 }
 
-/// The function, and the type of its rows.
-pub(crate) fn table_function(name: &str, argument: Option<&SqlType>) -> Result<(TableFunction, SqlType)> {
-    match (name, argument) {
-        ("EXPLODE", Some(SqlType::Array(item))) => Ok((explode, (**item).clone())),
-        ("CUBE_EXPLODE", Some(kind @ SqlType::Array(_))) => Ok((cube, kind.clone())),
-        _ => Err(Error::statement(format!(
-            "Function '{}' does not accept parameters ({}).",
-            name.to_lowercase(),
-            crate::data::types::shown(argument)
-        ))),
-    }
-}
-
-fn explode(value: &Value) -> Vec<Value> {
-    value.as_array().map_or_else(Vec::new, |items| items.to_vec())
+/// Returns the function and the type of its rows.
+pub(crate) fn table_function(name: &str, arguments: &[Option<SqlType>]) -> Result<(TableFunction, SqlType)> {
+    let (_, signatures, function) = find(name).expect("the caller checked the name");
+    Ok((*function, resolve(&name.to_lowercase(), &parse(signatures), arguments)?.1))
 }
 
 /// More columns would be more than a million rows.
 const COLUMNS_MAX: usize = 20;
 
 /// A null can only be left out.
-fn cube(value: &Value) -> Vec<Value> {
-    let Some(items) = value.as_array().filter(|items| items.len() <= COLUMNS_MAX) else { return Vec::new() };
+fn cube(value: &Value) -> Result<Vec<Value>, String> {
+    let Some(items) = value.as_array() else { return Ok(Vec::new()) };
+    if items.len() > COLUMNS_MAX {
+        return Err(format!("the array has {} items, and the limit is {COLUMNS_MAX}", items.len()));
+    }
     let known: Vec<usize> = (0..items.len()).filter(|place| !items[*place].is_null()).collect();
     let row = |choice: usize| {
         let mut row = vec![Value::Null; items.len()];
@@ -49,7 +52,7 @@ fn cube(value: &Value) -> Vec<Value> {
         }
         Value::Array(row.into())
     };
-    (0..1 << known.len()).map(row).collect()
+    Ok((0..1 << known.len()).map(row).collect())
 }
 
 #[cfg(test)]
@@ -59,8 +62,9 @@ mod tests {
     #[test]
     fn a_cube_has_a_row_for_each_choice() {
         let items = Value::Array([Value::Integer(1), Value::Null, Value::Integer(2)].into());
-        let rows: Vec<String> = cube(&items).iter().map(crate::data::cast::display).collect();
+        let rows: Vec<String> = cube(&items).unwrap().iter().map(crate::data::cast::display).collect();
         let expect = ["[null, null, null]", "[null, null, 2]", "[1, null, null]", "[1, null, 2]"];
         assert_eq!(rows, expect);
+        assert!(cube(&Value::Array(vec![Value::Integer(1); COLUMNS_MAX + 1].into())).is_err());
     }
 }

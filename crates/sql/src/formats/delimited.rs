@@ -84,12 +84,15 @@ fn parse(text: &str, quoted: bool, kind: &SqlType) -> Result<Value, String> {
         return Ok(Value::Null);
     }
     let number = || text.trim().parse::<i64>().map_err(|_| format!("'{text}' is no {}", kind.base()));
+    let small =
+        || i32::try_from(number()?).map_err(|_| format!("'{text}' is out of range for {}", kind.base()));
     Ok(match kind {
         SqlType::Bytes => Value::Bytes(BASE64.decode(text).map_err(|error| error.to_string())?.into()),
-        SqlType::Date => Value::Date(number()? as i32),
-        SqlType::Time => Value::Time(number()? as i32),
+        SqlType::Date => Value::Date(small()?),
+        SqlType::Time => Value::Time(small()?),
         SqlType::Timestamp => Value::Timestamp(number()?),
-        SqlType::Boolean => Value::Boolean(text.trim().eq_ignore_ascii_case("true")),
+        // Databases export booleans as digits. Words are read as by CAST.
+        SqlType::Boolean if ["0", "1"].contains(&text.trim()) => Value::Boolean(text.trim() == "1"),
         kind => cast::parse(text, kind)?,
     })
 }
@@ -141,5 +144,20 @@ mod tests {
         let codec = Delimited::new('|', &columns("A INT, B INT"));
         assert!(codec.read(&Bytes::from_static(b"1")).is_err());
         assert!(codec.read(&Bytes::from_static(b"1|x")).is_err());
+    }
+
+    #[test]
+    fn a_value_is_read_as_written_or_refused() {
+        let read = |schema, text: &'static str| Delimited::new(',', &columns(schema)).read(&text.into()).ok();
+        for (texts, expect) in [(["1", "t", "TRUE", " yes"], true), (["0", "f", "False", "no"], false)] {
+            for text in texts {
+                assert_eq!(read("A BOOLEAN", text), Some(vec![Value::Boolean(expect)]), "{text}");
+            }
+        }
+        for (schema, text) in
+            [("A BOOLEAN", "2"), ("A BOOLEAN", "maybe"), ("A DATE", "4294967297"), ("A TIME", "4294967297")]
+        {
+            assert_eq!(read(schema, text), None, "{schema}: {text}");
+        }
     }
 }

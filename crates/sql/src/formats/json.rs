@@ -71,6 +71,7 @@ mod tests {
         check("A STRUCT<B MAP<STRING, DATE>>", true, r#"{"a":{"B":{"x":5}}}"#, r#"{"A":{"B":{"x":5}}}"#);
         check("A STRING", true, r#"{"A": {"x": [1, 2]}}"#, r#"{"A":"{\"x\":[1,2]}"}"#);
         check("A INT", false, "null", "");
+        assert!(Json::new(&columns("A DATE"), false).read(&Bytes::from_static(b"1700000000000")).is_err());
         let codec = Json::new(&columns("A INT"), true);
         for wrong in ["", "[]", r#"{"A": 2147483648}"#, "{", r#"{"A": "x"}"#, r#"{"A":1} 2"#] {
             assert!(codec.read(&Bytes::copy_from_slice(wrong.as_bytes())).is_err(), "{wrong}");

@@ -5,7 +5,8 @@ use crate::aggregates::{is_table_function, table_function};
 use crate::catalog::Catalog;
 use crate::data::value::{Row, Value};
 use crate::error::{Error, Result};
-use crate::expression::compile;
+use crate::expression::{compile, problem};
+use crate::functions::Call;
 use crate::text::expression::{At, Expression};
 use crate::text::statement::SelectItem;
 
@@ -20,16 +21,13 @@ pub(super) fn exploded(
     mut select: Vec<SelectItem>,
     catalog: &Catalog,
 ) -> Result<(Relation, Vec<SelectItem>)> {
-    let mut calls: Vec<(String, Expression)> = Vec::new();
+    let mut calls: Vec<(String, Vec<Expression>)> = Vec::new();
     for item in &mut select {
         let SelectItem::One { value, alias, .. } = item else { continue };
         let is_field = matches!(value, Expression::Field(..) | Expression::Column { .. });
         let changed = value.rewrite::<Error>(&mut |part| match part {
             Expression::Call { name, arguments, .. } if is_table_function(name) => {
-                let [argument] = &arguments[..] else {
-                    return Err(Error::statement(format!("{name} takes one argument")));
-                };
-                calls.push((name.clone(), argument.clone()));
+                calls.push((name.clone(), arguments.clone()));
                 Ok(Some(Expression::Column {
                     source: None,
                     name: slot_name(calls.len() - 1),
@@ -52,15 +50,23 @@ pub(super) fn exploded(
     };
     let kinds = relation.scope.kinds();
     let (mut scope, mut functions) = (relation.scope.clone(), Vec::new());
-    for (place, (name, argument)) in calls.iter().enumerate() {
-        let argument = compile(&relation.scope.resolve(argument, "SELECT", catalog)?, &kinds)?;
-        let (function, kind) = table_function(name, argument.kind.as_ref())?;
-        functions.push((argument, function));
+    for (place, (name, arguments)) in calls.iter().enumerate() {
+        let compiled = |argument| compile(&relation.scope.resolve(argument, "SELECT", catalog)?, &kinds);
+        let arguments = arguments.iter().map(compiled).collect::<Result<Vec<_>>>()?;
+        let kinds: Vec<_> = arguments.iter().map(|argument| argument.kind.clone()).collect();
+        let ((function, kind), name) = (table_function(name, &kinds)?, name.clone());
+        let result = kind.clone();
+        functions.push(move |row: &Row| {
+            let values: Vec<Value> = arguments.iter().map(|argument| argument.evaluate(&row.0)).collect();
+            function(&Call { arguments: &values, kinds: &kinds, result: &result }).unwrap_or_else(|error| {
+                problem(format!("{name}: {error}"));
+                Vec::new()
+            })
+        });
         scope.0.push(Slot { source: None, name: slot_name(place), kind, part: Part::Pseudo });
     }
     let stream = stream.flat_map_values(move |row: &Row| {
-        let lists: Vec<Vec<Value>> =
-            functions.iter().map(|(argument, function)| function(&argument.evaluate(&row.0))).collect();
+        let lists: Vec<Vec<Value>> = functions.iter().map(|function| function(row)).collect();
         let longest = lists.iter().map(Vec::len).max().unwrap_or(0);
         let one = |place: usize| {
             let added = lists.iter().map(|list| list.get(place).cloned().unwrap_or_default());

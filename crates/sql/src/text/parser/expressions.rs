@@ -20,6 +20,9 @@ fn not(negated: bool, expression: Expression) -> Expression {
     if negated { Expression::Not(Box::new(expression)) } else { expression }
 }
 
+/// The functions whose first argument is a time unit.
+const UNIT_FIRST: [&str; 6] = ["DATEADD", "DATESUB", "TIMEADD", "TIMESUB", "TIMESTAMPADD", "TIMESTAMPSUB"];
+
 impl Parser {
     pub(crate) fn expression(&mut self) -> Result<Expression> {
         let mut left = self.conjunction()?;
@@ -298,8 +301,11 @@ impl Parser {
         }
         self.advance();
         self.advance();
+        // Anywhere else, DAY or SECOND is the name of a column.
+        let unit_at = UNIT_FIRST.contains(&name).then(|| self.peek().start);
         let argument = |parser: &mut Self| {
-            if let Token::Word(word) = &parser.peek().token
+            if unit_at == Some(parser.peek().start)
+                && let Token::Word(word) = &parser.peek().token
                 && let Some(unit) = Unit::of(word)
                 && matches!(parser.peek_after(1), Token::Symbol("," | ")"))
             {
