@@ -1,12 +1,12 @@
 //! What the flags of a tool say to the client: where the cluster is, and properties by Kafka's names.
 
-use std::future::Future;
 use std::hash::{BuildHasher, Hasher, RandomState};
 
 use base::text::decode;
 use client::{ClientOptions, Secured};
 use security::providers::{self, resolve_file};
-use tokio::signal::unix::{SignalKind, signal};
+pub(crate) use terminal::runtime::block_on;
+pub use terminal::runtime::told_to_end;
 
 use crate::console::Console;
 use crate::failure::{Failure, Result, failed};
@@ -114,26 +114,7 @@ pub(crate) fn say_replaced(flag: &str, arguments: &Arguments, console: &mut Cons
     }
 }
 
-/// Runs a tool's asynchronous part to its end.
-pub(crate) fn block_on<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
-    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
-    runtime.map_err(|error| Failure::Error(format!("no threads can be had: {error}")))?.block_on(work)
-}
-
 /// A group that nobody else is in, most likely: `prefix-12345`.
 pub(crate) fn random_group(prefix: &str) -> String {
     format!("{prefix}-{}", RandomState::new().build_hasher().finish() % 100_000)
-}
-
-/// Waits until somebody wants the program to end.
-pub async fn told_to_end() {
-    let mut terminate = match signal(SignalKind::terminate()) {
-        Ok(terminate) => terminate,
-        // Without it the program ends at once, which is what was wanted.
-        Err(_) => return std::future::pending().await,
-    };
-    tokio::select! {
-        _ = tokio::signal::ctrl_c() => {}
-        _ = terminate.recv() => {}
-    }
 }

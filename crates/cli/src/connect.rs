@@ -56,12 +56,6 @@ pub fn run(name: &str, arguments: &[String], levels: Arc<dyn Levels>) -> u8 {
     end(outcome, USAGE, console)
 }
 
-impl From<connect::Error> for Failure {
-    fn from(error: connect::Error) -> Self {
-        Self::Error(error.to_string())
-    }
-}
-
 fn surroundings(levels: Arc<dyn Levels>) -> Surroundings {
     Surroundings { plugins: connectors::PLUGINS, providers: None, levels }
 }

@@ -11,18 +11,11 @@ mod aliases;
 pub mod cluster;
 mod configuration;
 pub mod connect;
-mod console;
 pub mod demo;
-mod failure;
-mod flags;
-mod hints;
-mod lines;
-mod progress;
 mod reach;
 mod security_command;
 mod statistics;
 mod status;
-mod time;
 mod tools;
 
 pub use aliases::install_aliases;
@@ -31,6 +24,7 @@ pub use console::Console;
 use base::text::nearest;
 use failure::Failure;
 use hints::hinted;
+use terminal::{console, failure, flags, hints, progress, time};
 use tools::Tool;
 
 /// The version that `--version` prints: scripts look for Kafka's.

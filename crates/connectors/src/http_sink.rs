@@ -267,11 +267,10 @@ impl HttpSinkTask {
 
     /// The key is percent-encoded, so that it stays one path segment or query value.
     fn url_of(&self, record: &SinkRecord) -> Result<String> {
-        const RESERVED: &percent_encoding::AsciiSet =
-            &percent_encoding::NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
-        let encoded = |text: &str| percent_encoding::utf8_percent_encode(text, RESERVED).to_string();
-        let (url, key) =
-            (self.url.replace("${topic}", &encoded(&record.record.topic)), &record.record.key.value);
+        let (url, key) = (
+            self.url.replace("${topic}", &service::http::encode_segment(&record.record.topic)),
+            &record.record.key.value,
+        );
         if !url.contains("${key}") {
             return Ok(url);
         }
@@ -279,7 +278,7 @@ impl HttpSinkTask {
         if key.is_null() || matches!(text.as_str(), "" | "." | "..") {
             return Err(Error::data(format!("the key {text:?} cannot be part of a URL")));
         }
-        Ok(url.replace("${key}", &encoded(&text)))
+        Ok(url.replace("${key}", &service::http::encode_segment(&text)))
     }
 
     fn take(&mut self, record: &SinkRecord) {

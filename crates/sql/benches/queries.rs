@@ -9,9 +9,6 @@
 //! queries SERVERS hundred STATE_DIR  a hundred queries: queries that run, MiB
 //! ```
 
-#[path = "../../streams/benches/speed/used.rs"]
-mod used;
-
 use std::error::Error;
 use std::net::SocketAddr;
 use std::path::Path;
@@ -26,8 +23,8 @@ use hyper::client::conn::http1::SendRequest;
 use hyper_util::rt::TokioIo;
 use serde_json::json;
 use sql::Beside;
+use testkit::Used;
 use tokio::net::TcpStream;
-use used::Used;
 
 type Outcome<T> = Result<T, Box<dyn Error + Send + Sync>>;
 

@@ -15,13 +15,13 @@ use std::time::Duration;
 
 use base::config::{Properties, properties};
 use base::uuid::Uuid;
+use demos::{NODE, TO_CONTROLLER};
 use metadata::format::draw_id;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::time::sleep;
 
 use super::control::{Order, Told};
 use crate::console::Console;
-use crate::demo::NODE;
 use crate::failure::{Failure, Result, failed};
 use crate::run_on;
 use crate::security_command::bundle::{Bundle, create_file};
@@ -31,8 +31,6 @@ use crate::tools::SystemRandom;
 const NODES: u16 = 3;
 /// So many nodes of a new cluster are controllers, if there are as many.
 const CONTROLLERS: u16 = 3;
-/// A controller's port is so much above its broker's.
-pub(crate) const TO_CONTROLLER: u16 = 100;
 /// The directory of a secured cluster's keys and client files.
 pub(super) const SECURITY: &str = "security";
 

@@ -17,7 +17,7 @@ use rcgen::{
 use security::jaas::quote;
 use security::sasl::Mechanism;
 
-use crate::failure::{Failure, Result, failed};
+use crate::failure::{Result, failed};
 
 /// The client file for Java and Ottla.
 pub(crate) const ADMIN_FILE: &str = "admin.properties";
@@ -157,10 +157,4 @@ fn parameters(name: &str, hosts: &[&str], days: u32) -> Result<CertificateParams
     let now = rcgen::date_time_ymd(1970, 1, 1) + Duration::from_millis(crate::time::now_ms().unsigned_abs());
     (parameters.not_before, parameters.not_after) = (now - DAY, now + DAY * days);
     Ok(parameters)
-}
-
-impl From<rcgen::Error> for Failure {
-    fn from(error: rcgen::Error) -> Self {
-        Self::Error(format!("cannot create a certificate: {error}"))
-    }
 }

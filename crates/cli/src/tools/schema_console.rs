@@ -53,12 +53,6 @@ pub(super) fn format_of(class: &str) -> Option<Kind> {
     }
 }
 
-impl From<formats::Error> for Failure {
-    fn from(error: formats::Error) -> Self {
-        Self::Error(error.to_string())
-    }
-}
-
 /// The registry and the tool's `--property` settings.
 #[derive(Clone, Debug)]
 pub(super) struct Schemas {

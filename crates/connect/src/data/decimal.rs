@@ -3,6 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
+use bigdecimal::BigDecimal;
 use num_bigint::{BigInt, Sign};
 
 use crate::error::Error;
@@ -35,16 +36,22 @@ impl Decimal {
         self.unscaled.to_signed_bytes_be()
     }
 
+    fn to_big(&self) -> BigDecimal {
+        BigDecimal::new(self.unscaled.clone(), self.scale.into())
+    }
+
+    fn from_big(number: BigDecimal) -> Option<Self> {
+        let (unscaled, scale) = number.into_bigint_and_scale();
+        Some(Self { unscaled, scale: scale.try_into().ok()? })
+    }
+
     /// The same number with another scale; nothing when digits would be lost.
     pub fn rescaled(&self, scale: i32) -> Option<Self> {
-        let by = i64::from(scale) - i64::from(self.scale);
-        let power =
-            BigInt::from(10).pow(u32::try_from(by.unsigned_abs()).ok().filter(|by| *by <= DIGITS_MAX)?);
-        if by >= 0 {
-            return Some(Self { unscaled: &self.unscaled * power, scale });
+        if scale.abs_diff(self.scale) > DIGITS_MAX {
+            return None;
         }
-        let (quotient, rest) = (&self.unscaled / &power, &self.unscaled % &power);
-        (rest.sign() == Sign::NoSign).then_some(Self { unscaled: quotient, scale })
+        let number = self.to_big();
+        Some(number.with_scale(scale.into())).filter(|rescaled| *rescaled == number).and_then(Self::from_big)
     }
 
     /// The same number without trailing zeros after the point.
@@ -52,9 +59,8 @@ impl Decimal {
         if self.unscaled.sign() == Sign::NoSign {
             return Self::default();
         }
-        let digits = self.unscaled.to_string();
-        let zeros = i32::try_from(digits.len() - digits.trim_end_matches('0').len()).unwrap_or(i32::MAX);
-        self.rescaled(self.scale.saturating_sub(zeros).max(0)).unwrap_or_else(|| self.clone())
+        let shortest = Self::from_big(self.to_big().normalized());
+        shortest.and_then(|shortest| shortest.rescaled(shortest.scale.max(0))).unwrap_or_else(|| self.clone())
     }
 
     /// Whether an `f64` holds this number, in that it prints with the same digits.
@@ -76,17 +82,10 @@ impl Decimal {
         if self.scale.unsigned_abs() > DIGITS_MAX {
             return format!("{}E{}", self.unscaled, -i64::from(self.scale));
         }
-        let scale = usize::try_from(self.scale).unwrap_or(0);
-        let zeros = usize::try_from(-i64::from(self.scale)).unwrap_or(0).min(DIGITS_MAX as usize);
-        let sign = if self.unscaled.sign() == Sign::Minus { "-" } else { "" };
-        let digits = self.unscaled.magnitude().to_string();
-        if zeros > 0 {
-            let zeros = if self.unscaled.sign() == Sign::NoSign { 0 } else { zeros };
-            return format!("{sign}{digits}{}", "0".repeat(zeros));
+        if self.scale < 0 && self.unscaled.sign() == Sign::NoSign {
+            return "0".to_owned();
         }
-        let digits = "0".repeat((scale + 1).saturating_sub(digits.len())) + &digits;
-        let (whole, fraction) = digits.split_at(digits.len() - scale);
-        if fraction.is_empty() { format!("{sign}{whole}") } else { format!("{sign}{whole}.{fraction}") }
+        self.to_big().to_plain_string()
     }
 }
 
@@ -109,22 +108,9 @@ impl FromStr for Decimal {
     type Err = Error;
 
     fn from_str(text: &str) -> Result<Self, Error> {
-        let wrong = || Error::data(format!("{text} is no decimal number"));
-        let (number, exponent) = match text.split_once(['e', 'E']) {
-            Some((number, exponent)) => (number, exponent.parse::<i32>().map_err(|_| wrong())?),
-            None => (text, 0),
-        };
-        let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
-        let digits = format!("{whole}{fraction}");
-        let bare = digits.strip_prefix(['+', '-']).unwrap_or(&digits);
-        if bare.is_empty()
-            || !bare.bytes().all(|byte| byte.is_ascii_digit())
-            || bare.len() > DIGITS_MAX as usize
-        {
-            return Err(wrong());
-        }
-        let scale = i32::try_from(fraction.len() as i64 - i64::from(exponent)).map_err(|_| wrong())?;
-        Ok(Self { unscaled: digits.parse().map_err(|_| wrong())?, scale })
+        formats::data::decimal::parse(text, DIGITS_MAX)
+            .and_then(Self::from_big)
+            .ok_or_else(|| Error::data(format!("{text} is no decimal number")))
     }
 }
 

@@ -6,6 +6,7 @@ use std::cmp::Ordering;
 use std::fmt;
 use std::str::FromStr;
 
+use bigdecimal::{BigDecimal, RoundingMode};
 use num_bigint::{BigInt, Sign};
 
 /// `unscaled` · 10^-`scale`. Numbers are equal whatever their scale.
@@ -34,26 +35,15 @@ fn power(exponent: u32) -> BigInt {
     BigInt::from(10).pow(exponent)
 }
 
-/// Divides and rounds.
-fn divided(value: &BigInt, by: &BigInt, rounding: Rounding) -> BigInt {
-    let (quotient, rest) = (value / by, value % by);
-    if rest.sign() == Sign::NoSign {
-        return quotient;
-    }
-    let is_negative = (value.sign() == Sign::Minus) != (by.sign() == Sign::Minus);
-    let twice = (rest.magnitude() * 2_u32).cmp(by.magnitude());
-    let away = match rounding {
-        Rounding::HalfUp => twice != Ordering::Less,
-        Rounding::HalfCeiling => twice == Ordering::Greater || twice == Ordering::Equal && !is_negative,
-        Rounding::Down => false,
-        Rounding::Floor => is_negative,
-        Rounding::Ceiling => !is_negative,
-    };
-    match (away, is_negative) {
-        (false, _) => quotient,
-        (true, true) => quotient - 1,
-        (true, false) => quotient + 1,
-    }
+/// Parses a number in the syntax of Java's `BigDecimal`. Returns `None` for other text, and for more than `digits_max` digits.
+pub fn parse(text: &str, digits_max: u32) -> Option<BigDecimal> {
+    // The library also accepts underscores, and a sign after the point.
+    let number = text.split(['e', 'E']).next()?;
+    let bare = number.strip_prefix(['+', '-']).unwrap_or(number);
+    let digits = bare.bytes().filter(u8::is_ascii_digit).count();
+    let is_valid =
+        (1..=digits_max as usize).contains(&digits) && digits + usize::from(bare.contains('.')) == bare.len();
+    is_valid.then(|| text.parse().ok())?
 }
 
 impl Decimal {
@@ -61,33 +51,45 @@ impl Decimal {
         Self { unscaled: unscaled.into(), scale }
     }
 
-    /// The same number, or the nearest one, with another scale.
-    pub fn rescaled(&self, scale: u32, rounding: Rounding) -> Self {
-        let unscaled = match scale.cmp(&self.scale) {
-            Ordering::Equal => self.unscaled.clone(),
-            Ordering::Greater => &self.unscaled * power(scale - self.scale),
-            Ordering::Less => divided(&self.unscaled, &power(self.scale - scale), rounding),
-        };
-        Self { unscaled, scale }
+    fn to_big(&self) -> BigDecimal {
+        BigDecimal::new(self.unscaled.clone(), self.scale.into())
     }
 
-    /// Rounded at a place left of the point, when `places` is negative.
-    pub fn rounded(&self, places: i32, rounding: Rounding) -> Self {
-        match u32::try_from(places) {
-            Ok(places) if places >= self.scale => self.clone(),
-            Ok(places) => self.rescaled(places, rounding).rescaled(self.scale, rounding),
-            Err(_) => {
-                let left = places.unsigned_abs().min(DIGITS_MAX);
-                let tens = power(left);
-                let whole = divided(&self.unscaled, &(power(self.scale) * &tens), rounding) * tens;
-                Self::new(whole, 0).rescaled(self.scale, rounding)
-            }
+    /// Pads `number` with zeros to a scale that is not less than its own.
+    fn from_big(number: BigDecimal, scale: u32) -> Self {
+        let (unscaled, own) = number.into_bigint_and_scale();
+        let missing = u32::try_from(i64::from(scale) - own).expect("the scale does not shrink");
+        Self { unscaled: if missing == 0 { unscaled } else { unscaled * power(missing) }, scale }
+    }
+
+    fn round_at(&self, scale: i64, rounding: Rounding) -> BigDecimal {
+        let mode = match rounding {
+            Rounding::HalfCeiling if self.is_negative() => RoundingMode::HalfDown,
+            Rounding::HalfUp | Rounding::HalfCeiling => RoundingMode::HalfUp,
+            Rounding::Down => RoundingMode::Down,
+            Rounding::Floor => RoundingMode::Floor,
+            Rounding::Ceiling => RoundingMode::Ceiling,
+        };
+        self.to_big().with_scale_round(scale, mode)
+    }
+
+    /// The same number, or the nearest one, with another scale.
+    pub fn rescaled(&self, scale: u32, rounding: Rounding) -> Self {
+        if scale == self.scale {
+            return self.clone();
         }
+        Self::from_big(self.round_at(scale.into(), rounding), scale)
+    }
+
+    /// Rounds to `places`, which may be negative, and keeps the scale.
+    pub fn rounded(&self, places: i32, rounding: Rounding) -> Self {
+        let places = i64::from(places).clamp(-i64::from(DIGITS_MAX), self.scale.into());
+        Self::from_big(self.round_at(places, rounding), self.scale)
     }
 
     /// How many digits it has.
     pub fn precision(&self) -> u32 {
-        self.unscaled.magnitude().to_string().len() as u32
+        self.to_big().digits() as u32
     }
 
     /// As a value of the type; nothing when it has too many digits.
@@ -100,8 +102,9 @@ impl Decimal {
         if by.unscaled.sign() == Sign::NoSign {
             return None;
         }
-        let numerator = &self.unscaled * power(scale + by.scale);
-        Some(Self::new(divided(&numerator, &(&by.unscaled * power(self.scale)), Rounding::HalfUp), scale))
+        // The library divides to a precision, not to a scale. One more digit decides the rounding.
+        let quotient = &self.unscaled * power(scale + 1 + by.scale) / (&by.unscaled * power(self.scale));
+        Some(Self::new(quotient, scale + 1).rescaled(scale, Rounding::HalfUp))
     }
 
     fn aligned(&self, other: &Self) -> (BigInt, BigInt, u32) {
@@ -182,12 +185,7 @@ impl Ord for Decimal {
 /// All digits, without an exponent.
 impl fmt::Display for Decimal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let sign = if self.is_negative() { "-" } else { "" };
-        let scale = self.scale as usize;
-        let digits = format!("{:0>width$}", self.unscaled.magnitude().to_string(), width = scale + 1);
-        let (whole, fraction) = digits.split_at(digits.len() - scale);
-        let point = if fraction.is_empty() { "" } else { "." };
-        write!(f, "{sign}{whole}{point}{fraction}")
+        self.to_big().write_plain_string(f)
     }
 }
 
@@ -195,24 +193,11 @@ impl FromStr for Decimal {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let wrong = || format!("'{text}' is no decimal number");
-        let (number, exponent) = match text.split_once(['e', 'E']) {
-            Some((number, exponent)) => (number, exponent.parse::<i64>().map_err(|_| wrong())?),
-            None => (text, 0),
-        };
-        let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
-        let digits = format!("{whole}{fraction}");
-        let bare = digits.strip_prefix(['+', '-']).unwrap_or(&digits);
-        let is_number = !bare.is_empty() && bare.bytes().all(|byte| byte.is_ascii_digit());
-        let scale = fraction.len() as i64 - exponent;
-        if !is_number || bare.len() > DIGITS_MAX as usize || scale.abs() > i64::from(DIGITS_MAX) {
-            return Err(wrong());
-        }
-        let unscaled: BigInt = digits.parse().map_err(|_| wrong())?;
-        Ok(match u32::try_from(scale) {
-            Ok(scale) => Self { unscaled, scale },
-            Err(_) => Self { unscaled: unscaled * power(scale.unsigned_abs() as u32), scale: 0 },
-        })
+        let number = parse(text, DIGITS_MAX)
+            .filter(|number| number.fractional_digit_count().unsigned_abs() <= DIGITS_MAX.into())
+            .ok_or_else(|| format!("'{text}' is no decimal number"))?;
+        let scale = u32::try_from(number.fractional_digit_count()).unwrap_or(0);
+        Ok(Self::from_big(number, scale))
     }
 }
 
@@ -230,8 +215,10 @@ mod tests {
         check("12.50", "12.50");
         check("-.5", "-0.5");
         check("1e3", "1000");
+        check("+0.00", "0.00");
+        check("5.", "5");
         check("1.5e-3", "0.0015");
-        for wrong in ["", "-", ".", "1.2.3", "1 2", "1e999999999"] {
+        for wrong in ["", "-", ".", "1.2.3", "1 2", "1e999999999", "1_0", ".-2", "1e-9223372036854775808"] {
             assert!(wrong.parse::<Decimal>().is_err(), "{wrong}");
         }
     }

@@ -8,8 +8,6 @@ mod clients;
 mod cluster_page;
 mod compaction;
 mod connect;
-#[path = "../../../cli/tests/it/console.rs"]
-#[expect(dead_code, reason = "only tools without a cluster are given whole lines")]
 mod console;
 mod controllers;
 mod crashes;

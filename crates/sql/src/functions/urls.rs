@@ -1,5 +1,7 @@
 //! Functions of URLs.
 
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
+
 use super::{Call, Function, f};
 use crate::data::value::Value;
 
@@ -8,15 +10,10 @@ pub(super) const FUNCTIONS: &[Function] = &[
         decode(call.text(0)).map(Value::text)
     }),
     f("URL_ENCODE_PARAM", "(STRING) -> STRING", "The text as it may stand in a URL.", |call| {
-        let mut out = String::new();
-        for byte in call.text(0).bytes() {
-            match byte {
-                b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'.' | b'-' | b'*' | b'_' => out.push(byte as char),
-                b' ' => out.push('+'),
-                _ => out.push_str(&format!("%{byte:02X}")),
-            }
-        }
-        Ok(Value::text(out))
+        // Java's URLEncoder.
+        const RESERVED: &AsciiSet =
+            &NON_ALPHANUMERIC.remove(b'.').remove(b'-').remove(b'*').remove(b'_').remove(b' ');
+        Ok(Value::text(utf8_percent_encode(call.text(0), RESERVED).to_string().replace(' ', "+")))
     }),
     f("URL_EXTRACT_FRAGMENT", "(STRING) -> STRING", "What stands behind the #.", |call| {
         part(call, |url| url.fragment)
@@ -106,20 +103,11 @@ impl<'a> Url<'a> {
 }
 
 fn decode(text: &str) -> Result<String, String> {
-    let mut out = Vec::with_capacity(text.len());
-    let mut bytes = text.bytes();
-    while let Some(byte) = bytes.next() {
-        out.push(match byte {
-            b'+' => b' ',
-            b'%' => {
-                let mut digit = || bytes.next().and_then(|byte| (byte as char).to_digit(16));
-                let wrong = || format!("URL_DECODE_PARAM: illegal escape in {text}");
-                (digit().ok_or_else(wrong)? * 16 + digit().ok_or_else(wrong)?) as u8
-            }
-            other => other,
-        });
+    let is_escape = |rest: &str| rest.bytes().take(2).filter(u8::is_ascii_hexdigit).count() == 2;
+    if !text.split('%').skip(1).all(is_escape) {
+        return Err(format!("URL_DECODE_PARAM: illegal escape in {text}"));
     }
-    Ok(String::from_utf8_lossy(&out).into_owned())
+    Ok(percent_decode_str(&text.replace('+', " ")).decode_utf8_lossy().into_owned())
 }
 
 #[cfg(test)]

@@ -9,7 +9,6 @@
 //! ```
 
 mod nexmark;
-mod used;
 mod written;
 
 use std::error::Error;
@@ -18,7 +17,7 @@ use std::time::{Duration, Instant};
 use client::admin::NewTopic;
 use client::{Admin, ClientOptions, Producer, Record};
 use streams::{Streams, StreamsBuilder, StreamsState, TimeWindows, Topology};
-use used::Used;
+use testkit::Used;
 
 const EVENTS: u64 = 1_000_000;
 const USERS: u64 = 100_000;

@@ -2,15 +2,17 @@
 
 use std::io;
 
-pub(crate) struct Used {
+/// The resources that this process has used so far.
+pub struct Used {
     /// Seconds of processor time.
-    pub(crate) cpu: f64,
+    pub cpu: f64,
     /// The most memory that it ever had, in MiB.
-    pub(crate) peak_mib: u64,
+    pub peak_mib: u64,
 }
 
 impl Used {
-    pub(crate) fn now() -> io::Result<Self> {
+    /// Reads the current values.
+    pub fn now() -> io::Result<Self> {
         let stat = std::fs::read_to_string("/proc/self/stat")?;
         let fields: Vec<&str> = stat.rsplit(')').next().unwrap_or_default().split_whitespace().collect();
         let ticks = |field: usize| fields.get(field).and_then(|text| text.parse::<f64>().ok()).unwrap_or(0.0);

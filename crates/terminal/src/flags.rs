@@ -3,7 +3,7 @@
 //! `--name value` and `--name=value` are the same; a unique prefix of a name will do; a flag's value may begin with `-`.
 //! What is wrong is said in the words of Kafka's parsers.
 
-pub(crate) mod commands;
+pub mod commands;
 
 use std::collections::BTreeMap;
 use std::str::FromStr;
@@ -16,7 +16,7 @@ use commands::{Command, Commands};
 
 /// What follows a flag.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Takes {
+pub enum Takes {
     /// Nothing.
     Nothing,
     /// A value; its name for the help.
@@ -29,57 +29,61 @@ pub(crate) enum Takes {
 
 /// A flag.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Flag {
+pub struct Flag {
     /// Its name without the dashes.
-    pub(crate) name: &'static str,
-    pub(crate) takes: Takes,
-    pub(crate) about: &'static str,
-    pub(crate) required: bool,
+    pub name: &'static str,
+    /// Whether it has a value.
+    pub takes: Takes,
+    /// Its line in the help.
+    pub about: &'static str,
+    /// Whether it must be given.
+    pub required: bool,
     /// The flag that replaces it.
-    pub(crate) instead: Option<&'static str>,
+    pub instead: Option<&'static str>,
     /// Its letter, as in `-c FILE`.
-    pub(crate) letter: Option<char>,
+    pub letter: Option<char>,
 }
 
 /// A tool's flags.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Flags {
-    pub(crate) flags: &'static [Flag],
+pub struct Flags {
+    /// The flags, in the order of the help.
+    pub flags: &'static [Flag],
     /// Whether a call without arguments asks for help.
-    pub(crate) needs_arguments: bool,
+    pub needs_arguments: bool,
     /// If there are any, the first argument must be one, and its flags follow.
-    pub(crate) commands: &'static [Command],
+    pub commands: &'static [Command],
 }
 
 /// A flag without value.
-pub(crate) const fn switch(name: &'static str, about: &'static str) -> Flag {
+pub const fn switch(name: &'static str, about: &'static str) -> Flag {
     Flag { name, takes: Takes::Nothing, about, required: false, instead: None, letter: None }
 }
 
 /// A flag with a value.
-pub(crate) const fn value(name: &'static str, value: &'static str, about: &'static str) -> Flag {
+pub const fn value(name: &'static str, value: &'static str, about: &'static str) -> Flag {
     Flag { name, takes: Takes::Value(value), about, required: false, instead: None, letter: None }
 }
 
 /// A flag with one value or several.
-pub(crate) const fn several(name: &'static str, value: &'static str, about: &'static str) -> Flag {
+pub const fn several(name: &'static str, value: &'static str, about: &'static str) -> Flag {
     Flag { name, takes: Takes::Several(value), about, required: false, instead: None, letter: None }
 }
 
 /// The same, and it must be there.
-pub(crate) const fn required(mut flag: Flag) -> Flag {
+pub const fn required(mut flag: Flag) -> Flag {
     flag.required = true;
     flag
 }
 
 /// A flag that another one replaces.
-pub(crate) const fn deprecated(mut flag: Flag, instead: &'static str) -> Flag {
+pub const fn deprecated(mut flag: Flag, instead: &'static str) -> Flag {
     flag.instead = Some(instead);
     flag
 }
 
 /// A flag with a letter.
-pub(crate) const fn letter(letter: char, mut flag: Flag) -> Flag {
+pub const fn letter(letter: char, mut flag: Flag) -> Flag {
     flag.letter = Some(letter);
     flag
 }
@@ -92,13 +96,13 @@ const COMMON: &[Flag] = &[
 
 /// A command line that was read.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Arguments {
+pub struct Arguments {
     /// The word before the flags.
-    pub(crate) command: Option<String>,
+    pub command: Option<String>,
     /// All of it, as Kafka's tools repeat it.
-    pub(crate) line: String,
+    pub line: String,
     /// Words that belong to no flag.
-    pub(crate) words: Vec<String>,
+    pub words: Vec<String>,
     values: BTreeMap<&'static str, Vec<Option<String>>>,
     /// The flags in the order of the command line.
     order: Vec<&'static str>,
@@ -107,17 +111,17 @@ pub(crate) struct Arguments {
 
 impl Flags {
     /// Flags of a tool without commands, which is helpless without arguments.
-    pub(crate) const fn of(flags: &'static [Flag]) -> Self {
+    pub const fn of(flags: &'static [Flag]) -> Self {
         Self { flags, needs_arguments: true, commands: &[] }
     }
 
     /// The same for one that runs without arguments, if only to say what is missing.
-    pub(crate) const fn asking_nothing(flags: &'static [Flag]) -> Self {
+    pub const fn asking_nothing(flags: &'static [Flag]) -> Self {
         Self { flags, needs_arguments: false, commands: &[] }
     }
 
     /// Flags of a tool that has them by command.
-    pub(crate) const fn by_command(commands: &'static [Command]) -> Self {
+    pub const fn by_command(commands: &'static [Command]) -> Self {
         Self { flags: &[], needs_arguments: false, commands }
     }
 
@@ -172,7 +176,7 @@ impl Flags {
     ///
     /// # Errors
     /// Unknown or ambiguous flags, missing values.
-    pub(crate) fn parse(&self, tool: &'static str, arguments: &[String]) -> Result<Arguments> {
+    pub fn parse(&self, tool: &'static str, arguments: &[String]) -> Result<Arguments> {
         if !self.commands.is_empty() {
             return Commands { tool, all: self.commands }.parse(arguments);
         }
@@ -213,7 +217,7 @@ impl Flags {
     }
 
     /// Checks that what must be there is there.
-    pub(crate) fn check_required(&self, arguments: &Arguments) -> Result<()> {
+    pub fn check_required(&self, arguments: &Arguments) -> Result<()> {
         match self.flags.iter().find(|flag| flag.required && !arguments.has(flag.name)) {
             Some(flag) => usage(format!("Missing required argument \"[{}]\"", flag.name)),
             None => Ok(()),
@@ -222,18 +226,13 @@ impl Flags {
 
     /// What a tool with commands prints when it is asked for help: to standard output, as data. Other tools take that for
     /// a mistake.
-    pub(crate) fn command_help(
-        &self,
-        tool: &'static str,
-        arguments: &Arguments,
-        about: &str,
-    ) -> Option<String> {
+    pub fn command_help(&self, tool: &'static str, arguments: &Arguments, about: &str) -> Option<String> {
         let asked = !self.commands.is_empty() && arguments.has("help");
         asked.then(|| Commands { tool, all: self.commands }.help(arguments, about))
     }
 
     /// The flags in two columns.
-    pub(crate) fn help(&self) -> String {
+    pub fn help(&self) -> String {
         let mut rows: Vec<(String, String)> = self.all().map(row).collect();
         rows.sort();
         columns(rows)
@@ -290,7 +289,7 @@ fn wrap(text: &str, width: usize) -> Vec<String> {
 impl Arguments {
     /// The same with one more flag.
     /// Returns the arguments with a default for a flag.
-    pub(crate) fn or(&self, name: &'static str, default: &str) -> Self {
+    pub fn or(&self, name: &'static str, default: &str) -> Self {
         if self.has(name) { self.clone() } else { self.clone().with(name, Some(default.to_owned())) }
     }
 
@@ -300,22 +299,22 @@ impl Arguments {
     }
 
     /// Whether the flag is there.
-    pub(crate) fn has(&self, name: &str) -> bool {
+    pub fn has(&self, name: &str) -> bool {
         self.values.contains_key(name)
     }
 
     /// The flag's last value.
-    pub(crate) fn get(&self, name: &str) -> Option<&str> {
+    pub fn get(&self, name: &str) -> Option<&str> {
         self.values.get(name)?.last()?.as_deref()
     }
 
     /// All values of a flag that may be repeated.
-    pub(crate) fn each(&self, name: &str) -> impl Iterator<Item = &str> {
+    pub fn each(&self, name: &str) -> impl Iterator<Item = &str> {
         self.values.get(name).into_iter().flatten().filter_map(Option::as_deref)
     }
 
     /// The values of these flags in the order of the command line; `None` for a switch.
-    pub(crate) fn in_order(&self, names: &[&str]) -> Vec<Option<&str>> {
+    pub fn in_order(&self, names: &[&str]) -> Vec<Option<&str>> {
         let mut values: BTreeMap<_, _> =
             self.values.iter().map(|(name, values)| (name, values.iter())).collect();
         self.order
@@ -329,7 +328,7 @@ impl Arguments {
     ///
     /// # Errors
     /// When it does not read as that.
-    pub(crate) fn parsed<T: FromStr>(&self, name: &str) -> Result<Option<T>> {
+    pub fn parsed<T: FromStr>(&self, name: &str) -> Result<Option<T>> {
         let Some(text) = self.get(name) else { return Ok(None) };
         match text.parse() {
             Ok(value) => Ok(Some(value)),
@@ -338,12 +337,12 @@ impl Arguments {
     }
 
     /// Flags that were used although another one replaces them, each once, with that one.
-    pub(crate) fn deprecated(&self) -> impl Iterator<Item = (&'static str, &'static str)> {
+    pub fn deprecated(&self) -> impl Iterator<Item = (&'static str, &'static str)> {
         self.deprecated.iter().map(|(flag, instead)| (*flag, *instead))
     }
 
     /// Refuses `name` together with any of `others`.
-    pub(crate) fn exclude(&self, name: &str, others: &[&str]) -> Result<()> {
+    pub fn exclude(&self, name: &str, others: &[&str]) -> Result<()> {
         match others.iter().find(|other| self.has(name) && self.has(other)) {
             Some(other) => usage(format!("Option \"[{name}]\" can't be used with option \"[{other}]\"")),
             None => Ok(()),

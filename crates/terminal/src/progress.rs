@@ -6,7 +6,7 @@ use std::time::Duration;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
 /// A bar over `total` steps on standard error; drawn only when both standard output and standard error are terminals.
-pub(crate) fn bar(total: u64, what: &'static str) -> ProgressBar {
+pub fn bar(total: u64, what: &'static str) -> ProgressBar {
     let watched = std::io::stdout().is_terminal() && std::io::stderr().is_terminal();
     let target = if watched { ProgressDrawTarget::stderr() } else { ProgressDrawTarget::hidden() };
     let bar = ProgressBar::with_draw_target(Some(total), target).with_message(what);

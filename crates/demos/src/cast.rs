@@ -14,6 +14,9 @@ use client::admin::{NewTopic, TopicName};
 use client::{Admin, ClientOptions, OffsetSpec, Record, TopicPartition};
 use indicatif::ProgressBar;
 use tempfile::TempDir;
+use terminal::console::Console;
+use terminal::failure::{Failure, Result, failed};
+use terminal::{progress, time};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::task::JoinHandle;
 
@@ -22,12 +25,7 @@ use super::delivery::deliver;
 use super::latencies::Latencies;
 use super::member::{CLASSIC, CONSUMER};
 use super::process::{Process, Said, Who};
-use super::{Common, MEMBER, NODE};
-use crate::cluster::nodes::Nodes;
-use crate::cluster::ready;
-use crate::console::Console;
-use crate::failure::{Failure, Result, failed};
-use crate::{progress, time};
+use super::{Common, LocalCluster, MEMBER, NODE};
 
 /// What happens to the cast.
 #[derive(Clone, Copy, Debug)]
@@ -84,7 +82,7 @@ pub(super) struct Cast<'a> {
     topic: String,
     node: Option<Process>,
     /// Several nodes, and the one of them that is killed: it leads something, and is not the controller.
-    cluster: Option<(Nodes, u16)>,
+    cluster: Option<(Box<dyn LocalCluster>, u16)>,
     /// How often it was started.
     lives: u32,
     /// When the node was killed, until it is back.
@@ -199,10 +197,8 @@ impl<'a> Cast<'a> {
     async fn start_cluster(&mut self) -> Result<()> {
         let port = super::ports::first_port(self.setup.common.nodes)?;
         let (dir, count) = (self.setup.directory.path().join("cluster"), self.setup.common.nodes);
-        let mut nodes = Nodes::prepare(&dir, Some(count), port, &SETTINGS)?;
-        nodes.start_all()?;
-        self.server = nodes.servers();
-        ready(&self.server, usize::from(count)).await?;
+        let nodes = (self.setup.common.start_cluster)(&dir, count, port, &SETTINGS).await?;
+        self.server = nodes.bootstrap_servers();
         self.cluster = Some((nodes, 0));
         Ok(())
     }
@@ -394,7 +390,7 @@ impl<'a> Cast<'a> {
             }
             Scene::KillNode if self.cluster.is_some() => {
                 let Some((nodes, id)) = &mut self.cluster else { return Ok(()) };
-                nodes.restart(*id)?;
+                nodes.kill_and_restart(*id)?;
                 let killed = format!("node {id}, a leader");
                 self.tell(format_args!("kill -9: {killed}"));
                 self.killed.push(killed);

@@ -2,18 +2,20 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use chrono::{DateTime, Datelike, NaiveDate};
 use regex_lite::Regex;
 
 /// Milliseconds since the epoch.
-pub(crate) fn now_ms() -> i64 {
+pub fn now_ms() -> i64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
 }
 
 /// A time by a pattern of Java's `SimpleDateFormat`, as far as numbers go: `y M d H m s S`. Other letters stay as they are.
-pub(crate) fn format(ms: i64, pattern: &str) -> String {
-    let (days, in_day) = (ms.div_euclid(86_400_000), ms.rem_euclid(86_400_000));
-    let (year, month, day) = date(days);
+pub fn format(ms: i64, pattern: &str) -> String {
+    let Some(date) = DateTime::from_timestamp_millis(ms) else { return ms.to_string() };
+    let (year, month, day) = (i64::from(date.year()), i64::from(date.month()), i64::from(date.day()));
+    let in_day = ms.rem_euclid(86_400_000);
     let mut text = String::new();
     let mut letters = pattern.chars().peekable();
     while let Some(letter) = letters.next() {
@@ -44,7 +46,7 @@ pub(crate) fn format(ms: i64, pattern: &str) -> String {
 ///
 /// # Errors
 /// What is wrong, in Java's words.
-pub(crate) fn parse_datetime(text: &str) -> Result<i64, String> {
+pub fn parse_datetime(text: &str) -> Result<i64, String> {
     let Some((_, time)) = text.split_once('T').filter(|(_, time)| !time.is_empty()) else {
         return Err(
             "Error parsing timestamp. It does not contain a 'T' according to ISO8601 format".to_owned()
@@ -60,17 +62,16 @@ pub(crate) fn parse_datetime(text: &str) -> Result<i64, String> {
         let (hour, minute, second, ms) = (number(4)?, number(5)?, number(6)?, number(7)?);
         let sign = if parts.get(8).is_some_and(|sign| sign.as_str() == "-") { -1 } else { 1 };
         let zone = sign * (number(9)? * 60 + number(10)?);
-        let day_number = days(year, month, day);
-        let exists = year <= 1_000_000 && (1..=12).contains(&month) && date(day_number) == (year, month, day);
-        let clock = hour < 24 && minute < 60 && second < 60 && ms < 1000;
-        let minutes = (day_number * 24 + hour) * 60 + minute - zone;
-        (exists && clock).then_some((minutes * 60 + second) * 1000 + ms)
+        let small = |number: i64| u32::try_from(number).ok();
+        let date = NaiveDate::from_ymd_opt(year.try_into().ok()?, small(month)?, small(day)?)?;
+        let local = date.and_hms_opt(small(hour)?, small(minute)?, small(second)?)?.and_utc();
+        (ms < 1000).then(|| local.timestamp_millis() + ms - zone * 60_000)
     });
     ms.ok_or_else(|| format!("Unparseable date: \"{text}\""))
 }
 
 /// A length of time as ISO 8601 writes it, `PnDTnHnMn.nS`, in ms; nothing when it is none.
-pub(crate) fn parse_duration(text: &str) -> Option<i64> {
+pub fn parse_duration(text: &str) -> Option<i64> {
     let pattern = r"(?i)^([-+]?)P(?:([-+]?\d+)D)?(T(?:([-+]?\d+)H)?(?:([-+]?\d+)M)?(?:([-+]?\d+)(?:[.,](\d{0,9}))?S)?)?$";
     let parts = Regex::new(pattern).expect("it is one").captures(text)?;
     let part = |place| parts.get(place).map(|part| part.as_str());
@@ -85,29 +86,6 @@ pub(crate) fn parse_duration(text: &str) -> Option<i64> {
     let fraction = if part(6).is_some_and(|digits| digits.starts_with('-')) { -fraction } else { fraction };
     let ms = seconds.checked_mul(1000)?.checked_add(fraction)?;
     Some(if part(1) == Some("-") { -ms } else { ms })
-}
-
-/// The day of a date, counted from 1970-01-01; the reverse of [`date`].
-fn days(year: i64, month: i64, day: i64) -> i64 {
-    let year = if month <= 2 { year - 1 } else { year };
-    let month = (month + 9) % 12;
-    let (era, year_of_era) = (year.div_euclid(400), year.rem_euclid(400));
-    let day_of_year = (153 * month + 2) / 5 + day - 1;
-    era * 146_097 + year_of_era * 365 + year_of_era / 4 - year_of_era / 100 + day_of_year - 719_468
-}
-
-/// Year, month and day of a day counted from 1970-01-01, in the Gregorian calendar.
-fn date(days: i64) -> (i64, i64, i64) {
-    // Years here begin in March, so that the leap day is the last: day 0 is 0000-03-01.
-    let days = days + 719_468;
-    let era = days.div_euclid(146_097);
-    let day_of_era = days.rem_euclid(146_097);
-    let year_of_era = (day_of_era - day_of_era / 1460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
-    let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    let month = (5 * day_of_year + 2) / 153;
-    let day = day_of_year - (153 * month + 2) / 5 + 1;
-    let month = if month < 10 { month + 3 } else { month - 9 };
-    (year_of_era + era * 400 + i64::from(month <= 2), month, day)
 }
 
 #[cfg(test)]

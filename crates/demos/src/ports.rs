@@ -6,8 +6,9 @@
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 use std::ops::Range;
 
-use crate::cluster::nodes::TO_CONTROLLER;
-use crate::failure::{Result, failed};
+use terminal::failure::{Result, failed};
+
+use crate::cluster::TO_CONTROLLER;
 
 const PORTS: Range<u16> = 27_000..32_000;
 

@@ -17,10 +17,10 @@ use client::{
     AutoOffsetReset, Consumer, ConsumerRecord, Producer, RebalanceListener, Record, Told, TopicPartition,
     TransactionError, TransactionalProducer,
 };
+use terminal::failure::{Result, failed};
+use terminal::runtime::block_on;
 
 use super::rules::{Command, Event, Order, Orders};
-use crate::configuration::block_on;
-use crate::failure::{Result, failed};
 
 /// The orders of each of its partitions.
 type Known = Arc<Mutex<HashMap<i32, Orders>>>;

@@ -13,17 +13,15 @@ use std::time::{Duration, Instant};
 use base::ids::Offset;
 use client::admin::NewTopic;
 use client::{Consumer, IsolationLevel, Record, TopicPartition};
+use terminal::console::Console;
+use terminal::failure::{Failure, Result, failed};
+use terminal::flags::{Arguments, Flags, value};
+use terminal::progress;
 use tokio::sync::mpsc::unbounded_channel;
 
 use super::delivery::deliver;
 use super::process::{Process, Who};
 use super::{Common, MEMBER, NODES, QUIET, SEED, count};
-use crate::cluster::nodes::Nodes;
-use crate::cluster::ready;
-use crate::console::Console;
-use crate::failure::{Failure, Result, failed};
-use crate::flags::{Arguments, Flags, value};
-use crate::progress;
 pub(super) use clerk::run as work;
 use rules::{COMMANDS_PER_ORDER, Command, Orders};
 
@@ -75,17 +73,20 @@ impl Clerks {
     }
 }
 
-pub(super) async fn play(arguments: &Arguments, console: &mut Console) -> Result<bool> {
-    let common = Common::read(arguments, 1500)?;
+pub(super) async fn play(
+    arguments: &Arguments,
+    start_cluster: crate::StartCluster,
+    console: &mut Console,
+) -> Result<bool> {
+    let common = Common::read(arguments, start_cluster, 1500)?;
     let orders = u64::from(count(arguments, "orders", 10_000)?);
     let kills: u64 = arguments.parsed("kills")?.unwrap_or(20);
     let (seed, total) = (common.seed, orders * COMMANDS_PER_ORDER);
     let directory = super::directory()?;
     let port = super::ports::first_port(common.nodes)?;
-    let mut nodes = Nodes::prepare(directory.path(), Some(common.nodes), port, SETTINGS)?;
-    nodes.start_all()?;
-    let server = nodes.servers();
-    let admin = ready(&server, usize::from(common.nodes)).await?;
+    let mut nodes = start_cluster(directory.path(), common.nodes, port, SETTINGS).await?;
+    let server = nodes.bootstrap_servers();
+    let admin = client::Admin::connect(client::ClientOptions::new(&server)).await?;
     let copies = i16::try_from(common.nodes.min(3)).unwrap_or(3);
     let topic = |name: &str| NewTopic::new(name).partitions(PARTITIONS).replication_factor(copies);
     for made in admin.create_topics(&[topic("commands"), topic("events")], false).await? {
@@ -129,7 +130,7 @@ pub(super) async fn play(arguments: &Arguments, console: &mut Console) -> Result
             let who = match killed % NODE_EVERY {
                 0 => {
                     let id = 1 + u16::try_from(killed / NODE_EVERY).unwrap_or(0) % common.nodes;
-                    nodes.restart(id)?;
+                    nodes.kill_and_restart(id)?;
                     format!("node {id}")
                 }
                 _ => {

@@ -44,40 +44,40 @@ impl Console {
     }
 
     /// A line of data.
-    pub(crate) fn line(&mut self, text: fmt::Arguments<'_>) {
+    pub fn line(&mut self, text: fmt::Arguments<'_>) {
         let written = self.output.write_fmt(text).and_then(|()| self.output.write_all(b"\n"));
         self.closed |= written.is_err();
     }
 
     /// Data as it is.
-    pub(crate) fn data(&mut self, bytes: &[u8]) {
+    pub fn data(&mut self, bytes: &[u8]) {
         self.closed |= self.output.write_all(bytes).is_err();
     }
 
     /// Whether nobody reads the output any more, as after `… | head -1`.
-    pub(crate) fn is_closed(&self) -> bool {
+    pub fn is_closed(&self) -> bool {
         self.closed
     }
 
     /// Gives on what is buffered.
-    pub(crate) fn flush(&mut self) {
+    pub fn flush(&mut self) {
         self.closed |= self.output.flush().is_err();
     }
 
     /// A line that is not data.
-    pub(crate) fn error(&mut self, text: fmt::Arguments<'_>) {
+    pub fn error(&mut self, text: fmt::Arguments<'_>) {
         // Where even this fails there is nobody left to tell.
         let _ = self.errors.write_fmt(text).and_then(|()| self.errors.write_all(b"\n"));
     }
 
     /// A line that is not data, as Java's tools log it: with the time, and who says it.
-    pub(crate) fn log(&mut self, level: &str, who: &str, text: fmt::Arguments<'_>) {
+    pub fn log(&mut self, level: &str, who: &str, text: fmt::Arguments<'_>) {
         let time = time::format(time::now_ms(), "yyyy-MM-dd HH:mm:ss,SSS");
         self.error(format_args!("[{time}] {level} {text} ({who})"));
     }
 
     /// Text without a line's end, for a person.
-    pub(crate) fn prompt(&mut self, text: &str) {
+    pub fn prompt(&mut self, text: &str) {
         if self.interactive {
             self.data(text.as_bytes());
             self.flush();
@@ -85,7 +85,7 @@ impl Console {
     }
 
     /// The next line of input without its end; nothing at the end of input. Bytes need not be UTF-8.
-    pub(crate) fn read_line(&mut self) -> io::Result<Option<Vec<u8>>> {
+    pub fn read_line(&mut self) -> io::Result<Option<Vec<u8>>> {
         self.input.next()
     }
 }

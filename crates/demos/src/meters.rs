@@ -21,11 +21,11 @@ use super::cast::{Cast, Scene, Setup};
 use super::latencies::now_us;
 use super::member::Work;
 use super::{BOOTSTRAP, Common, NODES, QUIET, SEED, count, numbers};
-use crate::console::Console;
-use crate::failure::{Result, failed};
-use crate::flags::{Arguments, Flags, value};
 use population::{Alert, Population};
 use reader::Reader;
+use terminal::console::Console;
+use terminal::failure::{Result, failed};
+use terminal::flags::{Arguments, Flags, value};
 use watch::Reading;
 
 pub(super) const FLAGS: Flags = Flags::of(&[
@@ -49,8 +49,12 @@ pub(super) fn work(told: &[String]) -> Result<Box<dyn Work>> {
     }
 }
 
-pub(super) async fn play(arguments: &Arguments, console: &mut Console) -> Result<bool> {
-    let common = Common::read(arguments, 25_000)?;
+pub(super) async fn play(
+    arguments: &Arguments,
+    start_cluster: crate::StartCluster,
+    console: &mut Console,
+) -> Result<bool> {
+    let common = Common::read(arguments, start_cluster, 25_000)?;
     let population = Arc::new(Population::new(common.seed, count(arguments, "meters", 50_000)?));
     let rounds = count(arguments, "readings", 5)?;
     let limit_watts = arguments.parsed("limit-watts")?.unwrap_or(2000);

@@ -4,9 +4,9 @@ use std::path::Path;
 use std::time::{Duration, SystemTime};
 
 use rusqlite::{Connection, params};
+use terminal::failure::{Failure, Result};
 
 use super::super::numbers::mix;
-use crate::failure::{Failure, Result};
 
 pub(super) const COLUMNS: usize = 9;
 

@@ -4,8 +4,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use client::{Producer, Record};
-
-use crate::failure::Result;
+use terminal::failure::Result;
 
 /// Sends as many records, `rate` a second or as fast as it goes; gives the time that it took until all were acknowledged.
 pub(super) async fn deliver(

@@ -5,9 +5,8 @@
 use std::io::{BufRead, BufReader, Read, Write};
 use std::process::{Child, ChildStdin, Command, Stdio};
 
+use terminal::failure::{Failure, Result};
 use tokio::sync::mpsc::UnboundedSender;
-
-use crate::failure::{Failure, Result};
 
 /// Who says something.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -54,10 +54,10 @@ const CLIENT: [&str; 46] = [
 ];
 
 /// What stands between a sentence and its hint.
-pub(crate) const HINT: &str = "\nHint: ";
+pub const HINT: &str = "\nHint: ";
 
 /// A sentence with a hint below it, if there is one.
-pub(crate) fn hinted(text: String, hint: Option<String>) -> String {
+pub fn hinted(text: String, hint: Option<String>) -> String {
     match hint {
         Some(hint) => format!("{text}{HINT}{hint}"),
         None => text,
@@ -65,12 +65,12 @@ pub(crate) fn hinted(text: String, hint: Option<String>) -> String {
 }
 
 /// The client config that was meant by a name that none has.
-pub(crate) fn client_config(name: &str) -> Option<&'static str> {
+pub fn client_config(name: &str) -> Option<&'static str> {
     nearest(name, CLIENT).filter(|near| *near != name)
 }
 
 /// What a server says of a config, with the one that was meant where it does not know the name.
-pub(crate) fn with_config(text: String) -> String {
+pub fn with_config(text: String) -> String {
     let meant = || {
         let (before, name) = text.rsplit_once("onfig name: ")?;
         let tables = [&TOPIC, &GROUP, &CLIENT_METRICS, &BROKER];

@@ -22,10 +22,10 @@ use super::latencies::{Latencies, now_us};
 use super::member::Work;
 use super::numbers::{from_line, mix};
 use super::{BOOTSTRAP, Common, NODES, QUIET, SEED, count};
-use crate::console::Console;
-use crate::failure::Result;
-use crate::flags::{Arguments, Flags, value};
 use places::{Place, Table};
+use terminal::console::Console;
+use terminal::failure::Result;
+use terminal::flags::{Arguments, Flags, value};
 
 pub(super) const FLAGS: Flags = Flags::of(&[
     BOOTSTRAP,
@@ -53,8 +53,12 @@ pub(super) fn work(_told: &[String]) -> Result<Box<dyn Work>> {
     Ok(Box::new(Table::default()))
 }
 
-pub(super) async fn play(arguments: &Arguments, console: &mut Console) -> Result<bool> {
-    let common = Common::read(arguments, 30_000)?;
+pub(super) async fn play(
+    arguments: &Arguments,
+    start_cluster: crate::StartCluster,
+    console: &mut Console,
+) -> Result<bool> {
+    let common = Common::read(arguments, start_cluster, 30_000)?;
     let (drivers, rounds) = (count(arguments, "drivers", 100_000)?, count(arguments, "places", 3)?);
     let queries = u64::from(count(arguments, "queries", 1000)?);
     let seed = common.seed;

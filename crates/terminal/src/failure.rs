@@ -1,13 +1,11 @@
 //! How a tool fails.
 
-use client::Error;
-
 use crate::console::Console;
 use crate::hints::HINT;
 
 /// Why a tool ends with 1.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Failure {
+pub enum Failure {
     /// The arguments are wrong: the sentence, then the flags.
     Usage(String),
     /// It could not be done: the sentence.
@@ -16,11 +14,12 @@ pub(crate) enum Failure {
     Said,
 }
 
-pub(crate) type Result<T> = std::result::Result<T, Failure>;
+/// The result of a command.
+pub type Result<T> = std::result::Result<T, Failure>;
 
 impl Failure {
     /// With words before the sentence.
-    pub(crate) fn within(self, prefix: &str) -> Self {
+    pub fn within(self, prefix: &str) -> Self {
         match self {
             Self::Error(text) => Self::Error(format!("{prefix}{text}")),
             other => other,
@@ -30,7 +29,7 @@ impl Failure {
 
 impl Failure {
     /// Says it among the data, as some of Kafka's tools do; a hint is none of theirs.
-    pub(crate) fn among_data(self, prefix: &str, console: &mut Console) -> Self {
+    pub fn among_data(self, prefix: &str, console: &mut Console) -> Self {
         let Self::Error(text) = self else { return self };
         let (text, hint) = match text.split_once(HINT) {
             Some((text, hint)) => (text, Some(hint)),
@@ -46,7 +45,7 @@ impl Failure {
 }
 
 /// Ends a command that has a usage of its own: what went wrong is said, and the exit code given.
-pub(crate) fn end(outcome: Result<()>, usage: &str, console: &mut Console) -> u8 {
+pub fn end(outcome: Result<()>, usage: &str, console: &mut Console) -> u8 {
     console.flush();
     match outcome {
         Ok(()) => return 0,
@@ -58,23 +57,17 @@ pub(crate) fn end(outcome: Result<()>, usage: &str, console: &mut Console) -> u8
 }
 
 /// Wrong arguments.
-pub(crate) fn usage<T>(text: impl Into<String>) -> Result<T> {
+pub fn usage<T>(text: impl Into<String>) -> Result<T> {
     Err(Failure::Usage(text.into()))
 }
 
 /// It could not be done.
-pub(crate) fn failed<T>(text: impl Into<String>) -> Result<T> {
+pub fn failed<T>(text: impl Into<String>) -> Result<T> {
     Err(Failure::Error(text.into()))
 }
 
-impl From<Error> for Failure {
-    fn from(error: Error) -> Self {
-        Self::Error(error.to_string())
-    }
-}
-
-impl From<security::Error> for Failure {
-    fn from(error: security::Error) -> Self {
+impl<E: std::error::Error> From<E> for Failure {
+    fn from(error: E) -> Self {
         Self::Error(error.to_string())
     }
 }

@@ -23,11 +23,11 @@ use super::cast::{configuration, configure_node};
 use super::ports::free_address;
 use super::process::{Process, Said, Who};
 use super::{NODE, QUIET, SEED, WORKER, count, directory};
-use crate::console::Console;
-use crate::failure::{Failure, Result, failed};
-use crate::flags::{Arguments, Flags, value};
-use crate::progress;
 use table::Table;
+use terminal::console::Console;
+use terminal::failure::{Failure, Result, failed};
+use terminal::flags::{Arguments, Flags, value};
+use terminal::progress;
 
 pub(super) const FLAGS: Flags = Flags::of(&[
     SEED,

@@ -19,11 +19,11 @@ use super::latencies::now_us;
 use super::member::Work;
 use super::numbers::{self, mix};
 use super::{BOOTSTRAP, Common, NODES, QUIET, SEED, count};
-use crate::console::Console;
-use crate::failure::{Result, failed};
-use crate::flags::{Arguments, Flags, value};
 use clerk::Clerk;
 use store::Store;
+use terminal::console::Console;
+use terminal::failure::{Result, failed};
+use terminal::flags::{Arguments, Flags, value};
 
 pub(super) const FLAGS: Flags = Flags::of(&[
     BOOTSTRAP,
@@ -80,8 +80,12 @@ pub(super) fn work(told: &[String]) -> Result<Box<dyn Work>> {
     }
 }
 
-pub(super) async fn play(arguments: &Arguments, console: &mut Console) -> Result<bool> {
-    let common = Common::read(arguments, 10_000)?;
+pub(super) async fn play(
+    arguments: &Arguments,
+    start_cluster: crate::StartCluster,
+    console: &mut Console,
+) -> Result<bool> {
+    let common = Common::read(arguments, start_cluster, 10_000)?;
     let (seed, counters) = (common.seed, count(arguments, "counters", 2000)?);
     let each = count(arguments, "invoices", 50)?;
     let directory = super::directory()?;

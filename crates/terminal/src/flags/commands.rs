@@ -11,13 +11,16 @@ use crate::hints::hinted;
 
 /// A command of a tool; the only one of a tool without commands has no name.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Command {
-    pub(crate) name: &'static str,
-    pub(crate) about: &'static str,
-    pub(crate) flags: &'static [Flag],
+pub struct Command {
+    /// The word that selects it.
+    pub name: &'static str,
+    /// Its line in the help.
+    pub about: &'static str,
+    /// Its own flags.
+    pub flags: &'static [Flag],
     /// Flags of which at most one may be there; they follow one another in `flags`. A single one must
     /// be there, and is missed after all others.
-    pub(crate) exclusive: &'static [&'static str],
+    pub exclusive: &'static [&'static str],
 }
 
 /// Columns of usage and mistakes.

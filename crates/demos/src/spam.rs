@@ -29,12 +29,12 @@ use super::delivery::deliver;
 use super::latencies::{Latencies, now_us};
 use super::process::{Process, Said, Who};
 use super::{BOOTSTRAP, Common, MEMBER, NODE, QUIET, SEED, count};
-use crate::configuration::block_on;
-use crate::console::Console;
-use crate::failure::{Failure, Result, failed};
-use crate::flags::{Arguments, Flags, value};
-use crate::{progress, time};
 use crowd::Crowd;
+use terminal::console::Console;
+use terminal::failure::{Failure, Result, failed};
+use terminal::flags::{Arguments, Flags, value};
+use terminal::runtime::block_on;
+use terminal::{progress, time};
 
 pub(super) const FLAGS: Flags = Flags::of(&[
     BOOTSTRAP,
@@ -88,8 +88,12 @@ fn alerts_of(topic: &str) -> String {
     format!("{topic}-alerts")
 }
 
-pub(super) async fn play(arguments: &Arguments, console: &mut Console) -> Result<bool> {
-    let common = Common::read(arguments, 20_000)?;
+pub(super) async fn play(
+    arguments: &Arguments,
+    start_cluster: crate::StartCluster,
+    console: &mut Console,
+) -> Result<bool> {
+    let common = Common::read(arguments, start_cluster, 20_000)?;
     let (users, activities) = (count(arguments, "users", 2000)?, count(arguments, "activities", 200_000)?);
     // Its last ten minutes, beginning with a window, so that the same seed finds the same.
     let begin = (time::now_ms().unsigned_abs() - crowd::DURATION) / crowd::COPY_WINDOW * crowd::COPY_WINDOW;

@@ -22,11 +22,11 @@ use client::error::Result as ClientResult;
 use client::{
     Assignor, AutoOffsetReset, Consumer, ConsumerRecord, Membership, RebalanceListener, Told, TopicPartition,
 };
+use terminal::failure::{Result, failed};
+use terminal::runtime::block_on;
 use tokio::sync::oneshot;
 
 use super::latencies::{Latencies, now_us};
-use crate::configuration::block_on;
-use crate::failure::{Result, failed};
 
 /// What a demo does with the records of its partitions.
 pub(super) trait Work: Send {

@@ -1,0 +1,203 @@
+//! Use cases that show the whole at work and check themselves.
+//!
+//! ```text
+//! driver, this process ──records──► node ──records──► members of a group, a process each
+//!    │  ▲                            ▲                  ▲  │
+//!    │  │                         kill -9            kill -9, questions
+//!    └──┼────────────────────────────┴──────────────────┘  │
+//!       └────────── lines: what they read, found, answer ──┘
+//! ```
+//! Invariant: the exit code is 0 only when everything was found that follows from the seed, and when everybody was killed whom
+//! the script has killed.
+
+mod board;
+mod cast;
+mod cluster;
+mod delivery;
+mod invoices;
+mod latencies;
+mod member;
+mod meters;
+mod numbers;
+mod orders;
+mod pipeline;
+mod ports;
+mod process;
+mod rides;
+mod spam;
+
+use std::pin::Pin;
+
+use terminal::console::Console;
+use terminal::failure::{Failure, Result, failed, usage};
+use terminal::flags::{Arguments, Flag, Flags, switch, value};
+use terminal::runtime::{block_on, told_to_end};
+
+pub use cluster::{LocalCluster, StartCluster, TO_CONTROLLER};
+
+/// The word after which a member's arguments stand: demos start `ottla demo member …` themselves.
+const MEMBER: &str = "member";
+/// The word before the configuration of a demo's own node, which ends when its standard input does.
+pub const NODE: &str = "node";
+/// The same before that of a worker of Kafka Connect.
+pub const WORKER: &str = "worker";
+/// A demo that is played elsewhere, since it needs SQL: its name, and what it is about.
+pub const SHOP: (&str, &str) =
+    ("shop", "A supermarket's invoices are compared with its bills, and summed by the hour, in SQL alone.");
+
+/// A use case.
+struct Demo {
+    name: &'static str,
+    about: &'static str,
+    flags: Flags,
+    /// The driver; says whether all was as it had to be.
+    play: for<'a> fn(&'a Arguments, StartCluster, &'a mut Console) -> Pending<'a, bool>,
+    /// A process that the driver starts, with these arguments.
+    member: fn(&[String]) -> Result<()>,
+}
+
+/// A boxed future that may fail.
+pub type Pending<'a, T> = Pin<Box<dyn Future<Output = Result<T>> + 'a>>;
+
+const DEMOS: [Demo; 6] = [
+    Demo {
+        name: "meters",
+        about: "Smart meters read; houses that draw more than 2 kW get an SMS.",
+        flags: meters::FLAGS,
+        play: |arguments, start, console| Box::pin(meters::play(arguments, start, console)),
+        member: |arguments| member::run(meters::work, arguments),
+    },
+    Demo {
+        name: "invoices",
+        about: "Supermarket counters write invoices; each is stored in a database exactly once.",
+        flags: invoices::FLAGS,
+        play: |arguments, start, console| Box::pin(invoices::play(arguments, start, console)),
+        member: |arguments| member::run(invoices::work, arguments),
+    },
+    Demo {
+        name: "rides",
+        about: "Drivers report where they are; the latest place of each is served to whoever asks.",
+        flags: rides::FLAGS,
+        play: |arguments, start, console| Box::pin(rides::play(arguments, start, console)),
+        member: |arguments| member::run(rides::work, arguments),
+    },
+    Demo {
+        name: "orders",
+        about: "Commands to orders become events, each exactly once, while clerks and nodes are killed.",
+        flags: orders::FLAGS,
+        play: |arguments, start, console| Box::pin(orders::play(arguments, start, console)),
+        member: orders::work,
+    },
+    Demo {
+        name: "spam",
+        about: "People post, like and log in; a stream application finds the accounts that are not people.",
+        flags: spam::FLAGS,
+        play: |arguments, start, console| Box::pin(spam::play(arguments, start, console)),
+        member: spam::member,
+    },
+    Demo {
+        name: "pipeline",
+        about: "Rows travel from one database into another, through topics, whatever is killed.",
+        flags: pipeline::FLAGS,
+        play: |arguments, _, console| Box::pin(pipeline::play(arguments, console)),
+        member: |_| failed("this demo has no members"),
+    },
+];
+
+const BOOTSTRAP: Flag =
+    value("bootstrap-server", "host:port", "A cluster that runs; without one the demo brings its own node.");
+const NODES: Flag =
+    value("nodes", "NUMBER", "Nodes that the demo brings; of several, a leader is killed. (default: 1)");
+const SEED: Flag = value("seed", "NUMBER", "The same seed, the same records. (default: 2000)");
+const QUIET: Flag = switch("quiet", "Print the summary only.");
+
+/// What every demo is told.
+#[derive(Clone, Debug)]
+struct Common {
+    bootstrap_server: Option<String>,
+    nodes: u16,
+    start_cluster: StartCluster,
+    seed: u64,
+    /// Records a second; as fast as it goes when absent.
+    rate: Option<u64>,
+    quiet: bool,
+}
+
+impl Common {
+    fn read(arguments: &Arguments, start_cluster: StartCluster, rate: u64) -> Result<Self> {
+        Ok(Self {
+            bootstrap_server: arguments.get("bootstrap-server").map(str::to_owned),
+            nodes: arguments.parsed("nodes")?.unwrap_or(1).clamp(1, 100),
+            start_cluster,
+            seed: arguments.parsed("seed")?.unwrap_or(2000),
+            rate: Some(arguments.parsed("rate")?.unwrap_or(rate)).filter(|rate| *rate > 0),
+            quiet: arguments.has("quiet"),
+        })
+    }
+}
+
+/// A flag that counts something; there must be some.
+fn count(arguments: &Arguments, name: &str, default: u32) -> Result<u32> {
+    match arguments.parsed(name)?.unwrap_or(default) {
+        0 => usage(format!("There must be {name}.")),
+        count => Ok(count),
+    }
+}
+
+/// A directory for all that a demo writes; gone with the value.
+fn directory() -> Result<tempfile::TempDir> {
+    let made = tempfile::Builder::new().prefix("ottla-demo-").tempdir();
+    made.map_err(|error| Failure::Error(format!("no temporary directory can be made: {error}")))
+}
+
+/// `demo NAME …`: gives the exit code, 0 when what was found is what had to be found.
+pub fn run(arguments: &[String], start_cluster: StartCluster) -> u8 {
+    let mut console = Console::standard();
+    let code = match carry_out(arguments, start_cluster, &mut console) {
+        Ok(right) => u8::from(!right),
+        Err(failure) => {
+            console.flush();
+            if let Failure::Error(text) | Failure::Usage(text) = failure {
+                console.error(format_args!("{}", text.trim_end()));
+            }
+            1
+        }
+    };
+    console.flush();
+    code
+}
+
+fn carry_out(arguments: &[String], start_cluster: StartCluster, console: &mut Console) -> Result<bool> {
+    let Some((name, rest)) = arguments.split_first() else { return failed(which()) };
+    if name == MEMBER {
+        let Some((name, rest)) = rest.split_first() else { return failed(which()) };
+        return (find(name)?.member)(rest).map(|()| true);
+    }
+    let demo = find(name)?;
+    let parsed = demo.flags.parse(demo.name, rest)?;
+    if parsed.has("help") {
+        return usage(format!("{}\n{}", demo.about, demo.flags.help()));
+    }
+    block_on(async {
+        tokio::select! {
+            played = (demo.play)(&parsed, start_cluster, console) => played,
+            // Whoever was started ends with the driver's part, and the temporary directory goes.
+            () = told_to_end() => failed("Stopped before the end."),
+        }
+    })
+}
+
+fn find(name: &str) -> Result<&'static Demo> {
+    match DEMOS.iter().find(|demo| demo.name == name) {
+        Some(demo) => Ok(demo),
+        None => failed(format!("There is no demo {name}. {}", which())),
+    }
+}
+
+fn which() -> String {
+    let mut text = "There are:".to_owned();
+    for (name, about) in DEMOS.iter().map(|demo| (demo.name, demo.about)).chain([SHOP]) {
+        text.push_str(&format!("\n  ottla demo {name:<10}{about}"));
+    }
+    text
+}

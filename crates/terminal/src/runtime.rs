@@ -1,0 +1,24 @@
+//! Runs a command's asynchronous part, and notices signals.
+
+use tokio::signal::unix::{SignalKind, signal};
+
+use crate::failure::{Failure, Result};
+
+/// Runs a tool's asynchronous part to its end.
+pub fn block_on<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
+    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
+    runtime.map_err(|error| Failure::Error(format!("cannot start threads: {error}")))?.block_on(work)
+}
+
+/// Waits for SIGINT or SIGTERM.
+pub async fn told_to_end() {
+    let mut terminate = match signal(SignalKind::terminate()) {
+        Ok(terminate) => terminate,
+        // Without it the program ends at once, which is what was wanted.
+        Err(_) => return std::future::pending().await,
+    };
+    tokio::select! {
+        _ = tokio::signal::ctrl_c() => {}
+        _ = terminate.recv() => {}
+    }
+}
