@@ -86,6 +86,17 @@ async fn run(converter: &str, format: &str) {
     })
     .await;
     application.close().await.unwrap();
+
+    let consume = |topic| {
+        let lines = testkit::compat("schemas/consume", &[&platform.kafka, &platform.registry, topic])?;
+        Some(lines.lines().map(|line| serde_json::from_str(line).unwrap()).collect::<Vec<Value>>())
+    };
+    let (Some(orders), Some(totals)) = (consume("db.public.orders"), consume("totals")) else { return };
+    let mut ids: Vec<i64> = orders.iter().map(|order| order["after"]["id"].as_i64().unwrap()).collect();
+    ids.sort_unstable();
+    assert_eq!(ids, (1..=1400).collect::<Vec<_>>());
+    // The final count of city0. Protobuf's JSON has 64-bit numbers as strings.
+    assert!(totals.iter().any(|total| total["N"] == 350 || total["N"] == "350"), "{totals:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
