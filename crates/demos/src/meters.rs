@@ -1,0 +1,156 @@
+//! Smart meters: readings are produced, each house's load is summed, and who draws more than 2 kW gets an SMS.
+//!
+//! ```text
+//! population (seeded) ──► producer, key = house ──► topic ──► a group of four: last reading per meter, sum per house ──► SMS
+//!        └────────── the alerts that must come, computed from the seed alone ──────────► compared at the end
+//! ```
+//! All readings of a house have its number as key, so they stand in one partition in the order in which they were sent; so
+//! what the group finds is exact, not approximate. Whoever takes over a partition reads it from its beginning and knows every
+//! house's load then, as the one before did.
+
+mod population;
+mod reader;
+mod watch;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use client::Record;
+
+use super::cast::{Cast, Scene, Setup};
+use super::latencies::now_us;
+use super::member::Work;
+use super::{BOOTSTRAP, Common, NODES, QUIET, SEED, count, numbers};
+use population::{Alert, Population};
+use reader::Reader;
+use terminal::console::Console;
+use terminal::failure::{Result, failed};
+use terminal::flags::{Arguments, Flags, value};
+use watch::Reading;
+
+pub(super) const FLAGS: Flags = Flags::of(&[
+    BOOTSTRAP,
+    NODES,
+    SEED,
+    QUIET,
+    value("meters", "NUMBER", "How many meters. (default: 50000)"),
+    value("readings", "NUMBER", "How often each of them reads. (default: 5)"),
+    value("rate", "NUMBER", "Readings a second in all; 0 for as fast as it goes. (default: 25000)"),
+    value("limit-watts", "WATTS", "Above this a house gets an SMS. (default: 2000)"),
+]);
+
+const SCRIPT: &[(u64, Scene)] = &[(20, Scene::KillMember), (55, Scene::KillNode), (75, Scene::Join(1))];
+
+/// The work of a member, which is told the limit in watts.
+pub(super) fn work(told: &[String]) -> Result<Box<dyn Work>> {
+    match told.first().and_then(|limit| limit.parse().ok()) {
+        Some(limit_watts) => Ok(Box::new(Reader::new(limit_watts))),
+        None => failed("a member is started by its demo"),
+    }
+}
+
+pub(super) async fn play(
+    arguments: &Arguments,
+    start_cluster: crate::StartCluster,
+    console: &mut Console,
+) -> Result<bool> {
+    let common = Common::read(arguments, start_cluster, 25_000)?;
+    let population = Arc::new(Population::new(common.seed, count(arguments, "meters", 50_000)?));
+    let rounds = count(arguments, "readings", 5)?;
+    let limit_watts = arguments.parsed("limit-watts")?.unwrap_or(2000);
+    let setup = Setup {
+        demo: "meters",
+        common,
+        members: 4,
+        partitions: 8,
+        topic_configs: &[],
+        records: u64::from(population.meters()) * u64::from(rounds),
+        noun: "readings",
+        script: SCRIPT,
+        told: vec![limit_watts.to_string()],
+        directory: super::directory()?,
+    };
+    let mut cast = Cast::assemble(setup, console).await?;
+    let meters = population.clone();
+    cast.deliver(move |topic, index| {
+        let all = u64::from(meters.meters());
+        let (meter, round) = ((index % all) as u32, (index / all) as u32);
+        let watts = meters.watts(meter, round, rounds);
+        let reading = Reading { meter, round, watts, sent_us: now_us() };
+        Record::new(topic).key(meters.house_of(meter).to_string()).value(reading.to_json())
+    });
+    let mut found = Found::default();
+    while !cast.is_over() {
+        if let Some(alert) = cast.heard().await?.and_then(|line| found.take(&line)) {
+            cast.tell(format_args!("{}", sms(&alert, &population, limit_watts)));
+        }
+    }
+    let complete = cast.summarise("From meter to group").await?;
+    let expected = population.expected(rounds, limit_watts);
+    let right = found.judge(&expected, &mut cast);
+    cast.finish().await?;
+    Ok(right && complete)
+}
+
+/// What the members say.
+#[derive(Debug, Default)]
+struct Found {
+    alerts: BTreeMap<u32, Alert>,
+    /// Alerts that the next reader raised again, because nobody knew whether the one before had.
+    repeated: u64,
+    /// Things that must not be.
+    disorder: u64,
+}
+
+impl Found {
+    /// Gives the alert that is new.
+    fn take(&mut self, line: &str) -> Option<Alert> {
+        let Some([house, round, meter, watts]) = numbers::from_line("alert", line) else {
+            self.disorder += 1;
+            return None;
+        };
+        let [house, round, meter, watts] = [house, round, meter, watts].map(|number| number as u32);
+        let alert = Alert { house, round, meter, watts };
+        match self.alerts.insert(house, alert) {
+            None => return Some(alert),
+            Some(before) if before == alert => self.repeated += 1,
+            Some(_) => self.disorder += 1,
+        }
+        None
+    }
+
+    /// Whether it is what had to come.
+    fn judge(&self, expected: &[Alert], cast: &mut Cast<'_>) -> bool {
+        let found: Vec<Alert> = self.alerts.values().copied().collect();
+        let right = found == expected && self.disorder == 0;
+        if right {
+            let repeated = match self.repeated {
+                0 => String::new(),
+                repeated => format!(" ({repeated} were found twice because of the kills, and sent once)"),
+            };
+            cast.line(format_args!(
+                "Each meter's readings came in order, none is missing. {} houses got an SMS: exactly those that had \
+                 to{repeated}.",
+                found.len()
+            ));
+        } else {
+            let missing = expected.iter().filter(|alert| !found.contains(alert)).count();
+            let wrong = found.iter().filter(|alert| !expected.contains(alert)).count();
+            cast.wrong(format_args!(
+                "{} alerts expected, {} found, {missing} missing or different, {wrong} that should not be; {} readings \
+                 twice or out of order.",
+                expected.len(),
+                found.len(),
+                self.disorder
+            ));
+        }
+        right
+    }
+}
+
+fn sms(alert: &Alert, population: &Population, limit_watts: u32) -> String {
+    let meters = population.meters_of(alert.house).len();
+    let on = if meters == 1 { "1 meter".to_owned() } else { format!("{meters} meters") };
+    let (watts, limit) = (f64::from(alert.watts) / 1000.0, f64::from(limit_watts) / 1000.0);
+    format!("SMS to house {}: you draw {watts:.2} kW on {on}, more than {limit} kW.", alert.house)
+}
