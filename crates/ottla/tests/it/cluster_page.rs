@@ -54,7 +54,7 @@ fn each_command_of_the_page_runs() {
             text.replace(&format!("{host}:9093"), &format!("127.0.0.1:{controller}"))
         })
     };
-    let heading = "## On machines of your own";
+    let heading = "## Production cluster";
     let [first, alone] = &blocks("properties", heading)[..] else { panic!("two configurations") };
     for (place, host) in HOSTS.iter().enumerate() {
         let own = if *host == "d" { alone.clone() } else { first.replace("//a:", &format!("//{host}:")) };
