@@ -74,6 +74,7 @@ class IdentityProvider(BaseHTTPRequestHandler):
 
     def respond(self, status: int, body: object) -> None:
         self.send_response_only(status)
+        self.send_header("Content-Type", "application/json")
         self.end_headers()
         self.wfile.write(json.dumps(body).encode())
 

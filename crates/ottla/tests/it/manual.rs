@@ -103,3 +103,13 @@ stored
 fn monitoring() {
     check(include_str!("../../../../docs/monitoring.md"));
 }
+
+#[test]
+fn readme() {
+    check(include_str!("../../../../README.md"));
+}
+
+#[test]
+fn tutorial() {
+    check(include_str!("../../../../docs/tutorial.md"));
+}

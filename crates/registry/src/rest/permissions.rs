@@ -35,6 +35,11 @@ impl Call {
         self.check(operation, &subject).map(|()| subject)
     }
 
+    /// Refuses a change before it reaches the journal, which writes a record even to refuse one.
+    pub(super) fn check_change(&self, operation: Operation) -> Result<()> {
+        self.registry.read(|registry| self.subject(registry, operation)).map(drop)
+    }
+
     /// Checks an operation on a config or mode. Every user may read those of the registry and of contexts.
     pub(super) fn check_scope(&self, operation: Operation) -> Result<()> {
         match self.scope().filter(|scope| !split(scope).1.is_empty()) {

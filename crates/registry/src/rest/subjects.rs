@@ -40,6 +40,7 @@ pub(super) async fn versions(call: Call) -> Result<Answer> {
 }
 
 pub(super) async fn register(call: Call, bytes: Bytes) -> Result<Answer> {
+    call.check_change(Write)?;
     let request = call.schema(&bytes)?;
     call.registry
         .write(|registry| {
@@ -111,6 +112,7 @@ pub(super) async fn referenced_by(call: Call) -> Result<Answer> {
 }
 
 pub(super) async fn delete(call: Call) -> Result<Answer> {
+    call.check_change(Delete)?;
     answer(
         call.registry
             .write(|registry| {
@@ -121,6 +123,7 @@ pub(super) async fn delete(call: Call) -> Result<Answer> {
 }
 
 pub(super) async fn delete_version(call: Call) -> Result<Answer> {
+    call.check_change(Delete)?;
     let version = call.version()?.unwrap_or(Version::Latest);
     answer(
         call.registry
