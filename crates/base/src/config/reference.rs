@@ -156,19 +156,17 @@ mod tests {
     fn a_config_has_one_row() {
         let page = page();
         let check = |row: &str| assert!(page.lines().any(|line| line == row), "{row}");
+        check("| `num.partitions` | int | `1` | at least 1 |  | Default partition count of a new topic. |");
         check(
-            "| `num.partitions` | int | `1` | at least 1 |  | Partitions of a topic whose creator did not say. |",
+            "| `log.preallocate` \u{25cb} | boolean | `false` |  | cluster | Preallocates the file of a new segment at its full size. |",
         );
         check(
-            "| `log.preallocate` \u{25cb} | boolean | `false` |  | cluster | A new segment's file gets its full size at once. |",
+            "| `log.retention.ms` | long | null |  | cluster | Age at which a segment is deleted; -1 means no time limit. \
+             Not set: `log.retention.minutes`, `log.retention.hours`. |",
         );
         check(
-            "| `log.retention.ms` | long | null |  | cluster | Age at which a segment is deleted; -1 never. Not set: \
-             `log.retention.minutes`, `log.retention.hours`. |",
-        );
-        check(
-            "| `segment.bytes` | int | `1073741824` | at least 1048576 | A segment that would grow beyond this is closed \
-             and a new one begun. Not set: the broker's `log.segment.bytes`. |",
+            "| `segment.bytes` | int | `1073741824` | at least 1048576 | Maximum segment size. A new segment is rolled \
+             when the active one would exceed it. Not set: the broker's `log.segment.bytes`. |",
         );
     }
 }
