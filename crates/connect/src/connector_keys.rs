@@ -12,20 +12,20 @@ pub(crate) const CONNECTOR: &[ConfigKey] = &[
         "name",
         Type::String,
         Importance::High,
-        "The connector's name, one of a kind in the cluster.",
+        "The connector's name, unique in the cluster.",
     )
     .shown(COMMON, 1, Width::Medium, "Connector name"),
     ConfigKey::new(
         "connector.class",
         Type::String,
         Importance::High,
-        "Which connector it is: the full class name, or its last part with or without \"Connector\".",
+        "The connector class: its full name, or its simple name with or without \"Connector\".",
     )
     .shown(COMMON, 2, Width::Long, "Connector class"),
     ConfigKey::new("connector.plugin.version", Type::String, Importance::Medium, "The connector's version.")
         .null()
         .shown(COMMON, 3, Width::Medium, "Connector version"),
-    ConfigKey::new("tasks.max", Type::Int, Importance::High, "How many tasks may share the work.")
+    ConfigKey::new("tasks.max", Type::Int, Importance::High, "Maximum number of tasks.")
         .default("1")
         .validator(Validator::AtLeast(1))
         .shown(COMMON, 4, Width::Short, "Tasks max"),
@@ -33,7 +33,7 @@ pub(crate) const CONNECTOR: &[ConfigKey] = &[
         "tasks.max.enforce",
         Type::Boolean,
         Importance::Low,
-        "Whether a connector that wants more tasks than that fails.",
+        "Whether a connector fails if it generates more than tasks.max tasks.",
     )
     .default("true")
     .shown(COMMON, 5, Width::Short, "Enforce tasks max"),
@@ -41,7 +41,7 @@ pub(crate) const CONNECTOR: &[ConfigKey] = &[
         "key.converter",
         Type::Class,
         Importance::Low,
-        "How keys are written; the worker's unless set.",
+        "Converter for record keys; defaults to the worker's.",
     )
     .null()
     .shown(COMMON, 6, Width::Short, "Key converter class"),
@@ -57,7 +57,7 @@ pub(crate) const CONNECTOR: &[ConfigKey] = &[
         "value.converter",
         Type::Class,
         Importance::Low,
-        "How values are written; the worker's unless set.",
+        "Converter for record values; defaults to the worker's.",
     )
     .null()
     .shown(COMMON, 8, Width::Short, "Value converter class"),
@@ -73,7 +73,7 @@ pub(crate) const CONNECTOR: &[ConfigKey] = &[
         "header.converter",
         Type::Class,
         Importance::Low,
-        "How headers are written; the worker's unless set.",
+        "Converter for record headers; defaults to the worker's.",
     )
     .null()
     .shown(COMMON, 10, Width::Short, "Header converter class"),
@@ -89,7 +89,7 @@ pub(crate) const CONNECTOR: &[ConfigKey] = &[
         "transforms",
         Type::List,
         Importance::Low,
-        "Names of the transforms that records pass, in order.",
+        "Names of the transforms applied to records, in order.",
     )
     .default("")
     .shown("Transforms", 12, Width::Long, "Transforms"),
@@ -97,7 +97,7 @@ pub(crate) const CONNECTOR: &[ConfigKey] = &[
         "predicates",
         Type::List,
         Importance::Low,
-        "Names of the predicates that transforms may have.",
+        "Names of the predicates that transforms can use.",
     )
     .default("")
     .shown("Predicates", 13, Width::Long, "Predicates"),
@@ -105,7 +105,7 @@ pub(crate) const CONNECTOR: &[ConfigKey] = &[
         "config.action.reload",
         Type::String,
         Importance::Low,
-        "Whether the connector starts anew when a secret of its configuration changes.",
+        "Whether the connector restarts when a secret in its configuration changes.",
     )
     .default("restart")
     .validator(Validator::OneOf(&["none", "restart"]))
@@ -114,7 +114,7 @@ pub(crate) const CONNECTOR: &[ConfigKey] = &[
         "errors.retry.timeout",
         Type::Long,
         Importance::Medium,
-        "How long, in milliseconds, something that failed is tried again; 0: not at all, -1: for ever.",
+        "How long a failed operation is retried, in milliseconds; 0 disables retries, and -1 retries forever.",
     )
     .default("0")
     .shown(ERRORS, 1, Width::Medium, "Retry Timeout for Errors"),
@@ -122,7 +122,7 @@ pub(crate) const CONNECTOR: &[ConfigKey] = &[
         "errors.retry.delay.max.ms",
         Type::Long,
         Importance::Medium,
-        "The longest wait between two tries, in milliseconds.",
+        "Maximum backoff between retries, in milliseconds.",
     )
     .default("60000")
     .shown(ERRORS, 2, Width::Medium, "Maximum Delay Between Retries for Errors"),
@@ -130,7 +130,7 @@ pub(crate) const CONNECTOR: &[ConfigKey] = &[
         "errors.tolerance",
         Type::String,
         Importance::Medium,
-        "What a record does that cannot be handled: end the task (none), or be left out (all).",
+        "Handling of a record that cannot be processed: fail the task (none) or skip the record (all).",
     )
     .default("none")
     .validator(Validator::OneOf(&["none", "all"]))
@@ -139,7 +139,7 @@ pub(crate) const CONNECTOR: &[ConfigKey] = &[
         "errors.log.enable",
         Type::Boolean,
         Importance::Medium,
-        "Whether each such record is logged.",
+        "Whether each failed record is logged.",
     )
     .default("false")
     .shown(ERRORS, 4, Width::Short, "Log Errors"),
@@ -147,7 +147,7 @@ pub(crate) const CONNECTOR: &[ConfigKey] = &[
         "errors.log.include.messages",
         Type::Boolean,
         Importance::Medium,
-        "Whether the log says which record it was: topic, partition, offset and timestamp.",
+        "Whether the log identifies the failed record: topic, partition, offset and timestamp.",
     )
     .default("false")
     .shown(ERRORS, 5, Width::Short, "Log Error Details"),
@@ -159,7 +159,7 @@ pub(crate) const SOURCE: &[ConfigKey] = &[
         "topic.creation.groups",
         Type::List,
         Importance::Low,
-        "Names of groups of topics that are made with settings of their own.",
+        "Names of topic groups that are created with their own settings.",
     )
     .default("")
     .shown("Topic Creation", 1, Width::Long, "Topic Creation Groups"),
@@ -167,7 +167,7 @@ pub(crate) const SOURCE: &[ConfigKey] = &[
         "exactly.once.support",
         Type::String,
         Importance::Medium,
-        "Whether exactly-once delivery is required, or taken where it is there.",
+        "Whether exactly-once delivery is required, or only used if available.",
     )
     .default("requested")
     .validator(Validator::OneOfAnyCase(&["requested", "required"]))
@@ -176,7 +176,7 @@ pub(crate) const SOURCE: &[ConfigKey] = &[
         "transaction.boundary",
         Type::String,
         Importance::Medium,
-        "What a transaction holds under exactly-once delivery.",
+        "How transaction boundaries are set under exactly-once delivery.",
     )
     .default("poll")
     .validator(Validator::OneOfAnyCase(&["poll", "interval", "connector"]))
@@ -185,7 +185,7 @@ pub(crate) const SOURCE: &[ConfigKey] = &[
         "transaction.boundary.interval.ms",
         Type::Long,
         Importance::Low,
-        "How long a transaction lasts when an interval bounds it.",
+        "Duration of a transaction when transaction.boundary is interval.",
     )
     .null()
     .validator(Validator::AtLeast(0))
@@ -202,30 +202,32 @@ pub(crate) const SOURCE: &[ConfigKey] = &[
 ];
 
 /// Of sinks alone.
-pub(crate) const SINK: &[ConfigKey] =
-    &[
-        ConfigKey::new("topics", Type::List, Importance::High, "The topics that are read.")
-            .default("")
-            .shown(COMMON, 4, Width::Long, "Topics"),
-        ConfigKey::new(
-            "topics.regex",
-            Type::String,
-            Importance::High,
-            "All topics whose whole name matches are read.",
-        )
-        .default("")
-        .validator(Validator::Check(check_regex))
-        .shown(COMMON, 4, Width::Long, "Topics regex"),
-        DEAD_LETTERS,
-        DEAD_LETTER_REPLICATION,
-        DEAD_LETTER_HEADERS,
-    ];
+pub(crate) const SINK: &[ConfigKey] = &[
+    ConfigKey::new("topics", Type::List, Importance::High, "The topics to consume.").default("").shown(
+        COMMON,
+        4,
+        Width::Long,
+        "Topics",
+    ),
+    ConfigKey::new(
+        "topics.regex",
+        Type::String,
+        Importance::High,
+        "Consumes all topics whose whole name matches this regular expression.",
+    )
+    .default("")
+    .validator(Validator::Check(check_regex))
+    .shown(COMMON, 4, Width::Long, "Topics regex"),
+    DEAD_LETTERS,
+    DEAD_LETTER_REPLICATION,
+    DEAD_LETTER_HEADERS,
+];
 
 const DEAD_LETTERS: ConfigKey = ConfigKey::new(
     "errors.deadletterqueue.topic.name",
     Type::String,
     Importance::Medium,
-    "The topic for records that were left out; none unless set.",
+    "The dead letter queue topic for skipped records; none by default.",
 )
 .default("")
 .shown(ERRORS, 6, Width::Medium, "Dead Letter Queue Topic Name");
@@ -234,7 +236,7 @@ const DEAD_LETTER_REPLICATION: ConfigKey = ConfigKey::new(
     "errors.deadletterqueue.topic.replication.factor",
     Type::Short,
     Importance::Medium,
-    "How many replicas that topic gets when it is made.",
+    "Replication factor used to create the dead letter queue topic.",
 )
 .default("3")
 .shown(ERRORS, 7, Width::Medium, "Dead Letter Queue Topic Replication Factor");
@@ -243,7 +245,7 @@ const DEAD_LETTER_HEADERS: ConfigKey = ConfigKey::new(
     "errors.deadletterqueue.context.headers.enable",
     Type::Boolean,
     Importance::Medium,
-    "Whether headers say where each record came from and what was wrong.",
+    "Whether dead letter records get headers with their origin and the error.",
 )
 .default("false")
 .shown(ERRORS, 8, Width::Medium, "Enable Error Context Headers");
@@ -254,7 +256,7 @@ pub(crate) const OTTLA: &[ConfigKey] = &[
         "task.deadline.ms",
         Type::Long,
         Importance::Low,
-        "A task that stays in one call of its connector for longer is given up.",
+        "A task that blocks in one connector call for longer than this is abandoned.",
     )
     .default("300000")
     .validator(Validator::AtLeast(1000))
@@ -263,7 +265,7 @@ pub(crate) const OTTLA: &[ConfigKey] = &[
         "task.restart.delay.ms",
         Type::Long,
         Importance::Low,
-        "A task that failed starts again after this time, and after twice as long each further time; 0: it stays as it is.",
+        "Delay before a failed task restarts, doubled after each further failure; 0 disables automatic restarts.",
     )
     .default("5000")
     .validator(Validator::AtLeast(0))
@@ -272,7 +274,7 @@ pub(crate) const OTTLA: &[ConfigKey] = &[
         "task.restart.delay.max.ms",
         Type::Long,
         Importance::Low,
-        "The longest wait before a task that failed starts again.",
+        "Maximum delay before a failed task restarts.",
     )
     .default("300000")
     .validator(Validator::AtLeast(0))
@@ -281,7 +283,7 @@ pub(crate) const OTTLA: &[ConfigKey] = &[
         "task.memory.max.bytes",
         Type::Long,
         Importance::Low,
-        "A task whose records take more memory, on their way or kept for later, fails.",
+        "A task fails if its in-flight and buffered records use more memory than this.",
     )
     .default("1073741824")
     .validator(Validator::AtLeast(1))

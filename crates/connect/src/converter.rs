@@ -44,9 +44,13 @@ pub struct ConverterPlugin {
     make: fn(&Config) -> Result<Box<dyn Converter>>,
 }
 
-const TYPE: ConfigKey =
-    ConfigKey::new("converter.type", Type::String, Importance::Low, "What the converter serves for.")
-        .validator(Validator::OneOf(&["key", "value", "header"]));
+const TYPE: ConfigKey = ConfigKey::new(
+    "converter.type",
+    Type::String,
+    Importance::Low,
+    "The part of a record that the converter handles.",
+)
+.validator(Validator::OneOf(&["key", "value", "header"]));
 
 /// All of them, as `/connector-plugins` lists them.
 pub const CONVERTERS: &[ConverterPlugin] = &[

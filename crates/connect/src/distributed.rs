@@ -29,45 +29,45 @@ const fn factor(name: &'static str) -> ConfigKey {
         name,
         Type::Short,
         Low,
-        "The replicas of that topic when it is made; -1 for the cluster's default.",
+        "Replication factor used to create the topic; -1 for the cluster's default.",
     )
     .default("3")
 }
 
 const KEYS: &[ConfigKey] = &[
-    ConfigKey::new("group.id", Type::String, High, "What the workers of a cluster have in common.")
+    ConfigKey::new("group.id", Type::String, High, "The group id shared by the workers of a Connect cluster.")
         .validator(Validator::NonEmpty),
-    ConfigKey::new("config.storage.topic", Type::String, High, "The topic of connectors and tasks."),
+    ConfigKey::new("config.storage.topic", Type::String, High, "The topic that stores connector and task configurations."),
     factor("config.storage.replication.factor"),
-    ConfigKey::new("offset.storage.topic", Type::String, High, "The topic of the sources' offsets."),
+    ConfigKey::new("offset.storage.topic", Type::String, High, "The topic that stores source offsets."),
     ConfigKey::new(
         "offset.storage.partitions",
         Type::Int,
         Low,
-        "The partitions of that topic when it is made.",
+        "Partition count used to create the topic.",
     )
     .default("25"),
     factor("offset.storage.replication.factor"),
-    ConfigKey::new("status.storage.topic", Type::String, High, "The topic that says how everything gets on."),
+    ConfigKey::new("status.storage.topic", Type::String, High, "The topic that stores connector and task status."),
     ConfigKey::new(
         "status.storage.partitions",
         Type::Int,
         Low,
-        "The partitions of that topic when it is made.",
+        "Partition count used to create the topic.",
     )
     .default("5"),
     factor("status.storage.replication.factor"),
-    ConfigKey::new("session.timeout.ms", Type::Int, High, "A worker that is silent for so long is out.")
+    ConfigKey::new("session.timeout.ms", Type::Int, High, "A worker that sends no heartbeat for this long is removed from the group.")
         .default("10000"),
-    ConfigKey::new("heartbeat.interval.ms", Type::Int, High, "The time between two signs of life.")
+    ConfigKey::new("heartbeat.interval.ms", Type::Int, High, "Interval between heartbeats.")
         .default("1000"),
-    ConfigKey::new("rebalance.timeout.ms", Type::Int, High, "How long workers are waited for.")
+    ConfigKey::new("rebalance.timeout.ms", Type::Int, High, "How long a rebalance waits for workers to rejoin.")
         .default("60000"),
     ConfigKey::new(
         "exactly.once.source.support",
         Type::String,
         Medium,
-        "Whether sources write records and their offsets in transactions. All workers are first set to preparing.",
+        "Whether sources write records and their offsets in transactions. Set all workers to preparing first.",
     )
     .default("disabled")
     .validator(Validator::OneOfAnyCase(&["disabled", "preparing", "enabled"])),

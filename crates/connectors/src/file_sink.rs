@@ -18,10 +18,10 @@ const KEYS: &[ConfigKey] = &[
         "file",
         Type::String,
         Importance::High,
-        "The file to write; ${topic} and ${partition} stand for those of a record. Folders are made as they are needed.",
+        "The output file; ${topic} and ${partition} are replaced for each record. Missing directories are created.",
     )
     .validator(Validator::NonEmpty),
-    ConfigKey::new("format", Type::String, Importance::High, "A value as JSON, or as text.")
+    ConfigKey::new("format", Type::String, Importance::High, "Output format of values: JSON or text.")
         .default("json")
         .validator(Validator::OneOfAnyCase(&["json", "text"])),
 ];

@@ -28,14 +28,14 @@ use rows::Format;
 use tail::Tail;
 
 const KEYS: &[ConfigKey] = &[
-    ConfigKey::new("file", Type::String, Importance::High, "The file to read. In its last part * stands for anything: logs/*.log.")
+    ConfigKey::new("file", Type::String, Importance::High, "The file to read. The file name may contain the wildcard *: logs/*.log.")
         .validator(Validator::NonEmpty),
-    ConfigKey::new("topic", Type::String, Importance::High, "The topic that the records go to.").validator(Validator::NonEmpty),
+    ConfigKey::new("topic", Type::String, Importance::High, "The topic to write the records to.").validator(Validator::NonEmpty),
     ConfigKey::new(
         "format",
         Type::String,
         Importance::High,
-        "What a record is: a line (text), a row with the names of the first one (csv), or a line of JSON (json).",
+        "Record format: a line (text), a row with column names from the header row (csv), or a line of JSON (json).",
     )
     .default("text")
     .validator(Validator::OneOfAnyCase(&["text", "csv", "json"])),
@@ -43,26 +43,26 @@ const KEYS: &[ConfigKey] = &[
         "csv.separator",
         Type::String,
         Importance::Medium,
-        "What stands between two cells, \\t for a tabulator; found by itself if it is not given.",
+        "The field delimiter, \\t for a tab; detected if unset.",
     )
     .null(),
-    ConfigKey::new("csv.header", Type::List, Importance::Medium, "The names of the columns of a file that does not have them.").null(),
+    ConfigKey::new("csv.header", Type::List, Importance::Medium, "Column names for a file without a header row.").null(),
     ConfigKey::new(
         "charset",
         Type::String,
         Importance::Medium,
-        "The encoding, such as windows-1252; UTF-8, or UTF-16 if the file begins so.",
+        "The encoding, such as windows-1252; by default UTF-8, or UTF-16 if the file starts with its byte order mark.",
     )
     .null()
     .validator(Validator::Check(|name| text::encoding(name).map(drop))),
-    ConfigKey::new("batch.size", Type::Int, Importance::Low, "The most records that are read at once.")
+    ConfigKey::new("batch.size", Type::Int, Importance::Low, "Maximum number of records per batch.")
         .default("2000")
         .validator(Validator::AtLeast(1)),
     ConfigKey::new(
         "halt.on.error",
         Type::Boolean,
         Importance::Medium,
-        "Whether a record that cannot be read ends the task; otherwise it is logged and left out.",
+        "Whether an unreadable record fails the task; otherwise it is logged and skipped.",
     )
     .default("true"),
 ];

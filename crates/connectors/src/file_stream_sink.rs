@@ -10,13 +10,9 @@ use connect::{
 use tokio::fs::{File, OpenOptions};
 use tokio::io::AsyncWriteExt;
 
-const KEYS: &[ConfigKey] = &[ConfigKey::new(
-    "file",
-    Type::String,
-    Importance::High,
-    "The file to write; the standard output if there is none.",
-)
-.null()];
+const KEYS: &[ConfigKey] =
+    &[ConfigKey::new("file", Type::String, Importance::High, "The output file; standard output if unset.")
+        .null()];
 
 pub(crate) const PLUGIN: Plugin = Plugin {
     class: "org.apache.kafka.connect.file.FileStreamSinkConnector",

@@ -15,16 +15,10 @@ use tokio::fs::File;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncSeekExt};
 
 const KEYS: &[ConfigKey] = &[
-    ConfigKey::new(
-        "file",
-        Type::String,
-        Importance::High,
-        "The file to read; the standard input if there is none.",
-    )
-    .null(),
-    ConfigKey::new("topic", Type::String, Importance::High, "The topic that the lines go to.")
+    ConfigKey::new("file", Type::String, Importance::High, "The input file; standard input if unset.").null(),
+    ConfigKey::new("topic", Type::String, Importance::High, "The topic to write the lines to.")
         .validator(Validator::NonEmpty),
-    ConfigKey::new("batch.size", Type::Int, Importance::Low, "The most lines that are read at once.")
+    ConfigKey::new("batch.size", Type::Int, Importance::Low, "Maximum number of lines per batch.")
         .default("2000"),
 ];
 

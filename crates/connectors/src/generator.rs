@@ -26,14 +26,22 @@ const fn key(name: &'static str, kind: Type, doc: &'static str) -> ConfigKey {
 }
 
 const KEYS: &[ConfigKey] = &[
-    key("kafka.topic", Type::String, "The topic that the records go to.").validator(Validator::NonEmpty),
-    key("quickstart", Type::String, "A ready kind of records: users, pageviews, orders, ratings, stock_trades, inventory, purchases, transactions or clickstream.").null(),
+    key("kafka.topic", Type::String, "The topic to produce to.").validator(Validator::NonEmpty),
+    key(
+        "quickstart",
+        Type::String,
+        "A built-in record template: users, pageviews, orders, ratings, stock_trades, inventory, purchases, \
+     transactions or clickstream.",
+    )
+    .null(),
     key("schema.string", Type::String, "The schema of the records, if there is no quickstart.").null(),
     key("schema.filename", Type::String, "A file with the schema.").null(),
-    key("schema.keyfield", Type::String, "The field that is the key, too.").null(),
-    key("max.interval", Type::Long, "The longest wait between two records, in milliseconds; the shortest is none.").default("500"),
-    key("iterations", Type::Int, "How many records each task makes; without end if it is -1.").default("-1"),
-    key("random.seed", Type::Long, "Another number gives other records.").default("1"),
+    key("schema.keyfield", Type::String, "The field that is also used as the record key.").null(),
+    key("max.interval", Type::Long, "Maximum delay between records, in milliseconds; the minimum is 0.")
+        .default("500"),
+    key("iterations", Type::Int, "Number of records that each task generates; -1 for no limit.")
+        .default("-1"),
+    key("random.seed", Type::Long, "Random seed; a different seed generates different records.").default("1"),
 ];
 
 pub(crate) const PLUGIN: Plugin = Plugin {

@@ -35,16 +35,21 @@ const KEYS: &[ConfigKey] = &[
     key(
         "http.headers.content.type",
         Type::String,
-        "What the bodies are; application/json if it is not given.",
+        "Content type of request bodies; application/json by default.",
     )
     .null(),
-    key("http.headers.additional", Type::List, "More headers, name:value each.").default(""),
-    key("headers", Type::String, "More headers, name:value each, with | between them.").null(),
-    key("header.separator", Type::String, "What stands between them.").default("|"),
+    key("http.headers.additional", Type::List, "Additional headers, each as name:value.").default(""),
+    key("headers", Type::String, "Additional headers, each as name:value, separated by |.").null(),
+    key("header.separator", Type::String, "Separator between the entries of headers.").default("|"),
     key("http.authorization.type", Type::String, "none, or static for http.headers.authorization.")
         .default("none")
         .validator(Validator::OneOfAnyCase(&["none", "static"])),
-    key("http.headers.authorization", Type::Password, "The whole header, such as Bearer ….").null(),
+    key(
+        "http.headers.authorization",
+        Type::Password,
+        "The full Authorization header value, such as Bearer ….",
+    )
+    .null(),
     key("auth.type", Type::String, "none, or basic for connection.user and connection.password.")
         .default("none")
         .validator(Validator::OneOfAnyCase(&["none", "basic"])),
@@ -58,23 +63,31 @@ const KEYS: &[ConfigKey] = &[
     .null()
     .validator(Validator::OneOfAnyCase(&["ignore", "log", "fail"])),
     key("batching.enabled", Type::Boolean, "Whether a request carries several records.").default("false"),
-    key("batch.max.size", Type::Int, "The most records of one request; 500 with batching.enabled, else 1.")
-        .null()
-        .validator(Validator::AtLeast(1)),
-    key("batch.prefix", Type::String, "Stands before the records of a batch.").default("["),
-    key("batch.separator", Type::String, "Stands between them.").default(","),
-    key("batch.suffix", Type::String, "Stands behind them.").default("]"),
-    key("max.retries", Type::Int, "How often a request is tried again before the task fails.")
+    key(
+        "batch.max.size",
+        Type::Int,
+        "Maximum number of records per request; 500 with batching.enabled, otherwise 1.",
+    )
+    .null()
+    .validator(Validator::AtLeast(1)),
+    key("batch.prefix", Type::String, "Text before the records of a batch.").default("["),
+    key("batch.separator", Type::String, "Separator between the records of a batch.").default(","),
+    key("batch.suffix", Type::String, "Text after the records of a batch.").default("]"),
+    key("max.retries", Type::Int, "Maximum retries of a request before the task fails.")
         .default("10")
         .validator(Validator::AtLeast(0)),
-    key("retry.backoff.ms", Type::Int, "The wait before that, unless the server says how long.")
+    key("retry.backoff.ms", Type::Int, "Backoff before a retry, unless the server specifies one.")
         .default("3000")
         .validator(Validator::AtLeast(0)),
-    key("http.timeout", Type::Int, "How many seconds an answer may take.")
+    key("http.timeout", Type::Int, "Response timeout, in seconds.")
         .default("30")
         .validator(Validator::AtLeast(1)),
-    key("http.ssl.trust.all.certs", Type::Boolean, "Whether the server may show any certificate.")
-        .default("false"),
+    key(
+        "http.ssl.trust.all.certs",
+        Type::Boolean,
+        "Whether any server certificate is accepted without verification.",
+    )
+    .default("false"),
     key("http.ssl.truststore.pem", Type::String, "PEM file of trusted CA certificates.").null(),
 ];
 

@@ -40,18 +40,18 @@ const URL: ConfigKey = ConfigKey::new(
     "connection.url",
     Type::String,
     Importance::High,
-    "Where the database is: jdbc:postgresql://host:5432/database, jdbc:mysql://host:3306/database, \
+    "The JDBC URL: jdbc:postgresql://host:5432/database, jdbc:mysql://host:3306/database, \
      jdbc:mariadb://host:3306/database or jdbc:sqlite:/path/of/the/file.db.",
 )
 .validator(Validator::Check(|text| text.parse::<Address>().map(drop)))
 .shown(DATABASE, 1, Width::Long, "JDBC URL");
 
-const USER: ConfigKey = ConfigKey::new("connection.user", Type::String, Importance::High, "Who connects.")
+const USER: ConfigKey = ConfigKey::new("connection.user", Type::String, Importance::High, "Database user.")
     .null()
     .shown(DATABASE, 2, Width::Medium, "JDBC User");
 
 const PASSWORD: ConfigKey =
-    ConfigKey::new("connection.password", Type::Password, Importance::High, "The password of who connects.")
+    ConfigKey::new("connection.password", Type::Password, Importance::High, "Password of the database user.")
         .null()
         .shown(DATABASE, 3, Width::Short, "JDBC Password");
 
@@ -59,7 +59,7 @@ const ATTEMPTS: ConfigKey = ConfigKey::new(
     "connection.attempts",
     Type::Int,
     Importance::Low,
-    "How often a connection is tried before the task fails.",
+    "Maximum connection attempts before the task fails.",
 )
 .default("3")
 .validator(Validator::AtLeast(1))
@@ -69,7 +69,7 @@ const BACKOFF: ConfigKey = ConfigKey::new(
     "connection.backoff.ms",
     Type::Long,
     Importance::Low,
-    "The wait between two of these tries.",
+    "Backoff between connection attempts.",
 )
 .default("10000")
 .validator(Validator::AtLeast(0))
@@ -79,7 +79,7 @@ const DIALECT: ConfigKey = ConfigKey::new(
     "dialect.name",
     Type::String,
     Importance::Low,
-    "Accepted for existing configurations: the address says which database it is.",
+    "Accepted for existing configurations: the dialect is derived from the URL.",
 )
 .default("")
 .shown(DATABASE, 6, Width::Long, "Database Dialect");
@@ -108,7 +108,7 @@ const TIMEZONE: ConfigKey = ConfigKey::new(
     "db.timezone",
     Type::String,
     Importance::Medium,
-    "The time zone of moments that are stored without one: UTC, +02:00 or Europe/Berlin.",
+    "The time zone of timestamps that are stored without one: UTC, +02:00 or Europe/Berlin.",
 )
 .default("UTC")
 .validator(Validator::Check(|text| text.parse::<Zone>().map(drop)))

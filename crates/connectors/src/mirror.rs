@@ -25,15 +25,16 @@ const fn key(name: &'static str, kind: Type, doc: &'static str) -> ConfigKey {
 
 /// What both connectors have.
 const KEYS: &[ConfigKey] = &[
-    key("source.cluster.alias", Type::String, "What the other cluster is called; stands before the names of its topics here.").validator(Validator::NonEmpty),
-    key("target.cluster.alias", Type::String, "What this cluster is called.").default("target"),
-    key("source.cluster.bootstrap.servers", Type::String, "Brokers of the other cluster.").validator(Validator::NonEmpty),
-    key("target.cluster.bootstrap.servers", Type::String, "Brokers of this cluster.").validator(Validator::NonEmpty),
+    key("source.cluster.alias", Type::String, "Alias of the source cluster; prefixes the names of its mirrored topics.").validator(Validator::NonEmpty),
+    key("target.cluster.alias", Type::String, "Alias of the target cluster (this one).").default("target"),
+    key("source.cluster.bootstrap.servers", Type::String, "Bootstrap brokers of the source cluster.").validator(Validator::NonEmpty),
+    key("target.cluster.bootstrap.servers", Type::String, "Bootstrap brokers of the target cluster (this one).").validator(Validator::NonEmpty),
     key("topics", Type::List, "Topics to copy, as regular expressions.").default(".*"),
     key("topics.exclude", Type::List, "Topics not to copy.").default("mm2.*\\.internal,.*\\.internal,.*\\.replica,__.*"),
-    key("replication.policy.class", Type::String, "DefaultReplicationPolicy puts the cluster's alias before a topic's name, IdentityReplicationPolicy leaves it as it is.")
+    key("replication.policy.class", Type::String, "DefaultReplicationPolicy prefixes topic names with the cluster alias; IdentityReplicationPolicy keeps \
+     them unchanged.")
         .default("org.apache.kafka.connect.mirror.DefaultReplicationPolicy"),
-    key("replication.policy.separator", Type::String, "What stands between alias and name.").default("."),
+    key("replication.policy.separator", Type::String, "Separator between the cluster alias and the topic name.").default("."),
 ];
 
 /// What a client of one of the clusters is told: `source.cluster.…` or `target.cluster.…`, and `source.consumer.…` for readers.

@@ -33,44 +33,44 @@ const fn key(name: &'static str, kind: Type, doc: &'static str) -> ConfigKey {
 
 const KEYS: &[ConfigKey] = &[
     key("s3.bucket.name", Type::String, "The bucket.").default(""),
-    key("s3.region", Type::String, "Its region.").default("us-west-2"),
-    key("store.url", Type::String, "Another store than Amazon's with the same interface: https://host:port; or a folder: file:///data/lake.").null(),
-    key("aws.access.key.id", Type::Password, "Who stores; without one, the environment says it.").default(""),
-    key("aws.secret.access.key", Type::Password, "The secret of who stores.").default(""),
-    key("s3.path.style.access.enabled", Type::Boolean, "Whether the bucket stands in the path and not in the name of the host.").default("true"),
+    key("s3.region", Type::String, "The bucket's region.").default("us-west-2"),
+    key("store.url", Type::String, "An S3-compatible endpoint, https://host:port, or a local directory, file:///data/lake.").null(),
+    key("aws.access.key.id", Type::Password, "The access key id; taken from the environment if unset.").default(""),
+    key("aws.secret.access.key", Type::Password, "The secret access key.").default(""),
+    key("s3.path.style.access.enabled", Type::Boolean, "Whether the bucket is in the URL path instead of the host name.").default("true"),
     key("s3.ssea.name", Type::String, "Server-side encryption: AES256 or aws:kms.").default("").validator(Validator::OneOf(&["", "AES256", "aws:kms"])),
     key("s3.sse.kms.key.id", Type::String, "The KMS key for aws:kms.").default(""),
     key("store.kafka.keys", Type::Boolean, "Whether each object has a companion with its records' keys.").default("false"),
     key("store.kafka.headers", Type::Boolean, "Whether each object has a companion with its records' headers.").default("false"),
     key("keys.format.class", Type::String, "JsonFormat.").default("JsonFormat").validator(Validator::Check(body::check_json)),
     key("headers.format.class", Type::String, "JsonFormat.").default("JsonFormat").validator(Validator::Check(body::check_json)),
-    key("topics.dir", Type::String, "Stands before everything.").default("topics"),
+    key("topics.dir", Type::String, "Top-level prefix of all object names.").default("topics"),
     key("format.class", Type::String, "JsonFormat or ParquetFormat.")
         .default("io.confluent.connect.s3.format.json.JsonFormat")
         .validator(Validator::Check(|name| Format::parse(name).map(drop))),
     key("s3.compression.type", Type::String, "none or gzip, for JSON.").default("none").validator(Validator::OneOfAnyCase(&["none", "gzip"])),
-    key("flush.size", Type::Int, "How many records an object has.").validator(Validator::AtLeast(1)),
-    key("rotate.interval.ms", Type::Long, "The longest time between the timestamps of the records of an object; without end if it is -1.").default("-1"),
-    key("rotate.schedule.interval.ms", Type::Long, "How long an object stays open when few records come; without end if it is -1.").default("-1"),
-    key("partitioner.class", Type::String, "How records are shared out to folders: DefaultPartitioner, FieldPartitioner, TimeBasedPartitioner, DailyPartitioner or HourlyPartitioner.")
+    key("flush.size", Type::Int, "Number of records per object.").validator(Validator::AtLeast(1)),
+    key("rotate.interval.ms", Type::Long, "Maximum span of record timestamps in one object; -1 for no limit.").default("-1"),
+    key("rotate.schedule.interval.ms", Type::Long, "How long an object stays open when few records arrive; -1 for no limit.").default("-1"),
+    key("partitioner.class", Type::String, "How records are assigned to directories: DefaultPartitioner, FieldPartitioner, TimeBasedPartitioner, DailyPartitioner or HourlyPartitioner.")
         .default("io.confluent.connect.storage.partitioner.DefaultPartitioner"),
-    key("partition.field.name", Type::List, "The fields that name the folders of a FieldPartitioner.").default(""),
+    key("partition.field.name", Type::List, "The fields that name the directories of a FieldPartitioner.").default(""),
     key("partition.duration.ms", Type::Long, "A TimeBasedPartitioner rounds times down to a multiple of this.").default("-1"),
-    key("path.format", Type::String, "The folders of a TimeBasedPartitioner, such as 'year'=YYYY/'month'=MM/'day'=dd.").default(""),
+    key("path.format", Type::String, "The directory pattern of a TimeBasedPartitioner, such as 'year'=YYYY/'month'=MM/'day'=dd.").default(""),
     key("locale", Type::String, "Accepted for existing configurations.").default(""),
-    key("timezone", Type::String, "The time zone of these folders.").default("UTC"),
-    key("timestamp.extractor", Type::String, "Whose time it is: that of the record (Record), of its timestamp.field (RecordField), or now (Wallclock).")
+    key("timezone", Type::String, "The time zone of time-based directories.").default("UTC"),
+    key("timestamp.extractor", Type::String, "Source of the timestamp: the record (Record), its timestamp.field (RecordField), or the current time (Wallclock).")
         .default("Wallclock"),
-    key("timestamp.field", Type::String, "The field with the time.").default("timestamp"),
-    key("file.delim", Type::String, "Stands between the parts of an object's name.").default("+"),
-    key("directory.delim", Type::String, "Stands between folders.").default("/"),
-    key("filename.offset.zero.pad.width", Type::Int, "The least digits of the offset in a name.").default("10"),
-    key("behavior.on.null.values", Type::String, "Whether a record without a value is an error (fail) or left out (ignore).")
+    key("timestamp.field", Type::String, "The field that holds the timestamp.").default("timestamp"),
+    key("file.delim", Type::String, "Delimiter between the parts of an object's name.").default("+"),
+    key("directory.delim", Type::String, "Delimiter between directories.").default("/"),
+    key("filename.offset.zero.pad.width", Type::Int, "Width to which the offset in an object's name is zero-padded.").default("10"),
+    key("behavior.on.null.values", Type::String, "Whether a tombstone is an error (fail) or is skipped (ignore).")
         .default("fail")
         .validator(Validator::OneOfAnyCase(&["fail", "ignore"])),
-    key("s3.part.size", Type::Int, "Accepted for existing configurations: an object is sent whole.").default("26214400"),
+    key("s3.part.size", Type::Int, "Accepted for existing configurations: an object is uploaded whole.").default("26214400"),
     key("storage.class", Type::String, "Accepted for existing configurations.").default(""),
-    key("schema.compatibility", Type::String, "Accepted for existing configurations: another schema begins another object.").default("NONE"),
+    key("schema.compatibility", Type::String, "Accepted for existing configurations: a schema change starts a new object.").default("NONE"),
 ];
 
 pub(crate) const PLUGIN: Plugin = Plugin {

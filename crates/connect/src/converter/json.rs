@@ -37,7 +37,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         "schemas.cache.size",
         Type::Int,
         Importance::High,
-        "Accepted for existing configurations: the last schema is kept.",
+        "Accepted for existing configurations: only the last schema is cached.",
     )
     .default("1000")
     .shown(SCHEMAS, 1, Width::Medium, "Schema Cache Size"),
@@ -45,7 +45,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         "schema.content",
         Type::String,
         Importance::High,
-        "The schema of all messages, as JSON; they carry none themselves then.",
+        "The schema of all messages, as JSON. If set, messages carry no schema.",
     )
     .null()
     .shown(SCHEMAS, 2, Width::Medium, "Schema Content"),
@@ -53,7 +53,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         "decimal.format",
         Type::String,
         Importance::Low,
-        "How decimals are written: BASE64 of their digits, or NUMERIC as JSON numbers.",
+        "Encoding of decimals: BASE64 of their digits, or NUMERIC for JSON numbers.",
     )
     .default("BASE64")
     .validator(Validator::OneOfAnyCase(&["BASE64", "NUMERIC"]))
@@ -62,7 +62,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         "replace.null.with.default",
         Type::Boolean,
         Importance::Low,
-        "Whether a null becomes the default of its schema, if that has one.",
+        "Whether a null is replaced with its schema's default value, if there is one.",
     )
     .default("true")
     .shown(SERIALIZATION, 1, Width::Medium, "Replace null with default"),

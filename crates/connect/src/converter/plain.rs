@@ -15,7 +15,7 @@ pub(super) const STRING_KEYS: &[ConfigKey] = &[
         "converter.encoding",
         Type::String,
         Importance::High,
-        "How text is written as bytes: UTF-8.",
+        "Character encoding of strings: UTF-8.",
     )
     .default("UTF-8")
     .validator(Validator::OneOfAnyCase(&["UTF-8", "UTF8"])),

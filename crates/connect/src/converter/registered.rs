@@ -29,7 +29,7 @@ const fn key(name: &'static str, kind: Type, default: &'static str, about: &'sta
 }
 
 const fn strategy(name: &'static str) -> ConfigKey {
-    key(name, Type::String, "TopicNameStrategy", "How subjects are named.")
+    key(name, Type::String, "TopicNameStrategy", "The subject name strategy.")
         .validator(Validator::Check(|class| subject(class, "", "", Some("")).map(drop)))
 }
 
@@ -47,11 +47,31 @@ pub(super) const KEYS: &[ConfigKey] = &[
         "",
         "The CAs of an HTTPS registry: JKS, PKCS12 or PEM.",
     ),
-    key("schema.registry.ssl.truststore.password", Type::Password, "", "The password of that trust store."),
-    key("schema.registry.ssl.truststore.type", Type::String, "", "Its format, which is detected if absent."),
+    key(
+        "schema.registry.ssl.truststore.password",
+        Type::Password,
+        "",
+        "The password of the registry trust store.",
+    ),
+    key(
+        "schema.registry.ssl.truststore.type",
+        Type::String,
+        "",
+        "Format of the trust store; detected if unset.",
+    ),
     key("schema.registry.ssl.keystore.location", Type::String, "", "A client certificate for the registry."),
-    key("schema.registry.ssl.keystore.password", Type::Password, "", "The password of that key store."),
-    key("schema.registry.ssl.keystore.type", Type::String, "", "Its format, which is detected if absent."),
+    key(
+        "schema.registry.ssl.keystore.password",
+        Type::Password,
+        "",
+        "The password of the registry key store.",
+    ),
+    key(
+        "schema.registry.ssl.keystore.type",
+        Type::String,
+        "",
+        "Format of the trust store; detected if unset.",
+    ),
     key("schema.registry.ssl.key.password", Type::Password, "", "The password of the key."),
     key("auto.register.schemas", Type::Boolean, "true", "Whether new schemas are registered."),
     key(

@@ -17,8 +17,8 @@ pub(super) const KEYS: &[ConfigKey] = &[
         "spec",
         Type::List,
         Importance::High,
-        "Fields with their new types, as field:type, or one type for the whole. Types are int8, int16, int32, int64, float32, float64, \
-         boolean and string.",
+        "Fields and their target types, as field:type, or one type for the whole key or value. Types are int8, \
+         int16, int32, int64, float32, float64, boolean and string.",
     )
     .validator(Validator::NonEmpty),
     DEFAULTS,

@@ -34,11 +34,10 @@ const APPLIED: &[ConfigKey] = &[
         "predicate",
         Type::String,
         Importance::Medium,
-        "The predicate whose records it is applied to.",
+        "The predicate that selects the records to transform.",
     )
     .null(),
-    ConfigKey::new("negate", Type::Boolean, Importance::Medium, "Applies it to the other records instead.")
-        .default("false"),
+    ConfigKey::new("negate", Type::Boolean, Importance::Medium, "Negates the predicate.").default("false"),
 ];
 
 impl Chain {

@@ -6,7 +6,7 @@ use crate::error::Result;
 use crate::record::ConnectRecord;
 
 pub(super) const KEYS: &[ConfigKey] =
-    &[ConfigKey::new("headers", Type::List, Importance::High, "The names of the headers that are removed.")
+    &[ConfigKey::new("headers", Type::List, Importance::High, "Names of the headers to remove.")
         .validator(Validator::NonEmpty)];
 
 pub(super) fn make(config: &Config, _part: Part) -> Result<Box<dyn Transform>> {

@@ -7,18 +7,15 @@ use crate::data::{SchemaAndValue, Value};
 use crate::error::{Error, Result};
 use crate::record::ConnectRecord;
 
-pub(super) const KEYS: &[ConfigKey] = &[
-    ConfigKey::new("field", Type::String, Importance::Medium, "The field that is taken out."),
-    SYNTAX,
-    DEFAULTS,
-];
+pub(super) const KEYS: &[ConfigKey] =
+    &[ConfigKey::new("field", Type::String, Importance::Medium, "The field to extract."), SYNTAX, DEFAULTS];
 
 /// Shared by the transforms that read fields.
 pub(super) const DEFAULTS: ConfigKey = ConfigKey::new(
     "replace.null.with.default",
     Type::Boolean,
     Importance::Medium,
-    "Whether a field that is null and has a default counts as that default.",
+    "Whether a null field is replaced with its default value, if it has one.",
 )
 .default("true");
 

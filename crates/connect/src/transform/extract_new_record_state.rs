@@ -9,15 +9,17 @@ use crate::error::Result;
 use crate::record::ConnectRecord;
 
 pub(super) const KEYS: &[ConfigKey] = &[
-    key("delete.tombstone.handling.mode", "What is left of a deleted row: one tombstone (tombstone), the old row with __deleted=true (rewrite), both (rewrite-with-tombstone), the change itself without a value (delete-to-tombstone), or nothing (drop).")
+    key("delete.tombstone.handling.mode", "Output for a deleted row: one tombstone (tombstone), the old row with __deleted=true (rewrite), both \
+     (rewrite-with-tombstone), the delete event with a null value (delete-to-tombstone), or nothing (drop).")
         .validator(Validator::OneOf(&["drop", "tombstone", "rewrite", "rewrite-with-tombstone", "delete-to-tombstone"])),
-    key("drop.tombstones", "The older way to say whether records without a value end here: true or false."),
-    key("delete.handling.mode", "The older way to say what a delete becomes: nothing (drop), the old row with __deleted=true (rewrite) or a record without a value (none).")
+    key("drop.tombstones", "Older setting for whether tombstones are dropped: true or false."),
+    key("delete.handling.mode", "Older setting for the output of a delete: nothing (drop), the old row with __deleted=true (rewrite) or a \
+     record with a null value (none).")
         .validator(Validator::OneOf(&["drop", "rewrite", "none"])),
-    key("add.fields", "Fields of the envelope or its source that the row gets: op,source.ts_ms,table:name."),
-    key("add.fields.prefix", "Stands before their names.").default("__"),
-    key("add.headers", "The same as headers."),
-    key("add.headers.prefix", "Stands before their names.").default("__"),
+    key("add.fields", "Fields of the envelope or its source to add to the row: op,source.ts_ms,table:name."),
+    key("add.fields.prefix", "Prefix of the added names.").default("__"),
+    key("add.headers", "Like add.fields, but adds headers."),
+    key("add.headers.prefix", "Prefix of the added names.").default("__"),
     key("route.by.field", "The field of the row that names the topic."),
 ];
 

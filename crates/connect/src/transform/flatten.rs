@@ -7,9 +7,13 @@ use crate::data::{Kind, Map, Schema, SchemaRef, Struct, Value};
 use crate::error::{Error, Result};
 use crate::record::ConnectRecord;
 
-pub(super) const KEYS: &[ConfigKey] =
-    &[ConfigKey::new("delimiter", Type::String, Importance::Medium, "Stands between the names.")
-        .default(".")];
+pub(super) const KEYS: &[ConfigKey] = &[ConfigKey::new(
+    "delimiter",
+    Type::String,
+    Importance::Medium,
+    "Delimiter between the joined field names.",
+)
+.default(".")];
 
 pub(super) fn make(config: &Config, part: Part) -> Result<Box<dyn Transform>> {
     Ok(Box::new(Flatten {

@@ -9,14 +9,15 @@ use crate::error::{Error, Result};
 use crate::record::ConnectRecord;
 
 pub(super) const KEYS: &[ConfigKey] = &[
-    ConfigKey::new("fields", Type::List, Importance::High, "The fields.").validator(Validator::NonEmpty),
+    ConfigKey::new("fields", Type::List, Importance::High, "The fields to move or copy to headers.")
+        .validator(Validator::NonEmpty),
     ConfigKey::new("headers", Type::List, Importance::High, "The header of each field, in the same order.")
         .validator(Validator::NonEmpty),
     ConfigKey::new(
         "operation",
         Type::String,
         Importance::High,
-        "Whether the fields leave the record (move) or stay in it as well (copy).",
+        "Whether the fields are removed from the record (move) or kept (copy).",
     )
     .validator(Validator::OneOf(&["move", "copy"])),
     DEFAULTS,

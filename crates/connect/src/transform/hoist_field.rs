@@ -11,7 +11,7 @@ pub(super) const KEYS: &[ConfigKey] = &[ConfigKey::new(
     "field",
     Type::String,
     Importance::Medium,
-    "The name of the only field of what is made.",
+    "Name of the single field that wraps the original data.",
 )];
 
 pub(super) fn make(config: &Config, part: Part) -> Result<Box<dyn Transform>> {

@@ -14,13 +14,19 @@ const fn field(name: &'static str, doc: &'static str) -> ConfigKey {
 pub(super) const KEYS: &[ConfigKey] = &[
     field(
         "topic.field",
-        "The field for the topic's name; with ! behind it is required, with ? or nothing optional.",
+        "The field for the topic name. Suffix ! makes it required; ? or no suffix makes it optional.",
     ),
-    field("partition.field", "The field for the partition; ! and ? as for the topic."),
-    field("offset.field", "The field for the offset, for sinks only; ! and ? as for the topic."),
-    field("timestamp.field", "The field for the record's timestamp; ! and ? as for the topic."),
-    field("static.field", "The field for the fixed text; ! and ? as for the topic."),
-    field("static.value", "The fixed text.").validator(Validator::Any),
+    field("partition.field", "The field for the partition. Suffixes ! and ? work as in topic.field."),
+    field(
+        "offset.field",
+        "The field for the offset, for sinks only. Suffixes ! and ? work as in topic.field.",
+    ),
+    field(
+        "timestamp.field",
+        "The field for the record's timestamp. Suffixes ! and ? work as in topic.field.",
+    ),
+    field("static.field", "The field for static.value. Suffixes ! and ? work as in topic.field."),
+    field("static.value", "The static value to insert.").validator(Validator::Any),
     super::extract_field::DEFAULTS,
 ];
 

@@ -14,7 +14,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         "value.literal",
         Type::String,
         Importance::High,
-        "The header's value: a number, true, false, a list or a map as JSON writes them, or else text.",
+        "The header's value: a number, true, false, a JSON list or map, or otherwise a string.",
     ),
 ];
 

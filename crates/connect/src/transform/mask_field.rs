@@ -8,13 +8,13 @@ use crate::error::{Error, Result};
 use crate::record::ConnectRecord;
 
 pub(super) const KEYS: &[ConfigKey] = &[
-    ConfigKey::new("fields", Type::List, Importance::High, "The fields that are masked.")
+    ConfigKey::new("fields", Type::List, Importance::High, "The fields to mask.")
         .validator(Validator::NonEmpty),
     ConfigKey::new(
         "replacement",
         Type::String,
         Importance::Low,
-        "Stands in the place of texts and numbers; it must read as the type of each field.",
+        "Replacement for string and numeric values; it must parse as the type of each field.",
     )
     .null()
     .validator(Validator::NonEmpty),

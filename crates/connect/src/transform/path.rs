@@ -10,8 +10,8 @@ pub(super) const SYNTAX: ConfigKey = ConfigKey::new(
     "field.syntax.version",
     Type::String,
     Importance::High,
-    "How a field is named: V1 takes the whole text as one name; with V2 dots lead into structs and maps, and backticks protect a \
-     name that has dots.",
+    "Field path syntax: V1 treats the whole text as one name; in V2, dots select nested fields of structs and \
+     maps, and backticks quote a name that contains dots.",
 )
 .default("V1")
 .validator(Validator::OneOf(&["V1", "V2"]));

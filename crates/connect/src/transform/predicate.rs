@@ -23,7 +23,7 @@ pub struct PredicatePlugin {
 pub const PREDICATES: &[PredicatePlugin] = &[
     PredicatePlugin {
         class: "org.apache.kafka.connect.transforms.predicates.HasHeaderKey",
-        keys: &[ConfigKey::new("name", Type::String, Importance::Medium, "The header that must be there.")
+        keys: &[ConfigKey::new("name", Type::String, Importance::Medium, "The header that must be present.")
             .validator(Validator::NonEmpty)],
         make: |config| {
             let name = config.string("name").to_owned();
@@ -41,7 +41,7 @@ pub const PREDICATES: &[PredicatePlugin] = &[
             "pattern",
             Type::String,
             Importance::Medium,
-            "Matches the whole name of the topic.",
+            "Regular expression for the whole topic name.",
         )
         .validator(Validator::NonEmpty)],
         make: |config| {

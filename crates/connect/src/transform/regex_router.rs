@@ -8,12 +8,12 @@ use crate::error::{Error, Result};
 use crate::record::ConnectRecord;
 
 pub(super) const KEYS: &[ConfigKey] = &[
-    ConfigKey::new("regex", Type::String, Importance::High, "Matches the whole name of the topic."),
+    ConfigKey::new("regex", Type::String, Importance::High, "Regular expression for the whole topic name."),
     ConfigKey::new(
         "replacement",
         Type::String,
         Importance::High,
-        "The new name; $1 is what the first pair of parentheses matched.",
+        "The new topic name; $1 is the first capture group.",
     ),
 ];
 

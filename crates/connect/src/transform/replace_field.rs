@@ -11,14 +11,8 @@ use crate::error::{Error, Result};
 use crate::record::ConnectRecord;
 
 pub(super) const KEYS: &[ConfigKey] = &[
-    ConfigKey::new("exclude", Type::List, Importance::Medium, "Fields that are left out.").default(""),
-    ConfigKey::new(
-        "include",
-        Type::List,
-        Importance::Medium,
-        "The only fields that stay; all when there are none.",
-    )
-    .default(""),
+    ConfigKey::new("exclude", Type::List, Importance::Medium, "Fields to exclude.").default(""),
+    ConfigKey::new("include", Type::List, Importance::Medium, "Fields to keep; all if empty.").default(""),
     ConfigKey::new("renames", Type::List, Importance::Medium, "New names, as old:new.").default(""),
     DEFAULTS,
 ];

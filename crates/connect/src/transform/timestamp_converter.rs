@@ -14,19 +14,24 @@ pub(super) const KEYS: &[ConfigKey] = &[
         "field",
         Type::String,
         Importance::High,
-        "The field; without one the whole is the moment.",
+        "The timestamp field; if unset, the whole key or value is the timestamp.",
     )
     .default(""),
-    ConfigKey::new("target.type", Type::String, Importance::High, "What it becomes.")
-        .validator(Validator::OneOf(&["string", "unix", "Date", "Time", "Timestamp"])),
+    ConfigKey::new(
+        "target.type",
+        Type::String,
+        Importance::High,
+        "The target representation of the timestamp.",
+    )
+    .validator(Validator::OneOf(&["string", "unix", "Date", "Time", "Timestamp"])),
     ConfigKey::new(
         "format",
         Type::String,
         Importance::Medium,
-        "How texts are read and written, as Java's SimpleDateFormat has it, in UTC.",
+        "Java SimpleDateFormat pattern for parsing and formatting strings, in UTC.",
     )
     .default(""),
-    ConfigKey::new("unix.precision", Type::String, Importance::Low, "The unit of numbers.")
+    ConfigKey::new("unix.precision", Type::String, Importance::Low, "The unit of Unix timestamps.")
         .default("milliseconds")
         .validator(Validator::OneOf(&["nanoseconds", "microseconds", "milliseconds", "seconds"])),
     DEFAULTS,

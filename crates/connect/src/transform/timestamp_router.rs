@@ -11,14 +11,14 @@ pub(super) const KEYS: &[ConfigKey] = &[
         "topic.format",
         Type::String,
         Importance::High,
-        "The new name; ${topic} and ${timestamp} stand for the old one and the time.",
+        "The new topic name; ${topic} and ${timestamp} are replaced with the old name and the timestamp.",
     )
     .default("${topic}-${timestamp}"),
     ConfigKey::new(
         "timestamp.format",
         Type::String,
         Importance::High,
-        "How the time is written, as Java's SimpleDateFormat has it, in UTC.",
+        "Java SimpleDateFormat pattern for the timestamp, in UTC.",
     )
     .default("yyyyMMdd"),
 ];

@@ -10,99 +10,98 @@ const KEYS: &[ConfigKey] = &[
         "bootstrap.servers",
         Type::List,
         High,
-        "Brokers of the cluster; one that answers is enough.",
+        "Bootstrap brokers; one reachable broker is enough.",
     )
     .default("localhost:9092"),
     ConfigKey::new(
         "key.converter",
         Type::Class,
         High,
-        "How keys are written, unless a connector says otherwise.",
+        "Default converter for record keys; a connector can override it.",
     ),
     ConfigKey::new(
         "value.converter",
         Type::Class,
         High,
-        "How values are written, unless a connector says otherwise.",
+        "Default converter for record values; a connector can override it.",
     ),
     ConfigKey::new(
         "header.converter",
         Type::Class,
         Low,
-        "How headers are written, unless a connector says otherwise.",
+        "Default converter for record headers; a connector can override it.",
     )
     .default("org.apache.kafka.connect.storage.SimpleHeaderConverter"),
-    ConfigKey::new("listeners", Type::List, Low, "Where the REST API listens.").default("http://:8083"),
+    ConfigKey::new("listeners", Type::List, Low, "Listeners of the REST API.").default("http://:8083"),
     ConfigKey::new(
         "access.control.allow.origin",
         Type::String,
         Low,
-        "The origins whose web pages may call the REST API.",
+        "Origins allowed to make cross-origin (CORS) requests to the REST API.",
     )
     .default(""),
     ConfigKey::new(
         "access.control.allow.methods",
         Type::String,
         Low,
-        "The methods that they may use; by default GET, POST and HEAD.",
+        "Methods allowed in cross-origin requests; by default GET, POST and HEAD.",
     )
     .default(""),
-    ConfigKey::new("access.control.allow.headers", Type::String, Low, "The headers that they may send.")
-        .default(""),
+    ConfigKey::new(
+        "access.control.allow.headers",
+        Type::String,
+        Low,
+        "Headers allowed in cross-origin requests.",
+    )
+    .default(""),
     ConfigKey::new(
         "schema.registry.url",
         Type::String,
         Medium,
-        "The schema registry of converters that name none.",
+        "Default schema registry URL for converters.",
     )
     .null(),
-    ConfigKey::new(
-        "rest.advertised.host.name",
-        Type::String,
-        Low,
-        "The name by which other workers reach this one.",
-    )
-    .null(),
+    ConfigKey::new("rest.advertised.host.name", Type::String, Low, "Host name advertised to other workers.")
+        .null(),
     ConfigKey::new(
         "rest.advertised.listener",
         Type::String,
         Low,
-        "The protocol by which other workers reach this one: http or https.",
+        "Protocol advertised to other workers: http or https.",
     )
     .null(),
-    ConfigKey::new("rest.advertised.port", Type::Int, Low, "The port by which other workers reach this one.")
-        .null(),
+    ConfigKey::new("rest.advertised.port", Type::Int, Low, "Port advertised to other workers.").null(),
     ConfigKey::new(
         "task.shutdown.graceful.timeout.ms",
         Type::Long,
         Low,
-        "How long tasks have, all together, to end well.",
+        "Total time allowed for all tasks to shut down gracefully.",
     )
     .default("5000"),
-    ConfigKey::new("offset.flush.interval.ms", Type::Long, Low, "How often offsets are stored.")
+    ConfigKey::new("offset.flush.interval.ms", Type::Long, Low, "Interval between offset commits.")
         .default("60000")
         .validator(Validator::AtLeast(0)),
-    ConfigKey::new("offset.flush.timeout.ms", Type::Long, Low, "How long storing offsets may take.")
+    ConfigKey::new("offset.flush.timeout.ms", Type::Long, Low, "Timeout of an offset commit.")
         .default("5000"),
     ConfigKey::new(
         "topic.creation.enable",
         Type::Boolean,
         Low,
-        "Whether topics are made as sources ask for by topic.creation.default.* and the like.",
+        "Whether source connectors can create topics with topic.creation.default.* and related settings.",
     )
     .default("true"),
     ConfigKey::new(
         "topic.tracking.enable",
         Type::Boolean,
         Low,
-        "Whether it is kept which topics a connector used.",
+        "Whether the topics that each connector uses are tracked.",
     )
     .default("true"),
     ConfigKey::new(
         "topic.tracking.allow.reset",
         Type::Boolean,
         Low,
-        "Whether that can be forgotten over REST.",
+        "Whether a connector's tracked topics can be reset through the REST API.",
     )
     .default("true"),
     ConfigKey::new(
@@ -116,7 +115,7 @@ const KEYS: &[ConfigKey] = &[
         "connector.client.config.override.policy",
         Type::String,
         Medium,
-        "Which client settings connectors may change: All, None or Principal.",
+        "Which client settings connectors may override: All, None or Principal.",
     )
     .default("All")
     .validator(Validator::Check(check_policy)),

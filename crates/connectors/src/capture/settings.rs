@@ -18,43 +18,45 @@ const fn key(name: &'static str, kind: Type, doc: &'static str) -> ConfigKey {
 }
 
 pub(super) const KEYS: &[ConfigKey] = &[
-    key("database.hostname", Type::String, "Where the database is.").shown(POSTGRES, 1, Width::Medium, "Hostname"),
-    key("database.port", Type::Int, "Its port.")
+    key("database.hostname", Type::String, "Host name of the database server.").shown(POSTGRES, 1, Width::Medium, "Hostname"),
+    key("database.port", Type::Int, "Port of the database server.")
         .default("5432")
         .validator(Validator::Between(1, 65535))
         .shown(POSTGRES, 2, Width::Short, "Port"),
-    key("database.user", Type::String, "Who connects; needs the right REPLICATION.").shown(POSTGRES, 3, Width::Short, "User"),
-    key("database.password", Type::Password, "The password of who connects.").null().shown(POSTGRES, 4, Width::Short, "Password"),
-    key("database.dbname", Type::String, "The database.").shown(POSTGRES, 5, Width::Medium, "Database"),
-    key("database.sslmode", Type::String, "Whether the connection is encrypted, and what the server must show.")
+    key("database.user", Type::String, "Database user; needs the REPLICATION privilege.").shown(POSTGRES, 3, Width::Short, "User"),
+    key("database.password", Type::Password, "Password of the database user.").null().shown(POSTGRES, 4, Width::Short, "Password"),
+    key("database.dbname", Type::String, "Name of the database.").shown(POSTGRES, 5, Width::Medium, "Database"),
+    key("database.sslmode", Type::String, "Whether the connection uses TLS, and how the server certificate is verified.")
         .default("prefer")
         .validator(Validator::OneOf(&["disable", "allow", "prefer", "require", "verify-ca", "verify-full"]))
         .shown(POSTGRES, 6, Width::Short, "SSL mode"),
-    key("database.sslrootcert", Type::String, "A file with the certificates of those who may sign the server's.").null(),
+    key("database.sslrootcert", Type::String, "File of trusted CA certificates.").null(),
     key("database.sslcert", Type::String, "PEM file with the client certificate.").null(),
-    key("database.sslkey", Type::String, "File with its unencrypted private key, PEM or DER.").null(),
-    key("topic.prefix", Type::String, "Stands before schema and table in the names of topics; the name of this source for ever.")
+    key("database.sslkey", Type::String, "File with the client's unencrypted private key, PEM or DER.").null(),
+    key("topic.prefix", Type::String, "Prefix of topic names, before schema and table. It is also the permanent identity of this source.")
         .null()
         .shown(POSTGRES, 7, Width::Medium, "Topic prefix"),
     key("database.server.name", Type::String, "The older name of topic.prefix.").null(),
-    key("plugin.name", Type::String, "Accepted for existing configurations: it is always pgoutput, which every server has.")
+    key("plugin.name", Type::String, "Accepted for existing configurations: the plugin is always pgoutput, which every server has.")
         .default("pgoutput"),
     key("slot.name", Type::String, "The replication slot; each connector needs one of its own.")
         .default("debezium")
         .validator(Validator::Check(check_slot)),
-    key("slot.drop.on.stop", Type::Boolean, "Whether the slot goes when the connector stops. What changes until it starts again is missed then.")
+    key("slot.drop.on.stop", Type::Boolean, "Whether the replication slot is dropped when the connector stops. If so, changes made before it restarts \
+     are missed.")
         .default("false"),
-    key("publication.name", Type::String, "The publication that says which tables are sent.").default("dbz_publication"),
-    key("publication.autocreate.mode", Type::String, "What to do without one: make it for all tables, for the chosen ones (filtered), or fail (disabled).")
+    key("publication.name", Type::String, "The publication that defines which tables are streamed.").default("dbz_publication"),
+    key("publication.autocreate.mode", Type::String, "If the publication is missing: create it for all tables, create it for the captured tables (filtered), \
+     or fail (disabled).")
         .default("all_tables")
         .validator(Validator::OneOf(&["all_tables", "filtered", "disabled"])),
-    patterns("schema.include.list", "Schemas to capture, as regular expressions; all if there is none."),
+    patterns("schema.include.list", "Schemas to capture, as regular expressions; all if empty."),
     patterns("schema.exclude.list", "Schemas not to capture."),
-    patterns("table.include.list", "Tables to capture, as regular expressions for schema.table; all if there is none."),
+    patterns("table.include.list", "Tables to capture, as regular expressions for schema.table; all if empty."),
     patterns("table.exclude.list", "Tables not to capture."),
-    patterns("column.include.list", "Columns to capture, as regular expressions for schema.table.column; all if there is none."),
+    patterns("column.include.list", "Columns to capture, as regular expressions for schema.table.column; all if empty."),
     patterns("column.exclude.list", "Columns not to capture."),
-    patterns("column.mask.with.*.chars", "Text columns whose values become asterisks; write their number in place of *."),
+    patterns("column.mask.with.*.chars", "Text columns whose values are masked with asterisks; write the number of asterisks in place of *."),
     patterns("column.truncate.to.*.chars", "Text or binary columns to truncate; write the length in place of *."),
     patterns("column.whitelist", "The older name of column.include.list."),
     patterns("column.blacklist", "The older name of column.exclude.list."),
@@ -62,37 +64,39 @@ pub(super) const KEYS: &[ConfigKey] = &[
     patterns("schema.blacklist", "The older name of schema.exclude.list."),
     patterns("table.whitelist", "The older name of table.include.list."),
     patterns("table.blacklist", "The older name of table.exclude.list."),
-    key("message.key.columns", Type::String, "The columns of keys where they are others than the primary key: schema.table:one,two;…").null(),
-    key("snapshot.mode", Type::String, "Whether rows that are there already are read: the first time (initial), the first time and nothing more (initial_only), at each start (always), or not (no_data).")
+    key("message.key.columns", Type::String, "Key columns to use instead of the primary key: schema.table:one,two;…").null(),
+    key("snapshot.mode", Type::String, "When existing rows are snapshotted: on first start (initial), on first start with no streaming \
+     afterwards (initial_only), on every start (always), or never (no_data).")
         .default("initial")
         .validator(Validator::OneOf(&["initial", "initial_only", "always", "no_data", "never", "when_needed", "exported"])),
-    key("snapshot.fetch.size", Type::Int, "Accepted for existing configurations: rows are read as they are needed.").null(),
-    key("decimal.handling.mode", Type::String, "What NUMERIC becomes: all its digits (precise), a double or a string.")
+    key("snapshot.fetch.size", Type::Int, "Accepted for existing configurations: rows are read on demand.").null(),
+    key("decimal.handling.mode", Type::String, "Representation of NUMERIC: an exact decimal (precise), a double or a string.")
         .default("precise")
         .validator(Validator::OneOf(&["precise", "double", "string"]))
         .shown(EVENTS, 1, Width::Short, "Decimal Handling"),
-    key("time.precision.mode", Type::String, "What times become: as many digits as the column has (adaptive), or Connect's own types with milliseconds (connect).")
+    key("time.precision.mode", Type::String, "Precision of temporal values: that of the column (adaptive), or Connect's logical types with \
+     milliseconds (connect).")
         .default("adaptive")
         .validator(Validator::OneOf(&["adaptive", "adaptive_time_microseconds", "connect"]))
         .shown(EVENTS, 2, Width::Short, "Time Precision"),
-    key("interval.handling.mode", Type::String, "What INTERVAL becomes: a number of microseconds, or text.")
+    key("interval.handling.mode", Type::String, "Representation of INTERVAL: a number of microseconds, or a string.")
         .default("numeric")
         .validator(Validator::OneOf(&["numeric", "string"])),
-    key("unavailable.value.placeholder", Type::String, "Stands for a long value that did not change and is therefore not sent.")
+    key("unavailable.value.placeholder", Type::String, "Placeholder for an unchanged large (TOAST) value, which the server does not send.")
         .default("__debezium_unavailable_value"),
-    key("tombstones.on.delete", Type::Boolean, "Whether a delete is followed by a record without a value, so that compaction forgets the key.")
+    key("tombstones.on.delete", Type::Boolean, "Whether a delete is followed by a tombstone, so that compaction removes the key.")
         .default("true")
         .shown(EVENTS, 3, Width::Short, "Change the behaviour of Debezium with regards to delete operations"),
-    key("skipped.operations", Type::List, "Kinds of changes to leave out: c, u, d, t.").default("t"),
-    key("max.batch.size", Type::Int, "The most records that are given at once.").default("2048").validator(Validator::AtLeast(1)),
+    key("skipped.operations", Type::List, "Operations to skip: c, u, d, t.").default("t"),
+    key("max.batch.size", Type::Int, "Maximum number of records per batch.").default("2048").validator(Validator::AtLeast(1)),
     key("max.queue.size", Type::Int, "Accepted for existing configurations.").default("8192"),
-    key("poll.interval.ms", Type::Long, "How long one waits for changes before looking after other things.")
+    key("poll.interval.ms", Type::Long, "How long one poll waits for changes.")
         .default("500")
         .validator(Validator::AtLeast(1)),
-    key("status.update.interval.ms", Type::Int, "How often the server hears how far the connector is.")
+    key("status.update.interval.ms", Type::Int, "Interval at which the connector reports its position to the server.")
         .default("10000")
         .validator(Validator::AtLeast(1)),
-    key("heartbeat.interval.ms", Type::Int, "Accepted for existing configurations: a quiet table keeps no log back, without heartbeats.").default("0"),
+    key("heartbeat.interval.ms", Type::Int, "Accepted for existing configurations: an idle table does not hold back the WAL, even without heartbeats.").default("0"),
 ];
 
 const fn patterns(name: &'static str, doc: &'static str) -> ConfigKey {

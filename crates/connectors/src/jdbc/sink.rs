@@ -45,14 +45,14 @@ const KEYS: &[ConfigKey] = &[
         "insert.mode",
         Type::String,
         Importance::High,
-        "What happens to a record: a new row (insert), a new row or new values for the one with its key (upsert), or new values \
-         for a row that is there (update).",
+        "How a record is written: insert a row (insert), insert a row or update the one with its key (upsert), or \
+         update an existing row (update).",
     )
     .default("insert")
     .validator(Validator::OneOfAnyCase(&["insert", "upsert", "update"]))
     .recommended(&["insert", "upsert", "update"])
     .shown(WRITES, 1, Width::Medium, "Insert Mode"),
-    ConfigKey::new("batch.size", Type::Int, Importance::Medium, "The most records that are written in one transaction.")
+    ConfigKey::new("batch.size", Type::Int, Importance::Medium, "Maximum number of records per transaction.")
         .default("3000")
         .validator(Validator::AtLeast(1))
         .shown(WRITES, 2, Width::Short, "Batch Size"),
@@ -60,7 +60,7 @@ const KEYS: &[ConfigKey] = &[
         "delete.enabled",
         Type::Boolean,
         Importance::Medium,
-        "Whether a record without a value deletes the row with its key. Needs pk.mode=record_key.",
+        "Whether a tombstone deletes the row with its key. Requires pk.mode=record_key.",
     )
     .default("false")
     .shown(WRITES, 3, Width::Short, "Enable deletes"),
@@ -68,7 +68,7 @@ const KEYS: &[ConfigKey] = &[
         "table.name.format",
         Type::String,
         Importance::Medium,
-        "The name of a topic's table; ${topic} stands for the topic. With a dot, what is before it is the schema.",
+        "The table name; ${topic} is replaced with the topic name. Text before a dot is the schema.",
     )
     .default("${topic}")
     .validator(Validator::NonEmpty)
@@ -77,7 +77,7 @@ const KEYS: &[ConfigKey] = &[
         "topics.to.tables.mapping",
         Type::List,
         Importance::Medium,
-        "Tables of single topics, topic:table each; they go before table.name.format.",
+        "Tables for specific topics, each as topic:table; overrides table.name.format.",
     )
     .null()
     .shown(MAPPING, 2, Width::Long, "Topics To Tables Mapping"),
@@ -85,8 +85,8 @@ const KEYS: &[ConfigKey] = &[
         "pk.mode",
         Type::String,
         Importance::High,
-        "Where the key of a row comes from: nowhere (none), topic, partition and offset (kafka), the record's key (record_key) or \
-         fields of its value (record_value).",
+        "Source of the primary key: no key (none), topic, partition and offset (kafka), the record's key \
+         (record_key) or fields of its value (record_value).",
     )
     .default("none")
     .validator(Validator::OneOfAnyCase(&["none", "kafka", "record_key", "record_value"]))
@@ -96,29 +96,29 @@ const KEYS: &[ConfigKey] = &[
         "pk.fields",
         Type::List,
         Importance::Medium,
-        "The key's columns: their names for kafka and for a key that is a plain value, else which fields they are; all if there is \
-         none.",
+        "Primary key columns: the column names for pk.mode=kafka or a primitive key, otherwise the fields to use; \
+         all if empty.",
     )
     .default("")
     .shown(MAPPING, 4, Width::Long, "Primary Key Fields"),
-    ConfigKey::new("fields.whitelist", Type::List, Importance::Medium, "The fields of the value that are written; all if there is none.")
+    ConfigKey::new("fields.whitelist", Type::List, Importance::Medium, "The value fields to write; all if empty.")
         .default("")
         .shown(MAPPING, 5, Width::Long, "Fields Whitelist"),
     ConfigKey::new("replace.null.with.default", Type::Boolean, Importance::Low, "Whether a null is written as the default of its schema.")
         .default("true"),
-    ConfigKey::new("unavailable.value.placeholder", Type::String, Importance::Low, "A column with this value from change capture keeps its stored value.")
+    ConfigKey::new("unavailable.value.placeholder", Type::String, Importance::Low, "A column with this CDC placeholder value keeps its stored value.")
         .default("__debezium_unavailable_value"),
-    ConfigKey::new("auto.create", Type::Boolean, Importance::Medium, "Whether a table that is not there is made.")
+    ConfigKey::new("auto.create", Type::Boolean, Importance::Medium, "Whether a missing table is created.")
         .default("false")
         .shown(DDL, 1, Width::Short, "Auto-Create"),
-    ConfigKey::new("auto.evolve", Type::Boolean, Importance::Medium, "Whether a table gets columns that it lacks.")
+    ConfigKey::new("auto.evolve", Type::Boolean, Importance::Medium, "Whether missing columns are added to a table.")
         .default("false")
         .shown(DDL, 2, Width::Short, "Auto-Evolve"),
-    ConfigKey::new("max.retries", Type::Int, Importance::Medium, "How often a batch is tried again before the task fails.")
+    ConfigKey::new("max.retries", Type::Int, Importance::Medium, "Maximum retries of a batch before the task fails.")
         .default("10")
         .validator(Validator::AtLeast(0))
         .shown(RETRIES, 1, Width::Short, "Maximum Retries"),
-    ConfigKey::new("retry.backoff.ms", Type::Int, Importance::Medium, "The wait before that.")
+    ConfigKey::new("retry.backoff.ms", Type::Int, Importance::Medium, "Backoff before a retry.")
         .default("3000")
         .validator(Validator::AtLeast(0))
         .shown(RETRIES, 2, Width::Short, "Retry Backoff (millis)"),

@@ -35,20 +35,20 @@ const KEYS: &[ConfigKey] = &[
     super::QUOTE_OLD,
     super::TIMEZONE,
     list("catalog.pattern", "Only tables of this catalog.", 10, "Catalog Pattern"),
-    list("schema.pattern", "Only tables of this schema; % stands for anything.", 11, "Schema pattern"),
-    list("table.whitelist", "Tables to copy, with or without their schema; all if there is none.", 12, "Table Whitelist"),
+    list("schema.pattern", "Only tables of this schema; % is a wildcard.", 11, "Schema pattern"),
+    list("table.whitelist", "Tables to copy, with or without their schema; all if empty.", 12, "Table Whitelist"),
     list("table.blacklist", "Tables not to copy.", 13, "Table Blacklist"),
-    list("table.include.list", "The same as regular expressions for whole names.", 14, "Table Include List"),
+    list("table.include.list", "Tables to copy, as regular expressions for whole names.", 14, "Table Include List"),
     list("table.exclude.list", "Regular expressions for tables not to copy.", 15, "Table Exclude List"),
-    ConfigKey::new("table.types", Type::List, Importance::Low, "What is taken for a table: TABLE, VIEW.")
+    ConfigKey::new("table.types", Type::List, Importance::Low, "Table types to include: TABLE, VIEW.")
         .default("TABLE")
         .shown(super::DATABASE, 16, Width::Medium, "Table Types"),
     ConfigKey::new(
         "mode",
         Type::String,
         Importance::High,
-        "Which rows are read each time: all (bulk), or those that are new by a growing number, by the moment of their last \
-         change, or by both.",
+        "Which rows each poll reads: all (bulk), or new rows as detected by an incrementing column, a timestamp \
+         column, or both.",
     )
     .validator(Validator::OneOf(&["bulk", "incrementing", "timestamp", "timestamp+incrementing", ""]))
     .default("")
@@ -59,7 +59,7 @@ const KEYS: &[ConfigKey] = &[
         "incrementing.column.name",
         Type::String,
         Importance::Medium,
-        "The column with the growing number; without one, that which the database fills itself.",
+        "The incrementing column; by default the table's auto-increment column.",
     )
     .default("")
     .shown(MODE, 2, Width::Medium, "Incrementing Column Name"),
@@ -67,7 +67,7 @@ const KEYS: &[ConfigKey] = &[
         "incrementing.initial",
         Type::Long,
         Importance::Low,
-        "The first time, rows with a larger number than this are read.",
+        "The first poll reads rows whose incrementing column is greater than this.",
     )
     .default("-1")
     .shown(MODE, 3, Width::Medium, "Incrementing Column Initial Value"),
@@ -75,7 +75,7 @@ const KEYS: &[ConfigKey] = &[
         "timestamp.column.name",
         Type::List,
         Importance::Medium,
-        "The columns with the moment of the last change; the first one that is not null counts.",
+        "Columns with the last-modified timestamp; the first non-null one is used.",
     )
     .default("")
     .shown(MODE, 4, Width::Medium, "Timestamp Column Name"),
@@ -83,7 +83,7 @@ const KEYS: &[ConfigKey] = &[
         "timestamp.initial",
         Type::Long,
         Importance::Low,
-        "The first time, rows that changed later are read: milliseconds since 1970, or -1 for now.",
+        "The first poll reads rows modified after this time: milliseconds since the epoch, or -1 for now.",
     )
     .null()
     .shown(MODE, 5, Width::Medium, "Unix time value of initial timestamp"),
@@ -91,7 +91,8 @@ const KEYS: &[ConfigKey] = &[
         "validate.non.null",
         Type::Boolean,
         Importance::Low,
-        "Whether these columns must be declared NOT NULL: rows without a value would never be read.",
+        "Whether the incrementing and timestamp columns must be declared NOT NULL; rows with a null there would \
+         never be read.",
     )
     .default("true")
     .shown(MODE, 6, Width::Short, "Validate Non Null"),
@@ -99,24 +100,25 @@ const KEYS: &[ConfigKey] = &[
         "query",
         Type::String,
         Importance::Medium,
-        "A query in the place of tables. In other modes than bulk a WHERE is put behind it, so it has none of its own.",
+        "A query to run instead of reading tables. Except in bulk mode a WHERE clause is appended, so the query \
+         must not have one.",
     )
     .default("")
     .shown(MODE, 7, Width::Short, "Query"),
-    ConfigKey::new("query.suffix", Type::String, Importance::Low, "What is put behind every query.")
+    ConfigKey::new("query.suffix", Type::String, Importance::Low, "Text appended to every query.")
         .default("")
         .shown(MODE, 8, Width::Short, "Query suffix"),
-    ConfigKey::new("topic.prefix", Type::String, Importance::High, "Stands before the table's name in that of the topic; with a query it is the topic.")
+    ConfigKey::new("topic.prefix", Type::String, Importance::High, "Prefix added to the table name to form the topic name; with query, the whole topic name.")
         .shown(CONNECTOR, 1, Width::Medium, "Topic Prefix"),
-    ConfigKey::new("poll.interval.ms", Type::Int, Importance::High, "How often each table is read.")
+    ConfigKey::new("poll.interval.ms", Type::Int, Importance::High, "Interval at which each table is polled.")
         .default("5000")
         .validator(Validator::AtLeast(0))
         .shown(CONNECTOR, 2, Width::Short, "Poll Interval (ms)"),
-    ConfigKey::new("batch.max.rows", Type::Int, Importance::Low, "The most rows that are read at once.")
+    ConfigKey::new("batch.max.rows", Type::Int, Importance::Low, "Maximum number of rows per batch.")
         .default("1000")
         .validator(Validator::AtLeast(1))
         .shown(CONNECTOR, 3, Width::Short, "Max Rows Per Batch"),
-    ConfigKey::new("table.poll.interval.ms", Type::Long, Importance::Low, "How often new and lost tables are looked for.")
+    ConfigKey::new("table.poll.interval.ms", Type::Long, Importance::Low, "Interval between checks for new and dropped tables.")
         .default("60000")
         .validator(Validator::AtLeast(1))
         .shown(CONNECTOR, 4, Width::Short, "Metadata Change Monitoring Interval (ms)"),
@@ -124,7 +126,7 @@ const KEYS: &[ConfigKey] = &[
         "timestamp.delay.interval.ms",
         Type::Long,
         Importance::High,
-        "How old a change must be, so that transactions that began before it have ended.",
+        "Minimum age of a change before it is read, so that earlier transactions can complete.",
     )
     .default("0")
     .validator(Validator::AtLeast(0))
@@ -133,8 +135,8 @@ const KEYS: &[ConfigKey] = &[
         "numeric.mapping",
         Type::String,
         Importance::Low,
-        "Which NUMERIC columns become plain numbers: none, those without a fraction (precision_only), also those of up to 18 \
-         digits with one (best_fit), or all with one (best_fit_eager_double).",
+        "Which NUMERIC columns map to primitive types: none, those without a fraction (precision_only), also \
+         fractional ones of up to 18 digits (best_fit), or all fractional ones (best_fit_eager_double).",
     )
     .null()
     .validator(Validator::OneOfAnyCase(types::NUMERIC_MAPPINGS))
@@ -151,12 +153,12 @@ const KEYS: &[ConfigKey] = &[
         "timestamp.granularity",
         Type::String,
         Importance::Low,
-        "What a moment becomes: Connect's timestamp in milliseconds, or a number or text with all digits.",
+        "Representation of timestamps: Connect's Timestamp in milliseconds, or a number or string with full precision.",
     )
     .default("connect_logical")
     .validator(Validator::OneOf(types::GRANULARITIES))
     .shown(CONNECTOR, 8, Width::Medium, "Timestamp granularity for timestamp columns"),
-    ConfigKey::new("table.names.qualify", Type::Boolean, Importance::Low, "Whether tables of the same name in several schemas are no error, as topics carry the schema, too.")
+    ConfigKey::new("table.names.qualify", Type::Boolean, Importance::Low, "Whether tables in different schemas may have the same name; topic names then include the schema.")
         .default("false")
         .shown(CONNECTOR, 9, Width::Short, "Qualify table names"),
     ConfigKey::new("tables", Type::String, Importance::Low, "Set by the connector itself: the tables of a task.").null(),

@@ -28,15 +28,16 @@ const KEYS: &[ConfigKey] = &[
     super::KEYS[5],
     super::KEYS[6],
     super::KEYS[7],
-    key("groups", Type::List, "Groups to follow, as regular expressions.").default(".*"),
-    key("groups.exclude", Type::List, "Groups not to follow.").default("console-consumer-.*,connect-.*,__.*"),
+    key("groups", Type::List, "Consumer groups to mirror, as regular expressions.").default(".*"),
+    key("groups.exclude", Type::List, "Consumer groups to exclude.")
+        .default("console-consumer-.*,connect-.*,__.*"),
     key(
         "sync.group.offsets.enabled",
         Type::Boolean,
-        "Whether offsets are committed here; without it the connector does nothing.",
+        "Whether group offsets are committed to the target cluster; if false, the connector does nothing.",
     )
     .default("false"),
-    key("sync.group.offsets.interval.seconds", Type::Int, "How often.")
+    key("sync.group.offsets.interval.seconds", Type::Int, "Interval between group offset syncs.")
         .default("60")
         .validator(Validator::AtLeast(1)),
 ];

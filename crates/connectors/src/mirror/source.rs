@@ -24,14 +24,14 @@ const KEYS: &[ConfigKey] = &[
     super::KEYS[5],
     super::KEYS[6],
     super::KEYS[7],
-    key("replication.factor", Type::Int, "The replicas of topics that are made. Where nothing is said, a cluster of one broker has one.").default("2").validator(Validator::AtLeast(1)),
-    key("refresh.topics.interval.seconds", Type::Long, "How often new topics and partitions are looked for.")
+    key("replication.factor", Type::Int, "Replication factor of created topics. If unset, it is 1 on a single-broker cluster.").default("2").validator(Validator::AtLeast(1)),
+    key("refresh.topics.interval.seconds", Type::Long, "Interval between checks for new topics and partitions.")
         .default("600")
         .validator(Validator::AtLeast(1)),
-    key("sync.topic.configs.enabled", Type::Boolean, "Whether the copies get the configs of their topics.").default("true"),
-    key("config.properties.exclude", Type::List, "Configs that they do not get.")
+    key("sync.topic.configs.enabled", Type::Boolean, "Whether topic configs are copied to the mirrored topics.").default("true"),
+    key("config.properties.exclude", Type::List, "Topic configs that are not copied.")
         .default("follower\\.replication\\.throttled\\.replicas,leader\\.replication\\.throttled\\.replicas,message\\.timestamp\\.difference\\.max\\.ms,log\\.message\\.timestamp\\.before\\.max\\.ms,log\\.message\\.timestamp\\.after\\.max\\.ms,message\\.timestamp\\.type,unclean\\.leader\\.election\\.enable,min\\.insync\\.replicas"),
-    key("consumer.poll.timeout.ms", Type::Long, "How long one waits for records.").default("1000").validator(Validator::AtLeast(1)),
+    key("consumer.poll.timeout.ms", Type::Long, "Timeout of a poll of the source cluster.").default("1000").validator(Validator::AtLeast(1)),
     key("task.assigned.partitions", Type::String, "Set by the connector itself.").null(),
 ];
 
