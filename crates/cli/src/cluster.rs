@@ -27,14 +27,14 @@ use control::Order;
 use nodes::Nodes;
 
 const USAGE: &str = "\
-ottla cluster [NUMBER]     start so many nodes, 3 if nothing is said; Ctrl-C ends them, and they keep their data
-ottla cluster status       show who leads, who is in sync, who lags
-ottla cluster kill ID      kill -9 of a node of the cluster that runs
-ottla cluster stop ID      let it hand over and stop
-ottla cluster start ID     start it again
-  --dir DIR                where the cluster lies (./ottla-cluster)
+ottla cluster [NUMBER]     start NUMBER nodes (default: 3); Ctrl-C stops them and keeps their data
+ottla cluster status       show leaders, in-sync replicas and lag
+ottla cluster kill ID      kill a node of the running cluster (kill -9)
+ottla cluster stop ID      stop a node with a controlled shutdown
+ottla cluster start ID     restart a node
+  --dir DIR                the cluster directory (default: ./ottla-cluster)
   --secure                 create it with TLS, SASL and ACLs; the client files are in DIR/security
-  --port PORT              the first node's port (9092); the others have the next ones, controllers those 100 above";
+  --port PORT              the first node's port (default: 9092); other nodes use the next ports, and controllers add 100";
 
 /// Where the cluster lies if nothing is said.
 const DIR: &str = "./ottla-cluster";

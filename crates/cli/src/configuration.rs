@@ -15,14 +15,11 @@ use crate::hints::{client_config, hinted};
 
 /// `--bootstrap-controller`.
 pub(crate) const BOOTSTRAP_CONTROLLER: Flag =
-    value("bootstrap-controller", "String: host:port,…", "Controllers to ask instead of brokers.");
+    value("bootstrap-controller", "String: host:port,…", "Controllers to connect to instead of brokers.");
 
 /// `--bootstrap-server`.
-pub(crate) const BOOTSTRAP: Flag = value(
-    "bootstrap-server",
-    "String: host:port,…",
-    "Brokers to ask for the cluster; one that answers is enough.",
-);
+pub(crate) const BOOTSTRAP: Flag =
+    value("bootstrap-server", "String: host:port,…", "Bootstrap brokers; one reachable broker is enough.");
 
 /// `--command-config`.
 pub(crate) const COMMAND_CONFIG: Flag =

@@ -26,18 +26,18 @@ use crate::failure::{Failure, Result, end, usage};
 
 /// Names under which a worker is started, with what it is.
 pub(crate) const WORKERS: &[(&str, &str)] = &[
-    ("connect-distributed", "Runs connectors in one of several workers that share them."),
-    ("connect-standalone", "Runs connectors in a worker that stands alone."),
+    ("connect-distributed", "Runs a Connect worker in distributed mode."),
+    ("connect-standalone", "Runs a Connect worker in standalone mode."),
 ];
 
 const USAGE: &str = "\
 connect-standalone WORKER.properties [CONNECTOR.json ...]
-                                   a worker that stands alone; connectors in JSON, YAML or properties files
+                                   run a standalone worker; connectors are defined in JSON, YAML or properties files
 connect-distributed WORKER.properties
-                                   one of several workers that share their connectors
-ottla connect validate FILE ...    say what is wrong with the configurations of connectors
+                                   run a worker of a distributed Connect cluster
+ottla connect validate FILE ...    check connector configurations and report errors
 ottla connect preview FILE [--records N] [--bootstrap-server HOST:PORT]
-                                   show the first records that a connector would move, and move nothing";
+                                   show the first records that a connector would copy, without writing any";
 
 /// Runs one of the names above, or `connect` with a word that says what to do. Gives the exit code.
 pub fn run(name: &str, arguments: &[String], levels: Arc<dyn Levels>) -> u8 {

@@ -24,7 +24,7 @@ use crate::tools::Tool;
 /// `ottla status`. Its exit code is that of the cluster's health.
 pub(crate) const TOOL: Tool = Tool {
     name: "status",
-    about: "Shows a cluster on one screen, its health first; the exit code is 0 if nothing is wrong.",
+    about: "Shows a one-screen cluster summary, health first; exits with 0 if the cluster is healthy.",
     flags: Flags::asking_nothing(&[BOOTSTRAP, COMMAND_CONFIG]),
     run,
 };

@@ -62,7 +62,7 @@ pub type Pending<'a, T> = Pin<Box<dyn Future<Output = Result<T>> + 'a>>;
 const DEMOS: [Demo; 6] = [
     Demo {
         name: "meters",
-        about: "Smart meters read; houses that draw more than 2 kW get an SMS.",
+        about: "Smart meters send readings; houses that draw more than 2 kW get an SMS.",
         flags: meters::FLAGS,
         play: |arguments, start, console| Box::pin(meters::play(arguments, start, console)),
         member: |arguments| member::run(meters::work, arguments),
@@ -76,28 +76,28 @@ const DEMOS: [Demo; 6] = [
     },
     Demo {
         name: "rides",
-        about: "Drivers report where they are; the latest place of each is served to whoever asks.",
+        about: "Drivers report their positions; queries return each driver's latest position.",
         flags: rides::FLAGS,
         play: |arguments, start, console| Box::pin(rides::play(arguments, start, console)),
         member: |arguments| member::run(rides::work, arguments),
     },
     Demo {
         name: "orders",
-        about: "Commands to orders become events, each exactly once, while clerks and nodes are killed.",
+        about: "Order commands become events, each exactly once, while clerks and nodes are killed.",
         flags: orders::FLAGS,
         play: |arguments, start, console| Box::pin(orders::play(arguments, start, console)),
         member: orders::work,
     },
     Demo {
         name: "spam",
-        about: "People post, like and log in; a stream application finds the accounts that are not people.",
+        about: "Users post, like and log in; a stream application detects the bot accounts.",
         flags: spam::FLAGS,
         play: |arguments, start, console| Box::pin(spam::play(arguments, start, console)),
         member: spam::member,
     },
     Demo {
         name: "pipeline",
-        about: "Rows travel from one database into another, through topics, whatever is killed.",
+        about: "Rows are copied between two databases through topics, while processes are killed.",
         flags: pipeline::FLAGS,
         play: |arguments, _, console| Box::pin(pipeline::play(arguments, console)),
         member: |_| failed("this demo has no members"),
@@ -105,10 +105,11 @@ const DEMOS: [Demo; 6] = [
 ];
 
 const BOOTSTRAP: Flag =
-    value("bootstrap-server", "host:port", "A cluster that runs; without one the demo brings its own node.");
+    value("bootstrap-server", "host:port", "An existing cluster; by default the demo starts its own node.");
 const NODES: Flag =
-    value("nodes", "NUMBER", "Nodes that the demo brings; of several, a leader is killed. (default: 1)");
-const SEED: Flag = value("seed", "NUMBER", "The same seed, the same records. (default: 2000)");
+    value("nodes", "NUMBER", "Number of nodes to start; with several, a leader is killed. (default: 1)");
+const SEED: Flag =
+    value("seed", "NUMBER", "Random seed; the same seed produces the same records. (default: 2000)");
 const QUIET: Flag = switch("quiet", "Print the summary only.");
 
 /// What every demo is told.

@@ -36,8 +36,8 @@ fn command(arguments: &[String]) -> ExitCode {
             let _ = writeln!(
                 std::io::stdout(),
                 "{}\n\
-                 ottla sql server [FILE|HOST:PORT]  the servers alone, for the cluster there; --listen HOST:PORT ({SQL}) and\n\
-                 \u{20}                                  --registry HOST:PORT ({REGISTRY}) say where they listen; --set NAME=VALUE is a property,\n\
+                 ottla sql server [FILE|HOST:PORT]  run only the servers, for that cluster; --listen HOST:PORT ({SQL}) and\n\
+                 \u{20}                                  --registry HOST:PORT ({REGISTRY}) set their addresses; --set NAME=VALUE sets a property,\n\
                  \u{20}                                  such as ksql.service.id or ksql.connect.url",
                 prompt::USAGE
             );

@@ -49,10 +49,10 @@ pub struct Arguments {
 
 /// Printed by `ottla sql --help`.
 pub const USAGE: &str = "\
-ottla sql [URL]                    ask for statements; without a server one is started on http://127.0.0.1:8088
-ottla sql --execute 'STATEMENTS'   run them and end
-ottla sql --file FILE              run those of a file and end
-    --output JSON | TABULAR        how answers are printed
+ottla sql [URL]                    open an interactive prompt; if no server is running, start one on http://127.0.0.1:8088
+ottla sql --execute 'STATEMENTS'   run the statements and exit
+ottla sql --file FILE              run the statements in a file and exit
+    --output JSON | TABULAR        output format
     --define NAME=VALUE            set a variable, ${NAME} in statements";
 
 impl Arguments {
@@ -166,13 +166,13 @@ pub async fn run(arguments: Arguments, url: &str) -> bool {
 }
 
 const HELP: &str = "\
-Statements end with a semicolon. To begin with:
-  SHOW TOPICS;                                   what is there
-  PRINT 'topic' FROM BEGINNING LIMIT 5;          how its records look
+Statements end with a semicolon. To get started:
+  SHOW TOPICS;                                   list topics
+  PRINT 'topic' FROM BEGINNING LIMIT 5;          show a topic's records
   CREATE STREAM s (id INT KEY, name STRING) WITH (KAFKA_TOPIC='topic', VALUE_FORMAT='JSON', PARTITIONS=1);
-  SELECT * FROM s EMIT CHANGES;                  what comes, until Ctrl-C
-  SET 'auto.offset.reset' = 'earliest';          begin with what is there already
-Words of the prompt: help, run script FILE, output json | tabular, server, clear, version, exit";
+  SELECT * FROM s EMIT CHANGES;                  stream new rows until Ctrl-C
+  SET 'auto.offset.reset' = 'earliest';          read from the earliest offset
+Prompt commands: help, run script FILE, output json | tabular, server, clear, version, exit";
 
 impl Prompt {
     async fn greet(&self) {

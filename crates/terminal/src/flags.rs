@@ -90,7 +90,7 @@ pub const fn letter(letter: char, mut flag: Flag) -> Flag {
 
 /// Flags that every tool has.
 const COMMON: &[Flag] = &[
-    letter('h', switch("help", "Print this.")),
+    letter('h', switch("help", "Print this help.")),
     switch("version", "Print the version of Kafka and of Ottla."),
 ];
 

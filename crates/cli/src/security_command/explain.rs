@@ -14,7 +14,9 @@ use crate::tools::Tool;
 
 pub(super) const TOOL: Tool = Tool {
     name: "ottla security explain",
-    about: "ottla security explain USER OPERATION RESOURCE, such as: alice Read topic:orders. RESOURCE is cluster, or topic:, group:, transactional-id:, delegation-token: or user: with a name. Exits with 1 unless it is allowed.",
+    about: "ottla security explain USER OPERATION RESOURCE, such as: alice Read topic:orders. RESOURCE is cluster, \
+     or topic:, group:, transactional-id:, delegation-token: or user: with a name. Exits with 1 unless the \
+     operation is allowed.",
     flags: Flags::of(&[
         BOOTSTRAP,
         COMMAND_CONFIG,

@@ -15,7 +15,7 @@ pub(super) const TOOL: Tool = Tool {
     name: "ottla security init",
     about: "Creates a CA, node certificates and configurations, an admin user and client files. Existing files are kept.",
     flags: Flags::asking_nothing(&[
-        value("dir", "String: directory", "Where to write (default: ottla-security)."),
+        value("dir", "String: directory", "Output directory (default: ottla-security)."),
         value(
             "node",
             "String: host,…",

@@ -35,7 +35,7 @@ pub(crate) const TOOL: Tool = Tool {
         value(
             "resource-pattern-type",
             "ANY|MATCH|LITERAL|PREFIXED",
-            "How names are compared (default: LITERAL).",
+            "How resource names are matched (default: LITERAL).",
         ),
         value("operation", "String: operation", "Such as Read, Write, Create, Describe (default: All)."),
         value("allow-principal", "String: principal", "Such as User:alice; User:* means all."),

@@ -14,7 +14,7 @@ use crate::reach::connect;
 
 pub(crate) const TOOL: Tool = Tool {
     name: "kafka-broker-api-versions",
-    about: "Shows which requests, in which versions, each broker of a cluster has.",
+    about: "Shows the APIs and versions that each broker supports.",
     flags: Flags::of(&[BOOTSTRAP, COMMAND_CONFIG]),
     run,
 };

@@ -18,24 +18,24 @@ const CONTENT: [(&str, &str); 3] = [("interval", "interval.ms"), ("match", "matc
 
 pub(crate) const TOOL: Tool = Tool {
     name: "kafka-client-metrics",
-    about: "Shows and alters subscriptions to the metrics of clients.",
+    about: "Shows and alters client metrics subscriptions.",
     flags: Flags::of(&[
         BOOTSTRAP,
         COMMAND_CONFIG,
-        switch("alter", "Make or alter a subscription."),
+        switch("alter", "Create or alter a subscription."),
         switch("delete", "Delete a subscription."),
-        switch("describe", "Show what subscriptions ask for."),
+        switch("describe", "Show the configs of subscriptions."),
         switch("list", "List the names of subscriptions."),
         value("name", "String: name", "The name of a subscription."),
-        switch("generate-name", "With --alter: make up a name."),
-        value("interval", "String: ms", "How often clients send, in milliseconds; empty for what is usual."),
+        switch("generate-name", "With --alter: generate a name."),
+        value("interval", "String: ms", "Push interval in milliseconds; empty for the default."),
         value(
             "match",
             "String: k1=v1,k2=v2",
-            "Which clients: client_id, client_instance_id, client_software_name, client_software_version, \
-             client_source_address and client_source_port with a pattern each.",
+            "Client selectors, each with a pattern: client_id, client_instance_id, client_software_name, \
+             client_software_version, client_source_address, client_source_port.",
         ),
-        value("metrics", "String: m1,m2", "How the names of the wanted metrics begin."),
+        value("metrics", "String: m1,m2", "Name prefixes of the metrics to collect."),
     ]),
     run,
 };

@@ -14,7 +14,7 @@ use crate::reach::connect_as_told;
 const SERVER: Flag = letter('b', BOOTSTRAP);
 const CONTROLLER: Flag = letter('C', BOOTSTRAP_CONTROLLER);
 const CONFIG: Flag = letter('c', COMMAND_CONFIG);
-const FENCED: Flag = switch("include-fenced-brokers", "Also brokers that are registered and do not serve.");
+const FENCED: Flag = switch("include-fenced-brokers", "Include brokers that are registered but fenced.");
 
 pub(crate) const TOOL: Tool = Tool {
     name: "kafka-cluster",
@@ -22,19 +22,19 @@ pub(crate) const TOOL: Tool = Tool {
     flags: Flags::by_command(&[
         Command {
             name: "cluster-id",
-            about: "Shows the id.",
+            about: "Shows the cluster id.",
             flags: &[SERVER, CONTROLLER, CONFIG],
             exclusive: &[],
         },
         Command {
             name: "unregister",
-            about: "The cluster forgets a broker.",
-            flags: &[SERVER, CONTROLLER, CONFIG, required(letter('i', value("id", "ID", "The broker.")))],
+            about: "Unregisters a broker.",
+            flags: &[SERVER, CONTROLLER, CONFIG, required(letter('i', value("id", "ID", "The broker id.")))],
             exclusive: &[],
         },
         Command {
             name: "list-endpoints",
-            about: "Shows where the brokers listen, or the controllers.",
+            about: "Lists the endpoints of the brokers or controllers.",
             flags: &[SERVER, CONTROLLER, CONFIG, FENCED],
             exclusive: &[],
         },

@@ -25,7 +25,7 @@ use crate::reach::reach;
 
 pub(crate) const TOOL: Tool = Tool {
     name: "kafka-console-consumer",
-    about: "Reads records of topics and writes them to standard output.",
+    about: "Consumes records from topics and prints them to standard output.",
     flags: Flags::of(&[
         BOOTSTRAP,
         value("topic", "String: topic", "The topic to read."),
@@ -37,23 +37,23 @@ pub(crate) const TOOL: Tool = Tool {
         value(
             "partition",
             "Integer: partition",
-            "Read this partition alone; from its end unless --offset says otherwise.",
+            "Read only this partition, from its end unless --offset is set.",
         ),
         value(
             "offset",
             "String: offset",
-            "Where to begin in the partition: a number, earliest or latest. (default: latest)",
+            "The start offset in the partition: a number, earliest or latest. (default: latest)",
         ),
         switch(
             "from-beginning",
-            "Begin with the first record that is there instead of the next that is written, unless the group has read before.",
+            "Start at the earliest offset instead of the latest, unless the group has committed offsets.",
         ),
-        value("max-messages", "Integer: records", "End after so many records."),
-        value("timeout-ms", "Long: ms", "End when no record came for so long."),
-        value("group", "String: group", "The group to read in; one of a random name unless set."),
+        value("max-messages", "Integer: records", "Exit after this many records."),
+        value("timeout-ms", "Long: ms", "Exit if no record arrives for this long."),
+        value("group", "String: group", "The consumer group id; random by default."),
         value("isolation-level", "String", "read_committed or read_uncommitted. (default: read_uncommitted)"),
         COMMAND_CONFIG,
-        value("command-property", "String: name=value", "A consumer config; goes before --command-config."),
+        value("command-property", "String: name=value", "A consumer config; overrides --command-config."),
         deprecated(value("consumer.config", "String: file", "A properties file."), "command-config"),
         deprecated(
             value("consumer-property", "String: name=value", "A consumer config."),
@@ -62,28 +62,28 @@ pub(crate) const TOOL: Tool = Tool {
         value(
             "formatter",
             "String: class",
-            "How records are printed: DefaultMessageFormatter, LoggingMessageFormatter, NoOpMessageFormatter; for what Kafka \
-             keeps for itself OffsetsMessageFormatter, GroupMetadataMessageFormatter, ShareGroupMessageFormatter, \
+            "The record formatter: DefaultMessageFormatter, LoggingMessageFormatter, NoOpMessageFormatter; for \
+             internal topics OffsetsMessageFormatter, GroupMetadataMessageFormatter, ShareGroupMessageFormatter, \
              TransactionLogMessageFormatter, ShareGroupStateMessageFormatter, RemoteLogMetadataFormatter, \
              HeartbeatFormatter, CheckpointFormatter, OffsetSyncFormatter.",
         ),
         value(
             "formatter-property",
             "String: name=value",
-            "How records are printed: print.timestamp, print.key, print.offset, print.epoch, print.partition, \
+            "A formatter property: print.timestamp, print.key, print.offset, print.epoch, print.partition, \
              print.headers, print.value, key.separator, line.separator, headers.separator, null.literal, \
              key.deserializer, value.deserializer, headers.deserializer.",
         ),
-        value("formatter-config", "String: file", "A properties file with these."),
-        deprecated(value("property", "String: name=value", "How records are printed."), "formatter-property"),
+        value("formatter-config", "String: file", "A file with formatter properties."),
+        deprecated(value("property", "String: name=value", "A formatter property."), "formatter-property"),
         value(
             "key-deserializer",
             "String: class",
-            "How keys become text: StringDeserializer, LongDeserializer …",
+            "The key deserializer: StringDeserializer, LongDeserializer …",
         ),
-        value("value-deserializer", "String: class", "The same for values."),
-        switch("skip-message-on-error", "Go on after a record that cannot be printed."),
-        switch("enable-systest-events", "Say shutdown_complete in the end."),
+        value("value-deserializer", "String: class", "The value deserializer; see --key-deserializer."),
+        switch("skip-message-on-error", "Skip a record that cannot be printed and continue."),
+        switch("enable-systest-events", "Print shutdown_complete on exit."),
     ]),
     run,
 };

@@ -20,10 +20,10 @@ pub(crate) const TOOL: Tool = Tool {
     about: "Reads lines from standard input and writes each as a record to a topic.",
     flags: Flags::of(&[
         BOOTSTRAP,
-        deprecated(value("broker-list", "String: host:port,…", "Brokers to ask."), "bootstrap-server"),
-        required(value("topic", "String: topic", "The topic that the records go to.")),
+        deprecated(value("broker-list", "String: host:port,…", "Bootstrap brokers."), "bootstrap-server"),
+        required(value("topic", "String: topic", "The topic to produce to.")),
         COMMAND_CONFIG,
-        value("command-property", "String: name=value", "A producer config; goes before --command-config."),
+        value("command-property", "String: name=value", "A producer config; overrides --command-config."),
         deprecated(value("producer.config", "String: file", "A properties file."), "command-config"),
         deprecated(
             value("producer-property", "String: name=value", "A producer config."),
@@ -32,36 +32,39 @@ pub(crate) const TOOL: Tool = Tool {
         switch("sync", "Wait for each record's acknowledgement before the next is sent."),
         Flag {
             takes: Takes::Optional("String: codec"),
-            ..switch("compression-codec", "none, gzip, snappy, lz4 or zstd; gzip when no codec follows.")
+            ..switch("compression-codec", "none, gzip, snappy, lz4 or zstd; gzip if given without a value.")
         },
-        value("batch-size", "Integer: bytes", "Bytes of a batch. (default: 16384)"),
-        value("message-send-max-retries", "Integer", "How often a batch is sent again. (default: 3)"),
-        value("retry-backoff-ms", "Long: ms", "The wait before that. (default: 100)"),
+        value("batch-size", "Integer: bytes", "Batch size in bytes. (default: 16384)"),
+        value("message-send-max-retries", "Integer", "Maximum retries of a batch. (default: 3)"),
+        value("retry-backoff-ms", "Long: ms", "Backoff before a retry. (default: 100)"),
         value("timeout", "Long: ms", "How long a batch waits for more records. (default: 1000)"),
-        value("request-required-acks", "String: acks", "0, 1, or -1 for all replicas in sync. (default: -1)"),
-        value("request-timeout-ms", "Integer: ms", "How long the leader may take. (default: 1500)"),
-        value("metadata-expiry-ms", "Long: ms", "How old metadata may become. (default: 300000)"),
+        value("request-required-acks", "String: acks", "0, 1, or -1 for all in-sync replicas. (default: -1)"),
+        value("request-timeout-ms", "Integer: ms", "Timeout of a produce request. (default: 1500)"),
+        value("metadata-expiry-ms", "Long: ms", "Maximum age of cached metadata. (default: 300000)"),
         value(
             "max-block-ms",
             "Long: ms",
-            "How long a record waits for memory and metadata. (default: 60000)",
+            "How long a send blocks for buffer memory and metadata. (default: 60000)",
         ),
-        value("max-memory-bytes", "Long: bytes", "Memory for records that wait. (default: 33554432)"),
-        deprecated(value("max-partition-memory-bytes", "Integer: bytes", "Bytes of a batch."), "batch-size"),
+        value("max-memory-bytes", "Long: bytes", "Buffer memory for unsent records. (default: 33554432)"),
+        deprecated(
+            value("max-partition-memory-bytes", "Integer: bytes", "Batch size in bytes."),
+            "batch-size",
+        ),
         value(
             "socket-buffer-size",
             "Integer: bytes",
-            "Taken for compatibility; the system's own size is used.",
+            "Accepted for compatibility; the operating system's default is used.",
         ),
         value("line-reader", "String: class", "Only org.apache.kafka.tools.LineMessageReader."),
         value(
             "reader-property",
             "String: name=value",
-            "How lines are read: parse.key, key.separator, parse.headers, headers.delimiter, headers.separator, \
+            "A line reader property: parse.key, key.separator, parse.headers, headers.delimiter, headers.separator, \
              headers.key.separator, null.marker, ignore.error.",
         ),
-        value("reader-config", "String: file", "A properties file with these."),
-        deprecated(value("property", "String: name=value", "How lines are read."), "reader-property"),
+        value("reader-config", "String: file", "A file with formatter properties."),
+        deprecated(value("property", "String: name=value", "A line reader property."), "reader-property"),
     ]),
     run,
 };

@@ -26,12 +26,12 @@ use crate::reach::connect;
 
 pub(crate) const TOOL: Tool = Tool {
     name: "kafka-consumer-groups",
-    about: "Lists, describes and deletes groups of consumers, and moves their offsets.",
+    about: "Lists, describes and deletes consumer groups, and resets their offsets.",
     flags: Flags::of(&[
         BOOTSTRAP,
         COMMAND_CONFIG,
         value("group", "String: group", "A group; may be repeated."),
-        switch("all-groups", "All groups of consumers."),
+        switch("all-groups", "All consumer groups."),
         value(
             "topic",
             "String: topic[:0,1,2]",
@@ -39,40 +39,48 @@ pub(crate) const TOOL: Tool = Tool {
         ),
         switch("all-topics", "With --reset-offsets: all partitions for which the group has offsets."),
         switch("list", "List groups."),
-        switch("describe", "Show groups: how far they have read, unless another flag says what."),
+        switch("describe", "Describe groups: their offsets, unless another flag selects a view."),
         switch("delete", "Delete groups that have no members."),
         switch(
             "reset-offsets",
-            "Move the offsets of groups that have no members; one of the --to flags says where.",
+            "Reset the offsets of groups that have no members; one of the --to flags sets the target.",
         ),
-        switch("delete-offsets", "Forget how far a group has read topics."),
-        value("validate-regex", "String: regex", "Say whether brokers take this regular expression."),
-        switch("offsets", "With --describe: how far each partition is read."),
+        switch("delete-offsets", "Delete a group's committed offsets for topics."),
+        value("validate-regex", "String: regex", "Check whether brokers accept this regular expression."),
+        switch("offsets", "With --describe: the offsets of each partition."),
         switch("members", "With --describe: the members."),
         Flag {
             takes: Takes::Optional("String: state,…"),
             ..switch(
                 "state",
-                "With --describe: the group's state. With --list: that too, and only these states.",
+                "With --describe: the group's state. With --list: show the state, and filter by these states.",
             )
         },
         Flag {
             takes: Takes::Optional("String: type,…"),
-            ..switch("type", "With --list: the type too, and only these types: classic, consumer.")
+            ..switch("type", "With --list: show the type, and filter by these types: classic, consumer.")
         },
         switch("verbose", "With --describe: more columns."),
         switch("dry-run", "With --reset-offsets: only show what would be done. (default)"),
-        switch("execute", "With --reset-offsets: do it."),
-        switch("export", "With --reset-offsets: print lines that --from-file takes."),
-        value("to-offset", "Long: offset", "To this offset."),
-        value("to-datetime", "String: YYYY-MM-DDTHH:mm:SS.sss", "To the first record of this time or later."),
-        value("by-duration", "String: PnDTnHnMnS", "To the first record that is not older."),
-        switch("to-earliest", "To the first record."),
-        switch("to-latest", "To the end."),
-        switch("to-current", "To where they are; to the end without an offset."),
-        value("shift-by", "Long: records", "So many records on, or back when negative."),
-        value("from-file", "String: file", "To what a file says in lines of [group,]topic,partition,offset."),
-        value("timeout", "Long: ms", "How long each step may take. (default: 30000)"),
+        switch("execute", "With --reset-offsets: apply the reset."),
+        switch("export", "With --reset-offsets: print CSV for --from-file."),
+        value("to-offset", "Long: offset", "Reset to this offset."),
+        value(
+            "to-datetime",
+            "String: YYYY-MM-DDTHH:mm:SS.sss",
+            "Reset to the first record at or after this time.",
+        ),
+        value("by-duration", "String: PnDTnHnMnS", "Reset to the first record no older than this duration."),
+        switch("to-earliest", "Reset to the earliest offset."),
+        switch("to-latest", "Reset to the latest offset."),
+        switch("to-current", "Reset to the committed offset, or to the latest if there is none."),
+        value("shift-by", "Long: records", "Shift forward by this many records, or back if negative."),
+        value(
+            "from-file",
+            "String: file",
+            "Reset to the offsets in a CSV file of [group,]topic,partition,offset.",
+        ),
+        value("timeout", "Long: ms", "Timeout of each step. (default: 30000)"),
     ]),
     run,
 };

@@ -25,7 +25,7 @@ pub(crate) const TOOL: Tool = Tool {
         value("renewer-principal", "String: principal", "Another principal that may renew the token."),
         value("max-life-time-period", "Long: ms", "With --create; -1 means the cluster's maximum."),
         value("renew-time-period", "Long: ms", "With --renew; -1 means the cluster's default."),
-        value("expiry-time-period", "Long: ms", "With --expire; -1 means at once."),
+        value("expiry-time-period", "Long: ms", "With --expire; -1 means immediately."),
         value("hmac", "String: base64", "The token's secret."),
     ]),
     run,

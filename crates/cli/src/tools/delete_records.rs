@@ -24,8 +24,8 @@ pub(crate) const TOOL: Tool = Tool {
         required(value(
             "offset-json-file",
             "String: file",
-            "What to delete, as {\"partitions\": [{\"topic\": \"foo\", \"partition\": 1, \"offset\": 1}], \"version\": 1}; \
-             offset -1 deletes all that consumers may read.",
+            "What to delete, as {\"partitions\": [{\"topic\": \"foo\", \"partition\": 1, \"offset\": 1}], \
+             \"version\": 1}; offset -1 deletes up to the high watermark.",
         )),
     ]),
     run,

@@ -23,36 +23,36 @@ pub(crate) use segment::{DECOMPRESSED_LIMIT, Segment};
 
 pub(crate) const TOOL: Tool = Tool {
     name: "kafka-dump-log",
-    about: "Prints what stands in the files of a log: segments, indexes, snapshots.",
+    about: "Prints the contents of log files: segments, indexes and snapshots.",
     flags: Flags::of(&[
         required(value("files", "String: file1,file2,…", "The files, separated by commas.")),
-        switch("print-data-log", "Print keys and values too; follows from any decoder."),
-        switch("deep-iteration", "Print each record, not only each batch; follows from --print-data-log."),
+        switch("print-data-log", "Also print keys and values; implied by any decoder."),
+        switch("deep-iteration", "Print each record, not only each batch; implied by --print-data-log."),
         switch("verify-index-only", "Compare an index with its segment and print only what differs."),
-        switch("index-sanity-check", "Only say whether an index looks sound."),
+        switch("index-sanity-check", "Only run a sanity check on an index."),
         value(
             "max-message-size",
             "Integer: bytes",
-            "Bytes of the largest batch that an index is compared with. (default: 5242880)",
+            "Maximum batch size in bytes when verifying an index. (default: 5242880)",
         ),
-        value("max-bytes", "Integer: bytes", "Read only so many bytes of batches. (default: 2147483647)"),
+        value("max-bytes", "Integer: bytes", "Maximum bytes of batches to read. (default: 2147483647)"),
         switch("skip-record-metadata", "Print only keys and values of records, and no control records."),
-        switch("cluster-metadata-decoder", "Values are records of the metadata log: print them as JSON."),
-        switch("offsets-decoder", "Records are those of __consumer_offsets: print them as JSON."),
-        switch("transaction-log-decoder", "Records are those of __transaction_state: print them as JSON."),
-        switch("share-group-state-decoder", "Records are those of __share_group_state: print them as JSON."),
+        switch("cluster-metadata-decoder", "Decode values as metadata log records and print them as JSON."),
+        switch("offsets-decoder", "Decode __consumer_offsets records and print them as JSON."),
+        switch("transaction-log-decoder", "Decode __transaction_state records and print them as JSON."),
+        switch("share-group-state-decoder", "Decode __share_group_state records and print them as JSON."),
         switch("remote-log-metadata-decoder", "Values are records of __remote_log_metadata."),
         Flag {
             takes: Takes::Optional("String: class"),
             ..switch(
                 "key-decoder-class",
-                "How keys become text: org.apache.kafka.tools.api.StringDecoder (the default), IntegerDecoder, LongDecoder \
-                 or DefaultDecoder.",
+                "The key decoder: org.apache.kafka.tools.api.StringDecoder (the default), IntegerDecoder, LongDecoder or \
+                 DefaultDecoder.",
             )
         },
         Flag {
             takes: Takes::Optional("String: class"),
-            ..switch("value-decoder-class", "How values become text: as for keys.")
+            ..switch("value-decoder-class", "The value decoder; see --key-decoder-class.")
         },
     ]),
     run,

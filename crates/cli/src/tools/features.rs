@@ -19,11 +19,11 @@ use crate::reach::connect_as_told;
 
 const FEATURE: Flag = value("feature", "FEATURE", "A feature and its level, as NAME=LEVEL; may be repeated.");
 const RELEASE: Flag =
-    value("release-version", "RELEASE_VERSION", "The release whose levels all features are to have.");
+    value("release-version", "RELEASE_VERSION", "Set all features to the levels of this release.");
 const METADATA: Flag =
     value("metadata", "METADATA", "DEPRECATED: the level of metadata.version, as 3.3-IV3.");
-const UNSAFE: Flag = switch("unsafe", "Even if metadata may be lost by it.");
-const DRY_RUN: Flag = switch("dry-run", "Only say whether it could be done.");
+const UNSAFE: Flag = switch("unsafe", "Proceed even if metadata may be lost.");
+const DRY_RUN: Flag = switch("dry-run", "Validate the change without applying it.");
 
 pub(crate) const TOOL: Tool = Tool {
     name: "kafka-features",
@@ -36,19 +36,19 @@ pub(crate) const TOOL: Tool = Tool {
                 BOOTSTRAP,
                 BOOTSTRAP_CONTROLLER,
                 COMMAND_CONFIG,
-                value("node-id", "NODE_ID", "The node that is asked; any if it is not said."),
+                value("node-id", "NODE_ID", "The node to query; any node by default."),
             ],
             exclusive: &[],
         },
         Command {
             name: "upgrade",
-            about: "Raises levels.",
+            about: "Upgrades feature levels.",
             flags: &[BOOTSTRAP, BOOTSTRAP_CONTROLLER, COMMAND_CONFIG, METADATA, RELEASE, FEATURE, DRY_RUN],
             exclusive: &[],
         },
         Command {
             name: "downgrade",
-            about: "Lowers levels.",
+            about: "Downgrades feature levels.",
             flags: &[
                 BOOTSTRAP,
                 BOOTSTRAP_CONTROLLER,
@@ -63,7 +63,7 @@ pub(crate) const TOOL: Tool = Tool {
         },
         Command {
             name: "disable",
-            about: "Lowers levels to 0.",
+            about: "Disables features (level 0).",
             flags: &[
                 BOOTSTRAP,
                 BOOTSTRAP_CONTROLLER,
@@ -76,13 +76,13 @@ pub(crate) const TOOL: Tool = Tool {
         },
         Command {
             name: "version-mapping",
-            about: "Says which levels a release has.",
+            about: "Shows the feature levels of a release.",
             flags: &[RELEASE],
             exclusive: &[],
         },
         Command {
             name: "feature-dependencies",
-            about: "Says what levels need.",
+            about: "Shows the dependencies of feature levels.",
             flags: &[FEATURE],
             exclusive: &[],
         },

@@ -15,22 +15,23 @@ pub(crate) const TOOL: Tool = Tool {
     about: "Shows offsets of topics and partitions.",
     flags: Flags::of(&[
         BOOTSTRAP,
-        deprecated(value("broker-list", "String: host:port,…", "Brokers to ask."), "bootstrap-server"),
+        deprecated(value("broker-list", "String: host:port,…", "Bootstrap brokers."), "bootstrap-server"),
         COMMAND_CONFIG,
-        switch("exclude-internal-topics", "Leave out the topics that Kafka keeps for itself."),
-        value("partitions", "String: ids", "Only these partitions, separated by commas. All when left out."),
+        switch("exclude-internal-topics", "Exclude internal topics."),
+        value("partitions", "String: ids", "Only these comma-separated partitions; all by default."),
         value(
             "time",
             "String: timestamp or name",
-            "Which offset: that of the first record at this time in ms or later, or -1 or latest, -2 or earliest, -3 or \
-             max-timestamp, -4 or earliest-local, -5 or latest-tiered, -6 or earliest-pending-upload. (default: latest)",
+            "A timestamp in ms, for the first offset at or after it; or -1 or latest, -2 or earliest, -3 or \
+             max-timestamp, -4 or earliest-local, -5 or latest-tiered, -6 or earliest-pending-upload. (default: \
+             latest)",
         ),
         value("topic", "String: topic", "Only topics whose whole name matches this regular expression."),
         value(
             "topic-partitions",
             "String: topic1:1,topic2:0-3,topic3",
-            "Rules separated by commas, each a regular expression for the topic and perhaps a partition or a range of \
-             partitions after a colon: N, N-M (M exclusive), N- or -M.",
+            "Comma-separated patterns, each a topic regular expression, optionally followed by a colon and a \
+             partition or range: N, N-M (M exclusive), N- or -M.",
         ),
     ]),
     run,

@@ -21,8 +21,11 @@ pub(crate) const TOOL: Tool = Tool {
         COMMAND_CONFIG,
         switch("list", "List groups."),
         value("group-type", "String: type", "Only groups of this type: classic, consumer, share or streams."),
-        value("protocol", "String: protocol", "Only groups whose members speak this among themselves."),
-        switch("consumer", "Only groups of consumers, also classic ones and those that only have offsets."),
+        value("protocol", "String: protocol", "Only groups of this protocol type."),
+        switch(
+            "consumer",
+            "Only consumer groups, including classic groups and groups that only have offsets.",
+        ),
         switch("share", "Only share groups."),
         switch("streams", "Only streams groups."),
     ]),

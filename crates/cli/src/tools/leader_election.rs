@@ -17,7 +17,7 @@ use crate::reach::connect;
 
 pub(crate) const TOOL: Tool = Tool {
     name: "kafka-leader-election",
-    about: "Elects new leaders for partitions: the preferred ones, or any that are alive.",
+    about: "Triggers preferred or unclean leader elections for partitions.",
     flags: Flags::of(&[
         BOOTSTRAP,
         COMMAND_CONFIG,
@@ -28,16 +28,16 @@ pub(crate) const TOOL: Tool = Tool {
         value(
             "election-type",
             "preferred|unclean",
-            "preferred: the first replica of each; unclean: any, though records may be lost.",
+            "preferred: elect the first replica; unclean: elect any live replica, which may lose records.",
         ),
         value("topic", "String: topic", "The topic of one partition."),
-        value("partition", "Integer: partition", "Its number."),
+        value("partition", "Integer: partition", "The partition number."),
         value(
             "path-to-json-file",
             "String: file",
             "Partitions, as {\"partitions\": [{\"topic\": \"foo\", \"partition\": 1}]}.",
         ),
-        switch("all-topic-partitions", "All partitions that need it."),
+        switch("all-topic-partitions", "All partitions that need an election."),
     ]),
     run,
 };

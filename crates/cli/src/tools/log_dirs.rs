@@ -15,7 +15,7 @@ use crate::reach::connect;
 
 pub(crate) const TOOL: Tool = Tool {
     name: "kafka-log-dirs",
-    about: "Shows how much of which partition lies in which log directory.",
+    about: "Shows the partitions in each log directory and their sizes.",
     flags: Flags::of(&[
         BOOTSTRAP,
         COMMAND_CONFIG,

@@ -20,7 +20,7 @@ use crate::flags::{Arguments, Flag, Flags, letter, required, switch, value};
 use crate::reach::connect_as_told;
 use crate::time::now_ms;
 
-const DRY_RUN: Flag = switch("dry-run", "Only say what would be done.");
+const DRY_RUN: Flag = switch("dry-run", "Show what would be done without doing it.");
 
 pub(crate) const TOOL: Tool = Tool {
     name: "kafka-metadata-quorum",
@@ -28,37 +28,37 @@ pub(crate) const TOOL: Tool = Tool {
     flags: Flags::by_command(&[
         Command {
             name: "describe",
-            about: "Shows how the quorum stands.",
+            about: "Shows the state of the quorum.",
             flags: &[
                 BOOTSTRAP,
                 BOOTSTRAP_CONTROLLER,
                 COMMAND_CONFIG,
                 switch("status", "A summary."),
-                switch("replication", "How far each replica is."),
-                switch("human-readable", "Times as they passed."),
+                switch("replication", "The replication progress of each replica."),
+                switch("human-readable", "Print timestamps as elapsed time."),
             ],
             exclusive: &[],
         },
         Command {
             name: "add-controller",
-            about: "Makes the controller a voter whose server.properties --command-config names.",
+            about: "Adds a controller as a voter; --command-config names its server.properties.",
             flags: &[BOOTSTRAP, BOOTSTRAP_CONTROLLER, COMMAND_CONFIG, DRY_RUN],
             exclusive: &[],
         },
         Command {
             name: "remove-controller",
-            about: "A controller votes no more.",
+            about: "Removes a controller from the voters.",
             flags: &[
                 BOOTSTRAP,
                 BOOTSTRAP_CONTROLLER,
                 COMMAND_CONFIG,
-                letter('i', required(value("controller-id", "CONTROLLER_ID", "Its node.id."))),
+                letter('i', required(value("controller-id", "CONTROLLER_ID", "The controller's node.id."))),
                 letter(
                     'd',
                     required(value(
                         "controller-directory-id",
                         "CONTROLLER_DIRECTORY_ID",
-                        "Its directory's id.",
+                        "The controller's directory id.",
                     )),
                 ),
                 DRY_RUN,

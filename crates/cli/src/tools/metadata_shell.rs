@@ -24,16 +24,16 @@ use tree::Node;
 const HELP: &str = "\
 cat PATH …      show files
 cd [PATH]       go to a directory
-exit, quit      end
-find [PATH …]   list everything below
-help            print this
+exit, quit      exit the shell
+find [PATH …]   list paths recursively
+help            print this help
 ls [PATH …]     list directories
-pwd             print where you are
-tree PATH …     show everything below with its contents";
+pwd             print the current directory
+tree PATH …     show paths recursively, with their contents";
 
 pub(crate) const TOOL: Tool = Tool {
     name: "kafka-metadata-shell",
-    about: "Walks through a cluster's metadata: --snapshot FILE [ls | cat | find | tree] [PATH …].",
+    about: "Browses a cluster's metadata: --snapshot FILE [ls | cat | find | tree] [PATH …].",
     flags: Flags::of(&[letter(
         's',
         required(value("snapshot", "FILE", "A .checkpoint or .log file of __cluster_metadata-0.")),

@@ -30,15 +30,19 @@ const DEBUGGER: i32 = -2;
 
 pub(crate) const TOOL: Tool = Tool {
     name: "kafka-replica-verification",
-    about: "Validate that all replicas for a set of topics have the same data.",
+    about: "Checks that the replicas of topics hold identical data.",
     flags: Flags::of(&[
         BOOTSTRAP,
-        deprecated(value("broker-list", "String: host:port,…", "Brokers to ask."), "bootstrap-server"),
+        deprecated(value("broker-list", "String: host:port,…", "Bootstrap brokers."), "bootstrap-server"),
         COMMAND_CONFIG,
-        value("fetch-size", "Integer: bytes", "How much one request fetches. (default: 1048576)"),
+        value("fetch-size", "Integer: bytes", "Maximum bytes per fetch. (default: 1048576)"),
         value("max-wait-ms", "Integer: ms", "How long a request waits for records. (default: 1000)"),
-        value("report-interval-ms", "Long: ms", "How often it says how far it is. (default: 30000)"),
-        value("time", "Long: timestamp/-1(latest)/-2(earliest)", "Where to begin. (default: -1)"),
+        value("report-interval-ms", "Long: ms", "Interval between progress reports. (default: 30000)"),
+        value(
+            "time",
+            "Long: timestamp/-1(latest)/-2(earliest)",
+            "The timestamp to start from. (default: -1)",
+        ),
         value("topics-include", "String: regex", "The topics to compare. (default: .*)"),
     ]),
     run,

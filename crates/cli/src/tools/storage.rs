@@ -22,17 +22,17 @@ use crate::flags::{Arguments, Flag, Flags, letter, required, switch, value};
 
 const CONFIG: Flag = letter('c', value("config", "CONFIG", "The node's server.properties."));
 const CLUSTER_ID: Flag =
-    letter('t', value("cluster-id", "CLUSTER_ID", "The id of the cluster; random-uuid makes one."));
+    letter('t', value("cluster-id", "CLUSTER_ID", "The cluster id; random-uuid generates one."));
 const DIRECTORY: Flag =
     value("directory", "DIR", "This log directory, instead of those of --config; may be repeated.");
 
 pub(crate) const TOOL: Tool = Tool {
     name: "kafka-storage",
-    about: "Formats the directories of a node, or shows what they are.",
+    about: "Formats or inspects the storage directories of a node.",
     flags: Flags::by_command(&[
         Command {
             name: "info",
-            about: "Shows what the directories of a node are.",
+            about: "Describes the storage directories of a node.",
             flags: &[required(CONFIG)],
             exclusive: &[],
         },
@@ -42,17 +42,13 @@ pub(crate) const TOOL: Tool = Tool {
             about: "Shows the level that each feature has in a new cluster of a release.",
             flags: &[letter(
                 'r',
-                value(
-                    "release-version",
-                    "RELEASE_VERSION",
-                    "The release; without it the newest that is stable.",
-                ),
+                value("release-version", "RELEASE_VERSION", "The release; the latest stable one by default."),
             )],
             exclusive: &[],
         },
         Command {
             name: "feature-dependencies",
-            about: "Shows what levels of features need of other features.",
+            about: "Shows the dependencies of feature levels on other features.",
             flags: &[letter(
                 'f',
                 required(value("feature", "FEATURE", "A feature's level, as NAME=LEVEL; may be repeated.")),
@@ -73,7 +69,7 @@ pub(crate) const TOOL: Tool = Tool {
 
 const FORMAT: Command = Command {
     name: "format",
-    about: "Makes the directories those of a node of a cluster.",
+    about: "Formats the storage directories of a node for a cluster.",
     flags: &[
         required(CONFIG),
         required(CLUSTER_ID),
@@ -82,20 +78,29 @@ const FORMAT: Command = Command {
             value(
                 "add-scram",
                 "ADD_SCRAM",
-                "A first user, as 'SCRAM-SHA-512=[name=alice,password=secret]'; may be repeated.",
+                "An initial user, as 'SCRAM-SHA-512=[name=alice,password=secret]'; may be repeated.",
             ),
         ),
-        letter('g', switch("ignore-formatted", "Directories that are formatted already are no failure.")),
+        letter(
+            'g',
+            switch("ignore-formatted", "Skip directories that are already formatted instead of failing."),
+        ),
         letter('r', value("release-version", "RELEASE_VERSION", "The level of metadata.version, by name.")),
         letter('f', value("feature", "FEATURE", "A feature's level, as NAME=LEVEL; may be repeated.")),
         letter('s', switch("standalone", "This node is the first and only voter.")),
-        letter('N', switch("no-initial-controllers", "The voters are known elsewhere.")),
+        letter(
+            'N',
+            switch(
+                "no-initial-controllers",
+                "Format without an initial voter set; the voters are defined elsewhere.",
+            ),
+        ),
         letter(
             'I',
             value(
                 "initial-controllers",
                 "INITIAL_CONTROLLERS",
-                "The first voters, as ID@HOST:PORT:DIRECTORY, separated by commas.",
+                "The initial voters, as comma-separated ID@HOST:PORT:DIRECTORY.",
             ),
         ),
     ],
@@ -104,15 +109,15 @@ const FORMAT: Command = Command {
 
 const REPAIR: Command = Command {
     name: "repair",
-    about: "Says what would put right what verify finds, or does it.",
+    about: "Shows or applies repairs for the problems that verify finds.",
     flags: &[
         CONFIG,
         DIRECTORY,
-        switch("execute", "Do it, and keep a copy of everything that is changed."),
-        value("keep", "DIR", "Where the copies go; by default a new directory beside the log directory."),
+        switch("execute", "Apply the repairs, and back up everything that is changed."),
+        value("keep", "DIR", "The backup directory; by default a new directory next to the log directory."),
         CLUSTER_ID,
-        value("node-id", "ID", "The node, where meta.properties does not say it."),
-        value("directory-id", "ID", "The directory's id, where meta.properties does not say it."),
+        value("node-id", "ID", "The node id, if meta.properties does not provide it."),
+        value("directory-id", "ID", "The directory id, if meta.properties does not provide it."),
         value("topic-id", "NAME=ID", "The id of a topic; may be repeated."),
     ],
     exclusive: &[],

@@ -21,7 +21,7 @@ const BROKER: Flag = value("broker-id", "BROKER_ID", "Only partitions of this br
 
 pub(crate) const TOOL: Tool = Tool {
     name: "kafka-transactions",
-    about: "Lists and describes transactions, finds those that hang, and aborts them.",
+    about: "Lists and describes transactions, and finds and aborts hanging ones.",
     flags: Flags::by_command(&[
         Command {
             name: "list",
@@ -29,7 +29,11 @@ pub(crate) const TOOL: Tool = Tool {
             flags: &[
                 BOOTSTRAP,
                 COMMAND_CONFIG,
-                value("duration-filter", "DURATION_FILTER", "Only transactions that take longer, in ms."),
+                value(
+                    "duration-filter",
+                    "DURATION_FILTER",
+                    "Only transactions running longer than this, in ms.",
+                ),
                 value(
                     "transactional-id-pattern",
                     "TRANSACTIONAL_ID_PATTERN",
@@ -40,7 +44,7 @@ pub(crate) const TOOL: Tool = Tool {
         },
         Command {
             name: "describe",
-            about: "Shows where a transactional id stands.",
+            about: "Shows the state of a transactional id.",
             flags: &[
                 BOOTSTRAP,
                 COMMAND_CONFIG,
@@ -50,33 +54,37 @@ pub(crate) const TOOL: Tool = Tool {
         },
         Command {
             name: "describe-producers",
-            about: "Shows the producers that a partition remembers.",
+            about: "Shows the producer state of a partition.",
             flags: &[BOOTSTRAP, COMMAND_CONFIG, BROKER, required(TOPIC), required(PARTITION)],
             exclusive: &[],
         },
         Command {
             name: "abort",
-            about: "Aborts a transaction that hangs, in one partition.",
+            about: "Aborts a hanging transaction in one partition.",
             flags: &[
                 BOOTSTRAP,
                 COMMAND_CONFIG,
                 required(TOPIC),
                 required(PARTITION),
-                value("start-offset", "START_OFFSET", "Where the transaction begins."),
-                value("producer-id", "PRODUCER_ID", "For old brokers: the producer."),
-                value("producer-epoch", "PRODUCER_EPOCH", "For old brokers: its epoch."),
-                value("coordinator-epoch", "COORDINATOR_EPOCH", "For old brokers: its coordinator's."),
+                value("start-offset", "START_OFFSET", "The first offset of the transaction."),
+                value("producer-id", "PRODUCER_ID", "For old brokers: the producer id."),
+                value("producer-epoch", "PRODUCER_EPOCH", "For old brokers: the producer epoch."),
+                value("coordinator-epoch", "COORDINATOR_EPOCH", "For old brokers: the coordinator epoch."),
             ],
             exclusive: &[],
         },
         Command {
             name: "find-hanging",
-            about: "Finds transactions whose coordinator has forgotten them.",
+            about: "Finds hanging transactions, which their coordinator no longer tracks.",
             flags: &[
                 BOOTSTRAP,
                 COMMAND_CONFIG,
                 BROKER,
-                value("max-transaction-timeout", "MAX_TRANSACTION_TIMEOUT", "In minutes. (default: 15)"),
+                value(
+                    "max-transaction-timeout",
+                    "MAX_TRANSACTION_TIMEOUT",
+                    "The maximum transaction timeout, in minutes. (default: 15)",
+                ),
                 TOPIC,
                 PARTITION,
             ],

@@ -19,33 +19,33 @@ use crate::reach::reach;
 
 pub(crate) const TOOL: Tool = Tool {
     name: "kafka-verifiable-producer",
-    about: "Sends increasing numbers and tells in JSON which of them were acknowledged.",
+    about: "Produces increasing numbers and prints the acknowledgements as JSON.",
     flags: Flags::by_command(&[Command {
         name: "",
-        about: "Sends increasing numbers and tells in JSON which of them were acknowledged.",
+        about: "Produces increasing numbers and prints the acknowledgements as JSON.",
         flags: &[
-            required(value("topic", "TOPIC", "The topic that the numbers go to.")),
-            value("max-messages", "MAX-MESSAGES", "How many; -1 for no end. (default: -1)"),
-            value("throughput", "THROUGHPUT", "About so many a second; -1 for as many as go. (default: -1)"),
-            value("acks", "ACKS", "0, 1 or -1: what is waited for. (default: -1)"),
+            required(value("topic", "TOPIC", "The topic to produce to.")),
+            value(
+                "max-messages",
+                "MAX-MESSAGES",
+                "Number of records to produce; -1 for no limit. (default: -1)",
+            ),
+            value(
+                "throughput",
+                "THROUGHPUT",
+                "Approximate records per second; -1 for no limit. (default: -1)",
+            ),
+            value("acks", "ACKS", "Required acknowledgements: 0, 1 or -1. (default: -1)"),
             value("producer.config", "CONFIG-FILE", "(DEPRECATED: use --command-config) A properties file."),
             value(
                 "message-create-time",
                 "CREATE-TIME",
                 "The timestamp of the first record, in ms since the epoch.",
             ),
-            value(
-                "value-prefix",
-                "VALUE-PREFIX",
-                "A number that stands before each, with a full stop between.",
-            ),
-            value(
-                "repeating-keys",
-                "REPEATING-KEYS",
-                "Keys go from 0 up to this number, exclusive, and begin again.",
-            ),
+            value("value-prefix", "VALUE-PREFIX", "A number to prefix each value with, separated by a dot."),
+            value("repeating-keys", "REPEATING-KEYS", "Keys cycle from 0 up to this number, exclusive."),
             value("command-config", "CONFIG-FILE", "A properties file with producer configs."),
-            value("bootstrap-server", "HOST1:PORT1[,HOST2:PORT2[...]]", "Brokers to ask for the cluster."),
+            value("bootstrap-server", "HOST1:PORT1[,HOST2:PORT2[...]]", "Bootstrap brokers."),
         ],
         exclusive: &["bootstrap-server"],
     }]),
