@@ -61,11 +61,10 @@ start_oracle() {
   return 1
 }
 
-# start_successor LOG args…: Ottla on what Apache Kafka keeps in `node`, with its settings; sets `ottla_pid`. Authorizers are not
-# built yet, and Ottla says so rather than ignore the setting.
+# start_successor LOG args…: Ottla on what Apache Kafka keeps in `node`, with its settings; sets `ottla_pid`.
 start_successor() {
   local log=$1; shift
-  sed '/^authorizer\.class\.name=/d; /^super\.users=/d' "$node/server.properties" >"$home/ottla.properties"
+  cp "$node/server.properties" "$home/ottla.properties"
   "$ottla" server "$home/ottla.properties" --override ottla.http.address=127.0.0.1:0 "$@" >"$log" 2>&1 &
   ottla_pid=$!
   until listening "$port"; do

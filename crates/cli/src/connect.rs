@@ -94,7 +94,7 @@ fn distribute(arguments: &[String], levels: Arc<dyn Levels>, console: &mut Conso
 fn announce(worker: &Worker, console: &mut Console) {
     // Scripts parse this line, so the log must not interleave with it.
     let _lock = std::io::stderr().lock();
-    console.error(format_args!("Kafka Connect's REST API is on http://{}", worker.address));
+    console.error(format_args!("Kafka Connect's REST API is on {}", worker.url()));
 }
 
 /// Adds a connector from a file, as the worker would take it over REST.

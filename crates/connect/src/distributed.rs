@@ -122,7 +122,7 @@ pub(crate) async fn start_on(
     })
     .await?;
 
-    let cluster = admin_options(&worker, &Properties::new())?.connect().await?;
+    let cluster = admin_options(&worker.for_itself()?, &Properties::new())?.connect().await?;
     let options = MembershipOptions {
         group_id: own.string("group.id").to_owned(),
         protocol_type: "connect".to_owned(),

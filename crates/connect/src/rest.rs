@@ -48,7 +48,7 @@ pub async fn serve(listener: TcpListener, service: Service) -> io::Result<()> {
 }
 
 pub(crate) fn load_access(worker: &crate::worker::WorkerConfig) -> crate::Result<Access> {
-    let client = crate::worker::admin_options(worker, &crate::Properties::new())?;
+    let client = crate::worker::admin_options(&worker.for_itself()?, &crate::Properties::new())?;
     Access::load(&access_settings(worker.originals())?, None, &client)
         .map_err(|error| crate::Error::config(error.to_string()))
 }

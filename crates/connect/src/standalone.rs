@@ -28,6 +28,7 @@ pub struct Worker {
     pub herder: Herder,
     /// Where its REST API listens.
     pub address: SocketAddr,
+    scheme: &'static str,
     running: Running,
     rest: JoinHandle<std::io::Result<()>>,
     /// Of a worker that shares its work with others.
@@ -35,6 +36,11 @@ pub struct Worker {
 }
 
 impl Worker {
+    /// The URL of [`Self::address`].
+    pub fn url(&self) -> String {
+        format!("{}://{}", self.scheme, self.address)
+    }
+
     /// Ends all connectors and tasks, then the REST API.
     pub async fn stop(self) {
         if let Some((end, member)) = self.membership {
@@ -116,7 +122,7 @@ pub(crate) fn run(
     cluster_id: String,
     levels: Arc<dyn Levels>,
 ) -> Worker {
-    let address = listener.local_addr().expect("it listens");
+    let (address, scheme) = (listener.local_addr().expect("it listens"), access.scheme());
     let keys = parts.configs.watch();
     let key = move || keys.borrow().session_key.as_ref().map(|key| key.key.clone());
     let (herder, running) = Herder::start(parts, forward_by(access.clone(), key));
@@ -126,7 +132,7 @@ pub(crate) fn run(
         rest::router(service),
         access.open_to_all(rest::is_signed),
     ));
-    Worker { herder, address, running, rest, membership: None }
+    Worker { herder, address, scheme, running, rest, membership: None }
 }
 
 /// Adds a connector from a file.
@@ -227,7 +233,7 @@ async fn way_to_cluster(config: &WorkerConfig) -> String {
 pub(crate) async fn cluster_id(config: &WorkerConfig) -> Result<String> {
     let servers = config.values().list("bootstrap.servers").join(",");
     let described = async {
-        let admin = admin_options(config, &Properties::new())?.admin().await?;
+        let admin = admin_options(&config.for_itself()?, &Properties::new())?.admin().await?;
         Ok::<_, Error>(admin.describe_cluster().await?.cluster_id)
     };
     described.await.map_err(|error| error.within(format!("the cluster at {servers} does not answer")))

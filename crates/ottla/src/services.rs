@@ -294,6 +294,11 @@ fn take_client(context: &Context, properties: &mut Properties, prefix: &str) -> 
             properties.remove(&name);
         }
     }
+    for (name, value) in
+        properties.iter().filter_map(|(name, value)| Some((name.strip_prefix("ksql.streams.")?, value)))
+    {
+        client.security.set(name, value).map_err(|error| format!("ksql.streams.{name}: {error}"))?;
+    }
     Ok(client)
 }
 

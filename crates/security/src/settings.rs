@@ -34,8 +34,18 @@ pub trait Environment: Sync {
 
     /// Returns a `-Dname=value` option from the variables that Kafka's start scripts pass to Java.
     fn java_property(&self, name: &str) -> Option<String> {
-        const VARIABLES: [&str; 5] =
-            ["KAFKA_OPTS", "SCHEMA_REGISTRY_OPTS", "KSQL_OPTS", "EXTRA_ARGS", "JAVA_TOOL_OPTIONS"];
+        const VARIABLES: [&str; 10] = [
+            "_JAVA_OPTIONS",
+            "KAFKA_OPTS",
+            "SCHEMA_REGISTRY_OPTS",
+            "KSQL_OPTS",
+            "EXTRA_ARGS",
+            "KAFKA_JMX_OPTS",
+            "KAFKA_JVM_PERFORMANCE_OPTS",
+            "KAFKA_HEAP_OPTS",
+            "JDK_JAVA_OPTIONS",
+            "JAVA_TOOL_OPTIONS",
+        ];
         let prefix = format!("-D{name}=");
         VARIABLES.into_iter().filter_map(|variable| self.variable(variable)).find_map(|options| {
             let value = options

@@ -6,6 +6,7 @@ mod kafka_users;
 mod listener;
 mod login;
 mod origins;
+mod revocation;
 mod server;
 
 pub use access::Access;

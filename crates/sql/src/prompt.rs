@@ -53,6 +53,7 @@ ottla sql [URL]                    open an interactive prompt; if no server is r
 ottla sql --execute 'STATEMENTS'   run the statements and exit
 ottla sql --file FILE              run the statements in a file and exit
     --output JSON | TABULAR        output format
+    --user NAME --password TEXT    log in to the server at URL
     --define NAME=VALUE            set a variable, ${NAME} in statements";
 
 impl Arguments {
@@ -61,7 +62,7 @@ impl Arguments {
     /// # Errors
     /// A sentence for the terminal.
     pub fn parse(arguments: &[String]) -> std::result::Result<Self, String> {
-        let (mut parsed, mut rest) = (Self::default(), arguments.iter());
+        let (mut parsed, mut rest, mut login) = (Self::default(), arguments.iter(), [None, None]);
         while let Some(argument) = rest.next() {
             let mut value = || rest.next().cloned().ok_or_else(|| format!("{argument} needs a value"));
             match argument.as_str() {
@@ -71,6 +72,8 @@ impl Arguments {
                     let text = read_text(&file).map_err(|error| format!("{file}: {error}"))?;
                     parsed.execute = Some(text);
                 }
+                "-u" | "--user" => login[0] = Some(value()?),
+                "-p" | "--password" => login[1] = Some(value()?),
                 "--output" => parsed.is_json = value()?.eq_ignore_ascii_case("json"),
                 "-d" | "--define" => {
                     let pair = value()?;
@@ -83,6 +86,13 @@ impl Arguments {
                 url if parsed.server.is_none() => parsed.server = Some(url.to_owned()),
                 extra => return Err(format!("unexpected argument '{extra}'\n\n{USAGE}")),
             }
+        }
+        match (login.map(|part| part.as_deref().map(service::http::encode_segment)), &mut parsed.server) {
+            ([None, None], _) => {}
+            ([Some(user), Some(password)], Some(url)) => {
+                url.insert_str(url.find("://").map_or(0, |at| at + 3), &format!("{user}:{password}@"))
+            }
+            _ => return Err("--user needs --password and the server's URL".to_owned()),
         }
         Ok(parsed)
     }

@@ -37,7 +37,7 @@ impl TopicLog {
     /// # Errors
     /// When it cannot be made or read.
     pub async fn open(worker: &WorkerConfig, settings: &TopicSettings, replay: Replay) -> Result<Self> {
-        let none = Properties::new();
+        let (none, worker) = (Properties::new(), &worker.for_itself()?);
         let mut producer = producer_options(worker, &none, "connect-store")?;
         producer.linger = Duration::ZERO;
         let producer = producer.build().await?;

@@ -157,6 +157,19 @@ impl WorkerConfig {
         crate::unused::check_worker(&validation)
     }
 
+    /// The settings for the worker's own topics and group. As in Kafka, the logins under `producer.`, `consumer.` and `admin.` are
+    /// only for connectors.
+    pub(crate) fn for_itself(&self) -> Result<Self> {
+        let is_for_connectors = |name: &str| {
+            name.split_once('.').is_some_and(|(prefix, rest)| {
+                ["producer", "consumer", "admin"].contains(&prefix) && client::Security::is_setting(rest)
+            })
+        };
+        Self::parse(
+            &self.originals().clone().into_iter().filter(|(name, _)| !is_for_connectors(name)).collect(),
+        )
+    }
+
     /// All that was given.
     pub fn originals(&self) -> &Properties {
         self.config.originals()

@@ -25,11 +25,13 @@ pub fn sql(arguments: &[String]) -> Result<(), String> {
 
     let mut services = Vec::new();
     if listen.is_some() || !properties.contains_key("ksql.schema.registry.url") {
-        let client = properties
+        let client =
+            super::take_client(&Context::new("", DATA, false), &mut properties.clone(), "")?.security;
+        let options = properties
             .iter()
-            .filter(|(name, value)| {
-                client::Secured::from(client::ClientOptions::new("")).set(name, value) != Ok(false)
-            })
+            .filter(|(name, value)| client::ClientOptions::new("").set(name, value) == Ok(true));
+        let client = options
+            .chain(client.properties())
             .map(|(name, value)| (format!("kafkastore.{name}"), value.clone()));
         // It needs the same login as SQL.
         let login =

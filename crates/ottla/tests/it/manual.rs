@@ -91,7 +91,7 @@ ottla cluster --secure --dir c &
 ottla kafka-topics --command-config c/security/admin.properties --create --topic t --partitions 3
 curl -sSf localhost:8081/subjects # fails
 curl -sSf -u admin:wrong localhost:8083/connectors # fails
-ottla sql "http://admin:$(cat c/security/admin.password)@localhost:8088" --execute "CREATE STREAM s (v STRING) WITH (kafka_topic='t', value_format='avro'); INSERT INTO s VALUES ('stored'); SELECT * FROM s;"
+ottla sql http://localhost:8088 --user admin --password "$(cat c/security/admin.password)" --execute "CREATE STREAM s (v STRING) WITH (kafka_topic='t', value_format='avro'); INSERT INTO s VALUES ('stored'); SELECT * FROM s;"
 ```
 ```text
 stored

@@ -1,8 +1,9 @@
 //! The sender of an HTTP request, and what the cluster's ACLs allow it.
 
+use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use axum::extract::FromRequestParts;
 use axum::http::StatusCode;
@@ -24,7 +25,13 @@ pub trait Permissions: Send + Sync {
 
 /// An extractor for handlers. The default may do everything, as on a listener without ACLs.
 #[derive(Clone, Default)]
-pub struct Caller(pub(super) Option<Arc<dyn Permissions>>);
+pub struct Caller(Option<Arc<Restricted>>);
+
+struct Restricted {
+    permissions: Box<dyn Permissions>,
+    /// The checks that the request has passed. A streamed response ends when one would fail.
+    passed: Mutex<BTreeSet<(Operation, ResourceType, String)>>,
+}
 
 /// A missing permission. As a response it has status 403.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -43,11 +50,23 @@ impl Permissions for NotLoggedIn {
 impl Caller {
     /// A caller with these permissions.
     pub fn new(permissions: impl Permissions + 'static) -> Self {
-        Self(Some(Arc::new(permissions)))
+        Self(Some(Arc::new(Restricted { permissions: Box::new(permissions), passed: Mutex::default() })))
     }
 
     pub(super) fn not_logged_in() -> Self {
         Self::new(NotLoggedIn)
+    }
+
+    /// Whether `current` passes all checks that this caller has passed.
+    pub(super) fn is_covered_by(&self, current: &Self) -> bool {
+        self.0.iter().all(|own| {
+            let passed = own.passed.lock().unwrap_or_else(PoisonError::into_inner);
+            passed.iter().all(|(operation, kind, name)| current.allows(*operation, *kind, name))
+        })
+    }
+
+    pub(super) fn record_change(&self, request: &str, status: StatusCode) {
+        self.0.iter().for_each(|own| own.permissions.record_change(request, status.as_u16()));
     }
 
     /// Whether ACLs are checked for it.
@@ -57,7 +76,7 @@ impl Caller {
 
     /// Decides without recording a denial, for filtering a list.
     pub fn allows(&self, operation: Operation, kind: ResourceType, name: &str) -> bool {
-        self.0.as_ref().is_none_or(|permissions| permissions.allows(operation, kind, name))
+        self.0.as_ref().is_none_or(|own| own.permissions.allows(operation, kind, name))
     }
 
     /// Whether it may know that a topic exists.
@@ -75,10 +94,16 @@ impl Caller {
     /// # Errors
     /// No ACL allows it.
     pub fn check(&self, operation: Operation, kind: ResourceType, name: &str) -> Result<(), Denied> {
-        let Some(permissions) = self.0.as_ref().filter(|_| !self.allows(operation, kind, name)) else {
+        let Some(own) = &self.0 else { return Ok(()) };
+        if own.permissions.allows(operation, kind, name) {
+            own.passed.lock().unwrap_or_else(PoisonError::into_inner).insert((
+                operation,
+                kind,
+                name.to_owned(),
+            ));
             return Ok(());
-        };
-        permissions.record_denial(operation, kind, name);
+        }
+        own.permissions.record_denial(operation, kind, name);
         Err(Denied(format!("Not authorized: this needs {operation} on {kind} {name}.")))
     }
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use axum::Router;
 use axum::body::HttpBody;
 use axum::extract::{ConnectInfo, Request, State};
-use axum::http::{StatusCode, Version, header};
+use axum::http::{HeaderValue, StatusCode, Version, header};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use tokio::net::TcpListener;
@@ -15,7 +15,7 @@ use tokio::task::JoinSet;
 
 use super::listener::{Acceptor, Peer};
 use super::login::has_password;
-use super::{Access, Caller};
+use super::{Access, Caller, revocation};
 use crate::panics;
 
 const SMALL_BODY_MAX: usize = 16 << 10;
@@ -75,6 +75,32 @@ pub async fn serve(listener: TcpListener, router: Router, access: Access) -> io:
     servers.join_next().await.expect("there is a listener")?
 }
 
+/// All that decides who sent a request.
+struct Sender {
+    access: Arc<Access>,
+    /// That of a private listener.
+    password: Option<Arc<str>>,
+    peer: Peer,
+    authorization: Option<HeaderValue>,
+    path: String,
+    is_open: bool,
+}
+
+impl Sender {
+    async fn authenticate(self: Arc<Self>) -> Result<Caller, Response> {
+        let (authorization, peer) =
+            (self.authorization.as_ref(), (self.peer.address, self.peer.principal.as_ref()));
+        match (&self.password, &self.access.login) {
+            (Some(password), _) if has_password(authorization, password) => Ok(Caller::default()),
+            (Some(_), _) => {
+                Err(error(StatusCode::UNAUTHORIZED, "This port is for services of the same process."))
+            }
+            (None, Some(login)) => login.caller(&self.path, authorization, peer, self.is_open).await,
+            (None, None) => Ok(Caller::default()),
+        }
+    }
+}
+
 /// The state has the password of a private listener.
 async fn guard(
     State((access, password)): State<(Arc<Access>, Option<Arc<str>>)>,
@@ -101,19 +127,17 @@ async fn guard(
     };
     let (method, uri) = (request.method().clone(), request.uri().clone());
     let authorization = request.headers().get(header::AUTHORIZATION).cloned();
-    let caller = match (password, &access.login) {
-        (Some(password), _) if has_password(authorization.as_ref(), &password) => Ok(Caller::default()),
-        (Some(_), _) => {
-            Err(error(StatusCode::UNAUTHORIZED, "This port is for services of the same process."))
-        }
-        (None, Some(login)) => {
-            let is_open = access.is_open.is_some_and(|is_open| is_open(&method, uri.path()));
-            login
-                .caller(uri.path(), authorization.as_ref(), (peer.address, peer.principal.as_ref()), is_open)
-                .await
-        }
-        (None, None) => Ok(Caller::default()),
-    };
+    let has_login = password.is_none() && access.login.is_some();
+    let is_open = access.is_open.is_some_and(|is_open| is_open(&method, uri.path()));
+    let sender = Arc::new(Sender {
+        access: access.clone(),
+        password,
+        peer,
+        authorization,
+        path: uri.path().to_owned(),
+        is_open,
+    });
+    let caller = sender.clone().authenticate().await;
     let caller = match caller {
         Ok(caller) => caller,
         Err(response) => return (cors, response).into_response(),
@@ -127,9 +151,15 @@ async fn guard(
     .await;
     let response = response
         .unwrap_or_else(|| error(StatusCode::INTERNAL_SERVER_ERROR, "Internal error: see the server's log."));
-    if let Some(permissions) = caller.0.filter(|_| !method.is_safe()) {
-        permissions.record_change(&format!("{method} {}", uri.path()), response.status().as_u16());
+    // A denial has its own audit event.
+    if !method.is_safe() && response.status() != StatusCode::FORBIDDEN {
+        caller.record_change(&format!("{method} {}", uri.path()), response.status());
     }
+    let response = if has_login {
+        revocation::watch(response, caller, move || sender.clone().authenticate())
+    } else {
+        response
+    };
     (cors, response).into_response()
 }
 

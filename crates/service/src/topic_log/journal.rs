@@ -8,6 +8,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use base::error_code::ErrorCode;
 use bytes::Bytes;
 use client::admin::NewTopic;
 use client::{
@@ -67,7 +68,12 @@ impl Journal {
         if !options.compacted {
             topic = topic.config("retention.ms", "-1").config("retention.bytes", "-1");
         }
-        for made in admin.create_topics(&[topic], false).await? {
+        // Creating needs an ACL even if the topic exists.
+        let exists = admin.describe_topics(&[options.topic.as_str().into()]).await?.iter().any(Result::is_ok);
+        if exists {
+            check_retention(&admin, &options.topic).await?;
+        }
+        for made in if exists { Vec::new() } else { admin.create_topics(&[topic], false).await? } {
             match made {
                 Err(error) if error.code().is_none_or(|code| code.0 != ALREADY_EXISTS) => return Err(error),
                 Err(_) => check_retention(&admin, &options.topic).await?,
@@ -129,7 +135,15 @@ impl Journal {
         let mut options = self.client.producer();
         options.linger = Duration::ZERO;
         let id = format!("ottla-journal-{}", self.options.topic);
-        options.transactional(id).await.map_err(plain)
+        options.transactional(&id).await.map_err(|error| match plain(error) {
+            Error::Refused { code: code @ ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED, .. } => {
+                Error::Refused {
+                    code,
+                    message: format!("this service needs Write on the transactional id {id}"),
+                }
+            }
+            other => other,
+        })
     }
 
     /// Commits the entries and waits until they were read. A writer that fails is given up.

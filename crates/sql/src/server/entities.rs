@@ -76,8 +76,12 @@ pub(super) async fn answer(
 ) -> Result<Json> {
     match statement {
         Statement::Show(show) => lists::show(server, show, text, session).await,
-        Statement::Describe { name, extended } => describe::source(server, name, *extended, text).await,
-        Statement::DescribeAll { kind, extended } => describe::all(server, *kind, *extended, text).await,
+        Statement::Describe { name, extended } => {
+            describe::source(server, name, *extended, text, &session.caller).await
+        }
+        Statement::DescribeAll { kind, extended } => {
+            describe::all(server, *kind, *extended, text, &session.caller).await
+        }
         Statement::DescribeFunction(name) => describe::function(name, text),
         Statement::ExplainQuery(id) => describe::query(server, id, text),
         Statement::Explain(inner) => describe::planned(server, inner, text, session),

@@ -116,21 +116,21 @@ impl Checker<'_> {
             Statement::Show(Show::Properties) => caller.cluster(DescribeConfigs),
             // These lists are filtered, or have nothing of other users.
             Statement::Show(
-                Show::Streams { extended: false }
-                | Show::Tables { extended: false }
+                Show::Streams { .. }
+                | Show::Tables { .. }
                 | Show::Topics { .. }
                 | Show::Functions
                 | Show::Variables,
             )
+            | Statement::DescribeAll { .. }
             | Statement::DescribeFunction(_)
             | Statement::Set { .. }
             | Statement::Unset(_)
             | Statement::Define { .. }
             | Statement::Undefine(_) => Ok(()),
-            Statement::Show(_)
-            | Statement::DescribeAll { .. }
-            | Statement::DescribeConnector(_)
-            | Statement::Assert { .. } => caller.cluster(Describe),
+            Statement::Show(_) | Statement::DescribeConnector(_) | Statement::Assert { .. } => {
+                caller.cluster(Describe)
+            }
             _ => caller.cluster(Alter),
         }
     }

@@ -237,8 +237,12 @@ fn connect_workers_forward_over_https_with_the_users_login() {
     let mut site = Site::start("");
     site.write("jaas", "KafkaConnect { org.apache.kafka.connect.rest.basic.auth.extension.PropertyFileLoginModule required file=\"users\"; };");
     site.write("users", "operator=a,b\n");
-    let client: Vec<_> =
-        site.read("admin").lines().map(|line| format!("{line}\nproducer.{line}\n")).collect();
+    let client: Vec<_> = site
+        .read("admin")
+        .lines()
+        .map(|line| format!("{line}\nproducer.{line}\n"))
+        .chain(site.read("guest").lines().map(|line| format!("consumer.{line}\n")))
+        .collect();
     let storage = ["config", "offset", "status"]
         .map(|name| format!("{name}.storage.topic={name}\n{name}.storage.replication.factor=1\n"));
     let workers = ["one", "two"].map(|name| {
@@ -257,4 +261,43 @@ fn connect_workers_forward_over_https_with_the_users_login() {
         });
     }
     assert_eq!(site.sh("ottla kafka-console-consumer @admin --topic t --from-beginning --max-messages 2 --timeout-ms 60000"), "operator=a,b\n".repeat(2));
+}
+
+#[test]
+fn a_reader_sees_no_other_queries_or_schemas_and_its_query_ends_with_its_acl() {
+    let (mut site, [_, _, sql]) = platform();
+    site.sh("ottla kafka-acls @admin --add --allow-principal User:alice --operation Read --topic target
+        ottla kafka-acls @admin --add --allow-principal User:alice --topic own
+        printf '\\0\\0\\0\\0\\1\\2\\2x\\n' | ottla kafka-console-producer @alice --topic own");
+    let described = ksql(&site, "alice", &sql, "DESCRIBE target;").1;
+    assert!(described.contains(r#""readQueries":[]"#), "{described}");
+    for (user, is_decoded) in [("admin", true), ("alice", false)] {
+        let printed = ksql(&site, user, &sql, "PRINT 'own' FROM BEGINNING LIMIT 1;").1;
+        assert!(printed.contains("rowtime") && printed.contains("classified") == is_decoded, "{printed}");
+    }
+    site.write("query", &json!({"sql": "SELECT * FROM target EMIT CHANGES;"}).to_string());
+    site.spawn(&format!(
+        "curl -sSN --cacert keys/ca.pem -u alice:{PASSWORD} -o rows {sql}/query-stream --data-binary @query"
+    ));
+    eventually("a row", || site.read("rows").contains("[\"classified\"]\n"));
+    site.sh("ottla kafka-acls @admin --remove --force --topic target");
+    eventually("the query is aborted", || {
+        site.processes[1].try_wait().unwrap().is_some_and(|status| !status.success())
+    });
+}
+
+#[test]
+fn a_registry_names_the_acl_that_it_lacks_and_needs_no_create() {
+    let mut site = Site::start("");
+    site.sh("ottla kafka-topics @admin --create --topic _schemas --config cleanup.policy=compact
+        ottla kafka-acls @admin --add --allow-principal User:alice --operation Read --operation Write --operation DescribeConfigs --topic _schemas");
+    let url = format!("http://{}", address());
+    site.write(
+        "registry",
+        &format!("kafkastore.{}\nlisteners={url}", site.read("alice").trim().replace('\n', "\nkafkastore.")),
+    );
+    site.fails("timeout 60 ottla registry registry", "transactional id ottla-journal-_schemas");
+    site.sh("ottla kafka-acls @admin --add --allow-principal User:alice --operation Write --transactional-id ottla-journal-_schemas");
+    site.spawn("ottla registry registry");
+    assert_eq!(call(&site, "", "GET", &format!("{url}/subjects"), ""), (200, "[]".to_owned()));
 }

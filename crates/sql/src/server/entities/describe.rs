@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use serde_json::{Value as Json, json};
+use service::http::Caller;
 
 use super::super::session::Session;
 use super::super::{Server, topics};
@@ -41,10 +42,27 @@ fn in_short(query: &Persistent) -> Json {
     })
 }
 
-async fn described(server: &Server, source: &Arc<Source>, extended: bool) -> Result<Json> {
+async fn described(server: &Server, source: &Arc<Source>, extended: bool, caller: &Caller) -> Result<Json> {
     let name = &source.name;
+    let sees = |query: &Persistent| {
+        query
+            .planned
+            .reads
+            .iter()
+            .map(|read| &read.topic)
+            .chain([&query.sink.topic])
+            .all(|topic| caller.sees_topic(topic))
+    };
+    // The statement of a derived source is that of its query.
+    let is_statement_hidden = server.read(|state| {
+        state
+            .engine
+            .queries
+            .values()
+            .any(|query| query.sink.name == *name && query.sql == source.sql && !sees(query))
+    });
     let (reads, writes) = server.read(|state| {
-        let all = state.engine.queries.values();
+        let all = state.engine.queries.values().filter(|query| sees(query));
         let reads = all.clone().filter(|query| query.planned.reads.iter().any(|read| read.name == *name));
         let writes = all.filter(|query| query.sink.name == *name);
         (reads.map(in_short).collect::<Vec<_>>(), writes.map(in_short).collect::<Vec<_>>())
@@ -68,13 +86,19 @@ async fn described(server: &Server, source: &Arc<Source>, extended: bool) -> Res
         "topic": source.topic,
         "partitions": topic.map_or(0, |topic| topic.partitions.len()),
         "replication": replicas,
-        "statement": source.sql,
+        "statement": if is_statement_hidden { "" } else { &source.sql },
         "queryOffsetSummaries": [],
         "sourceConstraints": [],
     }))
 }
 
-pub(super) async fn source(server: &Server, name: &str, extended: bool, text: &str) -> Result<Json> {
+pub(super) async fn source(
+    server: &Server,
+    name: &str,
+    extended: bool,
+    text: &str,
+    caller: &Caller,
+) -> Result<Json> {
     let found = server.read(|state| state.engine.catalog.source(name).cloned());
     let found = found.map_err(|error| Error {
         message: format!("Could not find STREAM/TABLE '{name}' in the Metastore. {}", error.message),
@@ -83,17 +107,30 @@ pub(super) async fn source(server: &Server, name: &str, extended: bool, text: &s
     Ok(entity(
         "sourceDescription",
         text,
-        &[("sourceDescription", described(server, &found, extended).await?)],
+        &[("sourceDescription", described(server, &found, extended, caller).await?)],
     ))
 }
 
-pub(super) async fn all(server: &Server, kind: Kind, extended: bool, text: &str) -> Result<Json> {
+pub(super) async fn all(
+    server: &Server,
+    kind: Kind,
+    extended: bool,
+    text: &str,
+    caller: &Caller,
+) -> Result<Json> {
     let sources: Vec<Arc<Source>> = server.read(|state| {
-        state.engine.catalog.sources.values().filter(|source| source.kind == kind).cloned().collect()
+        state
+            .engine
+            .catalog
+            .sources
+            .values()
+            .filter(|source| source.kind == kind && caller.sees_topic(&source.topic))
+            .cloned()
+            .collect()
     });
     let mut all = Vec::new();
     for source in &sources {
-        all.push(described(server, source, extended).await?);
+        all.push(described(server, source, extended, caller).await?);
     }
     Ok(entity("source_descriptions", text, &[("sourceDescriptions", all.into())]))
 }

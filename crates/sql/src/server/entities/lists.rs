@@ -37,8 +37,12 @@ pub(super) async fn show(server: &Server, show: &Show, text: &str, session: &Ses
         })
     };
     match show {
-        Show::Streams { extended: true } => super::describe::all(server, Kind::Stream, true, text).await,
-        Show::Tables { extended: true } => super::describe::all(server, Kind::Table, true, text).await,
+        Show::Streams { extended: true } => {
+            super::describe::all(server, Kind::Stream, true, text, &session.caller).await
+        }
+        Show::Tables { extended: true } => {
+            super::describe::all(server, Kind::Table, true, text, &session.caller).await
+        }
         Show::Streams { .. } => {
             let all: Vec<Json> = sources(Kind::Stream).iter().map(|source| listed(source)).collect();
             Ok(entity("streams", text, &[("streams", all.into())]))

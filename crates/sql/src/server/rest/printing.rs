@@ -5,6 +5,7 @@ use std::time::Duration;
 use axum::body::Bytes;
 use base64::Engine as _;
 use client::ConsumerRecord;
+use service::http::{Caller, Operation, ResourceType};
 
 use super::super::{Server, topics, unreachable};
 use super::answers::{Answer, Failure, streamed};
@@ -12,12 +13,38 @@ use crate::catalog::Source;
 use crate::data::cast::display;
 use crate::data::value::Value;
 use crate::error::Error;
-use crate::formats::registered::Readers;
+use crate::formats::registered::{Readers, SchemasRef, subject};
 use crate::query::key_serde;
 use crate::text::statement::Statement;
 
+/// Decodes records by their registered schemas.
+struct Decoder {
+    readers: Readers,
+    /// If present, the only schemas that may be used: a caller who can write the topic could otherwise read any schema by its id.
+    ids: Option<Vec<i32>>,
+}
+
+impl Decoder {
+    fn new(schemas: &SchemasRef, topic: &str, caller: &Caller) -> Self {
+        let latest = || {
+            [true, false]
+                .into_iter()
+                .filter_map(|is_key| Some(schemas.0.latest(&subject(topic, is_key)).ok()??.0))
+                .collect()
+        };
+        let is_limited = caller.allows(Operation::Write, ResourceType::Topic, topic)
+            && !caller.allows_on_cluster(Operation::Describe);
+        Self { readers: Readers::new(schemas), ids: is_limited.then(latest) }
+    }
+
+    fn to_json(&self, data: &Bytes) -> Option<String> {
+        let id = i32::from_be_bytes(*data.get(1..)?.first_chunk()?);
+        self.ids.as_ref().is_none_or(|ids| ids.contains(&id)).then(|| self.readers.to_json(data))?
+    }
+}
+
 /// Decodes by the first that fits: a registered schema, text, the columns of a source on the topic, an integer, Base64.
-fn shown(data: Option<&Bytes>, schemas: &Readers, declared: impl Fn(&Bytes) -> Option<String>) -> String {
+fn shown(data: Option<&Bytes>, schemas: &Decoder, declared: impl Fn(&Bytes) -> Option<String>) -> String {
     let Some(data) = data else { return "<null>".to_owned() };
     let text = || {
         std::str::from_utf8(data)
@@ -40,7 +67,7 @@ fn shown(data: Option<&Bytes>, schemas: &Readers, declared: impl Fn(&Bytes) -> O
         .unwrap_or_else(|| base64::engine::general_purpose::STANDARD.encode(data))
 }
 
-fn line(record: &ConsumerRecord, schemas: &Readers, source: Option<&Source>) -> String {
+fn line(record: &ConsumerRecord, schemas: &Decoder, source: Option<&Source>) -> String {
     let time = display(&Value::Timestamp(record.timestamp));
     let columns = |values: &[Value]| values.iter().map(display).collect::<Vec<_>>().join(",");
     let key = shown(record.key.as_ref(), schemas, |bytes| {
@@ -58,12 +85,7 @@ fn line(record: &ConsumerRecord, schemas: &Readers, source: Option<&Source>) -> 
     format!("rowtime: {time}Z, key: {key}, value: {value}, partition: {}\n", record.partition.0)
 }
 
-pub(super) async fn print(
-    server: &Server,
-    statement: &Statement,
-    sql: &str,
-    caller: &service::http::Caller,
-) -> Answer {
+pub(super) async fn print(server: &Server, statement: &Statement, sql: &str, caller: &Caller) -> Answer {
     let Statement::Print { topic, from_beginning, interval, limit } = statement else {
         return Err(Failure::generic(400, "that is no PRINT"));
     };
@@ -92,8 +114,10 @@ pub(super) async fn print(
     let (sender, response) = streamed("text/plain; charset=utf-8");
     let (every, mut left) = ((*interval).max(1), limit.map_or(i64::MAX, |limit| limit));
     let catalog = server.read(|state| state.engine.catalog.clone());
-    let (schemas, source) =
-        (Readers::new(&catalog.schemas), catalog.sources.into_values().find(|source| source.topic == *topic));
+    let (schemas, source) = (
+        Decoder::new(&catalog.schemas, topic, caller),
+        catalog.sources.into_values().find(|source| source.topic == *topic),
+    );
     tokio::spawn(async move {
         let mut number = 0_i64;
         while left > 0 && !sender.is_closed() {

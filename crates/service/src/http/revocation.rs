@@ -1,0 +1,65 @@
+//! Ends a streamed response, such as that of a push query, when its caller's login or permissions no longer hold.
+
+use std::io;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use axum::body::{Body, BodyDataStream, Bytes, HttpBody};
+use axum::http::StatusCode;
+use axum::response::Response;
+use futures_core::Stream;
+
+use super::Caller;
+
+const CHECK_INTERVAL: Duration = Duration::from_secs(2);
+
+struct Watched {
+    data: BodyDataStream,
+    /// `None` after it has completed.
+    revoked: Option<Pin<Box<dyn Future<Output = ()> + Send>>>,
+}
+
+/// `authenticate` repeats the login of the request. While it cannot decide, the response continues.
+pub(super) fn watch<F>(
+    response: Response,
+    caller: Caller,
+    authenticate: impl Fn() -> F + Send + 'static,
+) -> Response
+where
+    F: Future<Output = Result<Caller, Response>> + Send,
+{
+    if response.body().size_hint().exact().is_some() {
+        return response;
+    }
+    let revoked = async move {
+        loop {
+            tokio::time::sleep(CHECK_INTERVAL).await;
+            let current = authenticate();
+            match current.await {
+                Ok(current) if caller.is_covered_by(&current) => {}
+                Err(response) if response.status() == StatusCode::SERVICE_UNAVAILABLE => {}
+                _ => return,
+            }
+        }
+    };
+    response.map(|body| {
+        Body::from_stream(Watched { data: body.into_data_stream(), revoked: Some(Box::pin(revoked)) })
+    })
+}
+
+impl Stream for Watched {
+    type Item = Result<Bytes, axum::Error>;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        if self.revoked.as_mut().is_some_and(|revoked| revoked.as_mut().poll(context).is_pending()) {
+            return Pin::new(&mut self.data).poll_next(context);
+        }
+        // An error aborts the response, so that the client does not take it for complete.
+        Poll::Ready(
+            self.revoked
+                .take()
+                .map(|_| Err(axum::Error::new(io::Error::other("the caller is no longer authorized")))),
+        )
+    }
+}
