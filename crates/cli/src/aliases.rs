@@ -7,8 +7,11 @@ use crate::connect;
 use crate::console::Console;
 use crate::tools;
 
-/// Makes `DIR/kafka-topics.sh` and one such link for every tool, all pointing to this program. Links that are there are
-/// replaced; a file of that name that is no link is left alone and is an error. Gives the links made.
+/// Scripts that the `ottla` binary implements itself.
+const SERVER_SCRIPTS: [&str; 2] = ["kafka-server-start", "kafka-server-stop"];
+
+/// Creates `DIR/kafka-topics.sh`, `DIR/kafka-topics` and such links for every other tool, all pointing to this program.
+/// Existing links are replaced; any other file of the same name is left alone and is an error. Returns the links.
 ///
 /// # Errors
 /// When the directory or a link cannot be made.
@@ -17,8 +20,8 @@ pub fn install_aliases(directory: &Path) -> io::Result<Vec<PathBuf>> {
     std::fs::create_dir_all(directory)?;
     let mut made = Vec::new();
     let workers = connect::WORKERS.iter().map(|(name, _)| name);
-    for name in tools::ALL.iter().map(|tool| &tool.name).chain(workers) {
-        let link = directory.join(format!("{name}.sh"));
+    let names = tools::ALL.iter().map(|tool| &tool.name).chain(workers).chain(&SERVER_SCRIPTS);
+    for link in names.flat_map(|name| [directory.join(format!("{name}.sh")), directory.join(name)]) {
         match std::fs::symlink_metadata(&link) {
             Ok(found) if found.is_symlink() => std::fs::remove_file(&link)?,
             Ok(_) => {

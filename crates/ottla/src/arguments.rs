@@ -6,25 +6,33 @@ use base::text::nearest;
 
 /// Printed by `ottla --help`.
 pub const USAGE: &str = "\
-Ottla: Apache Kafka, whole, in one binary.
+Ottla: Apache Kafka in one binary.
 
-  ottla                                      start broker, schema registry, Connect and SQL, with data in ./ottla-data
-  ottla server [server.properties] [--override name=value]...
-                                             start a node from a Kafka configuration
-  ottla cluster [NUMBER]                     a cluster on this machine; ottla cluster --help says more
-  ottla status                               a cluster on one screen, its health first; --bootstrap-server HOST:PORT
+Servers:
+  ottla                                  start a broker, schema registry, Connect and SQL, with data in ./ottla-data
+  ottla server [FILE] [OPTIONS]          start a node from server.properties or, without FILE, from KAFKA_* variables
+      --override NAME=VALUE              set a config; may be repeated
+      --print-config                     print the configuration, passwords included, and exit
+  ottla cluster [NUMBER]                 start a local cluster; see ottla cluster --help
+  ottla connect [FILE ...]               start a node with Kafka Connect and run the connectors in these files
+  ottla connect-standalone ...           start a Connect worker, like connect-standalone.sh; also connect-distributed
+  ottla registry [FILE | HOST:PORT]      start only a schema registry; --listen HOST:PORT, --set NAME=VALUE
+  ottla kafka-server-start [-daemon] FILE [--override NAME=VALUE]...
+  ottla kafka-server-stop [--node-id=ID] [--process-role=ROLES]
+
+Tools:
+  ottla status                           show a cluster's health; --bootstrap-server HOST:PORT
+  ottla sql                              open the SQL prompt; see ottla sql --help
+  ottla connect validate FILE ...        validate connector configurations
+  ottla connect preview FILE             show the first records that a connector would produce
+  ottla security init | explain          create certificates and an admin user; show which ACL decides
+  ottla kafka-topics ...                 run a Kafka command-line tool; `ottla tools` lists them
+  ottla install-aliases DIR              create links in DIR named like Kafka's scripts, with and without .sh
   ottla demo meters | invoices | rides | orders | spam | pipeline | shop
-                                             watch a use case that checks itself, kill -9 included
-  ottla connect [FILE ...]                   a node with Kafka Connect in it, and the connectors of these files
-  ottla connect validate FILE ...            say what is wrong with a connector's configuration
-  ottla connect preview FILE                 show the first records that a connector would move
-  ottla connect-standalone ...               a worker of Kafka Connect, as connect-standalone.sh
-  ottla sql                                  ask the running data in SQL; ottla sql --help says more
-  ottla registry [FILE | HOST:PORT]          a schema registry alone; --listen HOST:PORT, --set NAME=VALUE
-  ottla kafka-topics ...                     one of Kafka's tools; `ottla tools` lists them
-  ottla security init | explain              create certificates and an admin user; show which ACL decides
-  ottla install-aliases DIR                  make kafka-topics.sh and the others in DIR
+                                         run an example that verifies its results, also across kill -9
   ottla --version | --help";
+
+const PRINT_CONFIG: &str = "--print-config";
 
 /// The words that may stand first, besides the tools' names.
 const COMMANDS: [&str; 12] = [
@@ -51,6 +59,12 @@ pub enum Command {
     Version,
     /// Run a node.
     Server(ServerArguments),
+    /// Run a node in the background.
+    Daemon(ServerArguments),
+    /// Print a node's configuration.
+    PrintConfig(ServerArguments),
+    /// Stop running nodes.
+    Stop(StopArguments),
     /// Run a cluster on this machine, or tell one something.
     Cluster(Vec<String>),
     /// Run a demo with these arguments.
@@ -82,6 +96,41 @@ pub struct ServerArguments {
     pub file: Option<String>,
     /// `--override` arguments, in order.
     pub overrides: Vec<String>,
+    /// The command that starts the node.
+    pub launcher: Launcher,
+}
+
+/// The commands that start a node.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Launcher {
+    /// Plain `ottla`, and commands that start a node for their own use.
+    #[default]
+    Plain,
+    /// `ottla server`.
+    Server,
+    /// `kafka-server-start.sh`.
+    KafkaScript,
+}
+
+impl ServerArguments {
+    /// Whether `KAFKA_*` variables configure the node.
+    pub fn reads_environment(&self) -> bool {
+        self.launcher == Launcher::Server && self.file.is_none()
+    }
+
+    /// Whether scripts written for Kafka may be waiting for its startup message.
+    pub fn logs_like_kafka(&self) -> bool {
+        self.reads_environment() || self.launcher == Launcher::KafkaScript
+    }
+}
+
+/// Which nodes `kafka-server-stop.sh` stops; all by default.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct StopArguments {
+    /// `--node-id`.
+    pub node_id: Option<String>,
+    /// `--process-role`.
+    pub process_role: Option<String>,
 }
 
 impl Command {
@@ -98,7 +147,7 @@ impl Command {
             return Ok(Self::Connect { name, arguments: rest.to_vec() });
         }
         if let Some(name) = tool_name(program) {
-            return Ok(Self::Tool { name, arguments: rest.to_vec() });
+            return tool(name, rest);
         }
         let Some((first, rest)) = rest.split_first() else {
             return Ok(Self::Server(ServerArguments::default()));
@@ -106,8 +155,13 @@ impl Command {
         match first.as_str() {
             "-h" | "--help" | "help" => Ok(Self::Help),
             "-V" | "--version" | "version" => Ok(Self::Version),
-            "server" => server(rest).map(Self::Server),
-            "--override" => server(&arguments[1..]).map(Self::Server),
+            "server" if rest.iter().any(|flag| flag == "--help" || flag == "-h") => Ok(Self::Help),
+            "server" if rest.iter().any(|flag| flag == PRINT_CONFIG) => {
+                let rest: Vec<_> = rest.iter().filter(|flag| *flag != PRINT_CONFIG).cloned().collect();
+                server(&rest, Launcher::Server).map(Self::PrintConfig)
+            }
+            "server" => server(rest, Launcher::Server).map(Self::Server),
+            "--override" => server(&arguments[1..], Launcher::Plain).map(Self::Server),
             "cluster" => Ok(Self::Cluster(rest.to_vec())),
             "demo" => Ok(Self::Demo(rest.to_vec())),
             "registry" if rest.iter().any(|flag| flag == "--help" || flag == "-h") => Ok(Self::Help),
@@ -122,7 +176,7 @@ impl Command {
                 Ok(Self::Connect { name: name.to_owned(), arguments: rest.to_vec() })
             }
             name => match tool_name(name) {
-                Some(name) => Ok(Self::Tool { name, arguments: rest.to_vec() }),
+                Some(name) => tool(name, rest),
                 None => {
                     let near = nearest(name, COMMANDS).map(|near| format!("; is {near} meant?"));
                     Err(format!("unknown command '{name}'{}\n\n{USAGE}", near.unwrap_or_default()))
@@ -146,8 +200,47 @@ fn worker_name(program: &str) -> Option<String> {
     name.starts_with("connect-").then(|| name.to_owned())
 }
 
-fn server(arguments: &[String]) -> Result<ServerArguments, String> {
-    let mut server = ServerArguments::default();
+/// Kafka's server scripts run here; the other tools parse their own arguments.
+fn tool(name: String, arguments: &[String]) -> Result<Command, String> {
+    match name.as_str() {
+        "kafka-server-start" => server_start(arguments),
+        "kafka-server-stop" => server_stop(arguments).map(Command::Stop),
+        _ => Ok(Command::Tool { name, arguments: arguments.to_vec() }),
+    }
+}
+
+fn server_start(arguments: &[String]) -> Result<Command, String> {
+    let is_daemon = arguments.first().is_some_and(|flag| flag == "-daemon");
+    match server(&arguments[usize::from(is_daemon)..], Launcher::KafkaScript)? {
+        ServerArguments { file: None, .. } => {
+            Err("USAGE: kafka-server-start.sh [-daemon] server.properties [--override property=value]*"
+                .into())
+        }
+        server if is_daemon => Ok(Command::Daemon(server)),
+        server => Ok(Command::Server(server)),
+    }
+}
+
+fn server_stop(arguments: &[String]) -> Result<StopArguments, String> {
+    let mut stop = StopArguments::default();
+    for argument in arguments {
+        match argument.split_once('=') {
+            Some(("--node-id", id)) => stop.node_id = Some(id.to_owned()),
+            Some(("--process-role", roles)) => stop.process_role = Some(roles.to_owned()),
+            // Kafka's script ignores the file that many systemd units pass.
+            _ if argument.ends_with(".properties") => {}
+            _ => {
+                return Err(format!(
+                    "unexpected argument '{argument}'\nUSAGE: kafka-server-stop.sh [--node-id=ID] [--process-role=ROLES]"
+                ));
+            }
+        }
+    }
+    Ok(stop)
+}
+
+fn server(arguments: &[String], launcher: Launcher) -> Result<ServerArguments, String> {
+    let mut server = ServerArguments { launcher, ..ServerArguments::default() };
     let mut rest = arguments.iter();
     while let Some(argument) = rest.next() {
         match argument.as_str() {
@@ -195,6 +288,7 @@ mod tests {
         let server = ServerArguments {
             file: Some("server.properties".to_owned()),
             overrides: vec!["a=b".to_owned(), "c=d".to_owned()],
+            launcher: Launcher::Server,
         };
         check("ottla server server.properties --override a=b --override=c=d", Command::Server(server));
     }

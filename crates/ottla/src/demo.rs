@@ -12,7 +12,7 @@ pub fn run(arguments: &[String]) -> ExitCode {
     match arguments {
         [word, file] if word == cli::demo::NODE => {
             std::thread::spawn(end_with_driver);
-            node::run(&ServerArguments { file: Some(file.clone()), overrides: Vec::new() })
+            node::run(&ServerArguments { file: Some(file.clone()), ..ServerArguments::default() })
         }
         [word, file] if word == cli::demo::WORKER => {
             std::thread::spawn(end_with_driver);

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! ottla                          a node on 127.0.0.1:9092, data in ./ottla-data, no configuration
-//! ottla server [FILE] [--override NAME=VALUE]…
+//! ottla server [FILE] [--override NAME=VALUE]…     without a file, configured by KAFKA_* variables
 //! ottla cluster                  three nodes on this machine, a process each
 //! ottla demo meters              a use case that checks itself; `ottla demo` lists them all
 //! ottla connect [FILE …]         a node with Kafka Connect in it; also: connect validate, connect-standalone
@@ -16,15 +16,18 @@
 mod arguments;
 mod connect;
 mod demo;
+mod environment;
 mod node;
+mod server_scripts;
 mod services;
 mod sql;
 
 use std::ffi::OsString;
+use std::io::Write;
 use std::os::unix::ffi::OsStrExt;
 use std::process::ExitCode;
 
-use arguments::Command;
+use arguments::{Command, ServerArguments};
 use base::text::decode;
 
 fn main() -> ExitCode {
@@ -55,16 +58,31 @@ fn run(command: Command) -> ExitCode {
         Command::Cluster(arguments) => {
             ExitCode::from(cli::cluster::run_with(&arguments, &services::beside_cluster))
         }
-        Command::Registry(arguments) => match services::alone::registry(&arguments) {
-            Ok(()) => ExitCode::SUCCESS,
-            Err(message) => {
-                eprintln!("ottla: {message}");
-                ExitCode::FAILURE
-            }
-        },
+        Command::Daemon(server) => exit_code(server_scripts::start_daemon(&server)),
+        Command::Stop(filter) => exit_code(server_scripts::stop(&filter)),
+        Command::PrintConfig(server) => exit_code(print_config(&server)),
+        Command::Registry(arguments) => exit_code(services::alone::registry(&arguments)),
         Command::Connect { name, arguments } => connect::run(&name, &arguments),
         Command::Sql(arguments) => sql::run(&arguments),
         Command::Demo(arguments) => demo::run(&arguments),
         Command::Tool { name, arguments } => ExitCode::from(cli::run(&name, &arguments)),
+    }
+}
+
+fn print_config(server: &ServerArguments) -> Result<(), String> {
+    node::logging::start();
+    let deployment = node::Settings::configured(server)?;
+    let pairs = deployment.properties.iter().map(|(key, value)| (key.as_str(), value.as_str()));
+    let text = base::config::properties::write(pairs);
+    std::io::stdout().write_all(text.as_bytes()).map_err(|error| format!("cannot print: {error}"))
+}
+
+fn exit_code(outcome: Result<(), String>) -> ExitCode {
+    match outcome {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(message) => {
+            eprintln!("ottla: {message}");
+            ExitCode::FAILURE
+        }
     }
 }

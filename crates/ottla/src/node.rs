@@ -35,6 +35,7 @@ use std::process::ExitCode;
 use base::config::{NodeConfig, Properties, properties, unbuilt_security};
 
 use crate::arguments::ServerArguments;
+use crate::environment::{self, Deployment};
 use crate::services::{Plan, Services, take_prefixed};
 pub use start::Node;
 
@@ -54,8 +55,14 @@ pub struct Settings {
 pub fn run(arguments: &ServerArguments) -> ExitCode {
     logging::start();
     let outcome = Settings::of(arguments).and_then(|settings| {
-        let banner = settings.by_itself;
+        let (banner, node_id) = (settings.by_itself, settings.config.node_id);
         let (node, services) = start_with_services(settings)?;
+        if arguments.logs_like_kafka() {
+            environment::log_started(node_id);
+        }
+        if arguments.reads_environment() {
+            environment::create_topics(node.address());
+        }
         if banner {
             print!("{}", welcome(&node));
         }
@@ -89,11 +96,11 @@ pub fn start_with_services(mut settings: Settings) -> Result<(Node, Services), S
 }
 
 impl Settings {
-    /// Reads what the command line names.
+    /// Returns the configuration from the file or the environment, with the overrides, before it is validated.
     ///
     /// # Errors
-    /// One sentence that names the setting, the value and what is wrong.
-    pub fn of(arguments: &ServerArguments) -> Result<Self, String> {
+    /// A file, a variable or an override cannot be read.
+    pub fn configured(arguments: &ServerArguments) -> Result<Deployment, String> {
         let mut given = match &arguments.file {
             None => Properties::new(),
             Some(file) => read(Path::new(file))?,
@@ -102,17 +109,32 @@ impl Settings {
             let (name, value) = properties::parse_override(argument).map_err(|error| error.to_string())?;
             given.insert(name, value);
         }
-        let mut given = ::security::providers::resolve_file(&given, net::system::SYSTEM)
+        if arguments.reads_environment() {
+            Deployment::load(given)
+        } else {
+            Ok(Deployment::without_environment(given))
+        }
+    }
+
+    /// Reads what the command line names. Directories that the environment configures are formatted if they are new.
+    ///
+    /// # Errors
+    /// One sentence that names the setting, the value and what is wrong.
+    pub fn of(arguments: &ServerArguments) -> Result<Self, String> {
+        let deployment = Self::configured(arguments)?;
+        let mut given = ::security::providers::resolve_file(&deployment.properties, net::system::SYSTEM)
             .map_err(|error| error.to_string())?;
+        environment::zookeeper::refuse_cluster(&given)?;
         let is_plain = arguments.file.is_none()
             && !given.contains_key("listeners")
             && !given.contains_key("process.roles");
         let services = Plan::take(&mut given, is_plain)?;
-        let set = given.keys().cloned().collect();
         let by_itself = !given.contains_key("process.roles");
         let (given, replaced) = NodeConfig::complete(given);
         replaced.iter().for_each(|sentence| tracing::warn!("{sentence}"));
-        Ok(Self { services, ..Self::parse(given, &set, by_itself)? })
+        let settings = Self { services, ..Self::parse(given, &deployment.explicit, by_itself)? };
+        deployment.prepare_storage(&settings.config)?;
+        Ok(settings)
     }
 
     /// Checks properties. Somebody set those in `set`; of the others nobody is told.

@@ -17,7 +17,10 @@ fn every_tool_gets_its_link() {
         );
     }
     let tools = run("tools").output.lines().count();
-    assert_eq!(std::fs::read_dir(&path).unwrap().count(), tools);
+    assert_eq!(std::fs::read_dir(&path).unwrap().count(), 2 * (tools + 2));
+    for name in ["kafka-topics", "kafka-server-start.sh", "kafka-server-stop"] {
+        assert!(path.join(name).is_symlink(), "{name}");
+    }
     std::fs::remove_file(path.join("kafka-topics.sh")).unwrap();
     std::fs::write(path.join("kafka-topics.sh"), "a script of somebody's").unwrap();
     assert_eq!(run_with("install-aliases", &[&shown], "").code, 1);

@@ -13,6 +13,7 @@ mod controllers;
 mod crashes;
 mod demos;
 mod first_light;
+mod install;
 mod log_dirs;
 mod manual;
 mod monitoring;

@@ -1,0 +1,221 @@
+//! Formats new log directories at the start, as the images do.
+//!
+//! Invariant: directories are formatted only if all of them are new and writable.
+
+use std::io;
+use std::net::{ToSocketAddrs, UdpSocket};
+use std::path::{Path, PathBuf};
+
+use base::config::{NodeConfig, listener};
+use base::ids::DirectoryId;
+use metadata::controller::{Random, credential_record};
+use metadata::format::{Format, InitialVoters, draw_id};
+use net::clock::SystemClock;
+use quorum::{Endpoint, ReplicaKey, SnapshotId, Voter};
+use rustix::rand::{GetRandomFlags, getrandom};
+use security::sasl::scram::{Credential, Hash, ITERATIONS};
+use storage::disk::os::OsDisk;
+use storage::meta_properties::MetaProperties;
+
+use super::bitnami::INITIAL_CONTROLLERS;
+
+/// The default of Apache's image, with which nodes that set no id form one cluster.
+const DEFAULT_CLUSTER_ID: &str = "5L6g3nShT-eMCtK--X86sw";
+const KRAFT_VERSIONS: (i16, i16) = (0, 1);
+
+/// What the environment says about formatting.
+pub(super) struct FormatOptions {
+    /// The variable and its value.
+    pub cluster_id: Option<(&'static str, String)>,
+    /// Whether the user set `process.roles`. Otherwise the node is a cluster of its own.
+    pub has_roles: bool,
+    pub initial_controllers: Vec<Voter>,
+    pub scram_users: Vec<ScramUser>,
+}
+
+/// A SCRAM credential of a new cluster.
+pub(super) struct ScramUser {
+    pub name: String,
+    pub password: String,
+    pub hash: Hash,
+}
+
+struct SystemRandom;
+
+impl Random for SystemRandom {
+    fn bits(&mut self) -> u128 {
+        let mut bytes = [0; 16];
+        // Requests this small are filled completely unless a signal interrupts them.
+        while getrandom(&mut bytes[..], GetRandomFlags::empty()) != Ok(16) {}
+        u128::from_ne_bytes(bytes)
+    }
+}
+
+/// Parses `ID@HOST:PORT:DIRECTORY_ID,…`.
+pub(super) fn parse_controllers(text: &str) -> Result<Vec<Voter>, String> {
+    let parse = |entry: &str| {
+        let (voter, directory) = entry.rsplit_once(':')?;
+        let voter = listener::voter(voter).ok()?;
+        let key = ReplicaKey::new(voter.id, DirectoryId(directory.parse().ok()?));
+        let (host, port) = (voter.address.host, voter.address.port);
+        let endpoints = vec![Endpoint { name: String::new(), host, port }];
+        Some(Voter { key, endpoints, kraft_versions: KRAFT_VERSIONS })
+    };
+    let entries = text.split(',').map(str::trim).filter(|entry| !entry.is_empty());
+    let invalid = |entry| format!("{INITIAL_CONTROLLERS}: '{entry}' is not ID@HOST:PORT:DIRECTORY_ID");
+    entries.map(|entry| parse(entry).ok_or_else(|| invalid(entry))).collect()
+}
+
+pub(super) fn prepare(options: &FormatOptions, config: &NodeConfig) -> Result<(), String> {
+    // The metadata directory comes first: after an interruption, the node formats the others by itself.
+    let metadata_dir = PathBuf::from(&config.metadata_log_dir);
+    let others = config.log_dirs.iter().map(PathBuf::from).filter(|path| *path != metadata_dir);
+    let directories: Vec<_> = [metadata_dir.clone()].into_iter().chain(others).collect();
+    check_writable(&metadata_dir)?;
+    if is_formatted(options, &directories)? {
+        return Ok(());
+    }
+    let voters = initial_voters(options, config)?;
+    for path in &directories {
+        check_writable(path)?;
+        check_new(path)?;
+    }
+    let cluster_id = match &options.cluster_id {
+        Some((_, id)) => id.clone(),
+        None if options.has_roles => DEFAULT_CLUSTER_ID.to_owned(),
+        None => draw_id(&mut SystemRandom).to_string(),
+    };
+    let users = options.scram_users.iter().map(|ScramUser { name, password, hash }| {
+        let salt = Credential::random_salt();
+        credential_record(name, *hash, Credential::from_password(*hash, password, &salt, *ITERATIONS.start()))
+    });
+    let format = Format {
+        cluster_id,
+        node_id: config.node_id,
+        directories,
+        metadata_dir,
+        features: Default::default(),
+        release_version: None,
+        voters,
+        ignore_formatted: true,
+    };
+    let (users, now) = (users.collect::<Vec<_>>(), SystemClock::start().now().wall);
+    format
+        .run_with_users(&users, &OsDisk, now, &mut SystemRandom, &mut drop)
+        .map_err(|error| error.to_string())?;
+    tracing::info!(path = config.log_dirs.join(","), cluster = format.cluster_id, "formatted");
+    Ok(())
+}
+
+/// Whether any directory is formatted. The node reports directories that cannot be read.
+fn is_formatted(options: &FormatOptions, directories: &[PathBuf]) -> Result<bool, String> {
+    let mut is_formatted = false;
+    for path in directories {
+        let meta = MetaProperties::read(&OsDisk, path);
+        is_formatted |= path.join(storage::meta_properties::FILE_NAME).exists();
+        if let (Ok(Some(meta)), Some((variable, wanted))) = (meta, &options.cluster_id)
+            && let Some(stored) = meta.cluster_id.filter(|stored| stored != wanted)
+        {
+            return Err(format!(
+                "{variable} is {wanted}, but {} belongs to the cluster {stored}. Set {variable}={stored} or use an empty \
+                 volume. No data was changed.",
+                path.display()
+            ));
+        }
+    }
+    Ok(is_formatted)
+}
+
+/// Checks the directory, or the parent in which it would be created.
+fn check_writable(path: &Path) -> Result<(), String> {
+    use rustix::fs::{Access, access};
+    let existing = path.ancestors().find(|path| path.exists()).unwrap_or(Path::new("."));
+    if !existing.is_dir() {
+        return Err(format!(
+            "the log directory {} cannot be used: {} is a file",
+            path.display(),
+            existing.display()
+        ));
+    }
+    access(existing, Access::WRITE_OK | Access::EXEC_OK).map_err(|error| {
+        format!(
+            "the log directory {} is not writable: {}. Give user {} write access to {}, or set KAFKA_LOG_DIRS.",
+            path.display(),
+            io::Error::from(error),
+            rustix::process::getuid().as_raw(),
+            existing.display()
+        )
+    })
+}
+
+/// Refuses a directory with subdirectories, except those of the file system and of an interrupted format.
+fn check_new(path: &Path) -> Result<(), String> {
+    let entries = |path: &Path| std::fs::read_dir(path).into_iter().flatten().flatten();
+    for entry in entries(path).filter(|entry| entry.path().is_dir()) {
+        let name = entry.file_name().to_string_lossy().into_owned();
+        let is_interrupted = name == "__cluster_metadata-0"
+            && entries(&entry.path()).all(|file| file.file_name() == *SnapshotId::BOOTSTRAP.file_name());
+        if name != "lost+found" && !is_interrupted {
+            return Err(format!(
+                "{} contains {name} but no meta.properties, so it is not formatted. Use an empty directory, or restore \
+                 meta.properties. No data was changed.",
+                path.display()
+            ));
+        }
+    }
+    Ok(())
+}
+
+fn initial_voters(options: &FormatOptions, config: &NodeConfig) -> Result<InitialVoters, String> {
+    if !config.voters.is_empty() {
+        return match options.initial_controllers.is_empty() {
+            true => Ok(InitialVoters::Configured),
+            false => Err(format!("{INITIAL_CONTROLLERS} and controller.quorum.voters cannot both be set")),
+        };
+    }
+    if !config.roles.controller {
+        return Ok(InitialVoters::Unknown);
+    }
+    let own = config.controllers_as_told().into_iter().map(|listener| Endpoint {
+        name: listener.name,
+        host: listener.host.unwrap_or_default(),
+        port: listener.port,
+    });
+    let endpoints: Vec<_> = own.collect();
+    if !options.initial_controllers.is_empty() {
+        let mut voters = options.initial_controllers.clone();
+        for endpoint in voters.iter_mut().flat_map(|voter| &mut voter.endpoints) {
+            endpoint.name = config.controller_listener_names.first().cloned().unwrap_or_default();
+        }
+        return Ok(InitialVoters::These(voters.into_iter().collect()));
+    }
+    if !options.has_roles || is_only_controller(config, &endpoints) {
+        // The directory gets its id when it is formatted.
+        let key = ReplicaKey::new(config.node_id, DirectoryId::MIGRATING);
+        let voter = Voter { key, endpoints, kraft_versions: KRAFT_VERSIONS };
+        return Ok(InitialVoters::These([voter].into_iter().collect()));
+    }
+    if config.broker.controller_quorum_auto_join_enable {
+        return Ok(InitialVoters::Unknown);
+    }
+    Err(format!(
+        "controller.quorum.bootstrap.servers names other controllers, so the first voters are unknown. For a new cluster, \
+         set KAFKA_CONTROLLER_QUORUM_VOTERS or {INITIAL_CONTROLLERS}. To join a running one, set \
+         KAFKA_CONTROLLER_QUORUM_AUTO_JOIN_ENABLE=true."
+    ))
+}
+
+/// Whether `controller.quorum.bootstrap.servers` names this node and no other.
+fn is_only_controller(config: &NodeConfig, own: &[Endpoint]) -> bool {
+    let [server] = &config.bootstrap_servers[..] else { return false };
+    let is_local = || {
+        let mut addresses = (server.host.as_str(), 0).to_socket_addrs().into_iter().flatten();
+        addresses.any(|address| UdpSocket::bind(address).is_ok())
+    };
+    let binds_all = config.controller_listeners().any(|listener| listener.named_host().is_none());
+    let is_named_local = ["localhost", "127.0.0.1"].contains(&server.host.as_str());
+    own.iter().any(|endpoint| {
+        endpoint.port == server.port
+            && (endpoint.host == server.host || is_named_local || binds_all && is_local())
+    })
+}

@@ -1,0 +1,68 @@
+//! ZooKeeper-era configurations: one for a single broker runs as one node, and one for several brokers is refused.
+
+use base::config::security::STANDARD_AUTHORIZER;
+use base::config::{Properties, zookeeper};
+
+use super::list;
+
+const OLD_AUTHORIZERS: [&str; 2] =
+    ["kafka.security.authorizer.AclAuthorizer", "kafka.security.auth.SimpleAclAuthorizer"];
+const REPLICA_COUNTS: [&str; 5] = [
+    "default.replication.factor",
+    "min.insync.replicas",
+    "offsets.topic.replication.factor",
+    "transaction.state.log.replication.factor",
+    "transaction.state.log.min.isr",
+];
+
+/// Replaces ZooKeeper-era settings by their current equivalents.
+pub(super) fn convert(given: &mut Properties, warnings: &mut Vec<String>) -> Result<(), String> {
+    refuse_cluster(given)?;
+    if let Some(class) = given.get_mut("authorizer.class.name")
+        && OLD_AUTHORIZERS.contains(&class.trim())
+    {
+        warnings.push(format!(
+            "{STANDARD_AUTHORIZER} replaces {class}; ACLs stored in ZooKeeper are not imported"
+        ));
+        STANDARD_AUTHORIZER.clone_into(class);
+    }
+    if !given.contains_key("process.roles") {
+        warnings.extend(zookeeper::replace_old(given));
+    }
+    Ok(())
+}
+
+/// Without ZooKeeper, each broker of a cluster would become a healthy-looking cluster of its own.
+///
+/// # Errors
+/// The configuration is for one of several brokers. The message says how to convert it.
+pub fn refuse_cluster(given: &Properties) -> Result<(), String> {
+    let Some(evidence) = evidence_of_cluster(given) else { return Ok(()) };
+    Err(format!(
+        "this configuration is for a ZooKeeper cluster of several brokers ({evidence}). Ottla does not use ZooKeeper, \
+         so each broker would become a separate cluster. To convert it, on every broker:
+  1. remove zookeeper.connect (KAFKA_ZOOKEEPER_CONNECT)
+  2. set process.roles=broker,controller (KAFKA_PROCESS_ROLES) and controller.listener.names=CONTROLLER
+  3. add CONTROLLER://:9093, or another free port, to listeners, and CONTROLLER:PLAINTEXT to listener.security.protocol.map
+  4. set controller.quorum.voters=1@HOST1:9093,2@HOST2:9093,3@HOST3:9093 (KAFKA_CONTROLLER_QUORUM_VOTERS) with the brokers' ids
+  5. use empty log directories and one cluster id: set CLUSTER_ID, or with a file run `ottla storage format`
+If this is the only broker, do step 1 only, and use replication factors of 1."
+    ))
+}
+
+fn evidence_of_cluster(given: &Properties) -> Option<String> {
+    let servers = list(given, "zookeeper.connect");
+    if servers.is_empty() || given.contains_key("process.roles") {
+        return None;
+    }
+    let number = |key: &str| given.get(key)?.trim().parse::<i32>().ok();
+    if let Some(key) = REPLICA_COUNTS.iter().find(|key| number(key).is_some_and(|count| count > 1)) {
+        return Some(format!("{key} is {}", number(key)?));
+    }
+    if servers.len() > 1 {
+        return Some(format!("zookeeper.connect names {} servers", servers.len()));
+    }
+    // First brokers are numbered 0, 1, 101 or 1001. Any id may run beside a local ZooKeeper.
+    let is_local = ["localhost", "127."].iter().any(|host| servers[0].starts_with(host));
+    number("broker.id").filter(|id| id % 10 > 1 && !is_local).map(|id| format!("broker.id is {id}"))
+}
