@@ -114,7 +114,8 @@ pub(crate) async fn start_on(
         Statuses::open(async |replay| open(&worker, &statuses, replay).await).await?
     };
     let offsets = Offsets::open(async |replay| {
-        let log = open(&worker, &offsets, replay).await?;
+        // A killed task may have left a transaction open in this topic, which only its restart aborts. Each read catches up.
+        let log: Box<dyn Log> = Box::new(TopicLog::start(&worker, &offsets, replay).await?);
         if let Some(file) = properties.get("offset.storage.file.filename").filter(|_| is_alone) {
             crate::embedded::import_offsets(file, &*log).await?;
         }

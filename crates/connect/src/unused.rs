@@ -96,7 +96,12 @@ fn refusal(guards: &[(&str, &[&str])], name: &str, value: &str) -> Option<String
     if value.is_empty() || harmless.iter().any(|harmless| harmless.eq_ignore_ascii_case(value)) {
         return None;
     }
-    let choice = harmless.first().map(|value| format!(" or set it to {value}")).unwrap_or_default();
+    let choice = match harmless.first() {
+        Some(value) => format!(" or set it to {value}"),
+        None if name.ends_with("blacklist") => " and use `exclude` in place of `blacklist`".to_owned(),
+        None if name.ends_with("whitelist") => " and use `include` in place of `whitelist`".to_owned(),
+        None => String::new(),
+    };
     Some(format!("{name} is not supported, and ignoring it could expose or change data: remove it{choice}"))
 }
 

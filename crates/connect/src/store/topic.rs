@@ -37,6 +37,17 @@ impl TopicLog {
     /// # Errors
     /// When it cannot be made or read.
     pub async fn open(worker: &WorkerConfig, settings: &TopicSettings, replay: Replay) -> Result<Self> {
+        let log = Self::start(worker, settings, replay).await?;
+        log.catch_up().await?;
+        Ok(log)
+    }
+
+    /// Opens the topic and replays it in the background.
+    pub(crate) async fn start(
+        worker: &WorkerConfig,
+        settings: &TopicSettings,
+        replay: Replay,
+    ) -> Result<Self> {
         let (none, worker) = (Properties::new(), &worker.for_itself()?);
         let mut producer = producer_options(worker, &none, "connect-store")?;
         producer.linger = Duration::ZERO;
@@ -50,9 +61,7 @@ impl TopicLog {
             Reader::start(options, &settings.topic, Box::new(move |_, key, value| replay(key, value)))
                 .await?;
         let topic = settings.topic.as_str().into();
-        let log = Self { topic, producer, admin, reader };
-        log.catch_up().await?;
-        Ok(log)
+        Ok(Self { topic, producer, admin, reader })
     }
 
     async fn wait_for(&self, ends: Positions) -> Result<()> {

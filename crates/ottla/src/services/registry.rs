@@ -42,6 +42,12 @@ fn build(context: &Context, mut properties: Properties, access: Access) -> Resul
             "inter.instance.protocol" | "schema.registry.inter.instance.protocol" => {
                 tracing::info!("{name} is not needed: registries do not forward requests")
             }
+            // In the stock file. It adds routes and restricts nothing.
+            "resource.extension.class"
+                if value == "io.confluent.dekregistry.DekRegistryResourceExtension" =>
+            {
+                tracing::warn!("{name} has no effect: the registry does not store data encryption keys")
+            }
             _ if restricts && !["", "none", "false"].contains(&&*value.to_lowercase()) => {
                 return Err(format!("{name} is not supported and cannot be ignored safely"));
             }

@@ -46,7 +46,7 @@ fn settings_that_are_not_built() {
     let dir = tempfile::tempdir().unwrap();
     let ssl = "listeners=SSL://127.0.0.1:0,CONTROLLER://127.0.0.1:9093";
     check(&refusal(command(dir.path(), 0, &[ssl])), &["SSL"]);
-    let authorizer = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+    let authorizer = "authorizer.class.name=com.example.Authorizer";
     check(&refusal(command(dir.path(), 0, &[authorizer])), &["authorizer.class.name"]);
     check(&refusal(command(dir.path(), 0, &["num.partitions=none"])), &["num.partitions", "none"]);
 }

@@ -2,6 +2,7 @@
 
 mod formats;
 mod pipeline;
+mod recovery;
 
 use std::io::Write;
 use std::path::PathBuf;

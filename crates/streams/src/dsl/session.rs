@@ -252,6 +252,7 @@ impl<K: Clone + 'static, V: 'static, A: 'static> Aggregator<K, V, A> {
         let (time, gap) = (flow.timestamp, self.windows.gap);
         self.stream_time = self.stream_time.max(time);
         let close_time = self.stream_time - self.windows.grace - gap;
+        self.close(context, flow, close_time)?;
         let bytes = self.store.keys.serialize(&self.store.topic, key)?;
         let near = context.state.stores[self.store.store].session().find(&bytes, time - gap, time + gap)?;
         let alone = Window { start: time, end: time };
@@ -275,7 +276,7 @@ impl<K: Clone + 'static, V: 'static, A: 'static> Aggregator<K, V, A> {
             self.store.put(context, &bytes, session, Some(&aggregate), time)?;
             self.forward(context, flow, key, session, Some(&aggregate), None)?;
         }
-        self.close(context, flow, close_time)
+        Ok(())
     }
 
     /// Kafka gives these records no headers.
@@ -296,8 +297,8 @@ impl<K: Clone + 'static, V: 'static, A: 'static> Aggregator<K, V, A> {
         context.forward(&Flow { headers: &[], ..change })
     }
 
-    fn close(&mut self, context: &mut Context<'_>, flow: &Flow<'_>, close_time: i64) -> Result<(), BoxError> {
-        let Some(closing) = &mut self.closing else { return Ok(()) };
+    fn close(&self, context: &mut Context<'_>, flow: &Flow<'_>, close_time: i64) -> Result<(), BoxError> {
+        let Some(closing) = &self.closing else { return Ok(()) };
         let Some(closed) = closing.is_due(context, close_time) else { return Ok(()) };
         let (first, last) = (closed.unwrap_or_default().max(0), close_time - 1);
         if last < 0 || last < first {

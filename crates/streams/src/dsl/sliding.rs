@@ -148,11 +148,12 @@ impl<K: Clone + 'static, V: 'static, A: 'static> Aggregator<K, V, A> {
             // Kafka looks for closed windows only behind records that are not that early.
             return self.process_early(context, &arrival);
         }
-        self.process_in_windows(context, &arrival)?;
-        let Some(closing) = &mut self.closing else { return Ok(()) };
-        let first = |closed: i64| (closed - difference).max(0);
-        let last = close_time - difference - 1;
-        closing.emit(context, flow, &self.store, close_time, (first, last), difference)
+        if let Some(closing) = &self.closing {
+            let first = |closed: i64| (closed - difference).max(0);
+            let last = close_time - difference - 1;
+            closing.emit(context, flow, &self.store, close_time, (first, last), difference)?;
+        }
+        self.process_in_windows(context, &arrival)
     }
 
     /// Goes through the windows around the record from the newest to the oldest: those that hold it are updated, and the two that

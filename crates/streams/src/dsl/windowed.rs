@@ -315,7 +315,7 @@ pub(crate) fn aggregate<K: DefaultSerde + Clone, V: 'static, A: 'static>(
     Arc::new(move |setup| {
         let (store, fold) = (spec.open(setup)?, fold.clone());
         let sends_old_values = old.load(Ordering::Relaxed);
-        let mut closing = (emit == EmitStrategy::OnWindowClose).then(|| Closing::new(&spec.store.name));
+        let closing = (emit == EmitStrategy::OnWindowClose).then(|| Closing::new(&spec.store.name));
         let mut stream_time = -1;
         Ok(step(move |context, flow| {
             let Some(key) = flow.key::<K>() else {
@@ -329,6 +329,11 @@ pub(crate) fn aggregate<K: DefaultSerde + Clone, V: 'static, A: 'static>(
             }
             stream_time = flow.timestamp.max(stream_time);
             let close_time = stream_time - windows.grace;
+            if let Some(closing) = &closing {
+                let last = close_time - windows.size;
+                let first = |closed: i64| (closed - windows.size).max(0) + 1;
+                closing.emit(context, flow, &store, close_time, (first, last), windows.size)?;
+            }
             let bytes = store.key(key)?;
             for window in windows.windows_for(flow.timestamp) {
                 if window.end <= close_time {
@@ -348,33 +353,26 @@ pub(crate) fn aggregate<K: DefaultSerde + Clone, V: 'static, A: 'static>(
                     context.forward(&change.at(timestamp))?;
                 }
             }
-            let Some(closing) = &mut closing else { return Ok(()) };
-            let last = close_time - windows.size;
-            let first = |closed: i64| (closed - windows.size).max(0) + 1;
-            closing.emit(context, flow, &store, close_time, (first, last), windows.size)
+            Ok(())
         }))
     })
 }
 
-/// Results that come once, when a window is closed.
+/// Emits the final result of each window when it closes.
+///
+/// Callers emit before they store the record that closes the windows: storing it advances the store's retention, which could
+/// delete them. For the same reason emission is not throttled.
 pub(crate) struct Closing {
     store: Arc<str>,
-    /// The clock's time from which it is worth looking again.
-    next: i64,
 }
 
 impl Closing {
     pub(crate) fn new(store: &str) -> Self {
-        Self { store: store.into(), next: 0 }
+        Self { store: store.into() }
     }
 
-    /// Whether windows may have closed since the last time; gives the time up to which results were given before.
-    pub(crate) fn is_due(&mut self, context: &mut Context<'_>, close_time: i64) -> Option<Option<i64>> {
-        let now = context.state.now;
-        if now < self.next {
-            return None;
-        }
-        self.next = now + context.state.emit_interval;
+    /// Returns the previous close time, if the close time has advanced.
+    pub(crate) fn is_due(&self, context: &Context<'_>, close_time: i64) -> Option<Option<i64>> {
         let closed = context.state.closed.get(&self.store).copied();
         closed.is_none_or(|closed| closed < close_time).then_some(closed)
     }
@@ -385,7 +383,7 @@ impl Closing {
 
     /// Gives the results of windows that start in the range: from what `first` makes of the last close time, to `last`.
     pub(crate) fn emit<K: 'static, A: 'static>(
-        &mut self,
+        &self,
         context: &mut Context<'_>,
         flow: &Flow<'_>,
         store: &TypedWindows<K, A>,

@@ -276,8 +276,9 @@ impl StreamsOptions {
                 self.max_task_idle =
                     if value == "-1" { None } else { Some(Duration::from_millis(number()?)) };
             }
-            "__emit.interval.ms.kstreams.windowed.aggregation__"
-            | "__emit.interval.ms.kstreams.outer.join.spurious.results.fix__" => {
+            // Final results are emitted at once, which satisfies any interval.
+            "__emit.interval.ms.kstreams.windowed.aggregation__" => _ = number()?,
+            "__emit.interval.ms.kstreams.outer.join.spurious.results.fix__" => {
                 self.emit_interval = number()?.min(u32::MAX.into()) as i64
             }
             "buffered.records.per.partition" => self.buffered_records = number()? as usize,
