@@ -198,7 +198,9 @@ fn who_votes_first_is_said_by_one_flag() {
         );
     }
     check(dynamic, both, "-s -f x", Err("Can't parse feature=level string x: equals sign not found."));
-    check(dynamic, both, "-s -S x", Err("SCRAM credentials are not built yet: leave --add-scram out."));
+    let usage = "--add-scram takes SCRAM-SHA-256 or SCRAM-SHA-512=[name=NAME,password=PASSWORD], with optional iterations, \
+                 or salt and saltedpassword in base64.";
+    check(dynamic, both, "-s -S x", Err(usage));
 }
 
 #[test]

@@ -237,7 +237,7 @@ fn unknown_names_are_named() {
         assert_eq!(node.warnings(), expect.into_iter().collect::<Vec<_>>());
     };
     check("num.partitions", None);
-    check("ssl.own.setting", None);
+    check("ssl.own.setting", Some("ssl.own.setting is not a config of Kafka 4.3 and is ignored"));
     check("listener.name.plaintext.max.connections", None);
     check("super.users", None);
     check(
@@ -269,19 +269,12 @@ fn unbuilt_security_is_named() {
     check("", &[]);
     check(map, &[]);
     check("ssl.keystore.location=/k & sasl.enabled.mechanisms=PLAIN & super.users=User:a", &[]);
+    check(&format!("{map} & listeners=PLAINTEXT://:9092,CONTROLLER://:9093,A://:9094,B://[::1]:9095"), &[]);
+    let standard = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+    check(&format!("authorizer.class.name={standard}"), &[]);
     check(
-        &format!("{map} & listeners=PLAINTEXT://:9092,CONTROLLER://:9093,A://:9094,B://[::1]:9095"),
-        &[
-            "listeners: A://:9094 wants SSL, which is not supported yet; only PLAINTEXT is",
-            "listeners: B://[::1]:9095 wants SASL_SSL, which is not supported yet; only PLAINTEXT is",
-        ],
-    );
-    check(
-        "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
-        &[
-            "authorizer.class.name is org.apache.kafka.metadata.authorizer.StandardAuthorizer, but access control is not \
-           supported yet; take the setting out to run without it",
-        ],
+        "authorizer.class.name=a.B",
+        &[&format!("authorizer.class.name is a.B, a Java class, which cannot run here; use {standard}")],
     );
     check(
         "principal.builder.class=org.apache.kafka.common.security.authenticator.DefaultKafkaPrincipalBuilder",
@@ -295,10 +288,7 @@ fn unbuilt_security_is_named() {
         "create.topic.policy.class.name=a.B",
         &["create.topic.policy.class.name is a.B, a Java class, which cannot run here"],
     );
-    check(
-        "delegation.token.secret.key=s3cret",
-        &["delegation.token.secret.key is set, but delegation tokens are not supported yet"],
-    );
+    check("delegation.token.secret.key=s3cret", &[]);
 }
 
 #[test]

@@ -60,7 +60,8 @@ async fn a_source_resumes_despite_the_open_transaction_of_its_killed_task() {
     until(true, async || is_at(2).await).await;
 
     // What a kill during a commit leaves behind, with a timeout that outlasts this test.
-    let options = Producer::builder(&platform.kafka).set("transaction.timeout.ms", "900000").unwrap();
+    let mut options = Producer::builder(&platform.kafka);
+    options.transaction_timeout = std::time::Duration::from_secs(900);
     let mut task = options.transactional("ottla-connect-in-0").await.unwrap();
     let mut transaction = task.begin().await.unwrap();
     let offset =
