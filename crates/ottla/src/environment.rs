@@ -118,6 +118,12 @@ impl Deployment {
         let is_configured = !given.is_empty() || cluster_id.is_some() || is_bitnami || in_container;
         given.extend(overrides);
         let explicit = given.keys().cloned().collect();
+        if variables.get("KAFKA_OPTS").is_some_and(|options| options.contains("-javaagent")) {
+            warnings.push(
+                "-javaagent in KAFKA_OPTS has no effect. For Prometheus, set ottla.http.address and ottla.http.metrics.compatibility"
+                    .to_owned(),
+            );
+        }
         if !is_configured {
             return Ok(Self { properties: given, explicit, format: None, warnings });
         }

@@ -15,7 +15,7 @@ const PLAIN_MODULE: &str = "org.apache.kafka.common.security.plain.PlainLoginMod
 const SCRAM_MODULE: &str = "org.apache.kafka.common.security.scram.ScramLoginModule";
 
 /// Each can also be given as a file, with the suffix `_FILE`.
-const VARIABLES: [&str; 14] = [
+pub(super) const VARIABLES: [&str; 14] = [
     "KAFKA_CERTIFICATE_PASSWORD",
     "KAFKA_CLIENT_LISTENER_NAME",
     "KAFKA_CLIENT_PASSWORDS",
@@ -175,7 +175,10 @@ pub(super) fn add_sasl(
                 continue;
             }
             let (own, clients) = (role.login(variables), role.clients(variables)?);
-            let users: Vec<_> = clients.into_iter().chain(own.clone()).collect();
+            // A SCRAM credential is valid on every listener, so the nodes' login gets one only if they use it.
+            let is_needed =
+                hash.is_none() || role.mechanism(given).is_some_and(|it| it.eq_ignore_ascii_case(&mechanism));
+            let users: Vec<_> = clients.into_iter().chain(own.clone().filter(|_| is_needed)).collect();
             if hash.is_none() && (given.contains_key(&key) || has_own_jaas_file) {
                 warnings.push(format!(
                     "KAFKA_CLIENT_USERS does not apply to PLAIN on {listener}, which has a JAAS entry"
@@ -190,8 +193,13 @@ pub(super) fn add_sasl(
                 );
             }
             for (name, password) in users {
+                let variable = match role {
+                    Role::Controller => "KAFKA_CONTROLLER_PASSWORD",
+                    _ if own == Some((name.clone(), password.clone())) => "KAFKA_INTER_BROKER_PASSWORD",
+                    _ => "KAFKA_CLIENT_PASSWORDS",
+                };
                 let warning =
-                    format!("the user {name} has Bitnami's public default password; set another one");
+                    format!("the user {name} has Bitnami's public default password; set {variable}");
                 if password == DEFAULT_PASSWORD && !warnings.contains(&warning) {
                     warnings.push(warning);
                 }
@@ -221,6 +229,15 @@ impl Role {
             Self::InterBroker
         } else {
             Self::Client
+        }
+    }
+
+    /// The mechanism with which nodes connect to the listener.
+    fn mechanism(self, given: &Properties) -> Option<&String> {
+        match self {
+            Self::Client => None,
+            Self::InterBroker => given.get("sasl.mechanism.inter.broker.protocol"),
+            Self::Controller => given.get("sasl.mechanism.controller.protocol"),
         }
     }
 

@@ -16,8 +16,8 @@ const PASSWORDS: [(&str, &str); 3] = [
     ("KAFKA_SSL_TRUSTSTORE_CREDENTIALS", "ssl.truststore.password"),
 ];
 
-pub(super) fn is_variable(name: &str) -> bool {
-    STORES.iter().chain(&PASSWORDS).any(|(variable, _)| *variable == name)
+pub(super) fn variables() -> impl Iterator<Item = &'static str> {
+    STORES.into_iter().chain(PASSWORDS).map(|(variable, _)| variable)
 }
 
 /// Sets the store locations and passwords that are not configured directly.

@@ -60,6 +60,27 @@ fn a_misspelt_variable_is_named_with_the_nearest_key() {
 }
 
 #[test]
+fn image_variables_and_java_agents_are_not_ignored_silently() {
+    let warnings = check("KAFKA_CLIENT_PASSWORD=a KAFKA_OPTS=-javaagent:exporter.jar", &[], "").warnings;
+    assert_eq!(warnings[0], "KAFKA_CLIENT_PASSWORD is ignored; is KAFKA_CLIENT_PASSWORDS meant?");
+    assert!(warnings[1].starts_with("-javaagent in KAFKA_OPTS has no effect"), "{warnings:?}");
+}
+
+#[test]
+fn the_inter_broker_login_has_a_scram_credential_only_if_brokers_use_scram() {
+    let passwords = |mechanism: &str| {
+        let variables = format!(
+            "KAFKA_CFG_LISTENERS=SASL_PLAINTEXT://:9092 KAFKA_CFG_INTER_BROKER_LISTENER_NAME=SASL_PLAINTEXT
+             KAFKA_CFG_SASL_MECHANISM_INTER_BROKER_PROTOCOL={mechanism} KAFKA_CLIENT_USERS=a KAFKA_CLIENT_PASSWORDS=secret"
+        );
+        let users = check(&variables, &[], "").format.unwrap().scram_users;
+        users.into_iter().map(|user| user.password).collect::<Vec<_>>()
+    };
+    assert_eq!(passwords("PLAIN"), ["secret", "secret"]);
+    assert_eq!(passwords("SCRAM-SHA-512"), ["secret", "secret", "bitnami"]);
+}
+
+#[test]
 fn later_sources_win() {
     let file =
         [(APACHE_CONFIG_FILE, "\u{feff}num.partitions=2\r\nlog.retention.hours=2\r\nbroker.rack=a\r\n")];

@@ -88,7 +88,10 @@ impl Variables {
             let is_checked_later =
                 key.starts_with("ottla.") || key.starts_with("zookeeper.") || CONVERTED.contains(&&*key);
             match probe.warnings().pop().filter(|_| !is_checked_later) {
-                Some(unknown) => warnings.push(format!("{name}: {unknown}")),
+                Some(unknown) => warnings.push(match nearest_image_variable(name) {
+                    Some(meant) => format!("{name} is ignored; is {meant} meant?"),
+                    None => format!("{name}: {unknown}"),
+                }),
                 None => drop(given.insert(key, value.to_owned())),
             }
         }
@@ -131,6 +134,14 @@ fn key_of(suffix: &str) -> String {
     suffix.to_lowercase().replace('_', ".").replace("...", "-").replace("..", "_")
 }
 
+fn nearest_image_variable(name: &str) -> Option<&'static str> {
+    let others = [bitnami::INITIAL_CONTROLLERS, topics::VARIABLE];
+    base::text::nearest(
+        name,
+        confluent::variables().chain(bitnami::VARIABLES).chain(CLUSTER_IDS).chain(others),
+    )
+}
+
 fn is_jvm(name: &str) -> bool {
     JVM.iter().any(|prefix| name.starts_with(prefix))
 }
@@ -141,7 +152,7 @@ fn is_config(name: &str, value: &str) -> bool {
         || name == topics::VARIABLE
         || is_jvm(name)
         || is_service_link(name, value)
-        || confluent::is_variable(name)
+        || confluent::variables().any(|variable| variable == name)
         || bitnami::is_variable(name))
 }
 

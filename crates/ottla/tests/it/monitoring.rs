@@ -72,6 +72,9 @@ fn traffic_and_lag_add_up_over_a_cluster() {
     check("kafka_consumergroup_lag_sum", "orders", 540.0);
     check("ottla_group_lag_seconds", "done", 0.0);
     check("kafka_brokers", "", 3.0);
+    check("kafka_log_log_logendoffset", "orders", 600.0);
+    check("kafka_server_kafkaserver_brokerstate", "", 9.0);
+    assert_eq!(page.matches(r#"kafka_cluster_partition_underminisr{topic="orders""#).count(), 6);
     check("kafka_topic_partitions", "orders", 6.0);
     check("ottla_active_controller", "", 1.0);
     check(

@@ -4,9 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use broker::broker::Broker;
+use broker::partition::Health;
 use metadata::image::{Image, Partition};
 
 use super::page::{Family, Page};
+use super::topics::{Gauge, add_partitions};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Naming {
@@ -25,7 +27,9 @@ const KAFKA_EXPORTER: [(&str, &str); 5] = [
     ("ottla_group_members", "kafka_consumergroup_members"),
 ];
 
-const JMX: [(&str, &str); 22] = [
+const JMX: [(&str, &str); 24] = [
+    ("ottla_partition_start_offset", "kafka_log_log_logstartoffset"),
+    ("ottla_at_min_isr_partition_count", "kafka_server_replicamanager_atminisrpartitioncount"),
     ("ottla_topic_bytes_in", "kafka_server_brokertopicmetrics_bytesin"),
     ("ottla_topic_bytes_out", "kafka_server_brokertopicmetrics_bytesout"),
     ("ottla_topic_records_in", "kafka_server_brokertopicmetrics_messagesin"),
@@ -51,12 +55,28 @@ const JMX: [(&str, &str); 22] = [
 ];
 
 /// Every node knows these, but dashboards sum them: only the active controller reports them.
-const JMX_OF_CONTROLLER: [(&str, &str); 4] = [
+const JMX_OF_CONTROLLER: [(&str, &str); 5] = [
+    ("ottla_topics", "kafka_controller_kafkacontroller_globaltopiccount"),
     ("ottla_offline_partitions_count", "kafka_controller_kafkacontroller_offlinepartitionscount"),
     ("ottla_preferred_replica_imbalance", "kafka_controller_kafkacontroller_preferredreplicaimbalancecount"),
     ("ottla_brokers", "kafka_controller_kafkacontroller_activebrokercount"),
     ("ottla_fenced_brokers", "kafka_controller_kafkacontroller_fencedbrokercount"),
 ];
+
+const JMX_OF_PARTITIONS: [Gauge; 3] = [
+    ("kafka_cluster_partition_underminisr", "1 if a led partition is below min.insync.replicas", |one| {
+        one.leads().then(|| (one.health() == Health::UnderMinIsr).into())
+    }),
+    (
+        "kafka_cluster_partition_atminisr",
+        "1 if a led partition has lost a replica and is at min.insync.replicas",
+        |one| one.leads().then(|| (one.health() == Health::AtMinIsr).into()),
+    ),
+    ("kafka_log_log_logendoffset", "Log end offset of a replica", |one| Some(one.reader().ends().log_end.0)),
+];
+
+/// Kafka's `BrokerState.RUNNING`. Dashboards list the brokers by this metric.
+const RUNNING: f64 = 3.0;
 
 type OfPartition = (&'static str, fn(&Partition) -> f64);
 
@@ -111,6 +131,14 @@ impl Naming {
             if self == Self::Confluent && std::mem::take(&mut family.is_counter) {
                 family.name += "persec";
             }
+            if self == Self::Confluent && name.contains("raftmetrics") {
+                family.name = name.replace("raftmetrics", "raft_metrics").into();
+            }
+        }
+        add_partitions(page, broker, &JMX_OF_PARTITIONS);
+        if image.brokers().any(|one| one.id == broker.node() && !one.fenced) {
+            page.gauge("kafka_server_kafkaserver_brokerstate", "3 while this broker is unfenced", &[])
+                .add([], RUNNING);
         }
         let connections = if self == Self::Confluent {
             "kafka_server_socketservermetrics_connection_count"

@@ -10,7 +10,7 @@ use broker::partition::PartitionShared;
 use super::page::Page;
 
 type Counter = (&'static str, &'static str, fn(&Traffic) -> &AtomicU64);
-type Gauge = (&'static str, &'static str, fn(&PartitionShared) -> Option<i64>);
+pub(super) type Gauge = (&'static str, &'static str, fn(&PartitionShared) -> Option<i64>);
 
 const TRAFFIC: [Counter; 7] = [
     ("ottla_topic_bytes_in", "Bytes that producers appended", |traffic| &traffic.bytes_in),
@@ -48,12 +48,18 @@ pub(super) fn add(page: &mut Page, broker: &Broker) {
             family.add([topic.name.clone()], counter(traffic).load(Ordering::Relaxed) as f64);
         }
     }
+    add_partitions(page, broker, &PARTITIONS);
+}
+
+/// Adds a series to each gauge for each hosted partition.
+pub(super) fn add_partitions(page: &mut Page, broker: &Broker, gauges: &[Gauge]) {
+    let image = broker.image();
     // A deleted topic's replicas may outlast it, beside those of a new topic of the same name.
     let hosted =
         broker.partitions().into_iter().filter(|handle| image.topic_by_id(handle.shared.topic_id).is_some());
     let hosted: Vec<(Arc<str>, _)> =
         hosted.map(|handle| (handle.shared.index.0.to_string().into(), handle.shared)).collect();
-    for (name, help, read) in PARTITIONS {
+    for &(name, help, read) in gauges {
         let family = page.gauge(name, help, &["topic", "partition"]);
         for (index, partition) in &hosted {
             read(partition)
