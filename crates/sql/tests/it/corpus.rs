@@ -248,10 +248,10 @@ async fn many_distinct_values_and_unknown_schema_ids_are_answered() {
 async fn a_server_does_not_start_with_unsafe_settings() {
     let Some(run) = Run::start().await else { return };
     let folder = tempfile::tempdir().unwrap();
-    for setting in [
-        "authentication.method=BASIC",
-        "ksql.queries.file=a.sql",
-        "ksql.schema.registry.ssl.keystore.location=a.jks",
+    for (setting, cause) in [
+        ("authentication.method=BASIC", "needs authentication.realm"),
+        ("ksql.queries.file=a.sql", "is not supported"),
+        ("ksql.schema.registry.ssl.keystore.location=a.jks", "cannot read a.jks"),
     ] {
         let mut command = tokio::process::Command::new(&run.node.program);
         command.args([
@@ -270,7 +270,7 @@ async fn a_server_does_not_start_with_unsafe_settings() {
             .unwrap()
             .unwrap();
         assert!(
-            !output.status.success() && String::from_utf8_lossy(&output.stderr).contains("is not supported"),
+            !output.status.success() && String::from_utf8_lossy(&output.stderr).contains(cause),
             "{output:?}"
         );
     }
