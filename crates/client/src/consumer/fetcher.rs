@@ -171,6 +171,12 @@ impl Fetcher {
             Some((partition.clone(), (version, wanted.offset)))
         });
         let asked: Asked = asked.collect();
+        // An incremental response omits unchanged end offsets, even those that a seek or a reassignment has discarded since.
+        let lacks_end =
+            |partition| state.partitions.get(partition).is_some_and(|one| one.high_watermark == Offset::NONE);
+        if wanted.keys().any(|partition| lacks_end(partition) && link.session.contains(partition)) {
+            link.session.lost();
+        }
         drop(state);
         let wait =
             if short { SHORT_WAIT.min(self.options.fetch_max_wait) } else { self.options.fetch_max_wait };

@@ -60,6 +60,10 @@ impl Session {
         Part { session_id, epoch, partitions, forgotten }
     }
 
+    pub(super) fn contains(&self, partition: &TopicPartition) -> bool {
+        self.known.contains_key(partition)
+    }
+
     /// The name of a topic that the broker calls by its id.
     pub(super) fn name_of(&self, id: TopicId) -> Option<std::sync::Arc<str>> {
         self.known

@@ -212,3 +212,22 @@ async fn batches_that_are_too_large_are_halved_until_they_fit() {
     }
     assert_eq!((next, end(&admin, &name, 1).await), (199, 199));
 }
+
+/// Streams waits for an input until its lag is known.
+#[tokio::test]
+async fn the_lag_of_an_empty_partition_is_known_again_after_a_reassignment() {
+    let cluster = Cluster::shared();
+    let (_, name) = topic(&cluster.servers, "reassigned", 1).await;
+    let partition = TopicPartition::new(name.as_str(), 0);
+    let mut consumer = Consumer::builder(&cluster.servers).build().await.unwrap();
+    for round in 0..3 {
+        consumer.assign([]).unwrap();
+        consumer.assign([partition.clone()]).unwrap();
+        consumer.seek(&partition, Offset(0)).unwrap();
+        let start = std::time::Instant::now();
+        while consumer.lag(&partition) != Some(0) {
+            assert!(start.elapsed() < Duration::from_secs(20), "the lag stays unknown in round {round}");
+            consumer.poll(Duration::from_millis(50)).await.unwrap();
+        }
+    }
+}
