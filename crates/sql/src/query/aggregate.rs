@@ -254,9 +254,11 @@ impl Grouping {
         if used.is_empty() {
             // One may be misspelt.
             items.iter().try_for_each(|item| compile(&item.value, &kinds).map(drop))?;
-            return Err(Error::statement(
-                "GROUP BY requires aggregate functions in either the SELECT or HAVING clause.",
-            ));
+            return Err(Error::statement(if is_client && query.emit.is_none() {
+                "Pull queries don't support GROUP BY clauses without aggregate functions."
+            } else {
+                "GROUP BY requires aggregate functions in either the SELECT or HAVING clause."
+            }));
         }
         if query.window.is_some() && groups.iter().any(|group| group.slots().iter().any(is_bound)) {
             return Err(Error::statement(ONLY_SELECT));

@@ -85,6 +85,11 @@ fn criteria(left: &Relation, right: &Relation, both: &Scope, on: &Expression) ->
         };
         return Err(Error::statement(format!("Invalid join condition: {why}. Got {on}.")));
     };
+    // An unknown qualifier is reported first, since it often explains the other errors.
+    on.rewrite(&mut |part| match part {
+        Expression::Column { source: Some(source), at, .. } => both.check_source(source, at.0).map(|()| None),
+        _ => Ok(None),
+    })?;
     let border = left.scope.0.len();
     let side = |expression: &Expression| -> Result<(Expression, bool)> {
         let resolved = both.resolve(expression, "JOIN ON", &Catalog::default())?;

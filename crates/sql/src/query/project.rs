@@ -225,6 +225,13 @@ fn star(
     all
 }
 
+fn compile_item(item: &Item, kinds: &[SqlType]) -> Result<Compiled> {
+    compile(&item.value, kinds).map_err(|error| {
+        let message = format!("Invalid Select: {}", error.message);
+        Error { message, ..error }.at(item.at)
+    })
+}
+
 /// Decides which items are keys. `kinds` are the types of the rows that the items are computed from.
 pub(super) fn assemble(
     items: Vec<Item>,
@@ -252,6 +259,7 @@ pub(super) fn assemble(
                 fields.push(Field { name: items[place].name.clone(), kind: key.kind.clone() });
             }
             [] => {
+                items.iter().try_for_each(|item| compile_item(item, kinds).map(drop))?;
                 let one = |key: &KeyColumn| {
                     let shown: Vec<String> = key.candidates.iter().map(|one| scope.shown(one)).collect();
                     shown.join(" or ")
@@ -286,10 +294,7 @@ pub(super) fn assemble(
             },
             _ => None,
         };
-        let compiled = compile(&item.value, kinds).map_err(|error| {
-            let message = format!("Invalid Select: {}", error.message);
-            Error { message, ..error }.at(item.at)
-        })?;
+        let compiled = compile_item(&item, kinds)?;
         let Some(kind) = compiled.kind.clone() else {
             let text = "Can't infer a type of null. Please explicitly cast it to a required type, e.g. CAST(null AS VARCHAR).";
             return Err(Error::statement(text).at(item.at));
