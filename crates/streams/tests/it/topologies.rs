@@ -613,12 +613,19 @@ fn in_one_order(text: &str) -> String {
 /// The topologies whose streams see records without values.
 const WITH_NULLS: &[&str] = &["to-table", "to-table-stored", "count", "reduce", "aggregate", "count-stored"];
 
+/// The final results that Ottla emits in addition: Kafka loses them, since the record that closes a window also expires it.
+const LOST_WINDOWS: &str = include_str!("../../testdata/lost-windows.txt");
+
 fn check(group: &[(&str, Build)], nulls: impl Fn(&str) -> bool) {
     let mut wrong = Vec::new();
     for (name, build) in group {
         let golden = GOLDEN.split("=== ").find_map(|text| text.strip_prefix(&format!("{name}\n")));
         let golden = golden.unwrap_or_else(|| panic!("topologies.txt has no {name}"));
-        let (golden, answer) = (in_one_order(golden), in_one_order(&answer(name, *build, nulls(name))));
+        let (golden, mut answer) = (in_one_order(golden), in_one_order(&answer(name, *build, nulls(name))));
+        for line in LOST_WINDOWS.lines().filter_map(|line| line.strip_prefix(&format!("{name}: "))) {
+            assert_eq!(answer.lines().filter(|ours| *ours == line).count(), 1, "{name} emits {line}");
+            answer = answer.replacen(&format!("\n{line}"), "", 1);
+        }
         if answer != golden {
             let mut lines = answer.lines().zip(golden.lines().chain(std::iter::repeat("(nothing)")));
             let first = lines.find(|(ours, theirs)| ours != theirs);
