@@ -10,6 +10,7 @@ mod credentials;
 mod elections;
 mod features;
 mod groups;
+mod health;
 mod log_dirs;
 mod offsets;
 mod quorum;
@@ -31,7 +32,8 @@ pub use features::{FeatureDescription, UpgradeType};
 pub use groups::{
     CommittedOffset, ConsumerGroupDescription, GroupListing, GroupState, GroupType, MemberDescription,
 };
-pub use log_dirs::{LogDirDescription, LogDirPartition};
+pub use health::Health;
+pub use log_dirs::{LogDirDescription, LogDirPartition, Volume};
 pub use offsets::{ListedOffset, OffsetSpec};
 pub(crate) use offsets::{list_offsets, offsets_once};
 pub use quorum::{QuorumDescription, QuorumEndpoint, QuorumReplica};

@@ -74,6 +74,9 @@ calls! {
     delete_groups_request::DeleteGroupsRequest => delete_groups_response::DeleteGroupsResponse,
     consumer_group_describe_request::ConsumerGroupDescribeRequest
         => consumer_group_describe_response::ConsumerGroupDescribeResponse,
+    share_group_describe_request::ShareGroupDescribeRequest => share_group_describe_response::ShareGroupDescribeResponse,
+    streams_group_describe_request::StreamsGroupDescribeRequest => streams_group_describe_response::StreamsGroupDescribeResponse,
+    describe_share_group_offsets_request::DescribeShareGroupOffsetsRequest => describe_share_group_offsets_response::DescribeShareGroupOffsetsResponse,
     describe_quorum_request::DescribeQuorumRequest => describe_quorum_response::DescribeQuorumResponse,
     add_raft_voter_request::AddRaftVoterRequest => add_raft_voter_response::AddRaftVoterResponse,
     remove_raft_voter_request::RemoveRaftVoterRequest => remove_raft_voter_response::RemoveRaftVoterResponse,

@@ -3,6 +3,7 @@
 mod describe;
 mod members;
 mod offsets;
+mod share_and_streams;
 
 use std::fmt;
 

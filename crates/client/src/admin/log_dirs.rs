@@ -37,7 +37,40 @@ pub struct LogDirPartition {
     pub is_future: bool,
 }
 
+/// The volume of a log directory.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Volume {
+    /// The path of the log directory.
+    pub path: String,
+    /// What is wrong with it; [`ErrorCode::NONE`] when it works.
+    pub error: ErrorCode,
+    /// The size of the volume, if the broker reports it.
+    pub total_bytes: Option<i64>,
+    /// The free space that the broker can use, if it reports it.
+    pub usable_bytes: Option<i64>,
+}
+
 impl Admin {
+    /// The volumes of a broker's log directories.
+    ///
+    /// # Errors
+    /// When the broker cannot be reached or refuses.
+    pub async fn describe_volumes(&self, node: NodeId) -> Result<Vec<Volume>> {
+        let request = DescribeLogDirsRequest { topics: Some(Vec::new()) };
+        let response =
+            self.cluster.retry("describing log directories", || self.cluster.call(node, &request)).await?;
+        Error::check(response.error_code, None)?;
+        let known = |bytes: i64| (bytes >= 0).then_some(bytes);
+        let volumes = response.results.into_iter().map(|dir| Volume {
+            path: dir.log_dir,
+            error: dir.error_code,
+            total_bytes: known(dir.total_bytes),
+            usable_bytes: known(dir.usable_bytes),
+        });
+        Ok(volumes.collect())
+    }
+
     /// The log directories of a broker with all that lies in them.
     ///
     /// # Errors

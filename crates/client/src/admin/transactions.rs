@@ -115,11 +115,12 @@ impl Admin {
         });
         let nothing = || Error::Corrupt("the server left out the transactional id".to_owned());
         let state = answer.await?.transaction_states.into_iter().next().ok_or_else(nothing)?;
+        let coordinator = coordinator.node().await?;
         let partitions = state.topics.iter().flat_map(|topic| {
             topic.partitions.iter().map(|index| TopicPartition::new(topic.topic.as_str(), *index))
         });
         Ok(TransactionDescription {
-            coordinator: coordinator.node().await?,
+            coordinator,
             producer_id: ProducerId(state.producer_id),
             producer_epoch: ProducerEpoch(state.producer_epoch),
             timeout_ms: state.transaction_timeout_ms,

@@ -1,0 +1,124 @@
+//! The health of a cluster.
+//!
+//! Invariant: a cluster is healthy only if every replica is in sync, every controller follows the leader and no broker reports a problem.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use base::config::health_keys;
+use base::ids::NodeId;
+use tokio::time::timeout;
+
+use super::{Admin, QuorumDescription, TopicDescription, TopicPartitionDescription};
+use crate::TopicPartition;
+use crate::cluster::Broker;
+use crate::error::Result;
+
+/// A node that takes longer is reported as not responding.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
+/// A controller that has not fetched for this long is not following. It is the quorum's own fetch timeout.
+const SILENCE_MS: i64 = 2000;
+
+/// What a cluster reports about itself.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct Health {
+    /// The brokers that are alive.
+    pub brokers: Vec<Broker>,
+    /// Their ids; `None` if the cluster did not respond.
+    pub alive: Option<BTreeSet<NodeId>>,
+    /// `None` if the controller quorum did not respond.
+    pub quorum: Option<QuorumDescription>,
+    /// All topics.
+    pub topics: Vec<TopicDescription>,
+    /// The size of each replica in bytes.
+    pub sizes: BTreeMap<(NodeId, TopicPartition), i64>,
+    /// The problems that brokers report.
+    pub problems: BTreeSet<String>,
+    /// What brokers report without being unhealthy.
+    pub notices: Vec<String>,
+}
+
+impl Admin {
+    /// Fills `health`. What was gathered stays in it if a request fails or the future is dropped.
+    ///
+    /// # Errors
+    /// A request that fails or is denied.
+    pub async fn gather_health(&self, health: &mut Health) -> Result<()> {
+        let names = self.list_topics(true).await?;
+        health.topics = self.describe_topics(&names).await?.into_iter().flatten().collect();
+        health.brokers = self.describe_cluster().await?.brokers;
+        let ids: BTreeSet<NodeId> = health.brokers.iter().map(|broker| broker.id).collect();
+        health.alive = Some(ids.clone());
+        health.quorum = timeout(RESPONSE_TIMEOUT, self.describe_quorum()).await.ok().transpose()?;
+        for id in ids {
+            match timeout(RESPONSE_TIMEOUT, ask_broker(self, id, health)).await {
+                Ok(asked) => asked?,
+                Err(_) => _ = health.problems.insert(format!("broker {id} does not respond")),
+            }
+        }
+        Ok(())
+    }
+}
+
+async fn ask_broker(admin: &Admin, id: NodeId, health: &mut Health) -> Result<()> {
+    let keys = [health_keys::BROKER, health_keys::CLUSTER, health_keys::NOTICES];
+    let reports = admin.describe_broker_configs(id, &keys).await?;
+    for report in &reports {
+        for line in report.value.iter().flat_map(|value| value.lines()) {
+            match report.name.as_str() {
+                health_keys::BROKER => _ = health.problems.insert(format!("broker {id}: {line}")),
+                health_keys::CLUSTER => _ = health.problems.insert(line.to_owned()),
+                _ => health.notices.push(format!("broker {id}: {line}")),
+            }
+        }
+    }
+    for dir in admin.describe_log_dirs(id).await? {
+        // Apache Kafka reports no health of its own.
+        if reports.is_empty() && !dir.error.is_none() {
+            health.problems.insert(format!("broker {id}: log directory {} has failed", dir.path));
+        }
+        health.sizes.extend(dir.partitions.into_iter().map(|row| ((id, row.partition), row.size)));
+    }
+    Ok(())
+}
+
+impl Health {
+    /// The partitions of all topics.
+    pub fn partitions(&self) -> impl Iterator<Item = &TopicPartitionDescription> {
+        self.topics.iter().flat_map(|topic| &topic.partitions)
+    }
+
+    /// What is wrong, the worst first.
+    pub fn troubles(&self) -> Vec<String> {
+        let (Some(alive), Some(quorum)) = (&self.alive, &self.quorum) else {
+            let silent = if self.alive.is_some() { "the controller quorum" } else { "the cluster" };
+            return [format!("{silent} does not answer")].into_iter().chain(self.problems.clone()).collect();
+        };
+        let count = |is_so: fn(&TopicPartitionDescription) -> bool| {
+            self.partitions().filter(|one| is_so(one)).count()
+        };
+        let (leaderless, lacking) =
+            (count(|one| one.leader.is_none()), count(|one| one.isr.len() < one.replicas.len()));
+        let mut troubles = Vec::new();
+        if leaderless > 0 {
+            troubles.push(format!("{leaderless} partitions have no leader"));
+        }
+        if lacking > 0 {
+            troubles.push(format!("{lacking} partitions lack replicas"));
+        }
+        troubles.extend(self.problems.iter().cloned());
+        let holders: BTreeSet<NodeId> =
+            self.partitions().flat_map(|one| one.replicas.iter().copied()).collect();
+        troubles.extend(holders.difference(alive).map(|id| format!("broker {id} is away")));
+        // The leader's own time is now.
+        let leader = quorum.voters.iter().find(|one| one.id == quorum.leader);
+        let now = leader.and_then(|one| one.last_fetch_ms);
+        let silent =
+            quorum.voters.iter().filter(|one| one.id != quorum.leader).filter(|one| {
+                now.is_some_and(|now| one.last_fetch_ms.is_none_or(|at| now - at > SILENCE_MS))
+            });
+        troubles.extend(silent.map(|one| format!("controller {} does not follow", one.id)));
+        troubles
+    }
+}
