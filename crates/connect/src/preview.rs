@@ -16,6 +16,7 @@ use crate::plugin::{Plugin, Tasks, find_plugin};
 use crate::providers::Providers;
 use crate::record::ConnectRecord;
 use crate::transform::Chain;
+use crate::worker::WorkerConfig;
 
 /// What is looked at, and how long.
 #[derive(Clone, Debug)]
@@ -38,6 +39,17 @@ pub async fn preview(
     given: &Properties,
     options: &PreviewOptions,
 ) -> Result<Vec<Json>> {
+    preview_on(None, plugins, providers, given, options).await
+}
+
+/// With a worker, a sink's topics are read with that worker's client settings and converters.
+pub(crate) async fn preview_on(
+    worker: Option<&WorkerConfig>,
+    plugins: &[Plugin],
+    providers: &Providers,
+    given: &Properties,
+    options: &PreviewOptions,
+) -> Result<Vec<Json>> {
     let properties = providers.resolve(given)?;
     let class = properties.get("connector.class").map(|class| class.trim()).unwrap_or_default();
     let plugin = find_plugin(plugins, class)
@@ -48,7 +60,7 @@ pub async fn preview(
     let mut chain = Chain::parse(&properties)?;
     let records = match plugin.tasks {
         Tasks::Source(_) => source(plugin, &config, &properties, options).await?,
-        Tasks::Sink(_) => sink(&config, options).await?,
+        Tasks::Sink(_) => sink(worker, &config, options).await?,
     };
     let mut shown = Vec::new();
     for (record, offset) in records {
@@ -97,7 +109,7 @@ async fn source(
 }
 
 /// Reads the topics without a group.
-async fn sink(config: &Config, options: &PreviewOptions) -> Result<Records> {
+async fn sink(worker: Option<&WorkerConfig>, config: &Config, options: &PreviewOptions) -> Result<Records> {
     let topics = config.list("topics");
     if topics.is_empty() {
         return Err(Error::config(
@@ -105,6 +117,9 @@ async fn sink(config: &Config, options: &PreviewOptions) -> Result<Records> {
         ));
     }
     let converter = |part: &str| {
+        if let Some(worker) = worker {
+            return crate::worker::converter(worker, config, part);
+        }
         let class = config.optional(&format!("{part}.converter")).unwrap_or("JsonConverter");
         let mut settings = config.with_prefix(&format!("{part}.converter."));
         if config.optional(&format!("{part}.converter")).is_none() {
@@ -121,6 +136,10 @@ async fn sink(config: &Config, options: &PreviewOptions) -> Result<Records> {
     );
     for (name, value) in config.with_prefix("consumer.override.") {
         reading.security.set(&name, &value)?;
+    }
+    if let Some(worker) = worker {
+        reading = crate::worker::consumer_options(worker, config.originals(), "", "connector-preview")?;
+        reading.group.group_id = None;
     }
     let mut consumer = reading.build().await?;
     let mut partitions = Vec::new();

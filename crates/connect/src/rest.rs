@@ -87,6 +87,7 @@ pub fn router(service: Service) -> Router {
         .route("/connector-plugins", get(plugins::list))
         .route("/connector-plugins/{plugin}/config", get(plugins::config))
         .route("/connector-plugins/{plugin}/config/validate", put(plugins::validate))
+        .route("/connector-plugins/{plugin}/config/preview", put(plugins::preview))
         .route("/admin/loggers", get(loggers::list))
         .route("/admin/loggers/{logger}", get(loggers::get).put(loggers::put))
         .route("/metrics", get(metrics::page));

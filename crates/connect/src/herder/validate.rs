@@ -1,5 +1,7 @@
 //! `PUT /connector-plugins/{plugin}/config/validate`: every key of a connector's configuration, its value, and what is wrong with it.
 
+use std::time::Duration;
+
 use serde_json::{Value as Json, json};
 
 use super::Herder;
@@ -10,6 +12,7 @@ use crate::config::{
 use crate::connector_keys;
 use crate::converter::{CONVERTERS, ConverterPlugin};
 use crate::plugin::{Plugin, find_plugin};
+use crate::preview::{PreviewOptions, preview_on};
 use crate::providers::Providers;
 use crate::transform::check_chain;
 use crate::unused;
@@ -34,6 +37,24 @@ impl Herder {
             self.check_exactly_once(&mut validation);
         }
         Ok(validation)
+    }
+
+    /// Returns the first records that a connector would move. Nothing is written.
+    pub(crate) async fn preview(&self, given: &Properties) -> Result<Vec<Json>, Refusal> {
+        let options = PreviewOptions {
+            records: 10,
+            patience: Duration::from_secs(5),
+            bootstrap_servers: String::new(),
+        };
+        let providers = &self.shared.providers;
+        let records = tokio::time::timeout(
+            12 * options.patience,
+            preview_on(Some(self.worker()), self.plugins(), providers, given, &options),
+        )
+        .await;
+        let records =
+            records.map_err(|_| Refusal::new(400, "The connector did not start within a minute."))?;
+        records.map_err(|error| Refusal::new(400, providers.redactor(given)(&error.to_string())))
     }
 
     /// What a source's configuration wants that this cluster has not, or nobody has.

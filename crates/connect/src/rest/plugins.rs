@@ -83,18 +83,33 @@ pub(super) async fn validate(
     Path(name): Path<String>,
     bytes: Bytes,
 ) -> Answer {
-    let given = body(&bytes)?;
+    let config = config_of(&service, &name, &bytes)?;
+    let validation = service.herder.validate(&config).await?;
+    Ok(Json(validation_to_json(&name, &validation)))
+}
+
+/// Responds with the JSON text of each record, so that a client need not parse its numbers. Apache Kafka has no such route.
+pub(super) async fn preview(
+    State(service): State<Service>,
+    Path(name): Path<String>,
+    bytes: Bytes,
+) -> Answer {
+    let records = service.herder.preview(&config_of(&service, &name, &bytes)?).await?;
+    Ok(Json(records.iter().map(Value::to_string).collect()))
+}
+
+fn config_of(service: &Service, name: &str, bytes: &Bytes) -> Result<Properties, Refusal> {
+    let given = body(bytes)?;
     let given = given.as_object().ok_or_else(|| Refusal::new(400, "the configuration is no object"))?;
     let text = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
     let given = given.iter().filter(|(_, value)| !value.is_null());
     let config: Properties = given.map(|(key, value)| (key.clone(), text(value))).collect();
     if let Some(class) = config.get("connector.class") {
-        let plugin = find_plugin(service.herder.plugins(), &name);
+        let plugin = find_plugin(service.herder.plugins(), name);
         if plugin.is_none_or(|plugin| !plugin.answers_to(class)) {
             let text = format!("Included connector type {class} does not match request type {name}");
             return Err(Refusal::new(400, text));
         }
     }
-    let validation = service.herder.validate(&config).await?;
-    Ok(Json(validation_to_json(&name, &validation)))
+    Ok(config)
 }

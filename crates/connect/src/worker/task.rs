@@ -205,7 +205,7 @@ impl Task {
 }
 
 /// The connector's converter with its own settings, or else the worker's with the worker's.
-pub(super) fn converter(worker: &WorkerConfig, connector: &Config, part: &str) -> Result<Box<dyn Converter>> {
+pub(crate) fn converter(worker: &WorkerConfig, connector: &Config, part: &str) -> Result<Box<dyn Converter>> {
     let key = format!("{part}.converter");
     let (class, mut settings) = match connector.originals().get(&key) {
         Some(class) => (class.clone(), connector.with_prefix(&format!("{key}."))),
