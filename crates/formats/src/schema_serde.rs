@@ -40,7 +40,7 @@ impl SchemaSerde {
     /// # Errors
     /// A value that does not fit the schema, or an error of the registry.
     pub fn encode<T: Serialize>(&self, topic: &str, value: &T) -> Result<Bytes> {
-        self.encode_json(topic, &serde_json::to_value(value).map_err(|error| error.to_string())?)
+        self.encode_json(topic, &serde_json::to_value(value).map_err(|error| error.to_string())?.to_string())
     }
 
     /// Deserializes a record with the schema that wrote it.
@@ -51,13 +51,20 @@ impl SchemaSerde {
         Ok(serde_json::from_str(&self.decode_json(bytes.clone())?).map_err(|error| error.to_string())?)
     }
 
-    fn encode_json(&self, topic: &str, value: &Json) -> Result<Bytes> {
+    /// Serializes a value that is given as JSON text. Its numbers keep all their digits.
+    ///
+    /// # Errors
+    /// Those of [`Self::encode`].
+    pub fn encode_json(&self, topic: &str, text: &str) -> Result<Bytes> {
         let (schema, kind) = self.writer(topic)?;
         if schema.definition.kind == Kind::Json {
-            return crate::text::encode(&schema, &value.to_string());
+            return crate::text::encode(&schema, text);
         }
-        check_lossless(value, &kind)?;
-        Ok(schema.codec.write(schema.id, None, &json::read_value(&value.to_string(), &kind)?, &kind)?)
+        check_lossless(
+            &serde_json::from_str(text).map_err(|error| format!("invalid JSON: {error}"))?,
+            &kind,
+        )?;
+        Ok(schema.codec.write(schema.id, None, &json::read_value(text, &kind)?, &kind)?)
     }
 
     fn writer(&self, topic: &str) -> Result<(Arc<RegisteredSchema>, SqlType)> {

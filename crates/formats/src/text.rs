@@ -60,3 +60,20 @@ pub fn decode(schema: &RegisteredSchema, mut bytes: Bytes) -> Result<String> {
         Schema::Json(..) => String::from_utf8(bytes.into()).map_err(|error| error.to_string())?,
     })
 }
+
+/// Decodes what follows the schema id into plain JSON: no wrappers for optional values, dates as text, decimals as numbers.
+/// A type that has no such form, such as a recursive one, is decoded as by [`decode`].
+pub fn decode_plain(schema: &RegisteredSchema, bytes: Bytes) -> Result<String> {
+    let codec = &schema.codec;
+    let plain = match *codec.schema {
+        Schema::Json(..) => None,
+        _ => codec
+            .read(bytes.clone(), None)
+            .ok()
+            .filter(|(_, kind)| crate::codec::adapt::check_finite(kind).is_ok()),
+    };
+    let Some((value, kind)) = plain else { return decode(schema, bytes) };
+    let mut text = String::new();
+    json::write_value(&mut text, &value, &kind, true);
+    Ok(text)
+}

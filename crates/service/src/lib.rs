@@ -3,5 +3,6 @@
 pub mod http;
 pub mod metrics;
 pub mod panics;
+pub mod streamed;
 pub mod supervisor;
 pub mod topic_log;

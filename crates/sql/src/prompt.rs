@@ -35,7 +35,7 @@ use crate::http::Address;
 use crate::text::parser::{Parsed, statements};
 use crate::text::statement::{Show, Statement};
 use crate::text::variables::substitute;
-pub use shop::shop;
+pub use shop::{shop, shop_until};
 
 /// What the command line asks for.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

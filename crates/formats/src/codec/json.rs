@@ -48,6 +48,11 @@ fn object(text: &str) -> Result<Object<'_>, String> {
     Ok(object)
 }
 
+/// Returns the members of a JSON object, each with the text of its value.
+pub fn members(text: &str) -> Result<Vec<(Cow<'_, str>, &RawValue)>, String> {
+    object(text).map(|Object(members)| members)
+}
+
 /// Names are compared exactly first, then whatever their case.
 pub fn read_fields(text: &str, columns: &[Field]) -> Result<Vec<Value>, String> {
     let Object(fields) = object(text)?;

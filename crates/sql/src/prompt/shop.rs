@@ -166,9 +166,17 @@ impl Shop {
 
 /// Plays the demo against a server. False when something is wrong.
 pub async fn shop(url: &str) -> bool {
+    shop_until(url, async {}).await
+}
+
+/// Like [`shop`], but its queries and topics are removed only after `end`.
+pub async fn shop_until(url: &str, end: impl Future<Output = ()>) -> bool {
     let outcome = async {
         let shop = Shop(Address::parse(url)?);
         let played = shop.play().await;
+        if played.is_ok() {
+            end.await;
+        }
         let cleared = shop.run(END).await;
         played.and(cleared)
     };

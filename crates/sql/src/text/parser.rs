@@ -50,7 +50,6 @@ pub(crate) fn statements(sql: &str) -> Result<Vec<Parsed>> {
 }
 
 /// One expression alone.
-#[cfg(test)]
 pub(crate) fn expression(sql: &str) -> Result<super::expression::Expression> {
     let mut parser = Parser::new(sql)?;
     let expression = parser.expression()?;
