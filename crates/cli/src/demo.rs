@@ -10,7 +10,12 @@ use crate::failure::Result;
 
 /// Runs `demo NAME …` and returns the exit code, which is 0 if the results were right.
 pub fn run(arguments: &[String]) -> u8 {
-    demos::run(arguments, start_cluster)
+    run_with(arguments, |_, _| Err("--keep needs the console of the ottla binary".to_owned()))
+}
+
+/// Like [`run`], with a way to start the console for `--keep`.
+pub fn run_with(arguments: &[String], start_console: demos::StartConsole) -> u8 {
+    demos::run(arguments, start_cluster, start_console)
 }
 
 fn start_cluster<'a>(

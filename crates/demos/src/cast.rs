@@ -80,6 +80,7 @@ pub(super) struct Cast<'a> {
     server: String,
     /// Of the topic, and of the group that reads it: new with each run.
     topic: String,
+    watch: crate::host::Watch,
     node: Option<Process>,
     /// Several nodes, and the one of them that is killed: it leads something, and is not the controller.
     cluster: Option<(Box<dyn LocalCluster>, u16)>,
@@ -138,6 +139,7 @@ impl<'a> Cast<'a> {
             start: Instant::now(),
             server: setup.common.bootstrap_server.clone().unwrap_or_default(),
             topic: format!("demo-{}-{}", setup.demo, time::now_ms()),
+            watch: Default::default(),
             node: None,
             cluster: None,
             lives: 0,
@@ -166,6 +168,7 @@ impl<'a> Cast<'a> {
             cast.start_node()?;
         }
         let admin = Admin::connect(ClientOptions::new(&cast.server)).await?;
+        cast.watch = cast.setup.common.host.watch(&cast.server, None)?;
         let mut topic = NewTopic::new(&cast.topic).partitions(cast.setup.partitions);
         for (name, value) in cast.setup.topic_configs {
             topic = topic.config(*name, *value);
@@ -197,7 +200,7 @@ impl<'a> Cast<'a> {
     async fn start_cluster(&mut self) -> Result<()> {
         let port = super::ports::first_port(self.setup.common.nodes)?;
         let (dir, count) = (self.setup.directory.path().join("cluster"), self.setup.common.nodes);
-        let nodes = (self.setup.common.start_cluster)(&dir, count, port, &SETTINGS).await?;
+        let nodes = (self.setup.common.host.start_cluster)(&dir, count, port, &SETTINGS).await?;
         self.server = nodes.bootstrap_servers();
         self.cluster = Some((nodes, 0));
         Ok(())
@@ -482,6 +485,7 @@ impl<'a> Cast<'a> {
 
     /// Leaves no trace in a cluster that is not the demo's own.
     pub(super) async fn finish(mut self) -> Result<()> {
+        std::mem::take(&mut self.watch).hold(self.console).await;
         if self.node.is_some() || self.cluster.is_some() {
             return Ok(());
         }

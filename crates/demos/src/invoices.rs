@@ -30,6 +30,7 @@ pub(super) const FLAGS: Flags = Flags::of(&[
     NODES,
     SEED,
     QUIET,
+    super::KEEP,
     value("counters", "NUMBER", "How many counters. (default: 2000)"),
     value("invoices", "NUMBER", "How many invoices each of them writes. (default: 50)"),
     value("rate", "NUMBER", "Invoices a second in all; 0 for as fast as it goes. (default: 10000)"),
@@ -80,12 +81,8 @@ pub(super) fn work(told: &[String]) -> Result<Box<dyn Work>> {
     }
 }
 
-pub(super) async fn play(
-    arguments: &Arguments,
-    start_cluster: crate::StartCluster,
-    console: &mut Console,
-) -> Result<bool> {
-    let common = Common::read(arguments, start_cluster, 10_000)?;
+pub(super) async fn play(arguments: &Arguments, host: crate::Host, console: &mut Console) -> Result<bool> {
+    let common = Common::read(arguments, host, 10_000)?;
     let (seed, counters) = (common.seed, count(arguments, "counters", 2000)?);
     let each = count(arguments, "invoices", 50)?;
     let directory = super::directory()?;

@@ -14,6 +14,7 @@ mod board;
 mod cast;
 mod cluster;
 mod delivery;
+mod host;
 mod invoices;
 mod latencies;
 mod member;
@@ -34,6 +35,8 @@ use terminal::flags::{Arguments, Flag, Flags, switch, value};
 use terminal::runtime::{block_on, told_to_end};
 
 pub use cluster::{LocalCluster, StartCluster, TO_CONTROLLER};
+use host::Host;
+pub use host::StartConsole;
 
 /// The word after which a member's arguments stand: demos start `ottla demo member …` themselves.
 const MEMBER: &str = "member";
@@ -51,7 +54,7 @@ struct Demo {
     about: &'static str,
     flags: Flags,
     /// The driver; says whether all was as it had to be.
-    play: for<'a> fn(&'a Arguments, StartCluster, &'a mut Console) -> Pending<'a, bool>,
+    play: for<'a> fn(&'a Arguments, Host, &'a mut Console) -> Pending<'a, bool>,
     /// A process that the driver starts, with these arguments.
     member: fn(&[String]) -> Result<()>,
 }
@@ -64,42 +67,42 @@ const DEMOS: [Demo; 6] = [
         name: "meters",
         about: "Smart meters send readings; houses that draw more than 2 kW get an SMS.",
         flags: meters::FLAGS,
-        play: |arguments, start, console| Box::pin(meters::play(arguments, start, console)),
+        play: |arguments, host, console| Box::pin(meters::play(arguments, host, console)),
         member: |arguments| member::run(meters::work, arguments),
     },
     Demo {
         name: "invoices",
         about: "Supermarket counters write invoices; each is stored in a database exactly once.",
         flags: invoices::FLAGS,
-        play: |arguments, start, console| Box::pin(invoices::play(arguments, start, console)),
+        play: |arguments, host, console| Box::pin(invoices::play(arguments, host, console)),
         member: |arguments| member::run(invoices::work, arguments),
     },
     Demo {
         name: "rides",
         about: "Drivers report their positions; queries return each driver's latest position.",
         flags: rides::FLAGS,
-        play: |arguments, start, console| Box::pin(rides::play(arguments, start, console)),
+        play: |arguments, host, console| Box::pin(rides::play(arguments, host, console)),
         member: |arguments| member::run(rides::work, arguments),
     },
     Demo {
         name: "orders",
         about: "Order commands become events, each exactly once, while clerks and nodes are killed.",
         flags: orders::FLAGS,
-        play: |arguments, start, console| Box::pin(orders::play(arguments, start, console)),
+        play: |arguments, host, console| Box::pin(orders::play(arguments, host, console)),
         member: orders::work,
     },
     Demo {
         name: "spam",
         about: "Users post, like and log in; a stream application detects the bot accounts.",
         flags: spam::FLAGS,
-        play: |arguments, start, console| Box::pin(spam::play(arguments, start, console)),
+        play: |arguments, host, console| Box::pin(spam::play(arguments, host, console)),
         member: spam::member,
     },
     Demo {
         name: "pipeline",
         about: "Rows are copied between two databases through topics, while processes are killed.",
         flags: pipeline::FLAGS,
-        play: |arguments, _, console| Box::pin(pipeline::play(arguments, console)),
+        play: |arguments, host, console| Box::pin(pipeline::play(arguments, host, console)),
         member: |_| failed("this demo has no members"),
     },
 ];
@@ -110,6 +113,7 @@ const NODES: Flag =
     value("nodes", "NUMBER", "Number of nodes to start; with several, a leader is killed. (default: 1)");
 const SEED: Flag =
     value("seed", "NUMBER", "Random seed; the same seed produces the same records. (default: 2000)");
+const KEEP: Flag = switch("keep", "Start the web console, and keep the demo running until Ctrl-C.");
 const QUIET: Flag = switch("quiet", "Print the summary only.");
 
 /// What every demo is told.
@@ -117,7 +121,7 @@ const QUIET: Flag = switch("quiet", "Print the summary only.");
 struct Common {
     bootstrap_server: Option<String>,
     nodes: u16,
-    start_cluster: StartCluster,
+    host: Host,
     seed: u64,
     /// Records a second; as fast as it goes when absent.
     rate: Option<u64>,
@@ -125,11 +129,11 @@ struct Common {
 }
 
 impl Common {
-    fn read(arguments: &Arguments, start_cluster: StartCluster, rate: u64) -> Result<Self> {
+    fn read(arguments: &Arguments, host: Host, rate: u64) -> Result<Self> {
         Ok(Self {
             bootstrap_server: arguments.get("bootstrap-server").map(str::to_owned),
             nodes: arguments.parsed("nodes")?.unwrap_or(1).clamp(1, 100),
-            start_cluster,
+            host,
             seed: arguments.parsed("seed")?.unwrap_or(2000),
             rate: Some(arguments.parsed("rate")?.unwrap_or(rate)).filter(|rate| *rate > 0),
             quiet: arguments.has("quiet"),
@@ -152,9 +156,9 @@ fn directory() -> Result<tempfile::TempDir> {
 }
 
 /// `demo NAME …`: gives the exit code, 0 when what was found is what had to be found.
-pub fn run(arguments: &[String], start_cluster: StartCluster) -> u8 {
+pub fn run(arguments: &[String], start_cluster: StartCluster, start_console: StartConsole) -> u8 {
     let mut console = Console::standard();
-    let code = match carry_out(arguments, start_cluster, &mut console) {
+    let code = match carry_out(arguments, start_cluster, start_console, &mut console) {
         Ok(right) => u8::from(!right),
         Err(failure) => {
             console.flush();
@@ -168,7 +172,12 @@ pub fn run(arguments: &[String], start_cluster: StartCluster) -> u8 {
     code
 }
 
-fn carry_out(arguments: &[String], start_cluster: StartCluster, console: &mut Console) -> Result<bool> {
+fn carry_out(
+    arguments: &[String],
+    start_cluster: StartCluster,
+    start_console: StartConsole,
+    console: &mut Console,
+) -> Result<bool> {
     let Some((name, rest)) = arguments.split_first() else { return failed(which()) };
     if name == MEMBER {
         let Some((name, rest)) = rest.split_first() else { return failed(which()) };
@@ -179,11 +188,23 @@ fn carry_out(arguments: &[String], start_cluster: StartCluster, console: &mut Co
     if parsed.has("help") {
         return usage(format!("{}\n{}", demo.about, demo.flags.help()));
     }
+    let host = Host {
+        start_cluster,
+        start_console: parsed.has("keep").then_some(start_console),
+        is_holding: Default::default(),
+    };
+    let interrupted = async {
+        told_to_end().await;
+        // The first signal ends the wait of `--keep`, after which the demo cleans up.
+        if host.is_holding.get() {
+            told_to_end().await;
+        }
+    };
     block_on(async {
         tokio::select! {
-            played = (demo.play)(&parsed, start_cluster, console) => played,
+            played = (demo.play)(&parsed, host.clone(), console) => played,
             // Whoever was started ends with the driver's part, and the temporary directory goes.
-            () = told_to_end() => failed("Stopped before the end."),
+            () = interrupted => failed("Stopped before the end."),
         }
     })
 }

@@ -33,6 +33,7 @@ pub(super) const FLAGS: Flags = Flags::of(&[
     NODES,
     SEED,
     QUIET,
+    super::KEEP,
     value("meters", "NUMBER", "How many meters. (default: 50000)"),
     value("readings", "NUMBER", "How often each of them reads. (default: 5)"),
     value("rate", "NUMBER", "Readings a second in all; 0 for as fast as it goes. (default: 25000)"),
@@ -49,12 +50,8 @@ pub(super) fn work(told: &[String]) -> Result<Box<dyn Work>> {
     }
 }
 
-pub(super) async fn play(
-    arguments: &Arguments,
-    start_cluster: crate::StartCluster,
-    console: &mut Console,
-) -> Result<bool> {
-    let common = Common::read(arguments, start_cluster, 25_000)?;
+pub(super) async fn play(arguments: &Arguments, host: crate::Host, console: &mut Console) -> Result<bool> {
+    let common = Common::read(arguments, host, 25_000)?;
     let population = Arc::new(Population::new(common.seed, count(arguments, "meters", 50_000)?));
     let rounds = count(arguments, "readings", 5)?;
     let limit_watts = arguments.parsed("limit-watts")?.unwrap_or(2000);

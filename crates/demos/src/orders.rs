@@ -29,6 +29,7 @@ pub(super) const FLAGS: Flags = Flags::of(&[
     NODES,
     SEED,
     QUIET,
+    super::KEEP,
     value("orders", "NUMBER", "How many orders; each gets four commands. (default: 10000)"),
     value("rate", "NUMBER", "Commands a second in all; 0 for as fast as it goes. (default: 1500)"),
     value("kills", "NUMBER", "How often a clerk or a node is killed. (default: 20)"),
@@ -73,20 +74,17 @@ impl Clerks {
     }
 }
 
-pub(super) async fn play(
-    arguments: &Arguments,
-    start_cluster: crate::StartCluster,
-    console: &mut Console,
-) -> Result<bool> {
-    let common = Common::read(arguments, start_cluster, 1500)?;
+pub(super) async fn play(arguments: &Arguments, host: crate::Host, console: &mut Console) -> Result<bool> {
+    let common = Common::read(arguments, host, 1500)?;
     let orders = u64::from(count(arguments, "orders", 10_000)?);
     let kills: u64 = arguments.parsed("kills")?.unwrap_or(20);
     let (seed, total) = (common.seed, orders * COMMANDS_PER_ORDER);
     let directory = super::directory()?;
     let port = super::ports::first_port(common.nodes)?;
-    let mut nodes = start_cluster(directory.path(), common.nodes, port, SETTINGS).await?;
+    let mut nodes = (common.host.start_cluster)(directory.path(), common.nodes, port, SETTINGS).await?;
     let server = nodes.bootstrap_servers();
     let admin = client::Admin::connect(client::ClientOptions::new(&server)).await?;
+    let watch = common.host.watch(&server, None)?;
     let copies = i16::try_from(common.nodes.min(3)).unwrap_or(3);
     let topic = |name: &str| NewTopic::new(name).partitions(PARTITIONS).replication_factor(copies);
     for made in admin.create_topics(&[topic("commands"), topic("events")], false).await? {
@@ -170,6 +168,7 @@ pub(super) async fn play(
             bytes[0] == bytes[2]
         ));
     }
+    watch.hold(console).await;
     Ok(right)
 }
 

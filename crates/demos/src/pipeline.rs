@@ -32,6 +32,7 @@ use terminal::progress;
 pub(super) const FLAGS: Flags = Flags::of(&[
     SEED,
     QUIET,
+    super::KEEP,
     value("rows", "NUMBER", "How many rows are written. (default: 20000)"),
     value("rate", "NUMBER", "Rows a second. (default: 4000)"),
     value(
@@ -62,6 +63,7 @@ struct Stage<'a> {
     bar: ProgressBar,
     quiet: bool,
     start: Instant,
+    server: String,
     node: (String, Option<Process>),
     /// Their configurations' files, their addresses, and the processes.
     workers: Vec<(String, String, Option<Process>)>,
@@ -119,6 +121,7 @@ impl<'a> Stage<'a> {
             bar: progress::bar(rows.into(), "rows"),
             quiet,
             start: Instant::now(),
+            server,
             node: (node, None),
             workers,
             lines,
@@ -206,7 +209,7 @@ impl<'a> Stage<'a> {
     }
 }
 
-pub(super) async fn play(arguments: &Arguments, console: &mut Console) -> Result<bool> {
+pub(super) async fn play(arguments: &Arguments, host: crate::Host, console: &mut Console) -> Result<bool> {
     let (rows, rate) = (count(arguments, "rows", 20_000)?, count(arguments, "rate", 4000)?);
     let seed = arguments.parsed("seed")?.unwrap_or(2000);
     let temporary = directory()?;
@@ -216,6 +219,7 @@ pub(super) async fn play(arguments: &Arguments, console: &mut Console) -> Result
     let mut table = Table::create(&source, seed)?;
     Table::prepare(&copy)?;
     let mut stage = Stage::set(temporary.path(), arguments.has("quiet"), rows, console).await?;
+    let watch = host.watch(&stage.server, Some(&stage.workers[0].1))?;
     let (from, to) = (format!("jdbc:sqlite:{}", source.display()), format!("jdbc:sqlite:{}", copy.display()));
     let source_config = json!({
         "connector.class": "io.confluent.connect.jdbc.JdbcSourceConnector",
@@ -291,5 +295,6 @@ pub(super) async fn play(arguments: &Arguments, console: &mut Console) -> Result
     if arguments.get("databases").is_some() {
         stage.console.line(format_args!("They are in {} and {}.", source.display(), copy.display()));
     }
+    watch.hold(stage.console).await;
     Ok(difference.is_none())
 }

@@ -32,6 +32,7 @@ pub(super) const FLAGS: Flags = Flags::of(&[
     NODES,
     SEED,
     QUIET,
+    super::KEEP,
     value("drivers", "NUMBER", "How many drivers. (default: 100000)"),
     value("places", "NUMBER", "How often each of them reports where it is. (default: 3)"),
     value("rate", "NUMBER", "Reports a second in all; 0 for as fast as it goes. (default: 30000)"),
@@ -53,12 +54,8 @@ pub(super) fn work(_told: &[String]) -> Result<Box<dyn Work>> {
     Ok(Box::new(Table::default()))
 }
 
-pub(super) async fn play(
-    arguments: &Arguments,
-    start_cluster: crate::StartCluster,
-    console: &mut Console,
-) -> Result<bool> {
-    let common = Common::read(arguments, start_cluster, 30_000)?;
+pub(super) async fn play(arguments: &Arguments, host: crate::Host, console: &mut Console) -> Result<bool> {
+    let common = Common::read(arguments, host, 30_000)?;
     let (drivers, rounds) = (count(arguments, "drivers", 100_000)?, count(arguments, "places", 3)?);
     let queries = u64::from(count(arguments, "queries", 1000)?);
     let seed = common.seed;

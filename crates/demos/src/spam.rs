@@ -40,6 +40,7 @@ pub(super) const FLAGS: Flags = Flags::of(&[
     BOOTSTRAP,
     SEED,
     QUIET,
+    super::KEEP,
     value("users", "NUMBER", "How many there are. (default: 2000)"),
     value("activities", "NUMBER", "How often they do something, all together. (default: 200000)"),
     value("rate", "NUMBER", "Activities a second; 0 for as fast as it goes. (default: 20000)"),
@@ -88,12 +89,8 @@ fn alerts_of(topic: &str) -> String {
     format!("{topic}-alerts")
 }
 
-pub(super) async fn play(
-    arguments: &Arguments,
-    start_cluster: crate::StartCluster,
-    console: &mut Console,
-) -> Result<bool> {
-    let common = Common::read(arguments, start_cluster, 20_000)?;
+pub(super) async fn play(arguments: &Arguments, host: crate::Host, console: &mut Console) -> Result<bool> {
+    let common = Common::read(arguments, host, 20_000)?;
     let (users, activities) = (count(arguments, "users", 2000)?, count(arguments, "activities", 200_000)?);
     // Its last ten minutes, beginning with a window, so that the same seed finds the same.
     let begin = (time::now_ms().unsigned_abs() - crowd::DURATION) / crowd::COPY_WINDOW * crowd::COPY_WINDOW;
@@ -101,6 +98,7 @@ pub(super) async fn play(
         Arc::new(Crowd { seed: common.seed, begin, users: users.into(), activities: activities.into() });
     let directory = super::directory()?;
     let mut stage = Stage::open(&common, directory.path(), console).await?;
+    let watch = common.host.watch(&stage.server, None)?;
     let (sent, rate) = (Arc::new(AtomicU64::new(0)), common.rate);
     let (people, topic, counted) = (crowd.clone(), Arc::<str>::from(stage.topic.as_str()), sent.clone());
     let sending = deliver(stage.server.clone(), crowd.activities, rate, move |index| {
@@ -148,6 +146,7 @@ pub(super) async fn play(
     stage.console.line(format_args!("From activity to alert, all in all: {}.", late.summary()));
     stage.console.line(format_args!("Killed: {}.", stage.killed.join(" and ")));
     let right = judge(&found, &crowd.expected(), stage.console);
+    watch.hold(stage.console).await;
     stage.close().await?;
     Ok(right)
 }

@@ -9,7 +9,7 @@ pub const USAGE: &str = "\
 Ottla: Apache Kafka in one binary.
 
 Servers:
-  ottla                                  start a broker, schema registry, Connect and SQL, with data in ./ottla-data
+  ottla                                  start a broker, schema registry, Connect, SQL and the console, with data in ./ottla-data
   ottla server [FILE] [OPTIONS]          start a node from server.properties or, without FILE, from KAFKA_* variables
       --override NAME=VALUE              set a config; may be repeated
       --print-config                     print the configuration, passwords included, and exit
@@ -17,10 +17,13 @@ Servers:
   ottla connect [FILE ...]               start a node with Kafka Connect and run the connectors in these files
   ottla connect-standalone ...           start a Connect worker, like connect-standalone.sh; also connect-distributed
   ottla registry [FILE | HOST:PORT]      start only a schema registry; --listen HOST:PORT, --set NAME=VALUE
+  ottla console | proxy [FILE]           start only the web console or the REST proxy; see --help of each
   ottla kafka-server-start [-daemon] FILE [--override NAME=VALUE]...
   ottla kafka-server-stop [--node-id=ID] [--process-role=ROLES]
 
 Tools:
+  ottla topic | group | produce | consume | schema | connector | user | acl | profile | completion ...
+                                         work with a cluster; see --help of each
   ottla status                           show a cluster's health; --bootstrap-server HOST:PORT
   ottla sql                              open the SQL prompt; see ottla sql --help
   ottla connect validate FILE ...        validate connector configurations
@@ -71,6 +74,8 @@ pub enum Command {
     Demo(Vec<String>),
     /// Ask for SQL statements, or serve them.
     Sql(Vec<String>),
+    /// Run one of the commands of the crate `commands`, whose name comes first.
+    Commands(Vec<String>),
     /// Run a schema registry alone.
     Registry(Vec<String>),
     /// Run a worker of Kafka Connect, or what helps with its connectors.
@@ -166,6 +171,7 @@ impl Command {
             "demo" => Ok(Self::Demo(rest.to_vec())),
             "registry" if rest.iter().any(|flag| flag == "--help" || flag == "-h") => Ok(Self::Help),
             "registry" => Ok(Self::Registry(rest.to_vec())),
+            name if commands::NAMES.contains(&name) => Ok(Self::Commands(arguments[1..].to_vec())),
             "sql" => Ok(Self::Sql(rest.to_vec())),
             "connect" => Ok(Self::Connect { name: first.clone(), arguments: rest.to_vec() }),
             "storage" => Ok(Self::Tool { name: "kafka-storage".to_owned(), arguments: rest.to_vec() }),
@@ -178,7 +184,8 @@ impl Command {
             name => match tool_name(name) {
                 Some(name) => tool(name, rest),
                 None => {
-                    let near = nearest(name, COMMANDS).map(|near| format!("; is {near} meant?"));
+                    let near = nearest(name, COMMANDS.into_iter().chain(commands::NAMES))
+                        .map(|near| format!("; is {near} meant?"));
                     Err(format!("unknown command '{name}'{}\n\n{USAGE}", near.unwrap_or_default()))
                 }
             },

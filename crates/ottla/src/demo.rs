@@ -19,7 +19,7 @@ pub fn run(arguments: &[String]) -> ExitCode {
             crate::connect::run("connect-distributed", std::slice::from_ref(file))
         }
         [word, rest @ ..] if word == cli::demo::SHOP.0 => crate::sql::shop(rest),
-        _ => ExitCode::from(cli::demo::run(arguments)),
+        _ => ExitCode::from(cli::demo::run_with(arguments, crate::services::web::beside_demo)),
     }
 }
 

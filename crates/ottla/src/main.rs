@@ -7,6 +7,7 @@
 //! ottla demo meters              a use case that checks itself; `ottla demo` lists them all
 //! ottla connect [FILE …]         a node with Kafka Connect in it; also: connect validate, connect-standalone
 //! ottla sql                      SQL over streams: a prompt, with its server and a node where none is there
+//! ottla topic list               and group, produce, consume, schema, connector, user, acl, console, proxy
 //! ottla kafka-topics …           each of Kafka's tools; also under its own name: kafka-topics.sh …
 //! ottla install-aliases DIR      makes those names
 //! ```
@@ -63,6 +64,7 @@ fn run(command: Command) -> ExitCode {
         Command::PrintConfig(server) => exit_code(print_config(&server)),
         Command::Registry(arguments) => exit_code(services::alone::registry(&arguments)),
         Command::Connect { name, arguments } => connect::run(&name, &arguments),
+        Command::Commands(arguments) => commands::run(&arguments, services::alone::web),
         Command::Sql(arguments) => sql::run(&arguments),
         Command::Demo(arguments) => demo::run(&arguments),
         Command::Tool { name, arguments } => ExitCode::from(cli::run(&name, &arguments)),

@@ -1,4 +1,4 @@
-//! The schema registry, Connect and SQL beside a node or a cluster, each under its own supervisor.
+//! The schema registry, Connect, SQL, the REST proxy and the console beside a node or a cluster, each under its own supervisor.
 //!
 //! Invariant: services use the broker as any client does, and stop before it.
 
@@ -6,6 +6,7 @@ pub mod alone;
 mod connect;
 mod registry;
 mod sql;
+pub mod web;
 
 use std::net::{SocketAddr, TcpListener};
 use std::path::PathBuf;
@@ -25,6 +26,8 @@ pub struct Kind {
     client_prefix: &'static str,
     /// Returns the settings of its listeners.
     access: fn(&Properties) -> Result<Settings, String>,
+    /// Whether it logs in to Kafka with the credentials of its users, so that the node need not check them.
+    acts_as_user: bool,
     build: Build,
 }
 
@@ -32,7 +35,7 @@ pub struct Kind {
 type Build = fn(&Context, Properties, Access) -> Result<Box<dyn Service>, String>;
 
 /// In start order: each may use those before it.
-const KINDS: [&Kind; 3] = [&registry::KIND, &connect::KIND, &sql::KIND];
+const KINDS: [&Kind; 5] = [&registry::KIND, &connect::KIND, &sql::KIND, &web::PROXY, &web::CONSOLE];
 
 /// Which services run, and their settings: `ottla.services` and `ottla.SERVICE.NAME`.
 #[derive(Default)]
@@ -58,7 +61,7 @@ impl Plan {
             named.iter().find(|name| **name != "all" && KINDS.iter().all(|kind| kind.name != **name))
         {
             return Err(format!(
-                "ottla.services: '{name}' is not one of registry, connect, sql, all and none"
+                "ottla.services: '{name}' is not one of registry, connect, sql, proxy, console, all and none"
             ));
         }
         let mut plan = Self::default();
@@ -111,6 +114,8 @@ struct Bound {
 pub struct Context {
     /// The Kafka client settings that every service starts from.
     pub client: Properties,
+    /// The Kafka client settings for a user, without any credentials.
+    pub user_client: Properties,
     /// The users of a secured cluster. Their logins and ACLs apply to every service.
     pub users: Option<Arc<dyn Users>>,
     /// The default `ssl.*` settings of HTTPS listeners.
@@ -130,6 +135,7 @@ impl Context {
     pub fn new(bootstrap_servers: &str, data: &str, is_only: bool) -> Self {
         Self {
             client: [("bootstrap.servers".to_owned(), bootstrap_servers.to_owned())].into(),
+            user_client: [("bootstrap.servers".to_owned(), bootstrap_servers.to_owned())].into(),
             data: data.split(',').next().unwrap_or(data).trim_end_matches('/').into(),
             users: None,
             https: Properties::new(),
@@ -179,7 +185,8 @@ impl Context {
         let configured = properties.remove("listeners");
         let client =
             take_client(self, &mut properties.clone(), kind.client_prefix).map_err(|error| failed(&error))?;
-        let access = self.access((kind.access)(&properties).map_err(|error| failed(&error))?, &client);
+        let rules = Self { users: self.users.clone().filter(|_| !kind.acts_as_user), ..self.clone() };
+        let access = rules.access((kind.access)(&properties).map_err(|error| failed(&error))?, &client);
         let mut access = access.map_err(|error| failed(&error))?.local_names_only(configured.is_none());
         let is_for_clients = |name: &str| {
             kind.client_prefix.is_empty() && name.starts_with("ssl.") && !name.starts_with("ssl.client.auth")
@@ -194,7 +201,7 @@ impl Context {
                 bound => bound,
             };
         let listener = listener.map_err(|error| failed(&error))?;
-        let private = if self.has_companions {
+        let private = if self.has_companions && !kind.acts_as_user {
             access.listen_privately().map_err(|error| failed(&error))?
         } else {
             None
@@ -223,6 +230,13 @@ impl Services {
             supervisors: Vec::new(),
         };
         for (kind, properties) in plan.services {
+            if kind.acts_as_user && !web::can_identify_users(&services.context, &properties) {
+                tracing::warn!(
+                    "{} is not started: the cluster is secured and has no SASL listener for its users to log in to",
+                    kind.title
+                );
+                continue;
+            }
             let (listener, service) = services.context.prepare(kind, properties)?;
             services.supervisors.push(
                 Supervisor::spawn(kind.name, listener, service)
@@ -257,6 +271,7 @@ pub fn beside_cluster(servers: &str, directory: &std::path::Path) -> Result<Box<
     let mut context = Context::new(servers, &directory.join("services").to_string_lossy(), true);
     if let Some(file) = cli::cluster::admin_file(directory) {
         context.client = crate::node::read(file.as_ref())?.into_iter().chain(context.client).collect();
+        context.user_client = without_credentials(context.client.clone());
         let users = service::http::KafkaUsers::new(
             &take_client(&context, &mut Properties::new(), "")?,
             &Settings::default(),
@@ -266,6 +281,19 @@ pub fn beside_cluster(servers: &str, directory: &std::path::Path) -> Result<Box<
     let services = Services::start(Plan::take(&mut Properties::new(), true)?, context)?;
     services.print_addresses();
     Ok(Box::new(services))
+}
+
+/// Keeps the client settings that say where a cluster is and how to trust it.
+pub fn without_credentials(mut client: Properties) -> Properties {
+    let kept = [
+        "bootstrap.servers",
+        "security.protocol",
+        "ssl.truststore.",
+        "ssl.ca.",
+        "ssl.endpoint.identification.",
+    ];
+    client.retain(|name, _| kept.iter().any(|prefix| name.starts_with(prefix)));
+    client
 }
 
 /// Retries until the cluster responds.

@@ -73,14 +73,25 @@ pub fn runtime() -> Result<tokio::runtime::Runtime, String> {
 
 /// `ottla demo shop [SERVER]`.
 pub fn shop(arguments: &[String]) -> ExitCode {
+    let keeps = arguments.iter().any(|argument| argument == "--keep");
+    let arguments: Vec<_> = arguments.iter().filter(|argument| *argument != "--keep").cloned().collect();
     if arguments.len() > 1 || arguments.iter().any(|argument| argument.starts_with('-')) {
         println!(
-            "{}\nottla demo shop [http://HOST:PORT]    on a SQL server that runs; without it one is started",
+            "{}\nottla demo shop [http://HOST:PORT]    on a SQL server that runs; without it one is started\n\
+             ottla demo shop --keep                keep it running for the web console until Ctrl-C",
             cli::demo::SHOP.1
         );
         return ExitCode::from(u8::from(arguments != ["--help"]));
     }
-    match with_server(arguments.first().cloned(), async |server: &str| prompt::shop(server).await) {
+    let hold = async {
+        if keeps {
+            println!("The demo keeps running for the console. Ctrl-C ends it.");
+            cli::connect::told_to_end().await;
+        }
+    };
+    match with_server(arguments.first().cloned(), keeps, async |server: &str| {
+        prompt::shop_until(server, hold).await
+    }) {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
         Err(sentence) => {
@@ -93,11 +104,15 @@ pub fn shop(arguments: &[String]) -> ExitCode {
 fn ask(arguments: &[String]) -> Result<bool, String> {
     let arguments = Arguments::parse(arguments)?;
     let server = arguments.server.clone();
-    with_server(server, async |server: &str| prompt::run(arguments, server).await)
+    with_server(server, false, async |server: &str| prompt::run(arguments, server).await)
 }
 
 /// Does something with a server: the given one, the one that runs here, or one that is started for it.
-fn with_server(server: Option<String>, does: impl AsyncFnOnce(&str) -> bool) -> Result<bool, String> {
+fn with_server(
+    server: Option<String>,
+    prints_addresses: bool,
+    does: impl AsyncFnOnce(&str) -> bool,
+) -> Result<bool, String> {
     let runtime = runtime()?;
     if let Some(server) = server {
         return Ok(runtime.block_on(does(&server)));
@@ -106,12 +121,22 @@ fn with_server(server: Option<String>, does: impl AsyncFnOnce(&str) -> bool) -> 
         return Ok(runtime.block_on(does(SQL)));
     }
     let (node, services) = if listens(KAFKA) {
-        let plan = Plan::take(&mut [("ottla.services".to_owned(), "registry,sql".to_owned())].into(), false)?;
+        let plan = Plan::take(
+            &mut [(
+                "ottla.services".to_owned(),
+                if prints_addresses { "registry,sql,console" } else { "registry,sql" }.to_owned(),
+            )]
+            .into(),
+            false,
+        )?;
         (None, Services::start(plan, Context::new(KAFKA, DATA, false))?)
     } else {
         start_with_services(Settings::of(&ServerArguments::default())?)
             .map(|(node, services)| (Some(node), services))?
     };
+    if prints_addresses {
+        services.print_addresses();
+    }
     let outcome = Ok(runtime.block_on(does(&services.context.url("sql").expect("it is in the plan"))));
     drop(services);
     runtime.shutdown_timeout(Duration::from_secs(5));

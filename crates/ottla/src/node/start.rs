@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use base::config::node::connection_overrides;
-use base::config::{BrokerConfig, Layers, NodeConfig, Properties};
+use base::config::{BrokerConfig, Layers, NodeConfig, Properties, SecurityProtocol};
 use broker::broker::Broker;
 use broker::log_dirs::LogDirs;
 use client::ClientOptions;
@@ -120,6 +120,21 @@ impl Node {
             for_services.client =
                 super::security::client_settings(&config).map_err(|error| error.to_string())?;
             for_services.client.insert("bootstrap.servers".to_owned(), address_of(internal));
+        }
+        // Users log in to the first SASL listener, if there is one.
+        let protocol =
+            |bound: &Bound| config.protocol_of(&bound.context.name).unwrap_or(SecurityProtocol::Plaintext);
+        if let Some(bound) = clients.iter().find(|bound| protocol(bound).has_sasl()).or(clients.first()) {
+            let own = [
+                ("bootstrap.servers", address_of(bound)),
+                ("security.protocol", protocol(bound).name().to_owned()),
+            ];
+            let settings = for_services
+                .https
+                .clone()
+                .into_iter()
+                .chain(own.map(|(name, value)| (name.to_owned(), value)));
+            for_services.user_client = crate::services::without_credentials(settings.collect());
         }
         service.observe(&runtime, settings.http, &for_services, cleaned)?;
         service.listen(&runtime, clients);

@@ -1,11 +1,11 @@
-//! `ottla registry` and `ottla sql server`: services without a node, for any Kafka cluster. A failed start ends the process.
+//! `ottla registry`, `ottla sql server`, `ottla proxy` and `ottla console`: services without a node, for any Kafka cluster. A failed start ends the process.
 
 use std::path::Path;
 
 use base::config::Properties;
 use base::config::node::DATA;
 
-use super::{Context, Kind, registry, sql};
+use super::{Context, Kind, registry, sql, web};
 
 /// Runs `ottla registry [FILE | HOST:PORT] [--listen HOST:PORT] [--set NAME=VALUE]…`.
 ///
@@ -43,6 +43,14 @@ pub fn sql(arguments: &[String]) -> Result<(), String> {
     }
     services.push((&sql::KIND, properties));
     run(services)
+}
+
+/// Runs `ottla console` or `ottla proxy`.
+///
+/// # Errors
+/// Why it cannot start.
+pub fn web(name: &str, properties: Properties) -> Result<(), String> {
+    run(vec![(if name == web::PROXY.name { &web::PROXY } else { &web::CONSOLE }, properties)])
 }
 
 /// Returns the properties and the value of `--registry`.

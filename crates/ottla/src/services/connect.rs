@@ -12,8 +12,15 @@ use service::supervisor::{Service, Step};
 use super::{Context, Kind};
 use crate::connect::LogLevels;
 
-pub const KIND: Kind =
-    Kind { name: "connect", title: "Kafka Connect", port: 8083, client_prefix: "", access, build };
+pub const KIND: Kind = Kind {
+    name: "connect",
+    title: "Kafka Connect",
+    port: 8083,
+    client_prefix: "",
+    access,
+    acts_as_user: false,
+    build,
+};
 
 fn access(properties: &Properties) -> Result<service::http::Settings, String> {
     connect::rest::access_settings(properties).map_err(|error| error.to_string())

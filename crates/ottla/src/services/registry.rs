@@ -13,6 +13,7 @@ pub const KIND: Kind = Kind {
     port: 8081,
     client_prefix: "kafkastore.",
     access: super::confluent_access,
+    acts_as_user: false,
     build,
 };
 

@@ -7,8 +7,15 @@ use sql::{Options, Server};
 
 use super::{Context, Kind};
 
-pub const KIND: Kind =
-    Kind { name: "sql", title: "SQL", port: 8088, client_prefix: "", access: super::confluent_access, build };
+pub const KIND: Kind = Kind {
+    name: "sql",
+    title: "SQL",
+    port: 8088,
+    client_prefix: "",
+    access: super::confluent_access,
+    acts_as_user: false,
+    build,
+};
 
 struct Sql {
     options: Options,

@@ -1,0 +1,109 @@
+//! `ottla connector`.
+
+use std::path::{Path, PathBuf};
+
+use clap::Subcommand;
+use operations::{Error, Result, Session, connectors};
+use serde_json::{Value as Json, json};
+
+use crate::output::{Output, fields, printable, table};
+
+#[derive(Subcommand)]
+pub(crate) enum Command {
+    /// List the connectors
+    #[command(alias = "ls")]
+    List,
+    /// Show a connector's state, tasks and error
+    Describe { name: String },
+    /// List the connector classes
+    Plugins,
+    /// Create a connector from a JSON, YAML or properties file
+    Create {
+        file: PathBuf,
+        /// Replace the configuration if the connector exists
+        #[arg(long)]
+        replace: bool,
+    },
+    /// Have the worker check a file
+    Validate { file: PathBuf },
+    /// Show the first records that the connector of a file would move
+    Preview { file: PathBuf },
+    /// Pause a connector
+    Pause { name: String },
+    /// Resume a connector
+    Resume { name: String },
+    /// Restart a connector and its tasks
+    Restart { name: String },
+    /// Delete a connector
+    #[command(alias = "rm")]
+    Delete { name: String },
+}
+
+fn read(file: &Path) -> Result<(String, Json, Option<String>)> {
+    let connector =
+        connect::files::read_connector(file).map_err(|error| Error::invalid(error.to_string()))?;
+    let mut config = json!(connector.config);
+    config["name"] = connector.name.clone().into();
+    Ok((connector.name, config, connector.initial_state))
+}
+
+pub(crate) async fn run(command: Command, session: &Session, output: &Output) -> Result<()> {
+    let control = async |name: &str, action, done: &str| {
+        connectors::control(session, name, action).await?;
+        output.done(json!({"name": name}), &format!("{done} {name}."))
+    };
+    match command {
+        Command::List => {
+            output.rows(connectors::list(session).await?, "name type state running_tasks tasks class")
+        }
+        Command::Describe { name } => output.print(connectors::describe(session, &name).await?, |found| {
+            let error = found["error"]
+                .as_str()
+                .map(|error| format!("\n{}\n", printable(error, true)))
+                .unwrap_or_default();
+            format!(
+                "{}\n{}{error}",
+                fields(found, "name type class state topics"),
+                table(&found["task_details"], "id state worker_id")
+            )
+        }),
+        Command::Plugins => output.rows(connectors::plugins(session).await?, "class type version"),
+        Command::Create { file, replace } => {
+            let (name, config, initial_state) = read(&file)?;
+            if initial_state.is_some_and(|state| !state.eq_ignore_ascii_case("running")) {
+                return Err(Error::invalid(format!(
+                    "{} has an initial_state; submit it with `ottla connect FILE`.",
+                    file.display()
+                )));
+            }
+            connectors::save(session, &name, &config, replace).await?;
+            output.done(json!({"name": name}), &format!("Saved connector {name}."))
+        }
+        Command::Validate { file } => {
+            let mut settings = connectors::validate(session, &read(&file)?.1).await?;
+            settings.retain(|setting| !setting["errors"][0].is_null());
+            if settings.is_empty() {
+                return output.done(settings, "The configuration is valid.");
+            }
+            output.rows(settings, "name errors")?;
+            Err(Error::invalid("The configuration is invalid."))
+        }
+        Command::Preview { file } => {
+            let records = connectors::preview(session, &read(&file)?.1).await?;
+            crate::output::write(
+                records
+                    .iter()
+                    .map(|record| format!("{}\n", printable(record, false)))
+                    .collect::<String>()
+                    .as_bytes(),
+            )
+        }
+        Command::Pause { name } => control(&name, "pause", "Paused").await,
+        Command::Resume { name } => control(&name, "resume", "Resumed").await,
+        Command::Restart { name } => control(&name, "restart", "Restarted").await,
+        Command::Delete { name } => {
+            output.confirm(&format!("Delete the connector {name}?"))?;
+            control(&name, "delete", "Deleted").await
+        }
+    }
+}

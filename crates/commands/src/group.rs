@@ -1,0 +1,66 @@
+//! `ottla group`.
+
+use clap::Subcommand;
+use operations::groups::{self, Position};
+use operations::{Result, Session};
+use serde_json::json;
+
+use crate::output::{Output, fields, table};
+
+#[derive(Subcommand)]
+pub(crate) enum Command {
+    /// List the groups of all types
+    #[command(alias = "ls")]
+    List,
+    /// Show a group's offsets, lag and members
+    Describe { name: String },
+    /// Move the offsets of a group that has no members
+    Reset {
+        name: String,
+        /// earliest, latest, an offset, a shift such as -10, a time, or an age such as 15m
+        #[arg(long, value_name = "POSITION", allow_hyphen_values = true)]
+        to: Position,
+        /// TOPIC or TOPIC:0,1 [default: all that the group has offsets for]
+        #[arg(short, long)]
+        topic: Vec<String>,
+        /// Only show the new offsets
+        #[arg(long)]
+        dry_run: bool,
+    },
+    /// Delete a group that has no members, with its offsets
+    #[command(alias = "rm")]
+    Delete { name: String },
+}
+
+const PLAN: &str = "topic partition offset new_offset new_lag";
+
+pub(crate) async fn run(command: Command, session: &Session, output: &Output) -> Result<()> {
+    match command {
+        Command::List => output.rows(groups::list(session).await?, "name type state members lag topics"),
+        Command::Describe { name } => output.print(groups::describe(session, &name).await?, |group| {
+            let members = (!group["member_details"][0].is_null())
+                .then(|| table(&group["member_details"], "id client_id host assignment"));
+            let parts = [
+                fields(group, "name type state members lag lag_ms"),
+                table(&group["offsets"], "topic partition offset end lag lag_ms client_id"),
+            ];
+            parts.into_iter().chain(members).collect::<Vec<_>>().join("\n")
+        }),
+        Command::Reset { name, to, topic, dry_run } => {
+            let plan = groups::plan_reset(session, &name, &topic, to).await?;
+            if !dry_run {
+                output.confirm(&format!(
+                    "\n{}Commit these offsets for {name}?",
+                    table(&plan.clone().into(), PLAN)
+                ))?;
+                groups::reset(session, &name, &plan).await?;
+            }
+            output.rows(plan, PLAN)
+        }
+        Command::Delete { name } => {
+            output.confirm(&format!("Delete the group {name} with its offsets?"))?;
+            groups::delete(session, &name).await?;
+            output.done(json!({"name": name}), &format!("Deleted {name}."))
+        }
+    }
+}

@@ -1,0 +1,199 @@
+//! Ottla's own command line. Each command is one call of [`operations`].
+//!
+//! Invariant: standard output carries data only. The exit code is 0 for success, 1 for a failure and 2 for wrong arguments.
+
+mod access;
+mod connector;
+mod consume;
+mod group;
+mod output;
+mod produce;
+mod profile;
+mod schema;
+mod topic;
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use base::config::Properties;
+use clap::{Args, CommandFactory, Parser, Subcommand};
+use operations::{Error, Result, Session};
+
+use crate::output::Output;
+use crate::profile::Connection;
+
+/// The first words of the commands.
+pub const NAMES: [&str; 12] = [
+    "topic",
+    "group",
+    "produce",
+    "consume",
+    "schema",
+    "connector",
+    "user",
+    "acl",
+    "profile",
+    "completion",
+    "console",
+    "proxy",
+];
+
+/// Runs the console or the proxy, by name, with these settings until a signal ends it.
+pub type Serve = fn(&str, Properties) -> Result<(), String>;
+
+#[derive(Parser)]
+#[command(name = "ottla", about = "Apache Kafka in one binary")]
+struct Cli {
+    #[command(subcommand)]
+    command: Command,
+    #[command(flatten)]
+    connection: Connection,
+    #[command(flatten)]
+    output: Output,
+}
+
+#[derive(Subcommand)]
+enum Command {
+    /// List, describe, create, configure and delete topics
+    #[command(subcommand)]
+    Topic(topic::Command),
+    /// List and describe groups, reset their offsets, and delete them
+    #[command(subcommand)]
+    Group(group::Command),
+    /// Write records from standard input, an argument or a file
+    Produce(produce::Command),
+    /// Read, search, follow or export a topic
+    Consume(consume::Command),
+    /// Work with the schema registry
+    #[command(subcommand)]
+    Schema(schema::Command),
+    /// Work with Kafka Connect
+    #[command(subcommand)]
+    Connector(connector::Command),
+    /// Manage SCRAM users
+    #[command(subcommand)]
+    User(access::UserCommand),
+    /// Manage ACLs
+    #[command(subcommand)]
+    Acl(access::AclCommand),
+    /// Save connections under a name
+    #[command(subcommand)]
+    Profile(profile::Command),
+    /// Print a completion script for a shell
+    Completion { shell: clap_complete::Shell },
+    /// Serve the web console for any Kafka cluster
+    Console {
+        #[command(flatten)]
+        server: Server,
+        /// Refuse all changes
+        #[arg(long)]
+        read_only: bool,
+    },
+    /// Serve HTTP produce and consume for any Kafka cluster
+    Proxy(Server),
+}
+
+#[derive(Args)]
+struct Server {
+    /// A properties file with its settings
+    file: Option<PathBuf>,
+    /// The address to listen on, such as 127.0.0.1:8000 or https://:8443
+    #[arg(long, value_name = "ADDRESS")]
+    listen: Option<String>,
+    /// Give everyone who can reach the port the credentials of this connection
+    #[arg(long)]
+    no_login: bool,
+}
+
+/// Runs a command line, without the program's name.
+pub fn run(arguments: &[String], serve: Serve) -> ExitCode {
+    let cli = Cli::parse_from(["ottla"].into_iter().chain(arguments.iter().map(String::as_str)));
+    // A filter is a tree that may be deep.
+    let thread = std::thread::Builder::new().stack_size(sql::STACK_BYTES).spawn(move || dispatch(cli, serve));
+    match thread
+        .map_err(|error| Error::invalid(error.to_string()))
+        .and_then(|thread| thread.join().expect("a panic ends the process"))
+    {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            eprintln!("ottla: {}", output::printable(&error.message, true));
+            ExitCode::FAILURE
+        }
+    }
+}
+
+fn dispatch(Cli { command, connection, output }: Cli, serve: Serve) -> Result<()> {
+    let start = |name, server: Server, read_only: bool| {
+        let flags = [
+            ("listeners", server.listen),
+            ("login", server.no_login.then(|| "false".to_owned())),
+            ("read.only", read_only.then(|| "true".to_owned())),
+        ];
+        let mut properties = connection.for_server(server.file.as_deref())?;
+        properties.extend(flags.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?))));
+        serve(name, properties).map_err(Error::invalid)
+    };
+    match command {
+        Command::Console { server, read_only } => start("console", server, read_only),
+        Command::Proxy(server) => start("proxy", server, false),
+        Command::Profile(command) => profile::run(command, &connection, &output),
+        Command::Completion { shell } => {
+            let mut script = Vec::new();
+            clap_complete::generate(shell, &mut Cli::command(), "ottla", &mut script);
+            output::write(&script)
+        }
+        command => {
+            let session = Session::new(connection.target()?);
+            let runtime = tokio::runtime::Builder::new_multi_thread()
+                .worker_threads(1)
+                .enable_all()
+                .build()
+                .map_err(|error| Error::invalid(error.to_string()))?;
+            let result = runtime.block_on(on_cluster(command, &session, &output));
+            runtime.shutdown_background();
+            result
+        }
+    }
+}
+
+async fn on_cluster(command: Command, session: &Session, output: &Output) -> Result<()> {
+    if !matches!(command, Command::Schema(_) | Command::Connector(_)) {
+        profile::check_reachable(session.target()).await?;
+    }
+    match command {
+        Command::Topic(command) => topic::run(command, session, output).await,
+        Command::Group(command) => group::run(command, session, output).await,
+        Command::Produce(command) => produce::run(command, session, output).await,
+        Command::Consume(command) => consume::run(command, session, output).await,
+        Command::Schema(command) => schema::run(command, session, output).await,
+        Command::Connector(command) => connector::run(command, session, output).await,
+        Command::User(command) => access::run_user(command, session, output).await,
+        Command::Acl(command) => access::run_acl(command, session, output).await,
+        Command::Profile(_) | Command::Completion { .. } | Command::Console { .. } | Command::Proxy(_) => {
+            unreachable!("they need no session")
+        }
+    }
+}
+
+/// Parses `NAME=VALUE`.
+fn pair(text: &str) -> Result<(String, String), String> {
+    text.split_once('=')
+        .filter(|(name, _)| !name.is_empty())
+        .map(|(name, value)| (name.to_owned(), value.to_owned()))
+        .ok_or_else(|| "expected NAME=VALUE".to_owned())
+}
+
+fn io_error(path: &std::path::Path) -> impl Fn(std::io::Error) -> Error {
+    move |error| Error::invalid(format!("{}: {error}", path.display()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_names_are_those_of_the_commands() {
+        Cli::command().debug_assert();
+        assert_eq!(Cli::command().get_subcommands().map(clap::Command::get_name).collect::<Vec<_>>(), NAMES);
+    }
+}

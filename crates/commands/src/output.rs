@@ -1,0 +1,136 @@
+//! Prints results as tables or as JSON, and asks for confirmation.
+
+use std::borrow::Cow;
+use std::io::{ErrorKind, IsTerminal, Write};
+
+use clap::{Args, ValueEnum};
+use operations::{Error, Result};
+use serde_json::Value as Json;
+
+#[derive(Args)]
+#[command(next_help_heading = "Output")]
+pub(crate) struct Output {
+    /// How results are printed
+    #[arg(short = 'o', long = "output", value_name = "FORMAT", global = true, default_value = "text")]
+    format: Format,
+    /// Do not ask before deleting or resetting
+    #[arg(short, long, global = true)]
+    yes: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum Format {
+    Text,
+    Json,
+}
+
+/// Writes to standard output. A closed pipe ends the process quietly, with the status that SIGPIPE gives.
+pub(crate) fn write(bytes: &[u8]) -> Result<()> {
+    let mut stdout = std::io::stdout().lock();
+    match stdout.write_all(bytes).and_then(|()| stdout.flush()) {
+        Err(error) if error.kind() == ErrorKind::BrokenPipe => std::process::exit(141),
+        result => result.map_err(|error| Error::invalid(format!("cannot write to standard output: {error}"))),
+    }
+}
+
+/// Escapes control characters, so that data cannot send commands to a terminal.
+pub(crate) fn printable(text: &str, keeps_layout: bool) -> Cow<'_, str> {
+    let is_unsafe = |letter: char| letter.is_control() && !(keeps_layout && matches!(letter, '\n' | '\t'));
+    if !text.contains(is_unsafe) {
+        return text.into();
+    }
+    text.chars()
+        .map(|letter| if is_unsafe(letter) { letter.escape_default().to_string() } else { letter.into() })
+        .collect()
+}
+
+fn cell(value: &Json) -> String {
+    match value {
+        Json::Null => "-".to_owned(),
+        Json::String(text) => printable(text, false).into_owned(),
+        Json::Array(items) if items.is_empty() => "-".to_owned(),
+        Json::Array(items) => items.iter().map(cell).collect::<Vec<_>>().join(","),
+        other => other.to_string(),
+    }
+}
+
+fn align(lines: Vec<Vec<String>>) -> String {
+    let width = |column: usize| lines.iter().map(|line| line[column].chars().count()).max().unwrap_or(0);
+    let widths: Vec<usize> = (0..lines.first().map_or(0, Vec::len)).map(width).collect();
+    let line = |cells: &Vec<String>| {
+        let padded = cells
+            .iter()
+            .zip(&widths)
+            .map(|(cell, width)| cell.clone() + &" ".repeat(width + 2 - cell.chars().count()));
+        padded.collect::<String>().trim_end().to_owned() + "\n"
+    };
+    lines.iter().map(line).collect()
+}
+
+fn heading(field: &str) -> String {
+    field.to_uppercase().replace('_', "-")
+}
+
+/// Formats these fields of an array's objects. `fields` is separated by spaces.
+pub(crate) fn table(rows: &Json, fields: &str) -> String {
+    let rows = rows
+        .as_array()
+        .into_iter()
+        .flatten()
+        .map(|row| fields.split(' ').map(|field| cell(&row[field])).collect());
+    align([fields.split(' ').map(heading).collect()].into_iter().chain(rows).collect())
+}
+
+/// Formats these fields of an object, one on each line.
+pub(crate) fn fields(object: &Json, fields: &str) -> String {
+    align(fields.split(' ').map(|field| vec![heading(field), cell(&object[field])]).collect())
+}
+
+impl Output {
+    pub(crate) fn is_json(&self) -> bool {
+        self.format == Format::Json
+    }
+
+    /// Prints a result as JSON, or as the text that `text` makes of it.
+    pub(crate) fn print(&self, result: impl Into<Json>, text: impl FnOnce(&Json) -> String) -> Result<()> {
+        let result = result.into();
+        write(if self.is_json() { format!("{result:#}\n") } else { text(&result) }.as_bytes())
+    }
+
+    pub(crate) fn rows(&self, rows: Vec<Json>, fields: &str) -> Result<()> {
+        self.print(rows, |rows| table(rows, fields))
+    }
+
+    /// Reports a change.
+    pub(crate) fn done(&self, result: impl Into<Json>, sentence: &str) -> Result<()> {
+        self.print(result, |_| format!("{}\n", printable(sentence, false)))
+    }
+
+    /// Asks on a terminal. A script must pass `--yes`.
+    pub(crate) fn confirm(&self, question: &str) -> Result<()> {
+        if self.yes {
+            return Ok(());
+        }
+        if !std::io::stdin().is_terminal() {
+            return Err(Error::invalid(format!("{question} Pass --yes to confirm.")));
+        }
+        eprint!("{} [y/N] ", printable(question, true));
+        let mut answer = String::new();
+        let is_yes = std::io::stdin().read_line(&mut answer).is_ok()
+            && ["y", "yes"].contains(&&*answer.trim().to_lowercase());
+        if is_yes { Ok(()) } else { Err(Error::invalid("Nothing was changed.")) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_table_is_aligned_and_has_no_control_characters() {
+        let rows = json!([{"name": "ü\u{1b}[2J", "in_sync": [1, 2]}, {"name": "b"}]);
+        assert_eq!(table(&rows, "name in_sync"), "NAME        IN-SYNC\nü\\u{1b}[2J  1,2\nb           -\n");
+    }
+}

@@ -1,0 +1,245 @@
+//! Which cluster a command talks to: flags, then the environment, then a saved profile.
+//!
+//! A profile is a properties file in `$XDG_CONFIG_HOME/ottla/profiles`, readable by its owner only. The file `current` names the default.
+
+use std::io::Write;
+use std::net::{SocketAddr, TcpStream};
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use base::config::{Properties, properties};
+use clap::{Args, Subcommand};
+use operations::{Error, ErrorKind, Result, Service, Target};
+use serde_json::json;
+
+use crate::io_error;
+use crate::output::Output;
+
+const SERVERS: &str = "bootstrap.servers";
+const LOCAL_SERVERS: &str = "127.0.0.1:9092";
+const LOCAL_SERVICES: [(Service, u16); 3] =
+    [(Service::Registry, 8081), (Service::Connect, 8083), (Service::Sql, 8088)];
+
+#[derive(Args)]
+#[command(next_help_heading = "Connection")]
+pub(crate) struct Connection {
+    /// Brokers of the cluster [default: 127.0.0.1:9092]
+    #[arg(short, long, value_name = "HOST:PORT", global = true, env = "OTTLA_BOOTSTRAP_SERVER")]
+    bootstrap_server: Option<String>,
+    /// A saved connection
+    #[arg(long, value_name = "NAME", global = true, env = "OTTLA_PROFILE")]
+    profile: Option<String>,
+    /// A properties file with the settings of a Kafka client
+    #[arg(long, value_name = "FILE", global = true)]
+    command_config: Option<PathBuf>,
+    /// The schema registry
+    #[arg(long, value_name = "URL", global = true)]
+    registry_url: Option<String>,
+    /// Kafka Connect
+    #[arg(long, value_name = "URL", global = true)]
+    connect_url: Option<String>,
+    /// The SQL server
+    #[arg(long, value_name = "URL", global = true)]
+    sql_url: Option<String>,
+    /// One setting, such as security.protocol=SASL_SSL
+    #[arg(short = 'X', long = "set", value_name = "NAME=VALUE", global = true, value_parser = crate::pair)]
+    settings: Vec<(String, String)>,
+}
+
+#[derive(Subcommand)]
+pub(crate) enum Command {
+    /// List the profiles
+    List,
+    /// Save the connection flags as a profile, or add them to one
+    Set { name: String },
+    /// Make a profile the default; without a name, go back to the local cluster
+    Use { name: Option<String> },
+    /// Delete a profile
+    Delete { name: String },
+}
+
+fn directory() -> Result<PathBuf> {
+    let variable = |name| std::env::var_os(name).filter(|path| !path.is_empty()).map(PathBuf::from);
+    let config = variable("XDG_CONFIG_HOME").or_else(|| Some(variable("HOME")?.join(".config")));
+    Ok(config.ok_or_else(|| Error::invalid("Profiles need HOME or XDG_CONFIG_HOME."))?.join("ottla/profiles"))
+}
+
+fn path(name: &str) -> Result<PathBuf> {
+    if name.is_empty() || !name.chars().all(|letter| letter.is_alphanumeric() || "._-".contains(letter)) {
+        return Err(Error::invalid(format!(
+            "'{name}' is not a profile name; use letters, digits, '.', '_' and '-'."
+        )));
+    }
+    Ok(directory()?.join(format!("{name}.properties")))
+}
+
+fn existing(name: &str) -> Result<PathBuf> {
+    Some(path(name)?).filter(|path| path.exists()).ok_or_else(|| {
+        Error::new(ErrorKind::NotFound, format!("There is no profile '{name}'. See ottla profile list."))
+    })
+}
+
+fn current() -> Option<String> {
+    Some(std::fs::read_to_string(directory().ok()?.join("current")).ok()?.trim().to_owned())
+        .filter(|name| !name.is_empty())
+}
+
+fn read(path: &Path) -> Result<Properties> {
+    properties::read(&std::fs::read(path).map_err(io_error(path))?)
+        .map_err(|error| Error::invalid(error.to_string()).at(path.display()))
+}
+
+fn save(path: &Path, text: &str) -> Result<()> {
+    let temporary = path.with_extension("tmp");
+    let write = || {
+        std::fs::DirBuilder::new()
+            .recursive(true)
+            .mode(0o700)
+            .create(path.parent().expect("it is in a directory"))?;
+        std::fs::OpenOptions::new()
+            .write(true)
+            .create(true)
+            .truncate(true)
+            .mode(0o600)
+            .open(&temporary)?
+            .write_all(text.as_bytes())?;
+        std::fs::rename(&temporary, path)
+    };
+    write().map_err(io_error(path))
+}
+
+impl Connection {
+    /// The settings that the command line gives.
+    fn given(&self) -> Result<Properties> {
+        let mut properties = self.command_config.as_deref().map(read).transpose()?.unwrap_or_default();
+        let urls = Service::ALL.map(Service::setting).into_iter().zip([
+            &self.registry_url,
+            &self.connect_url,
+            &self.sql_url,
+        ]);
+        properties.extend(
+            urls.chain([(SERVERS, &self.bootstrap_server)])
+                .filter_map(|(name, value)| Some((name.to_owned(), value.clone()?))),
+        );
+        properties.extend(self.settings.clone());
+        Ok(properties)
+    }
+
+    fn properties(&self) -> Result<Properties> {
+        let given = self.given()?;
+        // The default profile's credentials must not go to another cluster.
+        let profile = self.profile.clone().or_else(|| current().filter(|_| !given.contains_key(SERVERS)));
+        let mut properties = profile.map(|name| read(&existing(&name)?)).transpose()?.unwrap_or_default();
+        properties.extend(given);
+        if properties
+            .get(SERVERS)
+            .is_none_or(|servers| [LOCAL_SERVERS, "localhost:9092"].contains(&servers.as_str()))
+        {
+            for (service, port) in LOCAL_SERVICES.into_iter().filter(|(_, port)| is_taken(*port)) {
+                properties
+                    .entry(service.setting().to_owned())
+                    .or_insert_with(|| format!("http://127.0.0.1:{port}"));
+            }
+        }
+        Ok(properties)
+    }
+
+    pub(crate) fn target(&self) -> Result<Target> {
+        let mut properties = self.properties()?;
+        let target = Target::take(&mut properties)?;
+        properties.keys().for_each(|name| eprintln!("ottla: the setting {name} has no effect here"));
+        Ok(target)
+    }
+
+    /// In the file of a server, `ssl.*` is for its HTTPS listener. So those of the connection get the prefix `client.`.
+    pub(crate) fn for_server(&self, file: Option<&Path>) -> Result<Properties> {
+        let connection =
+            if file.is_some() && self.profile.is_none() { self.given()? } else { self.properties()? };
+        let is_explicit = |name: &String| self.settings.iter().any(|(given, _)| given == name);
+        let connection = connection.into_iter().map(|(name, value)| {
+            (
+                if name.starts_with("ssl.") && !is_explicit(&name) { format!("client.{name}") } else { name },
+                value,
+            )
+        });
+        Ok(file.map(read).transpose()?.unwrap_or_default().into_iter().chain(connection).collect())
+    }
+}
+
+/// Whether something listens on a local port. It binds instead of connecting, which would start a service that waits for its first client.
+fn is_taken(port: u16) -> bool {
+    std::net::TcpListener::bind(("127.0.0.1", port))
+        .is_err_and(|error| error.kind() == std::io::ErrorKind::AddrInUse)
+}
+
+/// Fails at once if every broker refuses connections. The client would retry until its timeout.
+pub(crate) async fn check_reachable(target: &Target) -> Result<()> {
+    let servers = &target.kafka().bootstrap_servers;
+    let refuses = |server: &String| {
+        let address = server.replace("localhost", "127.0.0.1").parse::<SocketAddr>();
+        address.is_ok_and(|address| {
+            TcpStream::connect_timeout(&address, Duration::from_millis(200))
+                .is_err_and(|error| error.kind() == std::io::ErrorKind::ConnectionRefused)
+        })
+    };
+    if servers.iter().all(refuses) {
+        let message = format!(
+            "{} refuses connections. Start a node with `ottla`, or choose a cluster with --bootstrap-server or --profile.",
+            servers.join(",")
+        );
+        return Err(Error::new(ErrorKind::Unavailable, message));
+    }
+    Ok(())
+}
+
+pub(crate) fn run(command: Command, connection: &Connection, output: &Output) -> Result<()> {
+    let current_file = directory()?.join("current");
+    match command {
+        Command::List => {
+            let files = std::fs::read_dir(directory()?).into_iter().flatten().flatten();
+            let mut names: Vec<_> = files
+                .filter_map(|file| Some(file.file_name().to_str()?.strip_suffix(".properties")?.to_owned()))
+                .collect();
+            names.sort();
+            let row = |name: String| {
+                Ok(
+                    json!({"current": current().as_ref() == Some(&name), "bootstrap_servers": read(&path(&name)?)?.get(SERVERS), "name": name}),
+                )
+            };
+            output.rows(names.into_iter().map(row).collect::<Result<_>>()?, "name current bootstrap_servers")
+        }
+        Command::Set { name } => {
+            let path = path(&name)?;
+            let mut all = if path.exists() { read(&path)? } else { Properties::new() };
+            for (setting, value) in connection.given()? {
+                // The profile is used from other directories.
+                let file = Some(&value)
+                    .filter(|_| setting.ends_with(".location"))
+                    .and_then(|file| std::fs::canonicalize(file).ok());
+                all.insert(setting, file.map_or(value, |file| file.display().to_string()));
+            }
+            let mut unknown = all.clone();
+            Target::take(&mut unknown)?;
+            unknown.keys().for_each(|name| eprintln!("ottla: the setting {name} has no effect here"));
+            save(&path, &properties::write(all.iter().map(|(name, value)| (name.as_str(), value.as_str()))))?;
+            output.done(json!({"name": name}), &format!("Saved profile {name}."))
+        }
+        Command::Use { name } => {
+            name.as_deref().map(existing).transpose()?;
+            save(&current_file, name.as_deref().unwrap_or_default())?;
+            output.done(
+                json!({"name": name}),
+                &format!("Commands now use {}.", name.as_deref().unwrap_or(LOCAL_SERVERS)),
+            )
+        }
+        Command::Delete { name } => {
+            let path = existing(&name)?;
+            std::fs::remove_file(&path).map_err(io_error(&path))?;
+            if current().as_ref() == Some(&name) {
+                save(&current_file, "")?;
+            }
+            output.done(json!({"name": name}), &format!("Deleted profile {name}."))
+        }
+    }
+}

@@ -1,0 +1,135 @@
+//! The connectors of a Kafka Connect cluster.
+
+use serde_json::{Value as Json, json};
+use service::http::Method;
+
+use crate::Service::Connect;
+use crate::session::{items, segment};
+use crate::{Error, ErrorKind, Result, Session};
+
+/// Lists the connectors. One with a failed task has the state `FAILED`.
+///
+/// # Errors
+/// An unavailable worker.
+pub async fn list(session: &Session) -> Result<Vec<Json>> {
+    let all = session.get(Connect, "/connectors?expand=status&expand=info").await?;
+    let mut rows: Vec<_> = all
+        .as_object()
+        .into_iter()
+        .flatten()
+        .map(|(name, one)| summary(name, &one["status"], &one["info"]["config"]))
+        .collect();
+    rows.sort_by(|a, b| a["name"].as_str().cmp(&b["name"].as_str()));
+    Ok(rows)
+}
+
+fn summary(name: &str, status: &Json, config: &Json) -> Json {
+    let tasks = items(&status["tasks"]);
+    let failed = [&status["connector"]].into_iter().chain(tasks).find(|one| one["state"] == "FAILED");
+    json!({
+        "name": name, "type": status["type"], "class": config["connector.class"], "state": failed.unwrap_or(&status["connector"])["state"],
+        "tasks": tasks.len(), "running_tasks": tasks.iter().filter(|task| task["state"] == "RUNNING").count(),
+        "error": failed.map(|one| &one["trace"]),
+    })
+}
+
+/// Describes a connector with its configuration, tasks and topics.
+///
+/// # Errors
+/// An unknown connector, or an unavailable worker.
+pub async fn describe(session: &Session, name: &str) -> Result<Json> {
+    let path = format!("/connectors/{}", segment(name)?);
+    let config = session.get(Connect, &format!("{path}/config")).await?;
+    let status = match session.get(Connect, &format!("{path}/status")).await {
+        // A new connector has no status until a worker has started it.
+        Err(error) if error.kind == ErrorKind::NotFound => json!({"connector": {"state": "UNASSIGNED"}}),
+        status => status?,
+    };
+    let mut found = summary(name, &status, &config);
+    (found["config"], found["task_details"], found["topics"]) =
+        (config, items(&status["tasks"]).into(), topics(session, name).await.unwrap_or_default().into());
+    Ok(found)
+}
+
+/// Returns the topics that a connector has used.
+pub(crate) async fn topics(session: &Session, name: &str) -> Result<Vec<Json>> {
+    Ok(items(&session.get(Connect, &format!("/connectors/{}/topics", segment(name)?)).await?[name]["topics"])
+        .to_vec())
+}
+
+/// Lists the connector classes that the workers have.
+///
+/// # Errors
+/// An unavailable worker.
+pub async fn plugins(session: &Session) -> Result<Vec<Json>> {
+    Ok(items(&session.get(Connect, "/connector-plugins").await?).to_vec())
+}
+
+fn plugin_path(config: &Json) -> Result<String> {
+    let class = config["connector.class"]
+        .as_str()
+        .ok_or_else(|| Error::invalid("The configuration has no connector.class."))?;
+    Ok(format!("/connector-plugins/{}/config", segment(class)?))
+}
+
+/// Validates a configuration. Returns a row for each setting of its class, with the definition and the errors.
+///
+/// # Errors
+/// An unknown class, or an unavailable worker.
+pub async fn validate(session: &Session, config: &Json) -> Result<Vec<Json>> {
+    let response = session
+        .call(Connect, Method::PUT, &format!("{}/validate", plugin_path(config)?), Some(config))
+        .await?;
+    let row = |one: &Json| {
+        let (definition, value) = (&one["definition"], &one["value"]);
+        json!({
+            "name": value["name"], "type": definition["type"], "required": definition["required"], "default": definition["default_value"],
+            "importance": definition["importance"], "documentation": definition["documentation"], "group": definition["group"],
+            "choices": items(&value["recommended_values"]), "errors": items(&value["errors"]),
+        })
+    };
+    Ok(items(&response["configs"]).iter().filter(|one| one["value"]["visible"] != false).map(row).collect())
+}
+
+/// Returns the first records that a connector would move. Nothing is written. Only Ottla's workers can do this.
+///
+/// # Errors
+/// What keeps the connector from running, or an unavailable worker.
+pub async fn preview(session: &Session, config: &Json) -> Result<Vec<String>> {
+    match session.call(Connect, Method::PUT, &format!("{}/preview", plugin_path(config)?), Some(config)).await
+    {
+        Err(error) if error.kind == ErrorKind::NotFound => {
+            Err(Error::invalid("This Connect cluster has no preview."))
+        }
+        records => Ok(items(&records?).iter().filter_map(Json::as_str).map(str::to_owned).collect()),
+    }
+}
+
+/// Creates a connector, or replaces its configuration if `replace` is set.
+///
+/// # Errors
+/// An invalid configuration, a name that is taken, or an unavailable worker.
+pub async fn save(session: &Session, name: &str, config: &Json, replace: bool) -> Result<()> {
+    let path = format!("/connectors/{}/config", segment(name)?);
+    if replace {
+        return session.call(Connect, Method::PUT, &path, Some(config)).await.map(drop);
+    }
+    session
+        .call(Connect, Method::POST, "/connectors", Some(&json!({"name": name, "config": config})))
+        .await
+        .map(drop)
+}
+
+/// Applies `pause`, `resume`, `stop`, `restart` or `delete` to a connector. A restart includes its tasks.
+///
+/// # Errors
+/// An unknown connector or action, or an unavailable worker.
+pub async fn control(session: &Session, name: &str, action: &str) -> Result<()> {
+    let (method, rest) = match action {
+        "pause" | "resume" | "stop" => (Method::PUT, format!("/{action}")),
+        "restart" => (Method::POST, "/restart?includeTasks=true".to_owned()),
+        "delete" => (Method::DELETE, String::new()),
+        _ => return Err(Error::invalid(format!("'{action}' is not an action of a connector."))),
+    };
+    session.call(Connect, method, &format!("/connectors/{}{rest}", segment(name)?), None).await.map(drop)
+}

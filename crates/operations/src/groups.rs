@@ -1,0 +1,246 @@
+//! Groups of every type: members, lag and offset resets.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::str::FromStr;
+use std::sync::Arc;
+
+use client::admin::{GroupState, GroupType, MemberDescription};
+use client::{Admin, Offset, OffsetSpec, TopicPartition};
+use serde_json::{Value as Json, json};
+
+use crate::snapshot::{self, Group, Topics};
+use crate::{Error, ErrorKind, Result, Session, records, time};
+
+/// Lists the groups.
+///
+/// # Errors
+/// An unreachable cluster.
+pub async fn list(session: &Session) -> Result<Vec<Json>> {
+    let admin = session.admin().await?;
+    let groups = snapshot::groups(admin, None).await?;
+    let (members, topics) = tokio::join!(
+        members(admin, &groups),
+        topics_of(admin, groups.iter().flat_map(|group| group.offsets.keys()).collect())
+    );
+    let topics = topics?;
+    Ok(groups.iter().map(|group| summary(group, members.get(&group.listing.group_id), &topics)).collect())
+}
+
+fn summary(group: &Group, members: Option<&Vec<MemberDescription>>, topics: &Topics) -> Json {
+    let (listing, lags) = (&group.listing, group.lag_by_topic(topics));
+    json!({
+        "name": listing.group_id,
+        "type": listing.group_type.unwrap_or(GroupType::Classic).to_string().to_lowercase(),
+        "protocol": listing.protocol_type,
+        "state": listing.state.unwrap_or(GroupState::Unknown).to_string(),
+        "members": members.map(Vec::len),
+        "topics": lags.keys().map(|name| &**name).collect::<Vec<_>>(),
+        "lag": lags.values().copied().reduce(i64::saturating_add),
+    })
+}
+
+async fn members(admin: &Admin, groups: &[Group]) -> HashMap<String, Vec<MemberDescription>> {
+    let ids = |test: fn(Option<GroupType>) -> bool| {
+        let chosen = groups.iter().filter(|group| test(group.listing.group_type));
+        chosen.map(|group| group.listing.group_id.as_str()).collect::<Vec<_>>()
+    };
+    let consumers = admin
+        .describe_consumer_groups(&ids(|kind| !matches!(kind, Some(GroupType::Share | GroupType::Streams))))
+        .await;
+    let share = admin.list_share_group_members(&ids(|kind| kind == Some(GroupType::Share))).await;
+    let streams = admin.list_streams_group_members(&ids(|kind| kind == Some(GroupType::Streams))).await;
+    let consumers = consumers.into_iter().map(|(id, group)| (id, group.map(|group| group.members)));
+    consumers.chain(share).chain(streams).filter_map(|(id, members)| Some((id, members.ok()?))).collect()
+}
+
+/// Returns the topics of these partitions, with their high watermarks.
+async fn topics_of(admin: &Admin, partitions: Vec<&TopicPartition>) -> Result<Topics> {
+    let names: BTreeSet<Arc<str>> = partitions.iter().map(|partition| partition.topic.clone()).collect();
+    let mut topics = snapshot::layout(admin, Some(&Vec::from_iter(names))).await?;
+    snapshot::add_ends(admin, &mut topics).await?;
+    Ok(topics)
+}
+
+/// Describes a group. `lag_ms` is the age of the oldest record that it has not committed; it needs permission to read the topic.
+///
+/// # Errors
+/// The group does not exist, or the principal may not describe it.
+pub async fn describe(session: &Session, name: &str) -> Result<Json> {
+    let admin = session.admin().await?;
+    let groups = snapshot::groups(admin, Some(name)).await?;
+    let group = groups.first().ok_or_else(|| {
+        Error::new(ErrorKind::NotFound, format!("Group '{name}' does not exist, or you may not describe it."))
+    })?;
+    let members = members(admin, &groups).await.remove(name);
+    let owners: BTreeMap<_, _> = members
+        .iter()
+        .flatten()
+        .flat_map(|member| member.assignment.iter().map(move |partition| (partition, member)))
+        .collect();
+    let partitions: BTreeSet<&TopicPartition> = group.offsets.keys().chain(owners.keys().copied()).collect();
+    let topics = topics_of(admin, partitions.iter().copied().collect()).await?;
+    let lagging = group.offsets.iter().filter(|(partition, _)| group.lag(&topics, partition) > Some(0));
+    let unread = records::first_timestamps(
+        session,
+        lagging.map(|(partition, offset)| (partition.clone(), *offset)).collect(),
+    )
+    .await
+    .unwrap_or_default();
+    let lag_ms = |partition: &TopicPartition| match unread.get(partition) {
+        Some(Some(timestamp)) => (*timestamp >= 0).then(|| (time::now_ms() - timestamp).max(0)),
+        Some(None) => Some(0),
+        None => group.lag(&topics, partition).filter(|lag| *lag == 0),
+    };
+    let mut found = summary(group, members.as_ref(), &topics);
+    found["lag_ms"] = partitions.iter().filter_map(|partition| lag_ms(partition)).max().into();
+    let offsets = partitions.iter().map(|partition| {
+        json!({
+            "topic": &*partition.topic, "partition": partition.partition.0, "offset": group.offsets.get(partition),
+            "end": snapshot::find(&topics, partition).and_then(|found| found.end), "lag": group.lag(&topics, partition),
+            "lag_ms": lag_ms(partition), "client_id": owners.get(partition).map(|member| &member.client_id),
+        })
+    });
+    found["offsets"] = offsets.collect();
+    let details = members.iter().flatten().map(|member| {
+        let assignment: Vec<_> = member.assignment.iter().map(ToString::to_string).collect();
+        json!({"id": member.member_id, "instance_id": member.group_instance_id, "client_id": member.client_id, "host": member.host, "assignment": assignment})
+    });
+    found["member_details"] = details.collect();
+    Ok(found)
+}
+
+/// Deletes a group that has no members, with its offsets.
+///
+/// # Errors
+/// The cluster's reason to refuse it.
+pub async fn delete(session: &Session, name: &str) -> Result<()> {
+    Ok(session
+        .admin()
+        .await?
+        .delete_consumer_groups(&[name])
+        .await
+        .into_values()
+        .collect::<Result<(), _>>()?)
+}
+
+/// Where a group's offsets are moved to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Position {
+    /// `earliest`
+    Earliest,
+    /// `latest`
+    Latest,
+    /// `123`
+    Offset(i64),
+    /// `+10` or `-10`, from the committed offset.
+    Shift(i64),
+    /// `@TIME`, or any time that is not a plain number.
+    Time(i64),
+}
+
+impl FromStr for Position {
+    type Err = Error;
+
+    fn from_str(text: &str) -> Result<Self> {
+        Ok(match (text.trim(), text.trim().parse()) {
+            ("earliest", _) => Self::Earliest,
+            ("latest", _) => Self::Latest,
+            (text, Ok(count)) if text.starts_with(['+', '-']) => Self::Shift(count),
+            (_, Ok(offset)) => Self::Offset(offset),
+            (text, _) => Self::Time(time::parse(text.trim_start_matches('@')).map_err(|_| {
+                Error::invalid(format!("'{text}' is not earliest, latest, an offset, a shift such as -10, a time such as 2026-01-31T12:00:00Z, or an age such as 15m."))
+            })?),
+        })
+    }
+}
+
+/// Computes the new offsets of a group without changing them. `scope` has entries `TOPIC` or `TOPIC:PARTITION,…`; if it is empty, it is all
+/// partitions for which the group has offsets.
+///
+/// # Errors
+/// A group that has members, an unknown topic or partition, or a partition without a leader.
+pub async fn plan_reset(session: &Session, name: &str, scope: &[String], to: Position) -> Result<Vec<Json>> {
+    let admin = session.admin().await?;
+    let group = snapshot::groups(admin, Some(name)).await?.pop();
+    match group.as_ref().map(|group| (group.listing.group_type, group.listing.state)) {
+        Some((Some(GroupType::Share), _)) => {
+            return Err(Error::invalid("The offsets of a share group cannot be reset here."));
+        }
+        Some((_, Some(state))) if !matches!(state, GroupState::Empty | GroupState::Dead) => {
+            return Err(Error::new(
+                ErrorKind::Conflict,
+                format!("Group '{name}' has members (it is {state}). Stop them first."),
+            ));
+        }
+        _ => {}
+    }
+    let current = group.map(|group| group.offsets).unwrap_or_default();
+    let mut partitions: BTreeSet<_> = current.keys().filter(|_| scope.is_empty()).cloned().collect();
+    for entry in scope {
+        let (topic, indexes) = entry.split_once(':').unwrap_or((entry, ""));
+        let indexes = records::choose_partitions(
+            topic,
+            &snapshot::layout_of(admin, topic).await?,
+            &records::parse_partitions(indexes)?,
+        )?;
+        partitions.extend(indexes.into_iter().map(|index| TopicPartition::new(topic, index)));
+    }
+    if partitions.is_empty() {
+        return Err(Error::invalid(format!("Group '{name}' has no offsets. Name a topic.")));
+    }
+    let mut topics = topics_of(admin, partitions.iter().collect()).await?;
+    snapshot::add_starts(admin, &mut topics).await?;
+    let mut at_time = match to {
+        Position::Time(ms) => {
+            admin
+                .list_offsets(
+                    &partitions
+                        .iter()
+                        .map(|partition| (partition.clone(), OffsetSpec::Timestamp(ms)))
+                        .collect::<Vec<_>>(),
+                )
+                .await?
+        }
+        _ => HashMap::new(),
+    };
+    let plan = partitions.iter().map(|partition| {
+        let bounds = snapshot::find(&topics, partition).and_then(|found| found.start.zip(found.end));
+        let (start, end) = bounds.ok_or_else(|| Error::new(ErrorKind::Unavailable, format!("Partition {partition} has no leader.")))?;
+        let offset = current.get(partition);
+        let new = match to {
+            Position::Earliest => start,
+            Position::Latest => end,
+            Position::Offset(offset) => offset,
+            Position::Shift(count) => offset.ok_or_else(|| Error::invalid(format!("The group has no offset in {partition} to shift.")))?.saturating_add(count),
+            Position::Time(_) => at_time.remove(partition).transpose()?.map(|listed| listed.offset.0).filter(|offset| *offset >= 0).unwrap_or(end),
+        };
+        let new = new.min(end).max(start);
+        Ok(json!({"topic": &*partition.topic, "partition": partition.partition.0, "offset": offset, "new_offset": new, "new_lag": end - new}))
+    });
+    plan.collect()
+}
+
+/// Commits exactly the offsets of a plan from [`plan_reset`]. Its numbers may be strings.
+///
+/// # Errors
+/// An invalid plan, or the cluster's reason to refuse it.
+pub async fn reset(session: &Session, name: &str, plan: &[Json]) -> Result<()> {
+    let number =
+        |value: &Json| value.as_i64().or_else(|| value.as_str()?.parse().ok()).filter(|number| *number >= 0);
+    let entry = |row: &Json| {
+        Some((
+            TopicPartition::new(row["topic"].as_str()?, number(&row["partition"])?.try_into().ok()?),
+            Offset(number(&row["new_offset"])?),
+        ))
+    };
+    let offsets = plan
+        .iter()
+        .map(entry)
+        .collect::<Option<_>>()
+        .ok_or_else(|| Error::invalid("The plan is invalid."))?;
+    let results = session.admin().await?.alter_consumer_group_offsets(name, &offsets).await?;
+    results
+        .into_iter()
+        .try_for_each(|(partition, result)| result.map_err(|error| Error::from(error).at(partition)))
+}

@@ -1,0 +1,22 @@
+//! The operations behind the web console, the command line and the REST proxy, each implemented once.
+//!
+//! Results are JSON values: they are what `--output json` prints and what the console's pages receive.
+//!
+//! Invariant: an operation uses only the [`Session`] that it is given, so the cluster's ACLs for that session's principal apply to it.
+
+pub mod access;
+pub mod cluster;
+pub mod connectors;
+mod error;
+pub mod groups;
+pub mod lineage;
+pub mod queries;
+pub mod records;
+pub mod schemas;
+mod session;
+pub mod snapshot;
+pub mod time;
+pub mod topics;
+
+pub use error::{Error, ErrorKind, Result};
+pub use session::{Service, Session, Target, take_flag};

@@ -1,0 +1,125 @@
+//! The graph of where records flow: connectors, topics, queries and groups.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::{Value as Json, json};
+
+use crate::session::items;
+use crate::snapshot::{self, Group};
+use crate::{Result, Service, Session, connectors, queries};
+
+#[derive(Default)]
+struct Graph {
+    /// By id, which is `KIND:NAME`.
+    nodes: BTreeMap<String, Json>,
+    /// With the lag of the reader.
+    edges: BTreeMap<(String, String), Option<i64>>,
+}
+
+impl Graph {
+    fn add(&mut self, kind: &str, name: &str, state: &Json) -> String {
+        let id = format!("{kind}:{name}");
+        self.nodes
+            .entry(id.clone())
+            .or_insert_with(|| json!({"id": id, "kind": kind, "name": name, "state": state}));
+        id
+    }
+
+    /// Connects a node to a topic, unless that is internal or hidden from the principal.
+    fn connect(&mut self, node: &str, topic: &str, writes: bool, lag: Option<i64>) {
+        let (node, topic) = (node.to_owned(), format!("topic:{topic}"));
+        if self.nodes.contains_key(&topic) {
+            let known = self.edges.entry(if writes { (node, topic) } else { (topic, node) }).or_default();
+            *known = lag.or(*known);
+        }
+    }
+
+    /// Returns the connector or query that consumes in this group.
+    fn owner(&self, group: &Group) -> Option<String> {
+        let id = &group.listing.group_id;
+        let connector = id.strip_prefix("connect-").map(|name| format!("connector:{name}"));
+        let query = id
+            .strip_prefix("_confluent-ksql-")
+            .and_then(|rest| rest.split_once("query_"))
+            .map(|(_, name)| format!("query:{name}"));
+        connector.or(query).filter(|id| self.nodes.contains_key(id))
+    }
+
+    async fn add_connectors(&mut self, session: &Session) -> Result<()> {
+        for connector in connectors::list(session).await? {
+            let name = connector["name"].as_str().unwrap_or_default();
+            let id = self.add("connector", name, &connector["state"]);
+            for topic in
+                connectors::topics(session, name).await.unwrap_or_default().iter().filter_map(Json::as_str)
+            {
+                self.connect(&id, topic, connector["type"] == "source", None);
+            }
+        }
+        Ok(())
+    }
+
+    async fn add_queries(&mut self, session: &Session) -> Result<()> {
+        let sources =
+            queries::show(session, "DESCRIBE STREAMS; DESCRIBE TABLES;", "sourceDescriptions").await?;
+        let topics: BTreeMap<_, _> = sources
+            .iter()
+            .filter_map(|source| source["name"].as_str().zip(source["topic"].as_str()))
+            .collect();
+        for query in queries::show(session, "SHOW QUERIES EXTENDED;", "queryDescriptions")
+            .await?
+            .iter()
+            .filter(|query| query["queryType"] != "PUSH")
+        {
+            let id = self.add("query", query["id"].as_str().unwrap_or_default(), &query["state"]);
+            for (field, writes) in [("sources", false), ("sinks", true)] {
+                for topic in items(&query[field]).iter().filter_map(|name| topics.get(name.as_str()?)) {
+                    self.connect(&id, topic, writes, None);
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Returns `nodes` and `edges`. Topics without an edge are only counted. A service that fails is left out and named in `problems`.
+///
+/// # Errors
+/// An unreachable cluster.
+pub async fn graph(session: &Session) -> Result<Json> {
+    let (topics, groups) = snapshot::take(session.admin().await?).await?;
+    let (mut graph, mut problems) = (Graph::default(), Vec::new());
+    for (name, _) in topics.iter().filter(|(_, topic)| !topic.is_internal) {
+        graph.add("topic", name, &Json::Null);
+    }
+    if session.target().url(Service::Connect).is_some() {
+        problems.extend(
+            graph
+                .add_connectors(session)
+                .await
+                .err()
+                .map(|error| format!("Connectors are not shown. {error}")),
+        );
+    }
+    if session.target().url(Service::Sql).is_some() {
+        problems.extend(
+            graph.add_queries(session).await.err().map(|error| format!("Queries are not shown. {error}")),
+        );
+    }
+    for group in &groups {
+        for (topic, lag) in group.lag_by_topic(&topics) {
+            let state = json!(group.listing.state.map(|state| state.to_string()));
+            let id =
+                graph.owner(group).unwrap_or_else(|| graph.add("group", &group.listing.group_id, &state));
+            graph.connect(&id, &topic, false, Some(lag));
+        }
+    }
+    let connected: BTreeSet<&String> = graph.edges.keys().flat_map(|(from, to)| [from, to]).collect();
+    let is_shown =
+        |id: &String| connected.contains(id) || !id.starts_with("topic:") && !id.starts_with("group:");
+    Ok(json!({
+        "nodes": graph.nodes.iter().filter(|(id, _)| is_shown(id)).map(|(_, node)| node.clone()).collect::<Json>(),
+        "edges": graph.edges.iter().map(|((from, to), lag)| json!({"from": from, "to": to, "lag": lag})).collect::<Json>(),
+        "unconnected_topics": graph.nodes.keys().filter(|id| id.starts_with("topic:") && !is_shown(id)).count(),
+        "problems": problems,
+    }))
+}

@@ -1,0 +1,78 @@
+//! Reading, searching and writing records.
+
+mod decode;
+mod encode;
+pub mod export;
+pub mod files;
+mod reader;
+mod scan;
+mod write;
+
+use std::collections::{BTreeMap, HashMap};
+use std::time::{Duration, Instant};
+
+use client::TopicPartition;
+pub use decode::{Decoded, Decoder, Format};
+pub use encode::Encoder;
+pub use reader::Span;
+pub use scan::{Query, Scan, Start};
+pub use write::{Writer, replay};
+
+use crate::snapshot::Topic;
+use crate::{Error, ErrorKind, Result, Session};
+
+/// Parses a list of partitions such as `0,2`.
+///
+/// # Errors
+/// An item that is not a number.
+pub fn parse_partitions(list: &str) -> Result<Vec<i32>> {
+    let items = list.split(',').map(str::trim).filter(|item| !item.is_empty());
+    items
+        .map(|item| item.parse().map_err(|_| Error::invalid(format!("'{item}' is not a partition number."))))
+        .collect()
+}
+
+/// Checks the chosen partitions. None means all.
+pub(crate) fn choose_partitions(name: &str, topic: &Topic, chosen: &[i32]) -> Result<Vec<i32>> {
+    match chosen.iter().find(|index| !topic.partitions.contains_key(index)) {
+        Some(index) => {
+            Err(Error::new(ErrorKind::NotFound, format!("Topic '{name}' has no partition {index}.")))
+        }
+        None => Ok(topic
+            .partitions
+            .keys()
+            .copied()
+            .filter(|index| chosen.is_empty() || chosen.contains(index))
+            .collect()),
+    }
+}
+
+/// Returns the timestamp of the first record at or after each offset, or `None` if only markers follow. Slow partitions are left out.
+pub(crate) async fn first_timestamps(
+    session: &Session,
+    offsets: BTreeMap<TopicPartition, i64>,
+) -> Result<HashMap<TopicPartition, Option<i64>>> {
+    const TIMEOUT: Duration = Duration::from_secs(2);
+    let mut found = HashMap::new();
+    if offsets.is_empty() {
+        return Ok(found);
+    }
+    let mut options = reader::options(session, false);
+    // The broker still returns the first batch whole.
+    options.max_partition_fetch_bytes = 4096;
+    let (mut consumer, started) = (options.build().await?, Instant::now());
+    consumer.assign(offsets.keys().cloned())?;
+    offsets.iter().try_for_each(|(partition, offset)| consumer.seek(partition, client::Offset(*offset)))?;
+    while found.len() < offsets.len() && started.elapsed() < TIMEOUT {
+        for record in consumer.poll(reader::POLL_TIMEOUT).await? {
+            found
+                .entry(TopicPartition { topic: record.topic, partition: record.partition })
+                .or_insert(Some(record.timestamp));
+        }
+        for partition in offsets.keys().filter(|partition| consumer.lag(partition) == Some(0)) {
+            found.entry(partition.clone()).or_insert(None);
+        }
+        consumer.pause(&found.keys().cloned().collect::<Vec<_>>())?;
+    }
+    Ok(found)
+}

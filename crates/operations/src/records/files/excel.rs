@@ -1,0 +1,131 @@
+//! Reads the rows of a workbook.
+
+use std::collections::BTreeMap;
+use std::io::Cursor;
+
+use calamine::{Data, Reader, SheetVisible, Xls, Xlsx};
+use chrono::NaiveTime;
+
+use super::table::{Row, without_empty_end};
+use crate::{Error, Result};
+
+/// The most cells of a sheet, with the empty ones between them. A small file can name a cell in a far column of each row.
+const CELLS_MAX: usize = 50_000_000;
+const ZIP: &[u8] = b"PK\x03\x04";
+const COMPOUND_FILE: &[u8] = &[0xd0, 0xcf, 0x11, 0xe0];
+
+pub(super) fn is_workbook(bytes: &[u8]) -> bool {
+    bytes.starts_with(ZIP) || bytes.starts_with(COMPOUND_FILE)
+}
+
+fn unreadable(error: impl std::fmt::Display) -> Error {
+    Error::invalid(format!("the file is not a readable .xlsx or .xls workbook: {error}"))
+}
+
+/// Returns the rows of the named sheet, or of the only visible one that has any.
+pub(super) fn rows(bytes: &[u8], sheet: Option<&str>) -> Result<Vec<Row>> {
+    if bytes.starts_with(ZIP) {
+        let mut book = Xlsx::new(Cursor::new(bytes)).map_err(unreadable)?;
+        choose(book.sheets_metadata().to_vec(), sheet, |name, grid| {
+            let mut cells = book.worksheet_cells_reader(name).map_err(unreadable)?;
+            while let Some(cell) = cells.next_cell().map_err(unreadable)? {
+                let (row, column) = cell.get_position();
+                grid.set(row as usize, column as usize, &cell.get_value().clone().into())?;
+            }
+            Ok(())
+        })
+    } else {
+        let mut book = Xls::new(Cursor::new(bytes)).map_err(unreadable)?;
+        choose(book.sheets_metadata().to_vec(), sheet, |name, grid| {
+            let range = book.worksheet_range(name).map_err(unreadable)?;
+            let top = range.start().map_or(0, |(row, _)| row as usize);
+            range.used_cells().try_for_each(|(row, column, value)| grid.set(top + row, column, value))
+        })
+    }
+}
+
+fn choose(
+    sheets: Vec<calamine::Sheet>,
+    wanted: Option<&str>,
+    mut read: impl FnMut(&str, &mut Grid) -> Result<()>,
+) -> Result<Vec<Row>> {
+    let is_candidate = |sheet: &&calamine::Sheet| {
+        wanted.map_or(
+            sheet.visible == SheetVisible::Visible && sheet.typ == calamine::SheetType::WorkSheet,
+            |name| sheet.name.to_lowercase() == name.to_lowercase(),
+        )
+    };
+    let mut filled = Vec::new();
+    for sheet in sheets.iter().filter(is_candidate) {
+        let mut grid = Grid::default();
+        read(&sheet.name, &mut grid)?;
+        filled.extend(Some(grid).filter(|grid| !grid.rows.is_empty()));
+        if filled.len() > 1 {
+            break;
+        }
+    }
+    let names = sheets.iter().map(|sheet| sheet.name.as_str()).collect::<Vec<_>>().join(", ");
+    match (filled.pop(), filled.is_empty(), wanted) {
+        (Some(grid), true, _) => Ok(grid.into_rows()),
+        (Some(_), false, _) => {
+            Err(Error::invalid(format!("several sheets have data; choose one of {names}")))
+        }
+        (None, _, Some(name)) => {
+            Err(Error::invalid(format!("the sheet '{name}' is missing or empty; the workbook has {names}")))
+        }
+        (None, _, None) => Err(Error::invalid("the workbook is empty")),
+    }
+}
+
+#[derive(Default)]
+struct Grid {
+    rows: BTreeMap<usize, Vec<String>>,
+    cells: usize,
+}
+
+impl Grid {
+    fn set(&mut self, row: usize, column: usize, value: &Data) -> Result<()> {
+        let text = match value {
+            Data::Error(error) => {
+                return Err(Error::invalid(format!(
+                    "row {}, column {} has the error {error}",
+                    row + 1,
+                    column + 1
+                )));
+            }
+            // Excel keeps 15 significant digits; the others are artifacts of binary arithmetic.
+            Data::Float(number) => format!("{number:.14e}").parse().unwrap_or(*number).to_string(),
+            Data::DateTime(time) if time.is_duration() => {
+                time.as_duration().map_or_else(|| time.to_string(), |duration| duration.to_string())
+            }
+            Data::DateTime(time) => match time.as_datetime() {
+                Some(at) if time.as_f64() < 1.0 => at.time().to_string(),
+                Some(at) if at.time() == NaiveTime::MIN => at.date().to_string(),
+                Some(at) => format!("{}T{}", at.date(), at.time()),
+                None => time.to_string(),
+            },
+            other => other.to_string(),
+        };
+        if text.trim().is_empty() {
+            return Ok(());
+        }
+        let cells = self.rows.entry(row).or_default();
+        self.cells += (column + 1).saturating_sub(cells.len());
+        if self.cells > CELLS_MAX {
+            return Err(Error::invalid(format!("the sheet has more than {CELLS_MAX} cells")));
+        }
+        cells.resize(cells.len().max(column + 1), String::new());
+        cells[column] = text;
+        Ok(())
+    }
+
+    /// Empty columns to the left of the table are dropped.
+    fn into_rows(self) -> Vec<Row> {
+        let margin = |cells: &Vec<String>| cells.iter().take_while(|cell| cell.is_empty()).count();
+        let left = self.rows.values().map(margin).min().unwrap_or(0);
+        self.rows
+            .into_iter()
+            .map(|(index, mut cells)| (index + 1, without_empty_end(cells.split_off(left))))
+            .collect()
+    }
+}

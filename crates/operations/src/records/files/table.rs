@@ -1,0 +1,171 @@
+//! Turns the rows of a table into JSON objects.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::Value as Json;
+
+use super::Contents;
+use crate::{Error, Result};
+
+/// A row's number and its cells, without the empty ones at its end.
+pub(super) type Row = (usize, Vec<String>);
+
+/// The number of rows from which the separator and the header are guessed.
+const SAMPLE: usize = 50;
+
+pub(super) fn csv(text: &str) -> Result<Contents> {
+    // Excel names the separator in a first line.
+    let (named, text, lines_before) = match text.strip_prefix("sep=").map(str::as_bytes) {
+        Some([separator @ ..0x80, b'\r' | b'\n', ..]) => {
+            (Some(*separator), text[5..].trim_start_matches(['\r', '\n']), 1)
+        }
+        _ => (None, text, 0),
+    };
+    let text = if text.contains('\n') { text.replace("\r\n", "\n") } else { text.replace('\r', "\n") };
+    let separator = named.unwrap_or_else(|| separator(&text));
+    // An unclosed quote swallows the rest of the file, and this marker with it.
+    let text = format!("{text}\n\0");
+    let mut rows: Vec<_> = records(&text, separator)
+        .map(|record| (record.position().map_or(0, |at| line_of(&text, at)) + lines_before, record))
+        .collect();
+    match rows.pop() {
+        Some((line, last)) if last.as_slice() != "\0" => {
+            return Err(Error::invalid(format!("line {line}: a quote is not closed")));
+        }
+        _ => {}
+    }
+    rows.retain(|(_, record)| record.iter().any(|cell| !cell.trim().is_empty()));
+    let trimmed: Vec<Row> = rows
+        .iter()
+        .map(|(line, record)| (*line, without_empty_end(record.iter().map(str::to_owned).collect())))
+        .collect();
+    let header = header(&trimmed);
+    if let Some((_, names)) = trimmed.get(header)
+        && let Some((line, short)) = rows[header..].iter().find(|(_, record)| record.len() < names.len())
+    {
+        return Err(Error::invalid(format!(
+            "line {line} has {} cells, but the header has {}",
+            short.len(),
+            names.len()
+        )));
+    }
+    objects(trimmed, "line", separator == b';')
+}
+
+/// The reader's position is before the empty lines that it skips.
+fn line_of(text: &str, at: &csv::Position) -> usize {
+    at.line() as usize
+        + text.as_bytes()[at.byte() as usize..].iter().take_while(|byte| **byte == b'\n').count()
+}
+
+fn records(text: &str, separator: u8) -> impl Iterator<Item = csv::StringRecord> {
+    let reader = csv::ReaderBuilder::new()
+        .has_headers(false)
+        .flexible(true)
+        .delimiter(separator)
+        .from_reader(text.as_bytes());
+    reader.into_records().map(|record| record.expect("the input is UTF-8 in memory"))
+}
+
+/// Chooses the separator that gives most rows the same number of cells. A decimal comma does not split the header, so it loses.
+fn separator(text: &str) -> u8 {
+    let score = |separator: &u8| {
+        let mut widths = BTreeMap::<usize, usize>::new();
+        records(text, *separator)
+            .take(SAMPLE)
+            .filter(|record| record.len() > 1)
+            .for_each(|record| *widths.entry(record.len()).or_default() += 1);
+        widths.into_iter().map(|(width, rows)| (rows, width)).max()
+    };
+    // Of equal ones, the last wins.
+    b"|\t;,".iter().copied().max_by_key(score).unwrap_or(b',')
+}
+
+pub(super) fn without_empty_end(mut cells: Vec<String>) -> Vec<String> {
+    cells.truncate(cells.iter().rposition(|cell| !cell.trim().is_empty()).map_or(0, |last| last + 1));
+    cells
+}
+
+/// Returns the index of the header. The rows above it are titles, which have one cell or at most a third of the table's.
+fn header(rows: &[Row]) -> usize {
+    let filled = |(_, cells): &Row| cells.iter().filter(|cell| !cell.trim().is_empty()).count();
+    let widest = rows.iter().take(SAMPLE).map(filled).max().unwrap_or(0);
+    let is_title = |row: &Row| row.1.len() < widest && (filled(row) == 1 || 3 * filled(row) <= widest);
+    rows.iter().take_while(|row| is_title(row)).count()
+}
+
+/// A column is numeric or boolean if all its cells are. An empty cell is null.
+pub(super) fn objects(rows: Vec<Row>, unit: &'static str, decimal_comma: bool) -> Result<Contents> {
+    let (titles, rest) = rows.split_at(header(&rows));
+    let Some(((header_number, header), rows)) = rest.split_first().filter(|(_, rows)| !rows.is_empty())
+    else {
+        return Err(Error::invalid("the table has no rows below its header"));
+    };
+    let name = |(index, name): (usize, &String)| {
+        if name.trim().is_empty() { format!("column_{}", index + 1) } else { name.trim().to_owned() }
+    };
+    let (names, mut seen): (Vec<_>, _) = (header.iter().enumerate().map(name).collect(), BTreeSet::new());
+    if let Some(twice) = names.iter().find(|name| !seen.insert(*name)) {
+        return Err(Error::invalid(format!(
+            "{unit} {header_number}: the header has the column '{twice}' twice"
+        )));
+    }
+    if header.iter().all(|cell| number(cell, decimal_comma).is_some()) {
+        return Err(Error::invalid(format!(
+            "{unit} {header_number} has only numbers, but the table needs a header with the names of its columns"
+        )));
+    }
+    if let Some((number, cells)) = rows.iter().find(|(_, cells)| cells.len() > names.len()) {
+        return Err(Error::invalid(format!(
+            "{unit} {number} has {} cells, but the header has {}",
+            cells.len(),
+            names.len()
+        )));
+    }
+    let literal = |cell: &str| number(cell, decimal_comma).or_else(|| boolean(cell));
+    let mut notes = Vec::from_iter(
+        (!titles.is_empty())
+            .then(|| format!("The header is {unit} {header_number}; the text above it was skipped.")),
+    );
+    let is_literal: Vec<bool> = (0..names.len())
+        .map(|index| {
+            let cells = || rows.iter().filter_map(|(row, cells)| Some((row, cells.get(index).filter(|cell| !cell.is_empty())?)));
+            // Beside decimal commas, a point may separate thousands.
+            let has_commas = decimal_comma && cells().any(|(_, cell)| cell.contains(','));
+            let is_number = |cell: &str| number(cell, decimal_comma).is_some() && !(has_commas && cell.contains('.'));
+            let Some((row, other)) = cells().find(|(_, cell)| !is_number(cell)) else { return true };
+            if cells().any(|(_, cell)| is_number(cell)) {
+                notes.push(format!("The column '{}' is written as text, because '{other:.40}' in {unit} {row} is not a plain number.", names[index]));
+            }
+            cells().all(|(_, cell)| boolean(cell).is_some())
+        })
+        .collect();
+    let names: Vec<String> = names.into_iter().map(|name| Json::from(name).to_string()).collect();
+    let object = |(number, cells): &Row| {
+        let members = names.iter().zip(&is_literal).enumerate().map(|(index, (name, is_literal))| {
+            let cell = cells.get(index).map(String::as_str).filter(|cell| !cell.is_empty());
+            format!(
+                "{name}:{}",
+                cell.filter(|_| *is_literal)
+                    .and_then(literal)
+                    .unwrap_or_else(|| Json::from(cell).to_string())
+            )
+        });
+        (*number, format!("{{{}}}", members.collect::<Vec<_>>().join(",")))
+    };
+    Ok(Contents { values: rows.iter().map(object).collect(), unit, notes })
+}
+
+fn boolean(cell: &str) -> Option<String> {
+    Some(cell.trim().to_lowercase()).filter(|word| word == "true" || word == "false")
+}
+
+/// Returns the JSON of a plain decimal number. `007` and `1e5` are more likely to be codes.
+fn number(cell: &str, decimal_comma: bool) -> Option<String> {
+    let text = if decimal_comma { cell.trim().replace(',', ".") } else { cell.trim().to_owned() };
+    let bare = text.strip_prefix('-').unwrap_or(&text);
+    let (whole, fraction) = bare.split_once('.').unwrap_or((bare, "0"));
+    let is_digits = |part: &str| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_digit());
+    (is_digits(whole) && is_digits(fraction) && (whole == "0" || !whole.starts_with('0')))
+        .then_some(text.clone())
+}

@@ -1,0 +1,208 @@
+//! Reads ranges of offsets, without a group.
+
+use std::collections::BTreeMap;
+use std::ops::ControlFlow;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use client::{
+    AutoOffsetReset, Consumer, ConsumerOptions, ConsumerRecord, IsolationLevel, Offset, Secured,
+    TopicPartition,
+};
+
+use crate::{Error, ErrorKind, Result, Session};
+
+pub(super) const POLL_TIMEOUT: Duration = Duration::from_millis(20);
+/// The end of a span that follows the log.
+pub(super) const UNBOUNDED: i64 = i64::MAX;
+
+/// The offsets `from..to` of a partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub struct Span {
+    /// The partition's index.
+    pub partition: i32,
+    /// The first offset.
+    pub from: i64,
+    /// The offset after the last.
+    pub to: i64,
+}
+
+impl Span {
+    /// Creates a span.
+    pub fn new(partition: i32, from: i64, to: i64) -> Self {
+        Self { partition, from, to }
+    }
+
+    pub(super) fn len(&self) -> i64 {
+        self.to.saturating_sub(self.from).max(0)
+    }
+
+    /// Removes and returns up to `count` offsets from the end, or from the start.
+    pub(super) fn take(&mut self, count: i64, from_end: bool) -> Self {
+        let (count, whole) = (count.min(self.len()), *self);
+        if from_end {
+            self.to -= count;
+            Self { from: self.to, ..whole }
+        } else {
+            self.from += count;
+            Self { to: self.from, ..whole }
+        }
+    }
+}
+
+pub(super) fn options(session: &Session, committed_only: bool) -> Secured<ConsumerOptions> {
+    let mut options = session.target().kafka().consumer();
+    // Retention may remove records while they are being read.
+    options.auto_offset_reset = AutoOffsetReset::Earliest;
+    options.isolation_level =
+        if committed_only { IsolationLevel::ReadCommitted } else { IsolationLevel::ReadUncommitted };
+    // A fetch that waits at the end of the log delays the one after a seek.
+    options.fetch_max_wait = Duration::from_millis(100);
+    options.max_poll_records = 5000;
+    options
+}
+
+pub(super) struct Reader {
+    pub(super) consumer: Consumer,
+    topic: Arc<str>,
+    /// What is left of the spans that are being read, at most one for each partition.
+    pub(super) open: BTreeMap<i32, Span>,
+    last_progress: Instant,
+}
+
+impl Reader {
+    pub(super) async fn new(session: &Session, topic: &str, committed_only: bool) -> Result<Self> {
+        let consumer = options(session, committed_only).build().await?;
+        Ok(Self { consumer, topic: topic.into(), open: BTreeMap::new(), last_progress: Instant::now() })
+    }
+
+    pub(super) fn partition(&self, index: i32) -> TopicPartition {
+        TopicPartition::new(self.topic.clone(), index)
+    }
+
+    /// Starts to read spans of different partitions.
+    pub(super) fn start(&mut self, spans: impl IntoIterator<Item = Span>) -> Result<()> {
+        self.open =
+            spans.into_iter().filter(|span| span.len() > 0).map(|span| (span.partition, span)).collect();
+        let partitions: Vec<_> = self.open.keys().map(|index| self.partition(*index)).collect();
+        self.consumer.assign(partitions.clone())?;
+        for (partition, span) in partitions.iter().zip(self.open.values()) {
+            self.consumer.seek(partition, Offset(span.from))?;
+        }
+        self.last_progress = Instant::now();
+        Ok(self.consumer.resume(&partitions)?)
+    }
+
+    /// Passes the next records to `take`. After it breaks, `open` is what was not passed, and the reader must be started again.
+    pub(super) async fn poll(
+        &mut self,
+        mut take: impl FnMut(ConsumerRecord) -> ControlFlow<()>,
+    ) -> Result<()> {
+        let asked = Instant::now();
+        let records = self.consumer.poll(POLL_TIMEOUT).await?;
+        let mut has_moved = !records.is_empty();
+        for record in records {
+            let Some(span) = self.open.get_mut(&record.partition.0).filter(|span| record.offset.0 < span.to)
+            else {
+                continue;
+            };
+            span.from = record.offset.0 + 1;
+            if take(record).is_break() {
+                self.open.retain(|_, span| span.len() > 0);
+                return Ok(());
+            }
+        }
+        // The position also moves past markers, aborted transactions and compacted records.
+        for span in self.open.values_mut() {
+            let partition = TopicPartition::new(self.topic.clone(), span.partition);
+            let position = self.consumer.position(&partition).await?.0;
+            has_moved |= position > span.from || span.to == UNBOUNDED;
+            span.from = span.from.max(position);
+            if span.len() == 0 {
+                self.consumer.pause(&[partition])?;
+            }
+        }
+        self.open.retain(|_, span| span.len() > 0);
+        if has_moved {
+            self.last_progress = Instant::now();
+        }
+        match self.open.values().next() {
+            Some(span)
+                if asked.saturating_duration_since(self.last_progress)
+                    > 3 * self.consumer.cluster().options().api_timeout =>
+            {
+                Err(Error::new(
+                    ErrorKind::Unavailable,
+                    format!(
+                        "Partition {} returns no records at offset {}.",
+                        self.partition(span.partition),
+                        span.from
+                    ),
+                ))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Removes from `spans`, which are of different partitions, the parts that hold the `count` newest or oldest records, and returns them.
+    ///
+    /// Offsets do not tell where these are, because compaction and transactions leave gaps. So growing windows are read.
+    pub(super) async fn split_off_page(
+        &mut self,
+        spans: &mut [Span],
+        count: usize,
+        newest: bool,
+    ) -> Result<Vec<Span>> {
+        // For each partition, the timestamps and offsets nearest to the chosen end, nearest first.
+        let mut found: BTreeMap<i32, Vec<(i64, i64)>> =
+            spans.iter().map(|span| (span.partition, Vec::new())).collect();
+        let (mut unread, mut window) = (spans.to_vec(), i64::try_from(count).unwrap_or(i64::MAX));
+        while !unread.is_empty() {
+            self.start(unread.iter_mut().map(|span| span.take(window, newest)))?;
+            let mut read = BTreeMap::<i32, Vec<(i64, i64)>>::new();
+            while !self.open.is_empty() {
+                self.poll(|record| {
+                    read.entry(record.partition.0).or_default().push((record.timestamp, record.offset.0));
+                    ControlFlow::Continue(())
+                })
+                .await?;
+            }
+            for (partition, mut records) in read {
+                if newest {
+                    records.reverse();
+                }
+                records.truncate(count);
+                found.entry(partition).or_default().extend(records);
+            }
+            unread.retain(|span| span.len() > 0 && found[&span.partition].len() < count);
+            window = window.max(window.saturating_mul(8).min(1 << 20));
+        }
+        // A merge that takes each partition in order, so that what is left of it is one span.
+        let rank = |partition: i32, place: usize| {
+            found[&partition].get(place).map(|(time, _)| {
+                (if newest { *time } else { time.saturating_neg() }, std::cmp::Reverse(place), partition)
+            })
+        };
+        let mut heads: std::collections::BinaryHeap<_> =
+            found.keys().filter_map(|partition| rank(*partition, 0)).collect();
+        let mut taken = BTreeMap::new();
+        for _ in 0..count {
+            let Some((_, std::cmp::Reverse(place), partition)) = heads.pop() else { break };
+            taken.insert(partition, place + 1);
+            heads.extend(rank(partition, place + 1));
+        }
+        let page = spans.iter_mut().map(|span| {
+            let (records, taken) =
+                (&found[&span.partition], taken.get(&span.partition).copied().unwrap_or(0));
+            let length = match records[..taken].last() {
+                _ if taken == records.len() && taken < count => span.len(),
+                Some((_, offset)) if newest => span.to - offset,
+                Some((_, offset)) => offset + 1 - span.from,
+                None => 0,
+            };
+            span.take(length, newest)
+        });
+        Ok(page.collect())
+    }
+}

@@ -1,0 +1,137 @@
+//! Produces records and accounts for each.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::sync::Arc;
+
+use client::{ConsumerRecord, Delivery, Producer, Record, RecordMetadata};
+
+use super::{Query, Scan};
+use crate::{Error, Result, Session, snapshot};
+
+/// The most records whose acknowledgement is not awaited.
+const IN_FLIGHT_MAX: usize = 20_000;
+
+/// The headers in which Kafka Connect, Kafka Streams and Spring name the topic that a dead letter came from.
+const ORIGINS: [&str; 3] = ["__connect.errors.topic", "__streams.errors.topic", "kafka_dlt-original-topic"];
+
+/// Sends records to topics that exist. It stops at the first failure, whose message says how many were written.
+pub struct Writer<'a> {
+    session: &'a Session,
+    producer: Producer,
+    known_topics: BTreeSet<Arc<str>>,
+    in_flight: VecDeque<Delivery>,
+    written: u64,
+    last: Option<RecordMetadata>,
+}
+
+impl<'a> Writer<'a> {
+    /// Connects.
+    ///
+    /// # Errors
+    /// An unreachable cluster.
+    pub async fn new(session: &'a Session) -> Result<Self> {
+        Ok(Self {
+            session,
+            producer: session.producer().await?,
+            known_topics: BTreeSet::new(),
+            in_flight: VecDeque::new(),
+            written: 0,
+            last: None,
+        })
+    }
+
+    /// Sends a record without waiting for its acknowledgement.
+    ///
+    /// # Errors
+    /// This record or an earlier one has failed.
+    pub async fn send(&mut self, record: Record) -> Result<()> {
+        match self.try_send(record).await {
+            Ok(()) => Ok(()),
+            Err(error) => Err(self.fail(error).await),
+        }
+    }
+
+    async fn try_send(&mut self, record: Record) -> Result<()> {
+        if !self.known_topics.contains(&record.topic) {
+            // A typing mistake must not create a topic.
+            snapshot::layout_of(self.session.admin().await?, &record.topic).await?;
+            self.known_topics.insert(record.topic.clone());
+        }
+        self.in_flight.push_back(self.producer.send(record).await?);
+        self.await_all_but(IN_FLIGHT_MAX).await
+    }
+
+    async fn await_all_but(&mut self, count: usize) -> Result<()> {
+        while self.in_flight.len() > count {
+            self.last = Some(self.in_flight.pop_front().expect("it is not empty").await?);
+            self.written += 1;
+        }
+        Ok(())
+    }
+
+    /// Waits for the records in flight, and adds to `error` how many were written.
+    pub async fn fail(&mut self, error: Error) -> Error {
+        while self.await_all_but(0).await.is_err() {}
+        match self.written {
+            0 => error,
+            count => {
+                Error::new(error.kind, format!("{} ({count} other records were written.)", error.message))
+            }
+        }
+    }
+
+    /// Waits for all acknowledgements. Returns the number of records, and where the last one is.
+    ///
+    /// # Errors
+    /// A record has failed.
+    pub async fn finish(mut self) -> Result<(u64, Option<RecordMetadata>)> {
+        match self.await_all_but(0).await {
+            Ok(()) => Ok((self.written, self.last)),
+            Err(error) => Err(self.fail(error).await),
+        }
+    }
+}
+
+/// Sends the records of a query again, with their keys, values and headers unchanged, and returns their number. They go to `target`, or
+/// else to the topic that their dead-letter header names.
+///
+/// # Errors
+/// A record without a target, or an error of reading or writing.
+pub async fn replay(session: &Session, query: Query, target: Option<&str>) -> Result<u64> {
+    // A scan from the newest record would reverse the order of each key's records.
+    let start = if query.start == super::Start::Newest { super::Start::Oldest } else { query.start };
+    let (mut scan, mut writer) =
+        (Scan::open(session, Query { follow: false, start, ..query }).await?, Writer::new(session).await?);
+    loop {
+        let batch = scan.next().await.and_then(|batch| {
+            batch
+                .map(|records| {
+                    records.into_iter().map(|record| copy(record, target)).collect::<Result<Vec<_>>>()
+                })
+                .transpose()
+        });
+        match batch {
+            Ok(Some(records)) => {
+                for record in records {
+                    writer.send(record).await?;
+                }
+            }
+            Ok(None) => return Ok(writer.finish().await?.0),
+            Err(error) => return Err(writer.fail(error).await),
+        }
+    }
+}
+
+fn copy(record: ConsumerRecord, target: Option<&str>) -> Result<Record> {
+    let origin =
+        || ORIGINS.iter().find_map(|name| String::from_utf8(record.headers.last(name)??.into()).ok());
+    let topic = target.map(str::to_owned).or_else(origin).ok_or_else(|| {
+        Error::invalid(format!("The record at partition {}, offset {} has no header that names its original topic. Name a target topic.", record.partition, record.offset))
+    })?;
+    Ok(Record {
+        headers: record.headers.iter().collect(),
+        key: record.key,
+        value: record.value,
+        ..Record::new(topic)
+    })
+}

@@ -1,0 +1,351 @@
+//! Connections to a cluster and its HTTP services, as one principal.
+
+use std::sync::OnceLock;
+use std::time::Duration;
+
+use base::config::Properties;
+use client::{Admin, ClientOptions, Producer, Secured, Security};
+use formats::RegistryClient;
+use serde_json::Value as Json;
+use service::http::{self, Method, Response};
+use tokio::sync::OnceCell;
+
+use crate::{Error, ErrorKind, Result};
+
+/// A person waits for these operations, so they give up sooner than Kafka's 60 s.
+const API_TIMEOUT: Duration = Duration::from_secs(30);
+const HTTP_TIMEOUT: Duration = Duration::from_secs(90);
+const RESPONSE_MAX: usize = 64 << 20;
+/// The cluster's `max.message.bytes` decides, not the client.
+const RECORD_MAX: usize = 100 << 20;
+const USER_INFO: &str = "basic.auth.user.info";
+
+/// An HTTP service beside a cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Service {
+    /// The schema registry.
+    Registry,
+    /// Kafka Connect.
+    Connect,
+    /// The SQL server.
+    Sql,
+}
+
+impl Service {
+    /// All services.
+    pub const ALL: [Self; 3] = [Self::Registry, Self::Connect, Self::Sql];
+
+    /// The setting that holds its URL.
+    pub fn setting(self) -> &'static str {
+        ["schema.registry.url", "connect.url", "sql.url"][self as usize]
+    }
+
+    fn title(self) -> &'static str {
+        ["The schema registry", "Kafka Connect", "The SQL server"][self as usize]
+    }
+}
+
+/// Where a cluster and its services are, and the credentials for them.
+#[derive(Clone)]
+pub struct Target {
+    kafka: Secured,
+    urls: [Option<String>; 3],
+    /// `user:password` for the services.
+    user_info: Option<String>,
+}
+
+impl Target {
+    /// Takes the settings of a Kafka client, the URLs of services and `basic.auth.user.info` out of `properties`. The client's may have
+    /// the prefix `client.`. Its trust store also applies to the services.
+    ///
+    /// # Errors
+    /// An invalid value.
+    pub fn take(properties: &mut Properties) -> Result<Self> {
+        *properties = security::providers::resolve_file(properties, net::system::SYSTEM)
+            .map_err(|error| Error::invalid(error.to_string()))?;
+        properties.retain(|name, _| !name.starts_with(security::providers::SETTING));
+        let prefixed: Vec<_> =
+            properties.extract_if(.., |name, _| name.starts_with("client.") && name != "client.id").collect();
+        properties
+            .extend(prefixed.into_iter().map(|(name, value)| (name["client.".len()..].to_owned(), value)));
+        let mut kafka =
+            Secured::from(ClientOptions { api_timeout: API_TIMEOUT, ..ClientOptions::new("127.0.0.1:9092") });
+        for (name, value) in properties.clone() {
+            if kafka.set(&name, &value)? {
+                properties.remove(&name);
+            }
+        }
+        let urls = Service::ALL.map(|service| {
+            let url = properties.remove(service.setting()).filter(|url| !url.trim().is_empty())?;
+            let url = url.trim().trim_end_matches('/');
+            Some(if url.contains("://") { url.to_owned() } else { format!("http://{url}") })
+        });
+        Ok(Self { kafka, urls, user_info: properties.remove(USER_INFO) })
+    }
+
+    /// The options of its Kafka clients.
+    pub fn kafka(&self) -> &Secured {
+        &self.kafka
+    }
+
+    /// The URL of a service, if there is one.
+    pub fn url(&self, service: Service) -> Option<&str> {
+        self.urls[service as usize].as_deref()
+    }
+
+    fn trust(&self, service: Service) -> impl Iterator<Item = (String, String)> {
+        let is_https = self.url(service).is_some_and(|url| url.starts_with("https:"));
+        let is_trust = move |name: &str| {
+            is_https
+                && ["ssl.truststore.", "ssl.ca.", "ssl.endpoint."]
+                    .iter()
+                    .any(|prefix| name.starts_with(prefix))
+        };
+        self.kafka.security.properties().clone().into_iter().filter(move |(name, _)| is_trust(name))
+    }
+
+    /// The `security.protocol`, in upper case.
+    fn protocol(&self) -> String {
+        self.kafka
+            .security
+            .properties()
+            .get("security.protocol")
+            .map_or("PLAINTEXT", |name| name.trim())
+            .to_uppercase()
+    }
+
+    /// Takes the setting `login` out of `properties`: whether the users of an HTTP port must log in to Kafka.
+    ///
+    /// # Errors
+    /// A login without SASL. Or TLS without SASL and without the setting, which would lend a client certificate to everyone.
+    pub fn take_login(&self, properties: &mut Properties) -> Result<bool> {
+        let (protocol, login) = (self.protocol(), take_flag(properties, "login")?);
+        match (protocol.starts_with("SASL_"), login) {
+            (true, login) => Ok(login.unwrap_or(true)),
+            (false, Some(true)) => {
+                Err(Error::invalid("login=true needs security.protocol=SASL_SSL or SASL_PLAINTEXT"))
+            }
+            (false, None) if protocol != "PLAINTEXT" => Err(Error::invalid(format!(
+                "users cannot log in over {protocol}; use a SASL listener, or set login=false to give everyone the permissions of this client"
+            ))),
+            (false, _) => Ok(false),
+        }
+    }
+
+    /// Logs in to Kafka as this user, with the configured `sasl.mechanism` if it takes passwords and then with the others that do.
+    /// The services receive the same name and password. No credential of `self` is used.
+    ///
+    /// # Errors
+    /// Wrong credentials, an unreachable cluster, or a listener without SASL.
+    pub async fn log_in(&self, user: &str, password: &str) -> Result<Session> {
+        if !self.protocol().starts_with("SASL_") {
+            return Err(Error::invalid("A login needs security.protocol=SASL_SSL or SASL_PLAINTEXT."));
+        }
+        let wrong = Error::new(ErrorKind::Unauthenticated, "The user name or password is wrong.");
+        // PLAIN separates its fields by NUL.
+        if [user, password].iter().any(|text| text.is_empty() || text.contains('\0')) {
+            return Err(wrong);
+        }
+        let settings = self.kafka.security.properties();
+        let mut mechanisms = ["SCRAM-SHA-512", "SCRAM-SHA-256", "PLAIN"];
+        mechanisms
+            .sort_by_key(|name| settings.get("sasl.mechanism").is_none_or(|configured| configured != name));
+        for mechanism in mechanisms {
+            let mut security = Security::default();
+            let kept = settings
+                .iter()
+                .filter(|(name, _)| !name.starts_with("sasl."))
+                .map(|(name, value)| (name.as_str(), value.as_str()));
+            for (name, value) in kept.chain([
+                ("sasl.mechanism", mechanism),
+                ("sasl.username", user),
+                ("sasl.password", password),
+            ]) {
+                security.set(name, value)?;
+            }
+            let kafka = security.attach(self.kafka.options.clone());
+            let session = Session::new(Self {
+                kafka,
+                urls: self.urls.clone(),
+                user_info: Some(format!("{user}:{password}")),
+            });
+            match session.admin().await.map(drop) {
+                Ok(()) => return Ok(session),
+                Err(error) if error.kind == ErrorKind::Unavailable => return Err(error),
+                Err(_) => {}
+            }
+        }
+        Err(wrong)
+    }
+}
+
+/// The clients of one principal. Each connects on first use.
+pub struct Session {
+    target: Target,
+    admin: OnceCell<Admin>,
+    http: [OnceLock<Result<http::Client>>; 3],
+    registry: OnceLock<Result<RegistryClient>>,
+}
+
+impl Session {
+    /// Creates a session without connecting.
+    pub fn new(target: Target) -> Self {
+        Self { target, admin: OnceCell::new(), http: Default::default(), registry: OnceLock::new() }
+    }
+
+    /// What it connects to.
+    pub fn target(&self) -> &Target {
+        &self.target
+    }
+
+    /// Returns the admin client.
+    ///
+    /// # Errors
+    /// An unreachable cluster, or wrong credentials.
+    pub async fn admin(&self) -> Result<&Admin> {
+        Ok(self.admin.get_or_try_init(|| self.target.kafka.clone().admin()).await?)
+    }
+
+    /// Creates an idempotent producer.
+    ///
+    /// # Errors
+    /// Those of [`Self::admin`].
+    pub async fn producer(&self) -> Result<Producer> {
+        let mut options = self.target.kafka.producer();
+        (options.max_request_size, options.buffer_memory) = (RECORD_MAX, RECORD_MAX);
+        (options.max_block, options.linger) = (2 * API_TIMEOUT, Duration::from_millis(1));
+        Ok(options.build().await?)
+    }
+
+    /// Returns the client that caches schemas.
+    ///
+    /// # Errors
+    /// No registry is configured.
+    pub fn registry(&self) -> Result<RegistryClient> {
+        let create = || {
+            let url = ("url".to_owned(), self.url(Service::Registry)?.to_owned());
+            let user = self.target.user_info.clone().map(|user| (USER_INFO.to_owned(), user));
+            let trust = self
+                .target
+                .trust(Service::Registry)
+                .map(|(name, value)| (format!("schema.registry.{name}"), value));
+            Ok(RegistryClient::from_properties(&trust.chain([url]).chain(user).collect())?
+                .retry_for(Duration::ZERO))
+        };
+        self.registry.get_or_init(create).clone()
+    }
+
+    fn url(&self, service: Service) -> Result<&str> {
+        self.target.url(service).ok_or_else(|| {
+            Error::new(
+                ErrorKind::Unavailable,
+                format!("{} is not configured. Set {}.", service.title(), service.setting()),
+            )
+        })
+    }
+
+    /// Sends a request to a service and returns a successful response, whose body may be a stream.
+    pub(crate) async fn send(
+        &self,
+        service: Service,
+        method: Method,
+        path: &str,
+        body: Option<&Json>,
+    ) -> Result<Response> {
+        let unavailable = |why: String| {
+            Error::new(ErrorKind::Unavailable, format!("{} does not respond: {why}", service.title()))
+        };
+        let url = self.url(service)?.split(',').next().unwrap_or_default();
+        let client = self.http[service as usize].get_or_init(|| {
+            match self.target.trust(service).collect::<Properties>() {
+                trust if trust.is_empty() => Ok(http::client()),
+                trust => http::client_for(&http::Settings::new(trust))
+                    .map_err(|error| Error::invalid(error.to_string())),
+            }
+        });
+        let mut request = client.clone()?.request(method, format!("{url}{path}"));
+        if let Some((user, password)) = self.target.user_info.as_ref().and_then(|info| info.split_once(':')) {
+            request = request.basic_auth(user, Some(password));
+        }
+        if let Some(body) = body {
+            request = request.header("content-type", "application/json").body(body.to_string());
+        }
+        let response = tokio::time::timeout(HTTP_TIMEOUT, request.send())
+            .await
+            .map_err(|error| unavailable(error.to_string()))?;
+        let response = response.map_err(|error| unavailable(http::describe(error)))?;
+        let status = response.status();
+        let kind = match status.as_u16() {
+            200..300 => return Ok(response),
+            // The Kafka login is still valid, so this is no reason to end it.
+            401 | 403 => ErrorKind::Denied,
+            404 => ErrorKind::NotFound,
+            409 => ErrorKind::Conflict,
+            400..500 => ErrorKind::Invalid,
+            _ => ErrorKind::Unavailable,
+        };
+        let body: Json =
+            serde_json::from_slice(&http::read_body(response, RESPONSE_MAX).await.unwrap_or_default())
+                .unwrap_or_default();
+        Err(Error::new(
+            kind,
+            body["message"]
+                .as_str()
+                .map_or_else(|| format!("{} responds with {status}", service.title()), str::to_owned),
+        ))
+    }
+
+    /// Sends a request to a service and returns the response's JSON, or null if it has no body.
+    pub(crate) async fn call(
+        &self,
+        service: Service,
+        method: Method,
+        path: &str,
+        body: Option<&Json>,
+    ) -> Result<Json> {
+        let invalid = |why: String| {
+            Error::new(ErrorKind::Unavailable, format!("{} sent an invalid response: {why}", service.title()))
+        };
+        let body = http::read_body(self.send(service, method, path, body).await?, RESPONSE_MAX)
+            .await
+            .map_err(invalid)?;
+        if body.is_empty() {
+            Ok(Json::Null)
+        } else {
+            serde_json::from_slice(&body).map_err(|error| invalid(error.to_string()))
+        }
+    }
+
+    pub(crate) async fn get(&self, service: Service, path: &str) -> Result<Json> {
+        self.call(service, Method::GET, path, None).await
+    }
+}
+
+/// Takes a boolean setting out of `properties`.
+///
+/// # Errors
+/// A value other than `true` and `false`.
+pub fn take_flag(properties: &mut Properties, name: &str) -> Result<Option<bool>> {
+    let parse = |value: String| {
+        value
+            .trim()
+            .to_lowercase()
+            .parse()
+            .map_err(|_| Error::invalid(format!("{name} must be true or false, not '{value}'")))
+    };
+    properties.remove(name).map(parse).transpose()
+}
+
+/// Encodes a name as one segment of a URL's path.
+pub(crate) fn segment(name: &str) -> Result<String> {
+    if ["", ".", ".."].contains(&name) {
+        return Err(Error::invalid(format!("'{name}' is not a valid name.")));
+    }
+    Ok(http::encode_segment(name))
+}
+
+/// The items of a JSON array, or none if it is something else.
+pub(crate) fn items(array: &Json) -> &[Json] {
+    array.as_array().map_or(&[], Vec::as_slice)
+}

@@ -1,0 +1,266 @@
+//! The offsets of topics and groups at one moment, from a constant number of requests to each broker.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+
+use base::error_code::ErrorCode;
+use base::ids::NodeId;
+use client::admin::{GroupListing, GroupType};
+use client::{Admin, OffsetSpec, TopicPartition};
+
+use crate::{Error, ErrorKind, Result};
+
+/// A topic that the principal may describe.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Topic {
+    /// Whether Kafka or a service keeps its own state in it.
+    pub is_internal: bool,
+    /// By index.
+    pub partitions: BTreeMap<i32, Partition>,
+}
+
+/// A partition. What is unknown, because it has no leader or was not requested, is `None`.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Partition {
+    /// The leader's id.
+    pub leader: Option<i32>,
+    /// The ids of its replicas.
+    pub replicas: Vec<i32>,
+    /// The ids of those that are in sync.
+    pub isr: Vec<i32>,
+    /// The log start offset.
+    pub start: Option<i64>,
+    /// The high watermark.
+    pub end: Option<i64>,
+    /// The bytes in the leader's log.
+    pub size: Option<i64>,
+}
+
+/// Topics by name.
+pub type Topics = BTreeMap<Arc<str>, Topic>;
+
+/// A group that the principal may describe.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Group {
+    /// Its id, type and state.
+    pub listing: GroupListing,
+    /// Its committed offsets.
+    pub offsets: BTreeMap<TopicPartition, i64>,
+    /// The lag that the broker reports for a share group, which acknowledges out of order.
+    share_lag: HashMap<TopicPartition, i64>,
+}
+
+impl Topic {
+    /// Sums a figure over all partitions, if all have it.
+    pub fn sum(&self, figure: impl Fn(&Partition) -> Option<i64>) -> Option<i64> {
+        self.partitions
+            .values()
+            .try_fold(0_i64, |sum, partition| Some(sum.saturating_add(figure(partition)?)))
+    }
+}
+
+impl Group {
+    /// Returns the number of offsets that the group has yet to read in a partition.
+    pub fn lag(&self, topics: &Topics, partition: &TopicPartition) -> Option<i64> {
+        self.share_lag
+            .get(partition)
+            .copied()
+            .or_else(|| Some((find(topics, partition)?.end? - self.offsets.get(partition)?).max(0)))
+    }
+
+    /// Returns its lag in each topic that it reads.
+    pub fn lag_by_topic(&self, topics: &Topics) -> BTreeMap<Arc<str>, i64> {
+        let mut lags = BTreeMap::<_, i64>::new();
+        for partition in self.offsets.keys().filter(|partition| topics.contains_key(&partition.topic)) {
+            let sum = lags.entry(partition.topic.clone()).or_default();
+            *sum = sum.saturating_add(self.lag(topics, partition).unwrap_or(0));
+        }
+        lags
+    }
+}
+
+pub(crate) fn find<'a>(topics: &'a Topics, partition: &TopicPartition) -> Option<&'a Partition> {
+    topics.get(&partition.topic)?.partitions.get(&partition.partition.0)
+}
+
+/// Returns the layout of these topics, or of all, without offsets. Missing topics are left out.
+///
+/// # Errors
+/// An unreachable cluster.
+pub async fn layout(admin: &Admin, names: Option<&[Arc<str>]>) -> Result<Topics> {
+    Ok(layout_or_errors(admin, names)
+        .await?
+        .into_iter()
+        .filter_map(|(name, topic)| Some((name, topic.ok()?)))
+        .collect())
+}
+
+/// Returns the layout of one topic, without offsets.
+///
+/// # Errors
+/// The topic does not exist, or the principal may not describe it.
+pub async fn layout_of(admin: &Admin, name: &str) -> Result<Topic> {
+    let missing = || Error::new(ErrorKind::NotFound, format!("Topic '{name}' does not exist."));
+    layout_or_errors(admin, Some(&[name.into()])).await?.pop().ok_or_else(missing)?.1.map_err(|code| {
+        match code {
+            ErrorCode::UNKNOWN_TOPIC_OR_PARTITION => missing(),
+            code => Error::from(client::Error::refused(code, None)).at(format!("Topic '{name}'")),
+        }
+    })
+}
+
+async fn layout_or_errors(
+    admin: &Admin,
+    names: Option<&[Arc<str>]>,
+) -> Result<Vec<(Arc<str>, Result<Topic, ErrorCode>)>> {
+    let response =
+        admin.cluster().retry("requesting metadata", || admin.cluster().ask_metadata(names, false)).await?;
+    let topics = response.topics.into_iter().map(|topic| {
+        let name: Arc<str> = topic.name.unwrap_or_default().into();
+        let partitions = topic.partitions.into_iter().map(|row| {
+            let leader = (row.leader_id >= 0).then_some(row.leader_id);
+            (
+                row.partition_index,
+                Partition {
+                    leader,
+                    replicas: row.replica_nodes,
+                    isr: row.isr_nodes,
+                    start: None,
+                    end: None,
+                    size: None,
+                },
+            )
+        });
+        let found = Topic {
+            is_internal: topic.is_internal || name.starts_with('_'),
+            partitions: partitions.collect(),
+        };
+        (name, if topic.error_code.is_none() { Ok(found) } else { Err(topic.error_code) })
+    });
+    Ok(topics.collect())
+}
+
+/// Returns an offset of each partition that has a leader. A partition has none for a time after its last record.
+///
+/// # Errors
+/// An unreachable cluster.
+pub async fn offsets(
+    admin: &Admin,
+    topics: &Topics,
+    spec: OffsetSpec,
+) -> Result<HashMap<TopicPartition, i64>> {
+    let led = topics.iter().flat_map(|(name, topic)| {
+        let partitions = topic.partitions.iter().filter(|(_, partition)| partition.leader.is_some());
+        partitions.map(move |(index, _)| (TopicPartition::new(name.clone(), *index), spec))
+    });
+    let listed = admin.list_offsets(&led.collect::<Vec<_>>()).await?.into_iter();
+    Ok(listed
+        .filter_map(|(partition, listed)| Some((partition, listed.ok()?.offset.0)))
+        .filter(|(_, offset)| *offset >= 0)
+        .collect())
+}
+
+fn fill(
+    topics: &mut Topics,
+    figures: impl IntoIterator<Item = (TopicPartition, i64)>,
+    set: impl Fn(&mut Partition, i64),
+) {
+    for (partition, figure) in figures {
+        if let Some(found) = topics
+            .get_mut(&partition.topic)
+            .and_then(|topic| topic.partitions.get_mut(&partition.partition.0))
+        {
+            set(found, figure);
+        }
+    }
+}
+
+/// Fills in the high watermarks.
+///
+/// # Errors
+/// An unreachable cluster.
+pub async fn add_ends(admin: &Admin, topics: &mut Topics) -> Result<()> {
+    let ends = offsets(admin, topics, OffsetSpec::Latest).await?;
+    fill(topics, ends, |partition, end| partition.end = Some(end));
+    Ok(())
+}
+
+/// Fills in the log start offsets.
+///
+/// # Errors
+/// An unreachable cluster.
+pub async fn add_starts(admin: &Admin, topics: &mut Topics) -> Result<()> {
+    let starts = offsets(admin, topics, OffsetSpec::Earliest).await?;
+    fill(topics, starts, |partition, start| partition.start = Some(start));
+    Ok(())
+}
+
+/// Fills in the sizes, if the principal may describe the cluster.
+pub async fn add_sizes(admin: &Admin, topics: &mut Topics) {
+    let leaders: std::collections::BTreeSet<i32> = topics
+        .values()
+        .flat_map(|topic| topic.partitions.values())
+        .filter_map(|partition| partition.leader)
+        .collect();
+    let mut requests = tokio::task::JoinSet::new();
+    for leader in leaders {
+        let admin = admin.clone();
+        requests.spawn(
+            async move { (leader, admin.describe_log_dirs(NodeId(leader)).await.unwrap_or_default()) },
+        );
+    }
+    for (leader, dirs) in requests.join_all().await {
+        let replicas = dirs.into_iter().flat_map(|dir| dir.partitions).filter(|replica| !replica.is_future);
+        fill(topics, replicas.map(|replica| (replica.partition, replica.size)), |partition, size| {
+            if partition.leader == Some(leader) {
+                partition.size = Some(size);
+            }
+        });
+    }
+}
+
+/// Returns the group with this id, or all groups, with their offsets. Request them before the high watermarks, or lag may be too low.
+///
+/// # Errors
+/// An unreachable cluster.
+pub async fn groups(admin: &Admin, only: Option<&str>) -> Result<Vec<Group>> {
+    let mut listings = admin.list_groups(&[], &[]).await?;
+    listings.retain(|listing| only.is_none_or(|id| listing.group_id == id));
+    listings.sort_by(|a, b| a.group_id.cmp(&b.group_id));
+    let ids = |is_share: bool| {
+        let chosen =
+            listings.iter().filter(|listing| (listing.group_type == Some(GroupType::Share)) == is_share);
+        chosen.map(|listing| listing.group_id.as_str()).collect::<Vec<_>>()
+    };
+    let mut committed = admin.list_consumer_group_offsets(&ids(false)).await;
+    let mut shared = admin.list_share_group_offsets(&ids(true)).await;
+    let groups = listings.into_iter().map(|listing| {
+        let committed = committed.remove(&listing.group_id).and_then(Result::ok).unwrap_or_default();
+        let shared = shared.remove(&listing.group_id).and_then(Result::ok).unwrap_or_default();
+        let committed = committed
+            .into_iter()
+            .map(|(partition, next)| (partition, next.offset.0))
+            .filter(|(_, offset)| *offset >= 0);
+        Group {
+            listing,
+            offsets: committed
+                .chain(shared.iter().map(|(partition, start, _)| (partition.clone(), start.0)))
+                .collect(),
+            share_lag: shared.into_iter().filter_map(|(partition, _, lag)| Some((partition, lag?))).collect(),
+        }
+    });
+    Ok(groups.collect())
+}
+
+/// Returns all groups, and all topics with their high watermarks.
+///
+/// # Errors
+/// An unreachable cluster.
+pub async fn take(admin: &Admin) -> Result<(Topics, Vec<Group>)> {
+    let (mut topics, groups) = tokio::try_join!(layout(admin, None), groups(admin, None))?;
+    add_ends(admin, &mut topics).await?;
+    Ok((topics, groups))
+}

@@ -1,0 +1,103 @@
+//! The web console and the REST proxy as services.
+//!
+//! Invariant: they act as their users. They get neither the node's own credentials nor the private ports of the other services.
+
+use std::any::Any;
+
+use base::config::Properties;
+use operations::Service as Beside;
+use service::http::{self, Access};
+use service::supervisor::{Service, Step};
+
+use super::{Context, Kind, Plan, Services};
+
+pub const CONSOLE: Kind = Kind {
+    name: "console",
+    title: "Console",
+    port: 9021,
+    client_prefix: "client.",
+    access: super::confluent_access,
+    acts_as_user: true,
+    build: console,
+};
+pub const PROXY: Kind = Kind { name: "proxy", title: "REST proxy", port: 8082, build: proxy, ..CONSOLE };
+
+struct Web {
+    router: Box<dyn Fn() -> axum::Router + Send>,
+    access: Access,
+}
+
+/// Whether the service can run without giving its users the permissions of someone else. Its own `login` or `security.protocol` decides.
+pub(super) fn can_identify_users(context: &Context, own: &Properties) -> bool {
+    let protocol = context.user_client.get("security.protocol").map_or("PLAINTEXT", |name| name.trim());
+    ["login", "security.protocol", "client.security.protocol"].iter().any(|name| own.contains_key(*name))
+        || protocol.to_uppercase().starts_with("SASL_")
+        || (protocol.eq_ignore_ascii_case("PLAINTEXT") && context.users.is_none())
+}
+
+fn console(context: &Context, properties: Properties, access: Access) -> Result<Box<dyn Service>, String> {
+    let options = options(&CONSOLE, context, properties, webconsole::Options::take)?;
+    Ok(Box::new(Web { router: Box::new(move || webconsole::router(options.clone())), access }))
+}
+
+fn proxy(context: &Context, properties: Properties, access: Access) -> Result<Box<dyn Service>, String> {
+    let options = options(&PROXY, context, properties, restproxy::Options::take)?;
+    Ok(Box::new(Web { router: Box::new(move || restproxy::router(options.clone())), access }))
+}
+
+fn options<T>(
+    kind: &Kind,
+    context: &Context,
+    own: Properties,
+    take: fn(&mut Properties) -> operations::Result<T>,
+) -> Result<T, String> {
+    let urls =
+        [("registry", Beside::Registry), ("connect", Beside::Connect), ("sql", Beside::Sql)].into_iter();
+    let urls =
+        urls.filter_map(|(name, service)| Some((service.setting().to_owned(), context.public_url(name)?)));
+    let mut properties: Properties = context.user_client.clone().into_iter().chain(urls).chain(own).collect();
+    if let Some(servers) = properties.get_mut("bootstrap.servers") {
+        *servers = super::without_protocols(servers);
+    }
+    let options = take(&mut properties).map_err(|error| error.message)?;
+    for name in properties.keys() {
+        if ["auth", "extension", "security", "principal", "mask", "servlet"]
+            .iter()
+            .any(|part| name.contains(part))
+        {
+            return Err(format!("{name} is not supported and cannot be ignored safely"));
+        }
+        tracing::warn!("{}: the setting {name} has no effect", kind.title);
+    }
+    Ok(options)
+}
+
+impl Service for Web {
+    fn access(&self) -> &Access {
+        &self.access
+    }
+
+    fn has_work(&self) -> Step<'_, bool> {
+        Box::pin(async { false })
+    }
+
+    fn start(&self, listener: tokio::net::TcpListener) -> Step<'_, Result<Step<'static, ()>, String>> {
+        Box::pin(async {
+            let server = tokio::spawn(http::serve(listener, (self.router)(), self.access.clone()));
+            Ok(Box::pin(async move { server.abort() }) as Step<'static, ()>)
+        })
+    }
+}
+
+/// Starts a console for a demo, and prints its address.
+///
+/// # Errors
+/// Those of [`Services::start`].
+pub fn beside_demo(servers: &str, connect_url: Option<&str>) -> Result<Box<dyn Any>, String> {
+    let properties =
+        connect_url.map(|url| (Beside::Connect.setting().to_owned(), url.to_owned())).into_iter().collect();
+    let plan = Plan { services: vec![(&CONSOLE, properties)], ..Plan::default() };
+    let services = Services::start(plan, Context::new(servers, "", false))?;
+    services.print_addresses();
+    Ok(Box::new(services))
+}

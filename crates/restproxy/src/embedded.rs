@@ -1,0 +1,127 @@
+//! The formats in which keys and values are embedded in JSON.
+
+use std::sync::Arc;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use bytes::Bytes;
+use formats::{Definition, Kind, RegisteredSchema, SchemaChoice};
+use operations::Session;
+use serde_json::value::RawValue;
+use serde_json::{Value as Json, json};
+
+use crate::error::{CONVERSION_FAILED, Error, INVALID_SCHEMA, KAFKA_RETRIABLE_ERROR, Result};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Format {
+    Binary,
+    Json,
+    String,
+    Registered(Kind),
+}
+
+const NAMES: [(&str, Format); 6] = [
+    ("binary", Format::Binary),
+    ("json", Format::Json),
+    ("string", Format::String),
+    ("avro", Format::Registered(Kind::Avro)),
+    ("protobuf", Format::Registered(Kind::Protobuf)),
+    ("jsonschema", Format::Registered(Kind::Json)),
+];
+
+impl Format {
+    pub(crate) fn named(name: &str) -> Option<Self> {
+        NAMES.iter().find(|(known, _)| known.eq_ignore_ascii_case(name)).map(|(_, format)| *format)
+    }
+
+    pub(crate) fn name(self) -> &'static str {
+        NAMES.iter().find(|(_, format)| *format == self).expect("each format has a name").0
+    }
+
+    /// The format that a media type such as `application/vnd.kafka.avro.v2+json` names.
+    pub(crate) fn of_media_type(media_type: &str) -> Option<Self> {
+        let bare = media_type.split(';').next()?.trim().to_lowercase();
+        Self::named(bare.strip_prefix("application/vnd.kafka.")?.strip_suffix(".v2+json")?)
+    }
+
+    pub(crate) fn media_type(self) -> String {
+        format!("application/vnd.kafka.{}.v2+json", self.name())
+    }
+
+    /// A format of the registry needs `schema`.
+    pub(crate) fn encode(self, schema: Option<&RegisteredSchema>, data: &RawValue) -> Result<Bytes> {
+        let string = || {
+            serde_json::from_str::<String>(data.get())
+                .map_err(|_| Error::new(422, format!("Data in the format {} must be a string.", self.name())))
+        };
+        match (self, schema) {
+            (_, Some(schema)) => formats::text::encode(schema, data.get()).map_err(|error| {
+                Error::new(CONVERSION_FAILED, format!("Conversion of JSON failed: {error}"))
+            }),
+            (Self::Binary, _) => Ok(BASE64
+                .decode(string()?)
+                .map_err(|error| Error::new(422, format!("Invalid base64: {error}")))?
+                .into()),
+            (Self::String, _) => Ok(string()?.into()),
+            (Self::Json, _) => Ok(operations::records::files::compact(data.get()).into()),
+            (Self::Registered(_), None) => unreachable!("the caller resolves the schema"),
+        }
+    }
+
+    /// Returns JSON text.
+    pub(crate) fn decode(self, session: &Session, bytes: Option<&Bytes>) -> Result<String, String> {
+        let Some(mut bytes) = bytes.cloned() else { return Ok("null".to_owned()) };
+        let text = match self {
+            Self::Binary => return Ok(Json::from(BASE64.encode(bytes)).to_string()),
+            Self::String => return Ok(Json::from(String::from_utf8_lossy(&bytes)).to_string()),
+            Self::Json => String::from_utf8(bytes.into()).map_err(|error| error.to_string())?,
+            Self::Registered(_) => {
+                let (registry, id) = (
+                    session.registry().map_err(|error| error.message)?,
+                    formats::codec::prepared::take_id(&mut bytes)?,
+                );
+                registry
+                    .schema(id)
+                    .and_then(|schema| formats::text::decode(&schema, bytes))
+                    .map_err(|error| error.to_string())?
+            }
+        };
+        serde_json::from_str::<&RawValue>(&text).map_err(|error| format!("invalid JSON: {error}"))?;
+        Ok(text)
+    }
+}
+
+/// Returns the schema with this id, or registers this text, or else returns the subject's latest schema.
+pub(crate) fn resolve(
+    session: &Session,
+    subject: &str,
+    kind: Option<Kind>,
+    id: Option<i32>,
+    text: Option<&str>,
+) -> Result<Arc<RegisteredSchema>> {
+    let choice = match (id, text) {
+        (Some(id), _) => SchemaChoice::Id(id),
+        (None, Some(text)) => SchemaChoice::Register(
+            serde_json::from_value::<Definition>(
+                json!({"schemaType": kind.unwrap_or(Kind::Avro), "schema": text}),
+            )
+            .map_err(|error| Error::new(INVALID_SCHEMA, error))?,
+        ),
+        (None, None) => SchemaChoice::Latest,
+    };
+    let schema = session.registry()?.resolve(subject, &choice).map_err(|error| match error {
+        formats::Error::Unavailable(_) => Error::new(KAFKA_RETRIABLE_ERROR, error),
+        _ => Error::new(INVALID_SCHEMA, format!("Invalid schema: {error}")),
+    })?;
+    if kind.is_some_and(|kind| kind != schema.definition.kind) {
+        return Err(Error::new(
+            INVALID_SCHEMA,
+            format!(
+                "Schema {} is of the type {}.",
+                schema.id,
+                Format::Registered(schema.definition.kind).name()
+            ),
+        ));
+    }
+    Ok(schema)
+}

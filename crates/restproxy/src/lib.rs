@@ -1,0 +1,123 @@
+//! Produce and consume over HTTP: version 2 of Confluent REST Proxy's API, and the record endpoints of version 3.
+//!
+//! Invariant: a record is reported as written only after the cluster has acknowledged it with `acks=all`.
+
+mod consumers;
+mod embedded;
+mod error;
+mod metadata;
+mod produce;
+mod users;
+mod v3;
+
+use std::sync::Arc;
+
+use axum::Router;
+use axum::extract::{DefaultBodyLimit, FromRequestParts};
+use axum::http::request::Parts;
+use axum::http::{StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use axum::routing::{delete, get, post};
+use base::config::Properties;
+use operations::Target;
+use serde::de::DeserializeOwned;
+
+use crate::error::{Error, Result};
+use crate::users::{User, Users};
+
+const V2_JSON: &str = "application/vnd.kafka.v2+json";
+const REQUEST_MAX: usize = 64 << 20;
+
+/// The configuration of a proxy.
+#[derive(Clone)]
+pub struct Options {
+    target: Target,
+    login: bool,
+}
+
+impl Options {
+    /// Takes the proxy's settings out of `properties`.
+    ///
+    /// # Errors
+    /// An invalid value.
+    pub fn take(properties: &mut Properties) -> operations::Result<Self> {
+        let target = Target::take(properties)?;
+        Ok(Self { login: target.take_login(properties)?, target })
+    }
+}
+
+/// Creates the routes, and spawns background tasks on the current runtime.
+pub fn router(options: Options) -> Router {
+    let instance = Router::new()
+        .route("/", delete(consumers::delete))
+        .route(
+            "/subscription",
+            post(consumers::subscribe).get(consumers::subscription).delete(consumers::unsubscribe),
+        )
+        .route("/assignments", post(consumers::assign).get(consumers::assignments))
+        .route("/records", get(consumers::records))
+        .route("/offsets", post(consumers::commit).get(consumers::committed))
+        .route("/positions", post(consumers::seek))
+        .route("/positions/beginning", post(consumers::seek_to_beginning))
+        .route("/positions/end", post(consumers::seek_to_end));
+    Router::new()
+        .route("/", get(async |_: Caller| reply("{}")))
+        .route("/brokers", get(metadata::brokers))
+        .route("/topics", get(metadata::topics))
+        .route("/topics/{topic}", get(metadata::topic).post(produce::to_topic))
+        .route("/topics/{topic}/partitions", get(metadata::partitions))
+        .route("/topics/{topic}/partitions/{partition}", get(metadata::partition).post(produce::to_partition))
+        .route("/topics/{topic}/partitions/{partition}/offsets", get(metadata::offsets))
+        .route("/consumers/{group}", post(consumers::create))
+        .nest("/consumers/{group}/instances/{instance}", instance)
+        .route("/v3/clusters", get(v3::clusters))
+        .route("/v3/clusters/{cluster}", get(v3::cluster))
+        .route("/v3/clusters/{cluster}/topics/{topic}/records", post(v3::records))
+        .route("/v3/clusters/{cluster}/topics/{topic}/records:batch", post(v3::batch))
+        .fallback(async || Error::new(404, "HTTP 404 Not Found"))
+        .layer(DefaultBodyLimit::max(REQUEST_MAX))
+        .with_state(Users::start(options))
+}
+
+/// The user who sent a request.
+struct Caller(Arc<User>);
+
+impl FromRequestParts<Arc<Users>> for Caller {
+    type Rejection = Error;
+
+    async fn from_request_parts(parts: &mut Parts, users: &Arc<Users>) -> Result<Self> {
+        users.authenticate(&parts.headers).await.map(Self)
+    }
+}
+
+/// The URL at which the client reached this server.
+struct BaseUrl(String);
+
+impl FromRequestParts<Arc<Users>> for BaseUrl {
+    type Rejection = Error;
+
+    async fn from_request_parts(parts: &mut Parts, _: &Arc<Users>) -> Result<Self> {
+        let text = |name: &str| parts.headers.get(name).and_then(|value| value.to_str().ok());
+        let host =
+            text("host").or(parts.uri.authority().map(|authority| authority.as_str())).unwrap_or("localhost");
+        Ok(Self(format!(
+            "{}://{host}",
+            text("x-forwarded-proto").or(parts.uri.scheme_str()).unwrap_or("http")
+        )))
+    }
+}
+
+fn reply(body: impl ToString) -> Response {
+    ([(header::CONTENT_TYPE, V2_JSON)], body.to_string()).into_response()
+}
+
+fn no_content() -> Result<Response> {
+    Ok(StatusCode::NO_CONTENT.into_response())
+}
+
+/// Parses a body. An empty one is an empty object.
+fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T> {
+    let body = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body).trim_ascii();
+    serde_json::from_slice(if body.is_empty() { b"{}" } else { body })
+        .map_err(|error| Error::new(if error.is_data() { 422 } else { 400 }, error.to_string()))
+}

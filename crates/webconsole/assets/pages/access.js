@@ -1,0 +1,66 @@
+// Users, ACLs and quotas.
+
+import { call } from "../lib/api.js";
+import { badge, card, empty, h, heading, tabs } from "../lib/dom.js";
+import { action, destructive, dialog, field } from "../lib/forms.js";
+import { numeric, table } from "../lib/table.js";
+
+const RESOURCES = ["TOPIC", "GROUP", "CLUSTER", "TRANSACTIONAL_ID", "DELEGATION_TOKEN", "USER"];
+const OPERATIONS = ["READ", "WRITE", "DESCRIBE", "CREATE", "DELETE", "ALTER", "DESCRIBE_CONFIGS", "ALTER_CONFIGS", "CLUSTER_ACTION", "IDEMPOTENT_WRITE", "CREATE_TOKENS", "DESCRIBE_TOKENS", "ALL"];
+const QUOTAS = ["producer_byte_rate", "consumer_byte_rate", "request_percentage", "controller_mutation_rate", "connection_creation_rate"];
+
+/** @param {string} name @param {import("../lib/table.js").Column[]} columns @param {(row: any) => any} buttons @param {any} tools @param {any} none */
+function list(name, columns, buttons, tools, none) {
+  const load = (_, signal) => call(`${name.toLowerCase()}.list`, {}, signal);
+  return card(null, table({ name, search: true, columns: [...columns, { title: "Actions", show: (_, row) => buttons(row), style: "number" }], load, tools, empty: none, refreshSeconds: 3 }));
+}
+
+function users() {
+  const setPassword = (name) => {
+    const content = [!name && field("Name", "name", { required: true }), field("Password", "password", { type: "password", required: true, autocomplete: "new-password" })];
+    const submit = (values) => call("users.set_password", { name, ...values }).then(() => `Set the password of ${name ?? values.name}.`);
+    dialog({ title: name ? `Change the password of ${name}` : "Create a user", content, verb: "Save", submit });
+  };
+  const buttons = ({ name }) => [action("Change password", () => setPassword(name)), " ", destructive("Delete", `the user ${name}`, "The user can no longer log in. The ACLs stay.", () => call("users.delete", { name }))];
+  const columns = [{ title: "Name", key: "name" }, { title: "Mechanisms", key: "mechanisms" }];
+  return list("Users", columns, buttons, action("Create user", () => setPassword(), "primary"), empty("No SCRAM users", "Users of PLAIN, OAuth, Kerberos or certificates are not listed."));
+}
+
+function acls() {
+  const choice = (label, name, choices) => field(label, name, { choices, size: "grow" });
+  const create = () => {
+    const content = [
+      h("div.row", {}, field("Principal", "principal", { required: true, placeholder: "User:alice", size: "grow" }), field("Host", "host", { value: "*", size: "grow" })),
+      h("div.row", {}, choice("Permission", "permission", ["ALLOW", "DENY"]), choice("Operation", "operation", OPERATIONS)),
+      h("div.row", {}, choice("Resource type", "resource_type", RESOURCES), choice("Pattern", "pattern", ["LITERAL", "PREFIXED"])),
+      field("Resource name", "name", { hint: "* means all. The cluster needs no name." }),
+    ];
+    dialog({ title: "Create an ACL", content, verb: "Create", submit: (acl) => call("acls.create", { acls: [acl] }).then(() => "Created the ACL.") });
+  };
+  const columns = [
+    { title: "Principal", key: "principal" },
+    { title: "Permission", key: "permission", show: (permission) => badge(permission, permission === "ALLOW" ? "good" : "bad") },
+    ...Object.entries({ operation: "Operation", resource_type: "Resource", name: "Name", pattern: "Pattern", host: "Host" }).map(([key, title]) => ({ title, key })),
+  ];
+  const buttons = (acl) => destructive("Delete", "the ACL", `${acl.principal}: ${acl.permission} ${acl.operation} on ${acl.resource_type} ${acl.name}.`, () => call("acls.delete", { acls: [acl] }));
+  return list("ACLs", columns, buttons, action("Create ACL", create, "primary"), empty("No ACLs"));
+}
+
+function quotas() {
+  const set = (row = {}) => {
+    const entity = Object.entries({ user: "User", client_id: "Client id", ip: "IP address" }).map(([name, label]) => field(label, name, { value: row[name], size: "grow" }));
+    const content = [
+      h("div.row", {}, entity),
+      h("p.muted", {}, "The name <default> means all that have no quota of their own."),
+      h("div.row", {}, field("Quota", "quota", { choices: QUOTAS, value: row.quota, size: "grow" }), field("Limit", "value", { required: true, value: row.value, size: "grow" })),
+    ];
+    dialog({ title: "Set a quota", content, verb: "Save", submit: (values) => call("quotas.set", values).then(() => `Set ${values.quota}.`) });
+  };
+  const columns = [{ title: "User", key: "user" }, { title: "Client id", key: "client_id" }, { title: "IP address", key: "ip" }, { title: "Quota", key: "quota" }, numeric("Limit", "value", (value) => value.toLocaleString("en-US"))];
+  const buttons = (row) => [action("Edit", () => set(row)), " ", destructive("Delete", `the quota ${row.quota}`, "The limit no longer applies.", () => call("quotas.set", { ...row, value: null }))];
+  return list("Quotas", columns, buttons, action("Set quota", () => set(), "primary"), empty("No quotas", "Clients are not throttled."));
+}
+
+export function access() {
+  return [heading("Access"), tabs({ Users: users, ACLs: acls, Quotas: quotas })];
+}

@@ -1,0 +1,72 @@
+// Groups, offset resets and open transactions.
+
+import { call } from "../lib/api.js";
+import { charts } from "../lib/chart.js";
+import { card, empty, h, heading, link, panel, state, stats } from "../lib/dom.js";
+import { count, duration } from "../lib/format.js";
+import { action, button, destructive, dialog, field, form, modal } from "../lib/forms.js";
+import { numeric, table } from "../lib/table.js";
+
+const PARTITION = [{ title: "Topic", key: "topic", show: (name) => link("topic", name) }, numeric("Partition", "partition"), numeric("Committed offset", "offset")];
+
+export function groups() {
+  const columns = [
+    { title: "Name", key: "name", show: (name) => link("group", name) },
+    { title: "Type", key: "type" },
+    { title: "State", key: "state", show: state },
+    numeric("Members", "members"),
+    { title: "Topics", key: "topics" },
+    numeric("Lag", "lag"),
+  ];
+  const none = empty("No groups yet", "A group appears when a consumer with a group id connects.");
+  return [heading("Groups"), card(null, table({ name: "Groups", search: true, columns, load: (query, signal) => call("groups.list", query, signal), empty: none, refreshSeconds: 5 }))];
+}
+
+/** Asks where to, and then shows the exact offsets before they are committed. @param {string} name */
+function reset(name) {
+  const content = [
+    field("Move to", "position", { required: true, value: "earliest", hint: "earliest, latest, an offset, a shift such as -10, a time such as 2026-01-31T12:00:00Z, or an age such as 15m." }),
+    field("Topics", "scope", { placeholder: "all that the group has offsets for", hint: "Separated by spaces. orders:0,1 means two partitions of orders." }),
+  ];
+  const preview = (close) => async (values) => {
+    const plan = await call("groups.plan_reset", { name, ...values });
+    close();
+    const rows = table({ name: "Plan", rows: plan, columns: [...PARTITION, numeric("New offset", "new_offset"), numeric("New lag", "new_lag")] });
+    const submit = () => call("groups.reset", { name, plan }).then(() => `Reset the offsets of ${name}.`);
+    dialog({ title: "Commit these offsets?", content: rows, verb: "Commit", submit, isDestructive: true, style: "wide" });
+  };
+  modal(`Reset the offsets of ${name}`, (close) => form(content, [button("Cancel", close), h("button.primary", { type: "submit" }, "Preview")], preview(close)));
+}
+
+/** @param {Record<string, string>} params */
+export function group({ name }) {
+  const actions = [action("Reset offsets", () => reset(name)), destructive("Delete", `the group ${name}`, "Its committed offsets are lost.", () => call("groups.delete", { name }), "/groups")];
+  let latest;
+  const offsets = [...PARTITION, numeric("End offset", "end"), numeric("Lag", "lag"), numeric("Lag in time", "lag_ms", duration), { title: "Client", key: "client_id" }];
+  const members = [{ title: "Client", key: "client_id" }, { title: "Host", key: "host" }, { title: "Member id", key: "id", style: "mono" }, { title: "Partitions", key: "assignment", style: "wrap" }];
+  const lists = {
+    Offsets: table({ name: "Offsets", columns: offsets, load: async () => latest?.offsets ?? [] }),
+    Members: table({ name: "Members", columns: members, load: async () => latest?.member_details ?? [] }),
+  };
+  const draw = (found) => {
+    latest = found;
+    for (const list of Object.values(lists)) list.update();
+    return stats({ State: state(found.state), Type: found.type, Members: count(found.members), Lag: count(found.lag), "Lag in time": duration(found.lag_ms) });
+  };
+  const summary = panel((signal) => call("groups.describe", { name }, signal), draw, 5);
+  return [heading(name ?? "Group", actions, ["Groups", "/groups"]), summary, charts({ group: name }), Object.entries(lists).map(([title, list]) => card(title, list))];
+}
+
+export function transactions() {
+  const abort = (_, { id }) => destructive("Abort", `the transaction ${id}`, "Its records are discarded, and its producer is fenced.", () => call("transactions.abort", { name: id }));
+  const columns = [
+    { title: "Transactional id", key: "id" },
+    { title: "State", key: "state", show: state },
+    numeric("Open for", "age_ms", duration),
+    numeric("Timeout", "timeout_ms", duration),
+    { title: "Partitions", key: "partitions" },
+    { title: "Actions", show: abort, style: "number" },
+  ];
+  const none = empty("No open transactions", "A transaction that stays open holds back all consumers that read only committed records.");
+  return [heading("Transactions"), card(null, table({ name: "Transactions", search: true, columns, load: (_, signal) => call("transactions.list", {}, signal), empty: none, refreshSeconds: 5 }))];
+}

@@ -1,0 +1,133 @@
+// Browses, searches and follows the records of a topic.
+
+import { lines, parse, session, urlOf } from "../lib/api.js";
+import { badge, card, empty, fill, h, notice, params, remember, viewSignal } from "../lib/dom.js";
+import { bytes, count, plural, time } from "../lib/format.js";
+import { action, button, field, valuesOf } from "../lib/forms.js";
+import { numeric, table } from "../lib/table.js";
+import { DECODERS, replay, showRecord } from "./record-dialogs.js";
+
+const STARTS = { newest: "Newest", oldest: "Oldest", offset: "Offset", time: "Time", end: "Live tail" };
+/** A live tail drops older records. */
+const TAIL_MAX = 500;
+
+/** @param {any} part */
+function preview(part) {
+  if (!part) return h("span.muted", {}, "null");
+  return [part.decoder !== "text" && [badge(part.error ? "undecodable" : part.decoder, part.error ? "warn" : ""), " "], part.text.slice(0, 300)];
+}
+
+/** Turns the values of the form into the parameters of a scan. @param {string} topic @param {Record<string, any>} values */
+function queryOf(topic, { start, offset, time: local, ...rest }) {
+  const from = { offset: offset.trim() || "0", time: `@${new Date(local || 0).getTime()}` }[start] ?? start;
+  return { topic, from, ...rest };
+}
+
+/** @param {string} topic */
+export function records(topic) {
+  const saved = params();
+  const option = (label, name, options = {}) => field(label, name, { value: saved[name], ...options });
+  const [offset, when] = [option("Offset", "offset", { size: "narrow", pattern: "\\s*\\d*\\s*" }), option("Local time", "time", { type: "datetime-local", step: 1 })];
+  const [status, results] = [h("div.stack"), h("div")];
+  const form = h(
+    "form.stack",
+    { onsubmit: (event) => (event.preventDefault(), search()), onchange: (event) => event.target.matches("select, [type=checkbox]") && search() },
+    h("div.row.fields", {}, option("Start", "start", { choices: STARTS }), offset, when, option("Filter (SQL)", "filter", { type: "search", size: "grow", placeholder: "amount > 100 AND customer->city = 'Kiel'" }), h("button.primary", { type: "submit" }, "Search")),
+    h(
+      "div.row.fields",
+      {},
+      option("Key", "key", { size: "grow", placeholder: "any" }),
+      option("Partitions", "partitions", { size: "narrow", placeholder: "all" }),
+      option("Key as", "key_format", { choices: DECODERS }),
+      option("Value as", "value_format", { choices: DECODERS }),
+      option("Include uncommitted", "uncommitted", { type: "checkbox" }),
+    ),
+  );
+  const view = viewSignal();
+  let running = new AbortController();
+  let query;
+  let rows = [];
+  const columns = [
+    numeric("Partition", "partition"),
+    numeric("Offset", "offset", (value, row) => button(String(value), () => showRecord(query, row), "plain")),
+    { title: "Time", key: "timestamp", show: time },
+    { title: "Key", key: "keyText", show: (_, row) => preview(row.key), style: "mono" },
+    { title: "Value", key: "valueText", show: (_, row) => preview(row.value), style: "mono.wide" },
+    numeric("Size", "size", bytes),
+  ];
+  const list = table({ name: "Records", columns, load: async () => rows, empty: results });
+
+  /** Scans, and shows the progress. `more` adds to the query; with `count`, no records are returned. */
+  async function scan(more) {
+    running.abort();
+    running = new AbortController();
+    const own = running;
+    const isLive = query.from === "end";
+    const text = h("span.muted.grow", { role: "status" }, "Reading…");
+    const progress = h("progress", { "aria-label": "Progress" });
+    fill(status, h("div.row", { "aria-busy": !isLive && "true" }, !isLive && progress, isLive && badge("Live", "good"), text, button("Stop", () => own.abort())));
+    if (!rows.length) fill(results, empty(isLive ? "Waiting for records" : "Reading…"));
+    let last;
+    let failure;
+    try {
+      for await (const batch of lines("records.scan", { ...query, ...more }, AbortSignal.any([own.signal, view]))) {
+        for (const line of batch) {
+          last = parse(line);
+          add(last.records);
+        }
+        if (!last) continue;
+        progress.value = Number(last.done) / Number(last.total) || 0;
+        text.textContent = isLive ? `${plural(last.matched, "new record")}; the newest are shown.` : `Read ${plural(last.scanned, "record")}; ${count(last.matched)} match.`;
+      }
+      failure = last?.finished ? last.error : "The connection ended early.";
+    } catch (error) {
+      if (!own.signal.aborted) failure = error.message;
+    }
+    if (running === own && !view.aborted) summarize(last, failure, Boolean(more.count));
+  }
+
+  function add(added) {
+    if (!added.length) return;
+    const textOf = (part) => part && part.text + (part.truncated ? "… [truncated]" : "");
+    const direction = ["newest", "end"].includes(query.from) ? -1 : 1;
+    rows = [...rows, ...added.map((record) => ({ ...record, keyText: textOf(record.key), valueText: textOf(record.value) }))];
+    rows.sort((a, b) => direction * (Number(a.timestamp) - Number(b.timestamp) || a.partition - b.partition || Number(BigInt(a.offset) - BigInt(b.offset))));
+    if (query.from === "end") rows = rows.slice(0, TAIL_MAX);
+    list.update();
+  }
+
+  function summarize(last, failure, isCount) {
+    const [isSearch, isLive] = [query.filter || query.key, query.from === "end"];
+    const hasMore = !isLive && last?.spans.length > 0;
+    let sentence = isLive || !last ? "Stopped." : `${plural(rows.length, "record")} shown.`;
+    if (last && isCount) sentence = hasMore ? `Stopped after counting ${plural(last.matched, "record")}.` : `Exactly ${plural(last.matched, "record")}.`;
+    else if (last && isSearch && !isLive) sentence = `${plural(rows.length, "match").replace("matchs", "matches")}; ${hasMore ? `${plural(last.unread, "offset")} not searched yet` : "everything was searched"}.`;
+    const buttons = [
+      hasMore && !isCount && button(isSearch ? "Search further" : "Load more", () => scan({ spans: last.spans })),
+      !isLive && button("Count", () => scan({ count: true })),
+      !isLive && session.export && h("a.button", { href: urlOf("records.export", query), download: true }, "Export all"),
+      !isLive && action("Replay", () => replay(query)),
+    ];
+    const skipped = last?.skipped > 0 && notice("warn", `${plural(last.skipped, "record")} could not be tested. The first is at ${last.skipped_because}`);
+    fill(status, failure ? notice("bad", failure) : h("div.row", {}, h("span.muted.grow", { role: "status" }, sentence), buttons), skipped);
+    fill(results, !failure && (isSearch ? empty("No record matches") : empty("No records here", "Produce one, import a file, or choose another start.")));
+  }
+
+  function search() {
+    const values = valuesOf(form);
+    offset.style.display = values.start === "offset" ? "" : "none";
+    when.style.display = values.start === "time" ? "" : "none";
+    remember(Object.fromEntries(Object.entries(values).map(([name, value]) => [name, ["auto", "newest"].includes(value) && /start|format/.test(name) ? null : value])));
+    query = queryOf(topic, values);
+    rows = [];
+    list.update();
+    scan({});
+  }
+
+  search();
+  if (saved.record) {
+    const [partition, at] = saved.record.split("@");
+    queueMicrotask(() => showRecord(query, { partition, offset: at }));
+  }
+  return card(null, form, status, list);
+}

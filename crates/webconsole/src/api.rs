@@ -1,0 +1,290 @@
+//! Maps requests to operations.
+//!
+//! Invariant: only [`change`] changes the cluster, and a read-only console never calls it. SQL statements are checked one by one.
+
+use axum::body::Body;
+use axum::extract::Request;
+use axum::http::{Method, StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use client::{Record, RecordHeader};
+use operations::records::{self, Encoder, Writer, files};
+use operations::{
+    Error, ErrorKind, Result, Service, Session, access, cluster, connectors, groups, lineage, queries,
+    schemas, topics,
+};
+use serde_json::{Value as Json, json};
+
+use crate::logins::User;
+use crate::params::Params;
+use crate::{Console, streams, table};
+
+const PARAMS_MAX: usize = 32 << 20;
+/// The console may share its process with a broker, and a file's records are held in memory.
+const UPLOAD_MAX: usize = 128 << 20;
+
+pub(crate) async fn handle(console: &Console, operation: &str, request: Request) -> Response {
+    let headers = request.headers().clone();
+    let response = respond(console, operation, request).await.unwrap_or_else(|error| {
+        // Kafka no longer accepts the password, so the page must show the login form.
+        if error.kind == ErrorKind::Unauthenticated && operation != "login" {
+            console.logins.log_out(&headers);
+        }
+        (
+            StatusCode::from_u16(error.kind.status()).expect("it is a status"),
+            reply(json!({"message": error.message})),
+        )
+            .into_response()
+    });
+    ([(header::CACHE_CONTROL, "no-store")], response).into_response()
+}
+
+fn reply(body: Json) -> Response {
+    ([(header::CONTENT_TYPE, "application/json")], body.to_string()).into_response()
+}
+
+pub(crate) fn read_only() -> Error {
+    Error::new(ErrorKind::Denied, "This console is read-only.")
+}
+
+async fn respond(console: &Console, operation: &str, request: Request) -> Result<Response> {
+    let ((request, mut body), options) = (request.into_parts(), &console.options);
+    let is_download = ["records.export", "records.raw"].contains(&operation);
+    // A page of another origin cannot send this header without a preflight request.
+    if !is_download && (request.method != Method::POST || !request.headers.contains_key("x-ottla-console")) {
+        return Err(Error::new(ErrorKind::Denied, "The API is for the console's own pages."));
+    }
+    let user = console.logins.user(&request.headers);
+    if user.is_none() && !["session", "login", "logout"].contains(&operation) {
+        return Err(Error::new(ErrorKind::Unauthenticated, "Log in first."));
+    }
+    let url =
+        service::http::Url::parse(&format!("http://console/?{}", request.uri.query().unwrap_or_default()))
+            .map_err(|error| Error::invalid(error.to_string()))?;
+    let params = match url.query_pairs().find(|(name, _)| name == "params") {
+        Some((_, text)) => serde_json::from_str(&text),
+        None => serde_json::from_slice(
+            &read_body(std::mem::take(&mut body), if user.is_some() { PARAMS_MAX } else { 1 << 20 }).await?,
+        ),
+    };
+    let params =
+        Params(params.map_err(|error| Error::invalid(format!("The parameters are not JSON: {error}")))?);
+    let user = match (operation, user) {
+        ("login", _) => {
+            let cookie = console
+                .logins
+                .log_in(&options.target, params.text("user")?, params.text("password")?, &request.headers)
+                .await?;
+            return Ok(([(header::SET_COOKIE, cookie)], reply(Json::Null)).into_response());
+        }
+        ("logout", _) => {
+            console.logins.log_out(&request.headers);
+            return Ok(reply(Json::Null));
+        }
+        ("session", Some(user)) => return Ok(reply(session(console, &user))),
+        (_, None) => return Ok(reply(json!({"needs_login": true}))),
+        (_, Some(user)) => user,
+    };
+    match operation {
+        _ if is_download && !options.export => Err(Error::new(ErrorKind::Denied, "Exports are turned off.")),
+        "records.export" => streams::export(&user.session, &params).await,
+        "records.raw" => streams::raw(&user.session, &params).await,
+        "records.scan" => streams::scan(&user.session, &params).await,
+        "sql.run" => streams::sql(&user.session, &params, options.read_only).await,
+        _ => match read(&user, operation, &params).await? {
+            Some(found) => Ok(reply(found)),
+            None if options.read_only => Err(read_only()),
+            None => {
+                let result = change(&user.session, operation, &params, body).await;
+                let name = params.optional("name").or(params.optional("topic"));
+                tracing::info!(operation, name = ?name, user = ?user.name, succeeded = result.is_ok(), "a change in the console");
+                result.map(reply)
+            }
+        },
+    }
+}
+
+async fn read_body(body: Body, limit: usize) -> Result<bytes::Bytes> {
+    axum::body::to_bytes(body, limit).await.map_err(|_| {
+        Error::invalid(format!("The request is incomplete, or larger than {} MiB.", limit >> 20))
+    })
+}
+
+fn session(console: &Console, user: &User) -> Json {
+    let (options, target) = (&console.options, &console.options.target);
+    let [registry, connect, sql] = Service::ALL.map(|service| target.url(service).is_some());
+    json!({
+        "user": user.name, "read_only": options.read_only, "export": options.export, "upload_max": UPLOAD_MAX, "version": env!("CARGO_PKG_VERSION"),
+        "cluster": target.kafka().bootstrap_servers.join(", "), "services": {"registry": registry, "connect": connect, "sql": sql},
+    })
+}
+
+/// Returns `None` for an operation that is not a read.
+async fn read(user: &User, operation: &str, params: &Params) -> Result<Option<Json>> {
+    let (session, name) = (&*user.session, || params.text("name"));
+    let add_rate = |row: &mut Json| {
+        row["rate"] = user.history.samples().rate(row["name"].as_str().unwrap_or_default()).into()
+    };
+    Ok(Some(match operation {
+        "cluster.overview" => cluster::overview(session).await?,
+        "cluster.disks" => cluster::disks(session).await?.into(),
+        "history" => user.history.samples().chart(params.optional("topic"), params.optional("group")),
+        "lineage" => {
+            let mut graph = lineage::graph(session).await?;
+            graph["nodes"]
+                .as_array_mut()
+                .into_iter()
+                .flatten()
+                .filter(|node| node["kind"] == "topic")
+                .for_each(add_rate);
+            graph
+        }
+        "topics.list" => {
+            let mut rows = topics::list(session, params.flag("internal")).await?;
+            rows.iter_mut().for_each(add_rate);
+            table::page(rows, params)?
+        }
+        "topics.describe" => topics::describe(session, name()?).await?,
+        "topics.configs" => topics::configs(session, name()?).await?.into(),
+        "records.get" => streams::one(session, params).await?,
+        "groups.list" => table::page(groups::list(session).await?, params)?,
+        "groups.describe" => groups::describe(session, name()?).await?,
+        "groups.plan_reset" => {
+            let scope: Vec<_> =
+                params.optional("scope").unwrap_or_default().split_whitespace().map(str::to_owned).collect();
+            groups::plan_reset(session, name()?, &scope, params.text("position")?.parse()?).await?.into()
+        }
+        "transactions.list" => cluster::open_transactions(session).await?.into(),
+        "schemas.list" => table::page(schemas::list(session).await?, params)?,
+        "schemas.get" => schemas::get(session, name()?, params.number("version")?).await?,
+        "schemas.check" => schemas::check(
+            session,
+            name()?,
+            params.text("type")?,
+            params.text("schema")?,
+            &params.0["references"],
+        )
+        .await?
+        .into(),
+        "connectors.list" => connectors::list(session).await?.into(),
+        "connectors.describe" => connectors::describe(session, name()?).await?,
+        "connectors.plugins" => connectors::plugins(session).await?.into(),
+        "sql.catalog" => queries::catalog(session).await?,
+        "sql.split" => {
+            let statements = queries::split(params.text("script")?)?.into_iter();
+            let statement = |(text, effect)| match effect {
+                queries::Effect::Set(name, value) => json!({"text": text, "property": name, "value": value}),
+                effect => {
+                    json!({"text": text, "destroys": effect == queries::Effect::Destroy, "is_query": effect == queries::Effect::Query})
+                }
+            };
+            statements.map(statement).collect()
+        }
+        "users.list" => access::users(session).await?.into(),
+        "acls.list" => access::acls(session).await?.into(),
+        "quotas.list" => access::quotas(session).await?.into(),
+        _ => return Ok(None),
+    }))
+}
+
+async fn change(session: &Session, operation: &str, params: &Params, body: Body) -> Result<Json> {
+    let (name, config) = (|| params.text("name"), &params.0["config"]);
+    Ok(match operation {
+        "topics.create" => {
+            let configs =
+                params.map("configs").into_iter().filter_map(|(name, value)| Some((name, value?))).collect();
+            topics::create(
+                session,
+                name()?,
+                params.number("partitions")?,
+                params.number("replication_factor")?,
+                configs,
+            )
+            .await?
+        }
+        "topics.configure" => topics::configure(session, name()?, params.map("configs")).await?.into(),
+        "topics.set_partitions" => {
+            topics::set_partitions(session, name()?, params.number("count")?.unwrap_or(0)).await?.into()
+        }
+        "topics.delete" => topics::delete(session, name()?).await?.into(),
+        "records.produce" => produce(session, params).await?,
+        "records.import" => import(session, params, &read_body(body, UPLOAD_MAX).await?).await?,
+        "records.replay" => {
+            json!({"records": records::replay(session, params.query()?, params.optional("target")).await?})
+        }
+        "groups.reset" => groups::reset(session, name()?, params.list("plan")).await?.into(),
+        "groups.delete" => groups::delete(session, name()?).await?.into(),
+        "transactions.abort" => cluster::abort_transaction(session, name()?).await?.into(),
+        "schemas.register" => {
+            schemas::register(
+                session,
+                name()?,
+                params.text("type")?,
+                params.text("schema")?,
+                &params.0["references"],
+            )
+            .await?
+        }
+        "schemas.set_compatibility" => {
+            schemas::set_compatibility(session, name()?, params.text("level")?).await?.into()
+        }
+        "schemas.delete" => schemas::delete(session, name()?, params.number("version")?).await?.into(),
+        // Validation makes the worker connect to the addresses in the configuration.
+        "connectors.validate" => connectors::validate(session, config).await?.into(),
+        "connectors.preview" => connectors::preview(session, config).await?.into(),
+        "connectors.save" => connectors::save(session, name()?, config, params.flag("replace")).await?.into(),
+        "connectors.control" => connectors::control(session, name()?, params.text("action")?).await?.into(),
+        "users.set_password" => {
+            access::set_password(session, name()?, params.text("password")?).await?.into()
+        }
+        "users.delete" => access::delete_user(session, name()?).await?.into(),
+        "acls.create" => access::create_acls(session, params.list("acls")).await?.into(),
+        "acls.delete" => access::delete_acls(session, params.list("acls")).await?.into(),
+        "quotas.set" => access::set_quota(session, &params.0, params.number("value")?).await?.into(),
+        _ => return Err(Error::new(ErrorKind::NotFound, format!("There is no operation {operation}."))),
+    })
+}
+
+async fn produce(session: &Session, params: &Params) -> Result<Json> {
+    let (topic, formats) = (params.text("topic")?, params.formats()?);
+    let encode = |field: &'static str, format| {
+        let encoded = params.0[field]
+            .as_str()
+            .map(|text| Encoder::new(session, topic, format, field == "key")?.encode(text));
+        encoded.transpose().map_err(|error| error.at(format!("The {field}")))
+    };
+    let headers = params
+        .list("headers")
+        .iter()
+        .filter_map(|pair| Some(RecordHeader::new(pair[0].as_str()?, pair[1].as_str()?.to_owned())));
+    let mut record = Record {
+        key: encode("key", formats[0])?,
+        value: encode("value", formats[1])?,
+        headers: headers.collect(),
+        ..Record::new(topic)
+    };
+    if let Some(partition) = params.number("partition")? {
+        record = record.partition(partition);
+    }
+    let mut writer = Writer::new(session).await?;
+    writer.send(record).await?;
+    Ok(writer
+        .finish()
+        .await?
+        .1
+        .map(|at| json!({"partition": at.partition.partition.0, "offset": at.offset.0}))
+        .into())
+}
+
+async fn import(session: &Session, params: &Params, file: &[u8]) -> Result<Json> {
+    let mut options = files::Options::default();
+    options.name = params.text("file")?.to_owned();
+    options.file_type = params.parsed("file_type")?;
+    options.sheet = params.optional("sheet").map(str::to_owned);
+    options.key_field = params.optional("key_field").map(str::to_owned);
+    let (records, notes) = files::records(session, params.text("topic")?, file, &options).await?;
+    let mut writer = Writer::new(session).await?;
+    for record in records {
+        writer.send(record).await?;
+    }
+    Ok(json!({"records": writer.finish().await?.0, "notes": notes}))
+}

@@ -1,0 +1,140 @@
+//! Who is logged in. A login is a Kafka session with the user's own credentials, which stay in memory.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use axum::http::{HeaderMap, header};
+use operations::{ErrorKind, Session, Target};
+use tokio::task::AbortHandle;
+
+use crate::Options;
+use crate::history::History;
+
+const COOKIE: &str = "ottla_console";
+const IDLE_MAX: Duration = Duration::from_secs(3600);
+const AGE_MAX: Duration = Duration::from_secs(12 * 3600);
+/// A further login of the same user ends the oldest.
+const LOGINS_PER_USER_MAX: usize = 5;
+
+pub(crate) struct User {
+    /// `None` if the console has no logins.
+    pub(crate) name: Option<String>,
+    pub(crate) session: Arc<Session>,
+    pub(crate) history: Arc<History>,
+    sampler: AbortHandle,
+}
+
+impl User {
+    fn new(name: Option<String>, session: Session) -> Arc<Self> {
+        let (session, history) = (Arc::new(session), Arc::new(History::default()));
+        let (sampled, samples) = (session.clone(), history.clone());
+        let sampler = tokio::spawn(async move { samples.sample_forever(&sampled).await }).abort_handle();
+        Arc::new(Self { name, session, history, sampler })
+    }
+}
+
+impl Drop for User {
+    fn drop(&mut self) {
+        self.sampler.abort();
+    }
+}
+
+struct Login {
+    user: Arc<User>,
+    created: Instant,
+    used: Instant,
+}
+
+pub(crate) struct Logins {
+    everyone: Option<Arc<User>>,
+    by_token: Mutex<HashMap<String, Login>>,
+}
+
+impl Logins {
+    pub(crate) fn start(options: &Options) -> Arc<Self> {
+        let everyone = (!options.login).then(|| User::new(None, Session::new(options.target.clone())));
+        let logins = Arc::new(Self { everyone, by_token: Mutex::default() });
+        let weak = Arc::downgrade(&logins);
+        tokio::spawn(async move {
+            while let Some(logins) = weak.upgrade() {
+                logins
+                    .by_token()
+                    .retain(|_, login| login.used.elapsed() < IDLE_MAX && login.created.elapsed() < AGE_MAX);
+                logins.end_revoked().await;
+                drop(logins);
+                tokio::time::sleep(Duration::from_secs(60)).await;
+            }
+        });
+        logins
+    }
+
+    /// Ends the logins whose password Kafka no longer accepts. Their open connections would otherwise stay authenticated.
+    async fn end_revoked(&self) {
+        let targets: Vec<_> = self
+            .by_token()
+            .iter()
+            .map(|(token, login)| (token.clone(), login.user.session.target().clone()))
+            .collect();
+        for (token, target) in targets {
+            if Session::new(target).admin().await.is_err_and(|error| error.kind == ErrorKind::Unauthenticated)
+            {
+                self.by_token().remove(&token);
+            }
+        }
+    }
+
+    fn by_token(&self) -> MutexGuard<'_, HashMap<String, Login>> {
+        self.by_token.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn user(&self, headers: &HeaderMap) -> Option<Arc<User>> {
+        self.everyone.clone().or_else(|| {
+            let mut logins = self.by_token();
+            let login = logins.get_mut(token(headers)?)?;
+            login.used = Instant::now();
+            Some(login.user.clone())
+        })
+    }
+
+    /// Returns the `Set-Cookie` header.
+    pub(crate) async fn log_in(
+        &self,
+        target: &Target,
+        name: &str,
+        password: &str,
+        headers: &HeaderMap,
+    ) -> operations::Result<String> {
+        let user = User::new(Some(name.to_owned()), target.log_in(name, password).await?);
+        let (token, now, mut logins) = (security::random_text(), Instant::now(), self.by_token());
+        let mut own: Vec<_> = logins
+            .iter()
+            .filter(|(_, login)| login.user.name == user.name)
+            .map(|(token, login)| (login.used, token.clone()))
+            .collect();
+        own.sort();
+        own.iter().rev().skip(LOGINS_PER_USER_MAX - 1).for_each(|(_, token)| drop(logins.remove(token)));
+        logins.insert(token.clone(), Login { user, created: now, used: now });
+        let is_https =
+            headers.get(header::ORIGIN).is_some_and(|origin| origin.as_bytes().starts_with(b"https:"));
+        Ok(format!(
+            "{COOKIE}={token}; Path=/api/; HttpOnly; SameSite=Strict{}",
+            if is_https { "; Secure" } else { "" }
+        ))
+    }
+
+    pub(crate) fn log_out(&self, headers: &HeaderMap) {
+        if let Some(token) = token(headers) {
+            self.by_token().remove(token);
+        }
+    }
+}
+
+fn token(headers: &HeaderMap) -> Option<&str> {
+    let cookies = headers
+        .get_all(header::COOKIE)
+        .into_iter()
+        .filter_map(|line| line.to_str().ok())
+        .flat_map(|line| line.split(';'));
+    cookies.into_iter().find_map(|cookie| cookie.trim().strip_prefix(COOKIE)?.strip_prefix('='))
+}

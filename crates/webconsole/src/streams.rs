@@ -1,0 +1,149 @@
+//! The responses that stream: records, exports and SQL results. Each ends when its client disconnects.
+
+use std::collections::VecDeque;
+use std::time::{Duration, Instant};
+
+use axum::http::header;
+use axum::response::{IntoResponse, Response};
+use client::ConsumerRecord;
+use operations::queries::{self, Effect};
+use operations::records::{Scan, Start, export};
+use operations::{Error, ErrorKind, Result, Session};
+use serde_json::{Value as Json, json};
+use service::streamed::{self, BodyWriter};
+
+use crate::params::Params;
+
+/// How much of a key, value or header a list shows, and how much a single record does.
+const PREVIEW_BYTES: usize = 2048;
+const DETAIL_BYTES: usize = 1 << 20;
+const PAGE_MAX: usize = 1000;
+const UPDATE_INTERVAL: Duration = Duration::from_millis(200);
+/// A live tail shows the newest records of each update, and counts the rest.
+const TAIL_RECORDS_MAX: usize = 50;
+const JSON_LINES: [(header::HeaderName, &str); 1] = [(header::CONTENT_TYPE, "application/x-ndjson")];
+
+/// Responds with updates as JSON lines. Each has new records, the counters and the offsets that remain.
+pub(crate) async fn scan(session: &Session, params: &Params) -> Result<Response> {
+    let (mut query, counts_only) = (params.query()?, params.flag("count"));
+    query.follow = query.start == Start::End;
+    query.limit =
+        (!query.follow && !counts_only).then_some(params.number("limit")?.unwrap_or(50).min(PAGE_MAX));
+    let kept = if counts_only {
+        0
+    } else if query.follow {
+        TAIL_RECORDS_MAX
+    } else {
+        usize::MAX
+    };
+    let mut scan = Scan::open(session, query).await?;
+    let body = streamed::body(async move |out| {
+        let (mut records, mut updated) = (VecDeque::new(), None::<Instant>);
+        loop {
+            let (is_over, error) = match scan.next().await {
+                Ok(batch) => (batch.map(|batch| records.extend(batch)).is_none(), None),
+                Err(error) => (true, Some(error.message)),
+            };
+            records.drain(..records.len().saturating_sub(kept));
+            if is_over || updated.is_none_or(|at| at.elapsed() >= UPDATE_INTERVAL) {
+                let mut update = scan.progress();
+                update["records"] =
+                    records.drain(..).map(|record| scan.decoder().view(&record, PREVIEW_BYTES)).collect();
+                update["spans"] =
+                    scan.remaining().iter().map(|span| json!([span.partition, span.from, span.to])).collect();
+                (update["finished"], update["error"]) = (is_over.into(), error.into());
+                out.write(format!("{update}\n")).await;
+                updated = Some(Instant::now());
+            }
+            if is_over {
+                return;
+            }
+            tokio::task::yield_now().await;
+        }
+    });
+    Ok((JSON_LINES, body).into_response())
+}
+
+async fn first(session: &Session, params: &Params) -> Result<(Scan, ConsumerRecord)> {
+    let mut scan = Scan::open(session, params.query()?).await?;
+    while let Some(records) = scan.next().await? {
+        if let Some(record) = records.into_iter().next() {
+            return Ok((scan, record));
+        }
+    }
+    Err(Error::new(
+        ErrorKind::NotFound,
+        "There is no record at this offset. It may have been compacted or deleted.",
+    ))
+}
+
+/// Returns one record in more detail than a list has.
+pub(crate) async fn one(session: &Session, params: &Params) -> Result<Json> {
+    let (mut scan, record) = first(session, params).await?;
+    Ok(scan.decoder().view(&record, DETAIL_BYTES))
+}
+
+fn download(name: &str) -> [(header::HeaderName, String); 2] {
+    let name = name.replace(|letter: char| !letter.is_ascii_alphanumeric() && !"._-".contains(letter), "_");
+    [
+        (header::CONTENT_TYPE, "application/octet-stream".to_owned()),
+        (header::CONTENT_DISPOSITION, format!("attachment; filename=\"{name}\"")),
+    ]
+}
+
+/// Responds with the bytes of one key or value.
+pub(crate) async fn raw(session: &Session, params: &Params) -> Result<Response> {
+    let (_, record) = first(session, params).await?;
+    let (part, bytes) =
+        if params.optional("part") == Some("key") { ("key", record.key) } else { ("value", record.value) };
+    Ok((
+        download(&format!("{}-{}-{}.{part}", record.topic, record.partition, record.offset)),
+        bytes.unwrap_or_default(),
+    )
+        .into_response())
+}
+
+/// Responds with all matches in the lossless format, oldest first.
+pub(crate) async fn export(session: &Session, params: &Params) -> Result<Response> {
+    let mut query = params.query()?;
+    if matches!(query.start, Start::Newest | Start::End) {
+        query.start = Start::Oldest;
+    }
+    let headers = download(&format!("{}.jsonl", query.topic));
+    let mut scan = Scan::open(session, query).await?;
+    let body = streamed::body(async move |out| {
+        loop {
+            match scan.next().await {
+                Ok(Some(records)) if records.is_empty() => tokio::task::yield_now().await,
+                Ok(Some(records)) => {
+                    out.write(records.iter().map(|record| export::line(record) + "\n").collect::<String>())
+                        .await
+                }
+                Ok(None) => return,
+                Err(error) => return out.fail(error.message).await,
+            }
+        }
+    });
+    Ok((headers, body).into_response())
+}
+
+/// Runs one statement and passes the server's response on unchanged, so that its numbers keep their digits.
+pub(crate) async fn sql(session: &Session, params: &Params, read_only: bool) -> Result<Response> {
+    let [(statement, effect)] = &queries::split(params.text("statement")?)?[..] else {
+        return Err(Error::invalid("Send one statement at a time."));
+    };
+    if read_only && !matches!(effect, Effect::Query | Effect::Describe) {
+        return Err(crate::api::read_only());
+    }
+    let mut response = queries::run(session, statement, effect, &json!(params.map("properties"))).await?;
+    let body = streamed::body(async move |out: BodyWriter| {
+        loop {
+            match response.chunk().await {
+                Ok(Some(chunk)) => out.write(chunk).await,
+                Ok(None) => return,
+                Err(error) => return out.fail(service::http::describe(error)).await,
+            }
+        }
+    });
+    Ok((JSON_LINES, body).into_response())
+}
