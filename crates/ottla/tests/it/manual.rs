@@ -105,6 +105,21 @@ fn monitoring() {
 }
 
 #[test]
+fn cli() {
+    check(include_str!("../../../../docs/cli.md"));
+}
+
+#[test]
+fn console() {
+    check(include_str!("../../../../docs/console.md"));
+}
+
+#[test]
+fn http() {
+    check(include_str!("../../../../docs/http.md"));
+}
+
+#[test]
 fn readme() {
     check(include_str!("../../../../README.md"));
 }

@@ -3,6 +3,7 @@
 mod formats;
 mod pipeline;
 mod recovery;
+mod web;
 
 use std::io::Write;
 use std::path::PathBuf;

@@ -1,6 +1,6 @@
 //! Logins and ACLs of the HTTP services, with curl.
 
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::{PASSWORD, Site, address, eventually};
 
@@ -30,10 +30,14 @@ fn ksql(site: &Site, user: &str, url: &str, statement: &str) -> (u16, String) {
 
 /// A node with the registry, Connect and SQL on HTTPS. Each has a resource `target` and data that contains `classified`.
 fn platform() -> (Site, [String; 3]) {
+    platform_with("")
+}
+
+fn platform_with(more: &str) -> (Site, [String; 3]) {
     let urls = [(); 3].map(|()| format!("https://{}", address()));
     let [registry, connect, sql] = &urls;
     let site = Site::start(&format!(
-        "ottla.services=all\nottla.registry.listeners={registry}\nottla.connect.listeners={connect}\nottla.sql.listeners={sql}"
+        "ottla.services=all\nottla.registry.listeners={registry}\nottla.connect.listeners={connect}\nottla.sql.listeners={sql}\n{more}"
     ));
     let created = ksql(&site, "admin", sql, "CREATE STREAM target (`classified` STRING) WITH (kafka_topic='target', value_format='avro', partitions=3);
         CREATE STREAM `classified` AS SELECT * FROM target; INSERT INTO target VALUES ('classified');
@@ -125,6 +129,170 @@ fn no_route_discloses_or_changes_anything_without_a_login_or_rights() {
     assert_eq!(state(), before);
     assert_eq!(call(&site, "admin:wrong", "GET", &registry, "").0, 401);
     assert!(call(&site, "admin", "GET", &registry.replace("https", "http"), "").1.contains("use https"));
+}
+
+/// Calls the console with the cookie of `user`. Returns the status and the body.
+fn console_call(site: &Site, console: &str, user: &str, operation: &str, params: &Value) -> (u16, String) {
+    site.write("body", &params.to_string());
+    // The body of an import is its file.
+    let query = match operation {
+        "records.import" => format!("?params={}", service::http::encode_segment(&params.to_string())),
+        _ => String::new(),
+    };
+    let mut text = site.sh(&format!(
+        "curl -sS -m 60 --cacert keys/ca.pem -b {user}.jar -c {user}.jar -H X-Ottla-Console:1 --data-binary '@body' -w %{{http_code}} '{console}/api/{operation}{query}'"
+    ));
+    (text.split_off(text.len() - 3).parse().unwrap(), text)
+}
+
+#[test]
+fn the_console_and_the_proxy_disclose_and_change_nothing_without_a_login_or_rights() {
+    let [console, proxy] = [(); 2].map(|()| format!("https://{}", address()));
+    let (site, [registry, connect, sql]) =
+        platform_with(&format!("ottla.console.listeners={console}\nottla.proxy.listeners={proxy}"));
+    site.sh("ottla group reset target --topic classified --to earliest --yes @admin
+        echo password | ottla user set target @admin
+        ottla acl create target read --topic classified @admin");
+    let state = || {
+        let pages = [
+            format!("{registry}/schemas"),
+            format!("{connect}/connectors?expand=info"),
+            format!("{sql}/status"),
+        ];
+        let listed = site.sh("ottla kafka-get-offsets @admin --topic 'target|_schemas'; ottla topic config target @admin
+            ottla acl list @admin; ottla user list @admin; ottla group describe target -o json @admin | grep -w offset;
+            ottla kafka-configs @admin --describe --entity-type users");
+        (pages.map(|url| call(&site, "admin", "GET", &url, "")), listed)
+    };
+    let before = state();
+    assert!(before.1.contains("User:target"), "{}", before.1);
+
+    let log_in = |user, password| {
+        console_call(&site, &console, user, "login", &json!({"user": user, "password": password})).0
+    };
+    assert_eq!(
+        [log_in("admin", "wrong"), log_in("admin", PASSWORD), log_in("guest", PASSWORD)],
+        [401, 200, 200]
+    );
+    let acl = json!({"principal": "User:guest", "host": "*", "permission": "allow", "operation": "all", "resource_type": "topic", "name": "*", "pattern": "literal"});
+    let params = json!({
+        "name": "target", "topic": "target", "target": "target", "from": "oldest", "position": "latest", "scope": "target", "value_format": "text", "count": 9, "value": "1", "file": "a.txt",
+        "configs": {"retention.ms": "1"}, "plan": [{"topic": "target", "partition": 0, "new_offset": 1}], "type": "AVRO", "schema": "\"int\"",
+        "level": "NONE", "action": "delete", "password": "other", "acls": [acl], "user": "guest", "quota": "producer_byte_rate",
+        "script": "SELECT * FROM target;", "statement": "SELECT * FROM target;",
+        "config": {"name": "target", "connector.class": "FileStreamSource", "file": "classified", "topic": "target"},
+    });
+    let source = include_str!("../../../../webconsole/src/api.rs").lines().map(str::trim);
+    let operations: Vec<_> =
+        source.filter_map(|line| Some(line.strip_prefix('"')?.split_once("\" => ")?.0)).collect();
+    assert!(operations.len() >= 45, "{operations:?}");
+    // These succeed for a user without rights, and list nothing.
+    let harmless = "cluster.overview history lineage topics.list groups.list transactions.list schemas.list sql.catalog sql.split";
+    let mut not_refused = Vec::new();
+    for operation in operations {
+        let [anonymous, guest] =
+            ["anonymous", "guest"].map(|user| console_call(&site, &console, user, operation, &params));
+        let context = format!("{operation}: {anonymous:?} {guest:?}");
+        assert_eq!(anonymous.0, 401, "{context}");
+        if !matches!(guest.0, 403 | 404) && !harmless.split(' ').any(|one| one == operation) {
+            not_refused.push(context.clone());
+        }
+        assert!(!context.contains("classified"), "{context}");
+    }
+    assert!(console_call(&site, &console, "admin", "records.get", &params).1.contains("classified"));
+
+    let clusters = call(&site, "guest", "GET", &format!("{proxy}/v3/clusters"), "").1;
+    let clusters: Value = serde_json::from_str(&clusters).unwrap();
+    let create = |user| {
+        let config = r#"{"name": "target", "auto.offset.reset": "earliest"}"#;
+        call(&site, user, "POST", &format!("{proxy}/consumers/target"), config).0
+    };
+    assert_eq!(["admin:wrong", "admin", "guest"].map(create), [401, 200, 200]);
+    let instance = "/consumers/target/instances/target";
+    let partitions = json!([{"topic": "target", "partition": 0, "offset": 9}, {"topic": "target", "partition": 1, "offset": 9}, {"topic": "target", "partition": 2, "offset": 9}]);
+    let source = include_str!("../../../../restproxy/src/lib.rs");
+    let (of_instance, others) = source.rsplit_once("Router::new()").unwrap();
+    let routes =
+        |source: &'static str| source.split(".route(").skip(1).map(|rest| rest.split('"').nth(1).unwrap());
+    let routes: Vec<_> = routes(others)
+        .map(str::to_owned)
+        .chain(routes(of_instance).map(|route| format!("{instance}{}", route.trim_end_matches('/'))))
+        .collect();
+    assert!(routes.len() >= 20);
+    for method in ["POST", "GET", "DELETE"] {
+        for route in &routes {
+            let body = match route.rsplit('/').next().unwrap() {
+                "records:batch" => json!({"entries": [{"id": "1"}]}),
+                "records" => json!({}),
+                "offsets" | "positions" => json!({"offsets": partitions}),
+                "assignments" => json!({"partitions": partitions}),
+                _ => json!({"records": [{"value": "MQ=="}]}),
+            };
+            site.write("body", &body.to_string());
+            let path = route.replace("{cluster}", clusters["data"][0]["cluster_id"].as_str().unwrap());
+            let path =
+                path.replace("{topic}", "target").replace("{group}", "target").replace("{partition}", "0");
+            let [anonymous, guest] = [String::new(), format!("-u guest:{PASSWORD}")].map(|login| {
+                site.sh(&format!("curl -sS -m 60 --cacert keys/ca.pem {login} -X {method} -H Content-Type:application/vnd.kafka.v2+json --data-binary '@body' -w ' %{{http_code}}' {proxy}{path}"))
+            });
+            let context = format!("{method} {route}: {anonymous} {guest}");
+            assert!(anonymous.ends_with(" 401") || anonymous.ends_with(" 405"), "{context}");
+            assert!(!context.contains("classified") && !guest.contains("\"value\""), "{context}");
+            if route.contains("{topic}") && !guest.contains("\"error_code\":403") && !guest.ends_with(" 405")
+            {
+                not_refused.push(context);
+            }
+        }
+    }
+    assert!(not_refused.is_empty(), "{not_refused:#?}");
+    // The guest has deleted its own instance, not the administrator's of the same name.
+    assert_eq!(
+        ["guest", "admin"].map(|user| call(
+            &site,
+            user,
+            "GET",
+            &format!("{proxy}{instance}/subscription"),
+            ""
+        )
+        .0),
+        [404, 200]
+    );
+    assert_eq!(state(), before);
+}
+
+#[test]
+fn a_console_login_ends_with_its_password() {
+    let console = format!("http://{}", address());
+    let site = Site::start(&format!("ottla.services=console\nottla.console.listeners={console}"));
+    site.sh("echo password | ottla user set bob @admin; ottla acl create bob read --topic t @admin; ottla topic create t @admin");
+    let params = json!({"user": "bob", "password": "password", "topic": "t", "from": "oldest"});
+    let bob = |operation| console_call(&site, &console, "bob", operation, &params);
+    eventually("bob logs in", || bob("login").0 == 200);
+    assert_eq!(bob("records.scan").0, 200);
+    site.sh("ottla user delete bob --yes @admin");
+    eventually("a new connection is refused", || bob("records.scan").0 == 401);
+    assert_eq!([bob("topics.list").0, bob("login").0], [401, 401]);
+}
+
+#[test]
+fn the_console_applies_logins_and_acls_in_a_browser() {
+    let console = format!("http://{}", address());
+    let (site, _) = platform_with(&format!("ottla.console.listeners={console}"));
+    let Some(output) = testkit::compat("console/run", &["login", &console, &site.raw]) else { return };
+    assert_eq!(output.matches(": ok").count(), 3, "{output}");
+}
+
+#[test]
+fn a_secured_node_without_sasl_runs_all_services_but_the_console_and_the_proxy() {
+    for protocol in ["SSL", "PLAINTEXT"] {
+        let site = Site::start(&format!(
+            "ottla.services=all\nlistener.security.protocol.map=CLIENT:{protocol},INTERNAL:SSL,RAW:SSL,CONTROLLER:SASL_PLAINTEXT"
+        ));
+        for text in ["Console is not started", "REST proxy is not started", "SQL   "] {
+            site.wait_for_log(text);
+        }
+        assert!(!site.read("log").contains("Console   "));
+    }
 }
 
 #[test]

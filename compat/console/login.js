@@ -1,0 +1,56 @@
+// Logins and ACLs, on a cluster with the PLAIN users admin and alice and the topic `target`. BROKER is a SASL_PLAINTEXT listener.
+
+const assert = require("node:assert/strict");
+const { kafka, run, until } = require("./browser.js");
+
+const PASSWORD = "hunter2";
+
+/** @param {string} username @param {string} [mechanism] */
+const adminOf = (username, mechanism = "plain") => kafka({ sasl: { mechanism, username, password: PASSWORD } }).admin();
+
+/** @param {any} user @param {string} name */
+async function logIn(user, name) {
+  await user.fill({ user: name, password: PASSWORD });
+  await user.click("Log in");
+  await user.sees("Log out");
+}
+
+run({
+  async "a wrong password"(user) {
+    await user.open("/access?tab=acls");
+    await user.fill({ user: "admin", password: "wrong" });
+    await user.click("Log in");
+    await user.sees("The user name or password is wrong");
+    await user.audit("login");
+  },
+
+  async "ACLs, users and quotas"(user) {
+    await logIn(user, "admin");
+    const alice = adminOf("alice");
+    assert.deepEqual(await alice.listTopics(), []);
+    await user.submit("Create ACL", { principal: "User:alice", name: "target" }, "Create");
+    await until(() => alice.listTopics(), ["target"]);
+    await user.audit("acls");
+    await user.open("/access?tab=users");
+    await user.submit("Create user", { name: "bob", password: PASSWORD }, "Save");
+    await until(() => adminOf("bob", "scram-sha-512").listTopics(), []);
+    await user.open("/access?tab=quotas");
+    await user.submit("Set quota", { user: "bob", value: "1000000" }, "Save");
+    await user.sees("1,000,000");
+    await user.click("Log out");
+    await user.sees("Use your Kafka user");
+  },
+
+  async "a restricted user"(user) {
+    await logIn(user, "alice");
+    await user.open("/topics");
+    await user.page.getByRole("link", { name: "target" }).waitFor();
+    assert.equal(await user.page.getByText("classified").count(), 0);
+    await user.open("/topic?name=target");
+    await user.sees("1 record shown");
+    await user.click("Delete");
+    await user.click("Delete");
+    await user.page.locator("dialog").getByRole("alert").waitFor();
+    assert.ok((await adminOf("admin").listTopics()).includes("target"));
+  },
+});
