@@ -9,12 +9,12 @@
 //! | `GET /path`, `POST /path JSON` … | a registry request; backticks enclose a JSON string that needs no escapes |
 //! | `HTTP /path JSON` | a POST to the SQL server |
 //! | `PRODUCE topic key \| value` | a record; `0x…` is binary |
-//! | `SERIES topic 60 5 key \| value` | 60 records with `{n}` from 0, at n seconds and 5 ms |
+//! | `SERIES topic 60 5 key \| value` | 60 records with `{n}` from 0, at n seconds and 5 ms after a recent full hour |
 //! | `CONFIG topic name`, `TOPICS`, `RESTART` | a topic's config, all topics, `kill -9` of the server |
 //! | `= text`, `~ text`, `!~ text` | the result is, contains or lacks the text; a read is repeated until it does |
 
 use std::net::SocketAddr;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use client::{Admin, Producer, Record};
 use serde_json::json;
@@ -30,6 +30,8 @@ struct Run {
     server: Server,
     registry: SocketAddr,
     producer: Producer,
+    /// The start of every series, in milliseconds. It is recent, or retention would delete the records during a slow run.
+    epoch: i64,
     node: Node,
 }
 
@@ -43,7 +45,9 @@ impl Run {
         let (node, registry) = (Node::start().await?, SocketAddr::from(([127, 0, 0, 1], free_port())));
         let server =
             Server::start(&node, &["--registry", &registry.to_string(), "--set", "ksql.service.id=corpus"]);
+        let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap().as_secs() as i64;
         let run = Self {
+            epoch: (now / 3600 - 3) * 3_600_000,
             server,
             registry,
             producer: Producer::builder(&node.address).build().await.unwrap(),
@@ -103,7 +107,7 @@ impl Run {
                             Record::new(name)
                                 .key(key)
                                 .value(value)
-                                .timestamp(n * 1000 + shift.parse::<i64>().unwrap()),
+                                .timestamp(self.epoch + n * 1000 + shift.parse::<i64>().unwrap()),
                         )
                         .await
                         .unwrap();
