@@ -203,7 +203,7 @@ fn carry_out(
     block_on(async {
         tokio::select! {
             played = (demo.play)(&parsed, host.clone(), console) => played,
-            // Whoever was started ends with the driver's part, and the temporary directory goes.
+            // Dropping the demo's future stops its child processes and removes the temporary directory.
             () = interrupted => failed("Stopped before the end."),
         }
     })

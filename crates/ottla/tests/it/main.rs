@@ -25,3 +25,9 @@ mod security;
 mod services;
 mod tools;
 mod wire;
+
+/// Returns `None`, after a visible skip, if the program is not installed.
+fn require_program(name: &str) -> Option<()> {
+    let found = std::process::Command::new(name).arg("--help").output();
+    testkit::require(found.map(drop).map_err(|error| format!("{name}: {error}")))
+}

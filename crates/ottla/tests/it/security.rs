@@ -178,8 +178,3 @@ fn log_in(address: &str, user: &str) -> Connection {
     assert!(authenticate(&mut connection, user).error_code.is_none());
     connection
 }
-
-fn require_program(name: &str) -> Option<()> {
-    let found = std::process::Command::new(name).arg("--help").output();
-    testkit::require(found.map(drop).map_err(|error| format!("{name}: {error}")))
-}

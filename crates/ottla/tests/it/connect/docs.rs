@@ -1,7 +1,7 @@
 //! The examples of `docs/connect.md`: each is run, and prints what stands below it.
 
 use std::os::unix::fs::PermissionsExt;
-use std::process::{Command, Stdio};
+use std::process::Command;
 
 use super::QUICK_HEARTBEATS;
 use crate::node::free_port;
@@ -31,10 +31,7 @@ fn examples() -> (String, String) {
 #[test]
 fn the_examples_do_what_the_page_says() {
     for tool in ["bash", "curl"] {
-        let found = Command::new(tool).arg("--version").stdout(Stdio::null()).status();
-        if testkit::require(found.map_err(|error| format!("{tool}: {error}"))).is_none() {
-            return;
-        }
+        let Some(()) = crate::require_program(tool) else { return };
     }
     let folder = tempfile::tempdir().unwrap();
     let (kafka, controller, rest) = (free_port(), free_port(), free_port());

@@ -51,7 +51,7 @@ fn platform_with(more: &str) -> (Site, [String; 3]) {
 /// CVE-2026-115644.
 #[test]
 fn no_route_discloses_or_changes_anything_without_a_login_or_rights() {
-    let Some(()) = super::require_program("curl") else { return };
+    let Some(()) = crate::require_program("curl") else { return };
     let (site, [registry, connect, sql]) = platform();
     let state = || {
         let pages = [
@@ -148,7 +148,7 @@ fn console_call(site: &Site, console: &str, user: &str, operation: &str, params:
 
 #[test]
 fn the_console_and_the_proxy_disclose_and_change_nothing_without_a_login_or_rights() {
-    let Some(()) = super::require_program("curl") else { return };
+    let Some(()) = crate::require_program("curl") else { return };
     let [console, proxy] = [(); 2].map(|()| format!("https://{}", address()));
     let (site, [registry, connect, sql]) =
         platform_with(&format!("ottla.console.listeners={console}\nottla.proxy.listeners={proxy}"));
@@ -264,7 +264,7 @@ fn the_console_and_the_proxy_disclose_and_change_nothing_without_a_login_or_righ
 
 #[test]
 fn a_console_login_ends_with_its_password() {
-    let Some(()) = super::require_program("curl") else { return };
+    let Some(()) = crate::require_program("curl") else { return };
     let console = format!("http://{}", address());
     let site = Site::start(&format!("ottla.services=console\nottla.console.listeners={console}"));
     site.sh("echo password | ottla user set bob @admin; ottla acl create bob read --topic t @admin; ottla topic create t @admin");
@@ -279,7 +279,7 @@ fn a_console_login_ends_with_its_password() {
 
 #[test]
 fn the_console_applies_logins_and_acls_in_a_browser() {
-    let Some(()) = super::require_program("curl") else { return };
+    let Some(()) = crate::require_program("curl") else { return };
     let console = format!("http://{}", address());
     let (site, _) = platform_with(&format!("ottla.console.listeners={console}"));
     let Some(output) = testkit::compat("console/run", &["login", &console, &site.raw]) else { return };
@@ -301,7 +301,7 @@ fn a_secured_node_without_sasl_runs_all_services_but_the_console_and_the_proxy()
 
 #[test]
 fn topic_acls_decide_about_statements_and_subjects() {
-    let Some(()) = super::require_program("curl") else { return };
+    let Some(()) = crate::require_program("curl") else { return };
     let (site, [registry, _, sql]) = platform();
     site.sh("ottla kafka-acls @admin --add --allow-principal User:alice --topic own --resource-pattern-type prefixed");
     let alice = |statement| ksql(&site, "alice", &sql, statement);
@@ -357,7 +357,7 @@ fn topic_acls_decide_about_statements_and_subjects() {
 
 #[test]
 fn a_separate_registry_takes_password_files_tokens_or_kafka_users() {
-    let Some(()) = super::require_program("curl") else { return };
+    let Some(()) = crate::require_program("curl") else { return };
     let mut site = Site::start("");
     site.write(
         "jaas",
@@ -408,7 +408,7 @@ fn a_separate_registry_takes_password_files_tokens_or_kafka_users() {
 
 #[test]
 fn connect_workers_forward_over_https_with_the_users_login() {
-    let Some(()) = super::require_program("curl") else { return };
+    let Some(()) = crate::require_program("curl") else { return };
     let mut site = Site::start("");
     site.write("jaas", "KafkaConnect { org.apache.kafka.connect.rest.basic.auth.extension.PropertyFileLoginModule required file=\"users\"; };");
     site.write("users", "operator=a,b\n");
@@ -440,7 +440,7 @@ fn connect_workers_forward_over_https_with_the_users_login() {
 
 #[test]
 fn a_reader_sees_no_other_queries_or_schemas_and_its_query_ends_with_its_acl() {
-    let Some(()) = super::require_program("curl") else { return };
+    let Some(()) = crate::require_program("curl") else { return };
     let (mut site, [_, _, sql]) = platform();
     site.sh("ottla kafka-acls @admin --add --allow-principal User:alice --operation Read --topic target
         ottla kafka-acls @admin --add --allow-principal User:alice --topic own
@@ -464,7 +464,7 @@ fn a_reader_sees_no_other_queries_or_schemas_and_its_query_ends_with_its_acl() {
 
 #[test]
 fn a_registry_names_the_acl_that_it_lacks_and_needs_no_create() {
-    let Some(()) = super::require_program("curl") else { return };
+    let Some(()) = crate::require_program("curl") else { return };
     let mut site = Site::start("");
     site.sh("ottla kafka-topics @admin --create --topic _schemas --config cleanup.policy=compact
         ottla kafka-acls @admin --add --allow-principal User:alice --operation Read --operation Write --operation DescribeConfigs --topic _schemas");

@@ -146,7 +146,7 @@ fn users_acls_and_tokens_survive_a_crash_and_can_be_revoked() {
 
 #[test]
 fn a_replaced_certificate_is_used_unless_it_is_broken() {
-    let Some(()) = super::require_program("openssl") else { return };
+    let Some(()) = crate::require_program("openssl") else { return };
     let site = Site::start("");
     let served = || {
         site.sh(&format!("(openssl s_client -connect {} || true) | openssl x509 -noout -serial", site.client))
