@@ -3,7 +3,7 @@ const globals = require("globals");
 
 module.exports = [
   // Generated bundles, and clients that predate this check.
-  { ignores: ["crates/webconsole/assets/vendor/", "compat/kafkajs/"] },
+  { ignores: ["crates/services/webconsole/assets/vendor/", "compat/kafkajs/"] },
   js.configs.recommended,
   { rules: { "no-unused-vars": ["error", { argsIgnorePattern: "^_" }] } },
   { files: ["crates/**"], languageOptions: { globals: globals.browser } },

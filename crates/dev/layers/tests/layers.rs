@@ -10,7 +10,7 @@ use layers::{Dependency, Kind, Layers};
 use serde_json::Value;
 
 fn root() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).expect("crates/layers is two below").to_owned()
+    Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(3).expect("three below the root").to_owned()
 }
 
 /// The members of the workspace, and every dependency that their manifests name.
@@ -62,8 +62,8 @@ fn lower_never_knows_higher() {
 #[test]
 fn every_crate_stands_in_the_folder_of_its_name() {
     for member in workspace().0 {
-        let manifest = root().join("crates").join(&member).join("Cargo.toml");
-        assert!(manifest.is_file(), "{} is missing", manifest.display());
+        let exists = |group| root().join("crates").join(group).join(&member).join("Cargo.toml").is_file();
+        assert!(["", "server", "services", "tools", "dev"].into_iter().any(exists), "{member} is misplaced");
     }
 }
 

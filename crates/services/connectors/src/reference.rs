@@ -56,7 +56,7 @@ fn page() -> String {
 
 #[test]
 fn the_page_is_current() {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/connectors.md");
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../docs/reference/connectors.md");
     if std::env::var_os("UPDATE_DOCS").is_some() {
         std::fs::write(path, page()).unwrap();
     }

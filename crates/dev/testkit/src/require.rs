@@ -38,7 +38,7 @@ pub fn oracle() -> Option<String> {
 
 /// A file or directory of the public conformance cases: under `OTTLA_CASES`, by default `../shared/cases`.
 pub fn cases(name: &str) -> Option<PathBuf> {
-    let default = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../shared/cases");
+    let default = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../../shared/cases");
     existing(
         std::env::var_os("OTTLA_CASES").map_or_else(|| default.into(), PathBuf::from).join(name),
         "OTTLA_CASES",
@@ -56,7 +56,7 @@ pub fn ottla_binary() -> Option<PathBuf> {
 /// # Panics
 /// If the script fails.
 pub fn compat(script: &str, arguments: &[&str]) -> Option<String> {
-    let path = format!("{}/../../compat/{script}", env!("CARGO_MANIFEST_DIR"));
+    let path = format!("{}/../../../compat/{script}", env!("CARGO_MANIFEST_DIR"));
     let ran = std::process::Command::new(path).args(arguments).output().expect("the script starts");
     let (output, errors) = (String::from_utf8_lossy(&ran.stdout), String::from_utf8_lossy(&ran.stderr));
     assert!(matches!(ran.status.code(), Some(0 | 77)), "{script}: {}\n{output}\n{errors}", ran.status);
