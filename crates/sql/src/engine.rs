@@ -5,7 +5,7 @@
 
 mod guards;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use client::Record;
@@ -30,6 +30,8 @@ pub(crate) struct Persistent {
     pub(crate) sql: String,
     pub(crate) sink: Arc<Source>,
     pub(crate) planned: Arc<Planned>,
+    /// The internal topics of this plan and of those that it replaced, without the application id.
+    pub(crate) internal_topics: BTreeSet<String>,
     /// As they were when it was made.
     pub(crate) properties: Properties,
     pub(crate) is_paused: bool,
@@ -308,8 +310,11 @@ impl Engine {
 
     fn start(&mut self, id: String, sink: &str, planned: Planned, sql: &str) -> Result<Effect> {
         let sink = self.catalog.source(sink)?.clone();
+        let mut internal_topics = planned.topology.internal_topics("");
+        internal_topics.extend(self.queries.get(&id).into_iter().flat_map(|old| old.internal_topics.clone()));
         let query = Persistent {
             id: id.clone(),
+            internal_topics,
             sql: sql.to_owned(),
             sink,
             planned: Arc::new(planned),

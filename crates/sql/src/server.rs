@@ -12,6 +12,7 @@ mod entities;
 mod facts;
 mod headless;
 mod listeners;
+mod ownership;
 mod permissions;
 mod postgres;
 mod processing_log;
@@ -25,6 +26,7 @@ mod scan;
 mod schemas;
 mod session;
 mod state;
+mod state_dir;
 mod statements;
 mod tables;
 mod topics;
@@ -189,13 +191,17 @@ impl Server {
             registry = schemas::Registry::Remote(client);
         }
         options.check()?.iter().for_each(|warning| tracing::warn!("{warning}"));
-        let options = options.take_security()?.attach(options);
+        let mut properties = Properties::default();
+        let security = options.take_security()?;
+        properties.overlay(options.properties.clone());
+        if let Some(state_dir) = properties.get("state.dir") {
+            options.state_dir = state_dir.into();
+        }
+        let options = security.attach(options);
         let client = client_of(&options);
         let admin = client.clone().admin().await.map_err(unreachable)?;
         let cluster_id = admin.describe_cluster().await.map_err(unreachable)?.cluster_id;
         let producer = client.producer().build().await.map_err(unreachable)?;
-        let mut properties = Properties::default();
-        properties.overlay(options.properties.clone());
         let mut state = State::new(registry.schemas(), properties.clone());
         state
             .engine
@@ -204,8 +210,8 @@ impl Server {
             .extend(functions.into_iter().map(|function| (function.0.name.clone(), function.0)));
         let state = Shared::new(std::sync::RwLock::new(state));
         let statements = Statements::open(&options, state.clone()).await?;
-        let state_dir = properties.get("state.dir").map_or_else(|| options.state_dir.clone(), PathBuf::from);
-        let directory = state_dir.join(format!("_confluent-ksql-{}tables", options.service_id));
+        let directory =
+            options.state_dir.join(state_dir::name(&format!("_confluent-ksql-{}tables", options.service_id)));
         let tables =
             Tables::open(&client, &directory, properties.limit(limits::TABLE_REPLICAS) as usize).await?;
         let processing_log = ProcessingLog::new(&properties, &options.service_id, producer.clone());

@@ -141,7 +141,7 @@ impl Streams {
         let threads = if layout.tasks.is_empty() { 0 } else { options.threads };
         let shared = Arc::new(Shared {
             metrics: Metrics::new(&topology),
-            process: Process::of(&options.state_dir.join(&options.application_id)),
+            process: Process::of(&options.application_dir()),
             sources: sources.collect(),
             admin,
             globals,

@@ -268,6 +268,13 @@ impl Topology {
         self.source_changelogs.get(store).cloned().unwrap_or_else(own)
     }
 
+    /// Returns the repartition and changelog topics that an application with this id creates.
+    pub fn internal_topics(&self, application_id: &str) -> BTreeSet<String> {
+        let repartition = self.internal_topics.keys().map(|topic| self.topic_name(application_id, topic));
+        let logged = self.stores.iter().filter(|(name, stored)| !stored.global && self.is_logged(name));
+        repartition.chain(logged.map(|(name, _)| self.changelog_name(application_id, name))).collect()
+    }
+
     /// Whether the store writes a changelog of its own.
     pub(crate) fn is_logged(&self, store: &str) -> bool {
         self.store(store).is_some_and(|spec| spec.logged) && !self.source_changelogs.contains_key(store)

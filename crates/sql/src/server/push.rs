@@ -8,7 +8,7 @@ use tokio::sync::{mpsc, watch};
 
 use super::results::{Found, Results, WAITING};
 use super::scan::{TopicScan, with_raw};
-use super::{Server, runner, topics};
+use super::{Server, runner, state_dir, topics};
 use crate::batch::RowByRow;
 use crate::engine::Engine;
 use crate::error::{Error, Result};
@@ -63,6 +63,9 @@ impl Server {
     }
 
     /// Deletes the state and topics of push queries that ended with their server.
+    ///
+    /// Their plans are not stored, so topics are found by the application id. It ends in 63 random bits and
+    /// contains no `-` that a user chose, so it is no other application's prefix.
     pub(super) fn clear_abandoned_queries(&self) {
         let prefix = format!("_confluent-ksql-{}transient_", self.0.options.service_id);
         for entry in std::fs::read_dir(&self.0.options.state_dir).into_iter().flatten().flatten() {
@@ -76,9 +79,9 @@ impl Server {
                 let server = self.clone();
                 tokio::spawn(async move {
                     if topics::delete_prefixed(&server.0.admin, &format!("{application}-")).await.is_ok() {
-                        let _ = std::fs::remove_dir_all(entry.path());
+                        state_dir::remove(&server.0.options.state_dir, &application);
                     }
-                    runner::delete(&server.0.admin, &application).await;
+                    runner::delete_group(&server.0.admin, &application).await;
                 });
             }
         }
@@ -133,11 +136,13 @@ impl Server {
                 let _ = errors.send(Err(Error::server(format!("The query failed: {error}")))).await;
             }
             drop(errors);
+            let internal_topics = Vec::from_iter(planned.topology.internal_topics(&application));
             // The planned topology has the sender: the client's results end with it.
             drop(planned);
             let _ = streams.close().await;
-            runner::delete(&server.0.admin, &application).await;
-            let _ = std::fs::remove_dir_all(server.0.options.state_dir.join(&application));
+            runner::delete_group(&server.0.admin, &application).await;
+            runner::delete_internal_topics(&server.0.admin, &internal_topics).await;
+            state_dir::remove(&server.0.options.state_dir, &state_dir::name(&application));
         });
         Ok(Results::new(self, schema, rows, problems))
     }

@@ -14,9 +14,10 @@ use registry::Shared;
 use streams::{OnError, Streams, StreamsOptions, StreamsState};
 use tokio::sync::watch;
 
+use super::ownership::application;
 use super::processing_log::ProcessingLog;
 use super::state::State;
-use super::{Options, topics};
+use super::{Options, state_dir, topics};
 use crate::engine::Persistent;
 use crate::query::Planned;
 use crate::settings::Properties;
@@ -62,13 +63,10 @@ impl Queries {
         Self { health, stop: Arc::new(stop), ended }
     }
 
-    /// Waits until no server runs these queries any more, and deletes what they kept in the cluster. `change` is the one that ended them.
-    pub(super) async fn clear(&self, options: &Options, admin: &Admin, ids: &[String], change: u64) {
+    /// Waits until this server has stopped the queries that the state change numbered `change` terminated.
+    pub(super) async fn wait_for_stop(&self, change: u64) {
         let mut ended = self.ended.clone();
         let _ = tokio::time::timeout(END_WITHIN, ended.wait_for(|ended| *ended >= change)).await;
-        for id in ids {
-            delete(admin, &application(options, id)).await;
-        }
     }
 
     /// Ends all queries here and waits for their last commits.
@@ -83,9 +81,8 @@ impl Queries {
     }
 }
 
-/// Deletes the group and the topics of an application that ends.
-pub(super) async fn delete(admin: &Admin, application: &str) {
-    // A group can be deleted when its last member has left.
+/// Deletes the group of a terminated application, which waits until every server has left it.
+pub(super) async fn delete_group(admin: &Admin, application: &str) {
     let begun = Instant::now();
     while begun.elapsed() < END_WITHIN {
         let deleted = admin.delete_consumer_groups(&[application]).await.remove(application);
@@ -94,18 +91,16 @@ pub(super) async fn delete(admin: &Admin, application: &str) {
         }
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
-    if let Err(error) = topics::delete_prefixed(admin, &format!("{application}-")).await {
-        tracing::warn!(application, %error, "the topics of a query that is over are still there");
+}
+
+pub(super) async fn delete_internal_topics(admin: &Admin, names: &[String]) {
+    if let Err(error) = topics::delete(admin, names).await {
+        tracing::warn!(topics = ?names, %error, "cannot delete the internal topics of a terminated query");
     }
 }
 
 fn is_in_use(deleted: &client::error::Result<()>) -> bool {
     deleted.as_ref().is_err_and(|error| error.code() == Some(ErrorCode::NON_EMPTY_GROUP))
-}
-
-/// What a query is called in the cluster, and its folder here.
-pub(super) fn application(options: &Options, id: &str) -> String {
-    format!("_confluent-ksql-{}query_{id}", options.service_id)
 }
 
 /// The last failure of a query.
@@ -184,8 +179,8 @@ impl Runner {
                 tracing::warn!(query = id, %error, "the query did not end cleanly");
             }
             if !wanted.iter().any(|one| one.id == id) {
-                // Where there is nothing, nothing was kept.
-                let _ = std::fs::remove_dir_all(self.options.state_dir.join(application(&self.options, &id)));
+                let name = state_dir::name(&application(&self.options.service_id, &id));
+                state_dir::remove(&self.options.state_dir, &name);
             }
         }
         self.failures.retain(|id, _| wanted.iter().any(|one| one.id == *id && !one.is_paused));
@@ -225,7 +220,7 @@ impl Runner {
         if state.is_some() || failure.is_some_and(|last| Instant::now() < last.retry_at) {
             return health;
         }
-        let id = application(&self.options, &query.id);
+        let id = application(&self.options.service_id, &query.id);
         match start(&self.options, &id, &query.properties, &query.planned).await {
             Ok(streams) => {
                 self.running.insert(query.id.clone(), (query.planned.clone(), streams));
@@ -288,6 +283,7 @@ pub(super) async fn start(
         .task_colocation(true)
         .output_order(planned.output_order)
         .state_dir(&options.state_dir)
+        .state_subdirectory(state_dir::name(id))
         .commit_interval(Duration::from_secs(2))
         .on_late_records(move |count| {
             late.add_many(count, format!("{count} late records missed their window: raise the GRACE PERIOD"))

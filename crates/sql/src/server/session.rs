@@ -7,7 +7,7 @@ use service::http::{Caller, Operation, ResourceType};
 
 use super::permissions::Rejection;
 use super::state::{Entry, FORMAT, Outcome, State};
-use super::{Server, entities, headless, runner, schemas, topics, unreachable};
+use super::{Server, entities, headless, ownership, runner, schemas, topics, unreachable};
 use crate::engine::{Effect, Engine};
 use crate::error::{Error, Result};
 use crate::functions::user::Function;
@@ -167,8 +167,8 @@ impl Server {
             ..Entry::default()
         };
         // What must be there before the statement counts: topics and schemas.
-        let ((engine, effects), before) =
-            self.read(|state| Ok::<_, Error>((state.attempt(&mut entry)?, state.engine.queries.clone())))?;
+        let ((engine, effects), before) = self
+            .read(|state| Ok::<_, Error>((state.attempt_new(&mut entry)?, state.engine.queries.clone())))?;
         let mut dropped = None;
         for effect in &effects {
             let (source, query) = match effect {
@@ -207,7 +207,7 @@ impl Server {
             {
                 runner::skip_history(
                     &self.0.options,
-                    &runner::application(&self.0.options, &query.id),
+                    &ownership::application(&self.0.options.service_id, &query.id),
                     &query.planned,
                     false,
                 )
@@ -220,10 +220,16 @@ impl Server {
                 false => Ok(()),
             };
         let outcome = self.0.statements.write(&entry, is_new).await?;
-        let over: Vec<String> = before.into_keys().filter(|id| !engine.queries.contains_key(id)).collect();
-        if !over.is_empty() {
-            let change = self.read(|state| *state.changes().borrow());
-            self.0.queries.clear(&self.0.options, &self.0.admin, &over, change).await;
+        let terminated: Vec<_> =
+            before.values().filter(|query| !engine.queries.contains_key(&query.id)).collect();
+        if !terminated.is_empty() {
+            self.0.queries.wait_for_stop(self.read(|state| *state.changes().borrow())).await;
+        }
+        for query in terminated {
+            let service_id = &self.0.options.service_id;
+            runner::delete_group(&self.0.admin, &ownership::application(service_id, &query.id)).await;
+            let topics = self.read(|state| ownership::obsolete_topics(service_id, query, &state.engine));
+            runner::delete_internal_topics(&self.0.admin, &topics).await;
         }
         if let Some((source, true)) = dropped {
             topics::delete(&self.0.admin, std::slice::from_ref(&source.topic)).await?;

@@ -123,6 +123,20 @@ impl State {
         Ok((engine, effects))
     }
 
+    /// Like [`Self::attempt`], for a statement that is not stored yet.
+    pub(super) fn attempt_new(&self, entry: &mut Entry) -> Result<(Engine, Vec<Effect>)> {
+        let (engine, effects) = self.attempt(entry)?;
+        for effect in &effects {
+            if let Effect::Started(id) = effect
+                && !self.engine.queries.contains_key(id)
+            {
+                let is_id_given = engine.next_query == self.engine.next_query;
+                super::ownership::check_new(&engine.queries[id], is_id_given, &engine)?;
+            }
+        }
+        Ok((engine, effects))
+    }
+
     /// Makes an entry of the log true, or sets it aside.
     pub(super) fn apply(&mut self, offset: i64, id: &str, mut entry: Entry) {
         self.engine.catalog.offset = offset;

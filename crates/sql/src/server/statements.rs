@@ -73,7 +73,7 @@ impl Statements {
         let decide = || {
             check(&state()).map_err(Refused)?;
             let mut entry = Entry { plan: None, ..entry.clone() };
-            state().attempt(&mut entry).map_err(Refused)?;
+            state().attempt_new(&mut entry).map_err(Refused)?;
             let value = serde_json::to_vec(&entry).expect("entries are JSON");
             Ok(((), vec![(Bytes::from(id.clone()), Some(value.into()))]))
         };

@@ -8,4 +8,5 @@ mod manual;
 mod node;
 mod postgres;
 mod prompt;
+mod query_ids;
 mod servers;

@@ -249,7 +249,7 @@ async fn open(
     };
     let is_buffer = matches!(spec.layout, Keeps::Suppress | Keeps::Waiting { .. });
     let engine: Box<dyn Engine> = if on_disk && !is_buffer {
-        let folder = shared.options.state_dir.join(shared.application_id()).join(id.to_string());
+        let folder = shared.options.application_dir().join(id.to_string());
         let failed =
             |error: std::io::Error| Error::store(&spec.name, format!("{}: {error}", folder.display()));
         std::fs::create_dir_all(&folder).map_err(failed)?;

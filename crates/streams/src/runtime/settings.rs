@@ -58,7 +58,8 @@ pub struct StreamsOptions {
     pub(crate) guarantee: Guarantee,
     /// Nothing: as the guarantee needs it.
     commit_interval: Option<Duration>,
-    pub(crate) state_dir: PathBuf,
+    state_dir: PathBuf,
+    state_subdirectory: Option<String>,
     pub(crate) default_store: DefaultStore,
     pub(crate) standbys: usize,
     pub(crate) output_order: OutputOrder,
@@ -112,6 +113,7 @@ impl StreamsOptions {
             guarantee: Guarantee::default(),
             commit_interval: None,
             state_dir: std::env::temp_dir().join("kafka-streams"),
+            state_subdirectory: None,
             default_store: DefaultStore::Disk,
             standbys: 0,
             output_order: OutputOrder::default(),
@@ -192,6 +194,17 @@ impl StreamsOptions {
     pub fn state_dir(mut self, folder: impl Into<PathBuf>) -> Self {
         self.state_dir = folder.into();
         self
+    }
+
+    /// Names the application's directory under `state.dir`, for callers whose application id is untrusted text.
+    #[doc(hidden)]
+    pub fn state_subdirectory(mut self, name: String) -> Self {
+        self.state_subdirectory = Some(name);
+        self
+    }
+
+    pub(crate) fn application_dir(&self) -> PathBuf {
+        self.state_dir.join(self.state_subdirectory.as_ref().unwrap_or(&self.application_id))
     }
 
     /// Keeps stores there that do not say it themselves (`default.dsl.store`).

@@ -1,0 +1,64 @@
+//! Decides which application id and internal topics belong to a persistent query.
+//!
+//! Internal topics are named `<application id>-<store>-changelog`, and users choose parts of both names, so a
+//! common prefix does not show that two topics have the same owner.
+
+use std::collections::BTreeSet;
+
+use crate::engine::{Engine, Persistent};
+use crate::error::{Error, Result};
+
+const TOPIC_NAME_LENGTH_MAX: usize = 249;
+
+/// Returns the consumer group of a query, which is also the prefix of its internal topics.
+pub(super) fn application(service_id: &str, id: &str) -> String {
+    format!("_confluent-ksql-{service_id}query_{id}")
+}
+
+fn internal_topics(service_id: &str, query: &Persistent) -> BTreeSet<String> {
+    let application = application(service_id, &query.id);
+    query.internal_topics.iter().map(|suffix| format!("{application}{suffix}")).collect()
+}
+
+/// Returns the internal topics of a terminated query, except those that `engine` still reads or writes.
+pub(super) fn obsolete_topics(service_id: &str, terminated: &Persistent, engine: &Engine) -> Vec<String> {
+    let mut topics = internal_topics(service_id, terminated);
+    for query in engine.queries.values() {
+        topics = &topics - &internal_topics(service_id, query);
+    }
+    for source in engine.catalog.sources.values() {
+        topics.remove(&source.topic);
+    }
+    topics.into_iter().collect()
+}
+
+/// Checks a query that a new statement starts. A stored statement is replayed without this check.
+pub(super) fn check_new(query: &Persistent, is_id_given: bool, engine: &Engine) -> Result<()> {
+    let id = &query.id;
+    let is_legal = |letter: char| letter.is_ascii_alphanumeric() || "._-".contains(letter);
+    let is_topic_name = (1..=TOPIC_NAME_LENGTH_MAX).contains(&id.len())
+        && id.chars().all(is_legal)
+        && !matches!(id.as_str(), "." | "..");
+    if is_id_given && !is_topic_name {
+        return Err(Error::statement(format!(
+            "Invalid QUERY_ID {id:?}: it must be a valid topic name, of 1 to {TOPIC_NAME_LENGTH_MAX} ASCII \
+             letters, digits, '.', '_' and '-'."
+        )));
+    }
+    let number = id.rsplit_once('_').and_then(|(_, number)| number.parse::<usize>().ok());
+    let has_generated_prefix = ["CSAS_", "CTAS_", "INSERTQUERY_"].iter().any(|prefix| id.starts_with(prefix));
+    if is_id_given && has_generated_prefix && number.is_some_and(|number| number > engine.next_query) {
+        return Err(Error::statement(format!(
+            "Invalid QUERY_ID {id:?}: the server may generate this id for a later query."
+        )));
+    }
+    let own = internal_topics("", query);
+    let shares_topic = |other: &&Persistent| other.id != *id && !own.is_disjoint(&internal_topics("", other));
+    match engine.queries.values().find(shares_topic) {
+        Some(other) => Err(Error::statement(format!(
+            "Query {id} would share an internal topic with query {}. Choose another name or QUERY_ID.",
+            other.id
+        ))),
+        None => Ok(()),
+    }
+}
