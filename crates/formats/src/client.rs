@@ -6,9 +6,9 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use registry::{Definition, Schema};
+use net::http::{Method, encode_segment};
+use schema::{Definition, Schema};
 use serde_json::{Value as Json, json};
-use service::http::{Method, encode_segment};
 
 use crate::codec::prepared::Prepared;
 use crate::{Error, Result};
@@ -94,17 +94,15 @@ impl RegistryClient {
                 .or(properties.get(name))
                 .map_or("", |value| value.trim())
         };
-        let (has_tls, tls) = (!tls.is_empty(), service::http::Settings::new(tls));
+        let (has_tls, tls) = (!tls.is_empty(), net::http::Settings::new(tls));
         let client = match get("proxy.host") {
             "" => has_tls
-                .then(|| service::http::client_for(&tls))
+                .then(|| net::http::client_for(&tls))
                 .transpose()
                 .map_err(|error| format!("schema.registry.{error}"))?,
-            host => Some(service::http::proxied_client_for(
-                &tls,
-                &format!("{host}:{}", get("proxy.port")),
-                ("", ""),
-            )?),
+            host => {
+                Some(net::http::proxied_client_for(&tls, &format!("{host}:{}", get("proxy.port")), ("", ""))?)
+            }
         };
         Ok(Self {
             transport: Transport::new(&get, client)?,

@@ -16,5 +16,5 @@ pub mod text;
 
 pub use client::{RegisteredSchema, RegistryClient, SchemaChoice};
 pub use error::{Error, Result};
-pub use registry::{Definition, Kind};
+pub use schema::{Definition, Kind};
 pub use schema_serde::SchemaSerde;

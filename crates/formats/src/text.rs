@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use prost_reflect::DynamicMessage;
 use prost_reflect::prost::Message as _;
-use registry::Schema;
+use schema::Schema;
 use serde_json::Value as Json;
 
 use crate::codec::prepared::prefix;

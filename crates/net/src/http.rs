@@ -4,8 +4,10 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
-use reqwest::{Client, Proxy, Response};
+pub use reqwest::{Client, Method, Url};
+use reqwest::{Proxy, Response};
 use rustls::{ClientConfig, RootCertStore};
+pub use security::Settings;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -91,4 +93,22 @@ pub async fn read_body(mut response: Response, limit: usize) -> Result<Vec<u8>, 
 pub fn encode_segment(text: &str) -> String {
     const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
     utf8_percent_encode(text, RESERVED).to_string()
+}
+
+/// Returns a client with the stores of Kafka's `ssl.*` settings.
+///
+/// # Errors
+/// A store that cannot be read.
+pub fn client_for(settings: &Settings) -> security::Result<Client> {
+    security::tls::client_config(settings, crate::system::SYSTEM).map(client_with)
+}
+
+/// Like [`client_for`], with all requests going through the HTTP proxy at this URL or `host:port`. An empty user means no login.
+///
+/// # Errors
+/// A store that cannot be read, or an invalid address.
+pub fn proxied_client_for(settings: &Settings, proxy: &str, login: (&str, &str)) -> Result<Client, String> {
+    let tls =
+        security::tls::client_config(settings, crate::system::SYSTEM).map_err(|error| error.to_string())?;
+    client_through(tls, proxy, login)
 }

@@ -1,20 +1,15 @@
-//! Requests to OAuth identity providers and Kerberos KDCs.
+//! Requests to OAuth identity providers.
 
-use std::io;
 use std::time::Duration;
 
-use security::kerberos::Kdc;
 use security::sasl::jwt::{JWKS_URL, Validator};
 use security::sasl::oauth::{CLIENT_ID, CLIENT_SECRET, SCOPE, TOKEN_URL};
 use security::{Environment, Error, Result, Settings, tls};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 
 use crate::http;
-use crate::system::{SYSTEM, System};
+use crate::system::SYSTEM;
 
 const RESPONSE_MAX: usize = 1 << 20;
-const KDC_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Loads the signing keys of a validator that has a JWKS URL.
 pub async fn refresh_keys(validator: &Validator) -> Result<()> {
@@ -70,35 +65,4 @@ async fn send(
             "HTTP status {status}; check the URL and any client id, secret and scope"
         ))),
     }
-}
-
-impl Kdc for System {
-    async fn exchange(&self, addresses: &[String], request: Vec<u8>) -> Result<Vec<u8>> {
-        let mut failures = Vec::new();
-        for address in addresses {
-            match tokio::time::timeout(KDC_TIMEOUT, call_kdc(address, &request))
-                .await
-                .map_err(io::Error::from)
-                .flatten()
-            {
-                Ok(response) => return Ok(response),
-                Err(error) => failures.push(format!("{address}: {error}")),
-            }
-        }
-        Err(Error::Unavailable(format!("no KDC responds over TCP ({})", failures.join("; "))))
-    }
-
-    fn default_cache(&self) -> String {
-        self.variable("KRB5CCNAME")
-            .unwrap_or_else(|| format!("/tmp/krb5cc_{}", rustix::process::getuid().as_raw()))
-    }
-}
-
-async fn call_kdc(address: &str, request: &[u8]) -> io::Result<Vec<u8>> {
-    let port = if address.contains(':') && !address.ends_with(']') { "" } else { ":88" };
-    let mut stream = TcpStream::connect(format!("{address}{port}")).await?;
-    stream.write_all(&[&(request.len() as u32).to_be_bytes(), request].concat()).await?;
-    let mut response = vec![0; RESPONSE_MAX.min(stream.read_u32().await? as usize)];
-    stream.read_exact(&mut response).await?;
-    Ok(response)
 }

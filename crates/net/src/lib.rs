@@ -9,10 +9,15 @@ pub mod connection;
 pub mod connector;
 pub mod dial;
 pub mod framing;
+#[cfg(feature = "http")]
 pub mod http;
 pub mod identity;
+#[cfg(feature = "oauth")]
 pub mod identity_provider;
+#[cfg(feature = "kerberos")]
+mod kdc;
 pub mod listener;
+pub mod panics;
 pub mod peer;
 pub mod permits;
 pub mod read_ahead;

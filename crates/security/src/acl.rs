@@ -1,5 +1,6 @@
 //! Access control lists, decided as by Kafka's `StandardAuthorizer`.
 
+#[cfg(feature = "server")]
 mod index;
 
 use std::collections::BTreeSet;
@@ -8,6 +9,7 @@ use std::net::IpAddr;
 
 use base::error_code::ErrorCode;
 
+#[cfg(feature = "server")]
 pub use index::{AclIndex, Decision};
 
 use crate::{Principal, Result, Settings, misconfigured};

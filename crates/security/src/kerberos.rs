@@ -1,5 +1,6 @@
 //! Kerberos 5 (RFC 4120) for SASL/GSSAPI, with the encryption types aes128- and aes256-cts-hmac-sha1-96.
 
+#[cfg(feature = "server")]
 mod acceptor;
 mod context;
 mod files;
@@ -10,6 +11,7 @@ use std::fmt;
 use base::time::WallTime;
 use picky_krb::crypto::{Cipher, CipherSuite};
 
+#[cfg(feature = "server")]
 pub(crate) use acceptor::Acceptor;
 pub(crate) use context::Context;
 pub use initiator::{Initiator, Kdc, Ticket};

@@ -2,14 +2,22 @@
 //!
 //! Nothing here opens a socket or reads a clock, and files are read through an [`Environment`]. `net` drives the handshakes and
 //! `broker` enforces the decisions. No error message contains a password, key or token.
+#![cfg_attr(
+    not(all(feature = "pkcs12", feature = "server")),
+    allow(dead_code, reason = "features share helpers")
+)]
 
 pub mod acl;
 mod binary;
 mod der;
 pub mod jaas;
+#[cfg(feature = "kerberos")]
 pub mod kerberos;
+#[cfg(feature = "server")]
 pub mod mapping;
+#[cfg(feature = "server")]
 pub mod password_file;
+mod patterns;
 mod principal;
 pub mod providers;
 pub mod quota;
@@ -39,6 +47,11 @@ pub enum Error {
 pub type Result<T> = std::result::Result<T, Error>;
 
 impl Error {
+    /// Returns the error for a setting or file that needs a Cargo feature which this build lacks.
+    pub fn missing_feature(subject: impl std::fmt::Display, feature: &str) -> Self {
+        Self::Config(format!("{subject} needs the Cargo feature `{feature}`, which this build lacks"))
+    }
+
     /// Prefixes the message with the setting, file or address that it concerns.
     #[must_use]
     pub fn context(mut self, subject: impl std::fmt::Display) -> Self {

@@ -3,6 +3,7 @@
 use fancy_regex::{Captures, Regex};
 
 use crate::kerberos::Name;
+use crate::patterns::{compile, whole};
 use crate::{Result, Settings, misconfigured, rejected};
 
 const SUBJECT_RULES: &str = "ssl.principal.mapping.rules";
@@ -172,13 +173,4 @@ fn parse_rules<T>(
         rest = &rest[rule[0].len()..];
     }
     Ok(rules)
-}
-
-fn compile(pattern: &str) -> Result<Regex> {
-    Regex::new(pattern)
-        .map_err(|error| misconfigured(format!("invalid regular expression {pattern}: {error}")))
-}
-
-pub(crate) fn whole(pattern: &str) -> Result<Regex> {
-    compile(&format!("^(?:{pattern})$"))
 }

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use base::config::Properties;
 use fancy_regex::Regex;
 
-use crate::mapping::whole;
+use crate::patterns::whole;
 use crate::{Environment, Result, Settings, misconfigured};
 
 /// The setting that lists the providers, and the prefix of their own settings.

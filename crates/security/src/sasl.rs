@@ -4,11 +4,13 @@ mod client;
 pub mod jwt;
 pub mod oauth;
 pub mod scram;
+#[cfg(feature = "server")]
 mod server;
 
 use base::time::WallTime;
 
 pub use client::{ClientCredentials, ClientExchange};
+#[cfg(feature = "server")]
 pub use server::{Server, ServerExchange};
 
 use crate::jaas::{self, Module};

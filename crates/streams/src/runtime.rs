@@ -20,6 +20,7 @@ mod process;
 mod queries;
 mod restore;
 mod resume;
+#[cfg(feature = "http")]
 mod server;
 mod settings;
 mod stages;
@@ -130,6 +131,13 @@ impl Streams {
     }
 
     pub(crate) async fn start(mut options: StreamsOptions, topology: Topology) -> Result<Self> {
+        #[cfg(not(feature = "http"))]
+        if options.server.is_some() {
+            return Err(Error::Config(
+                "application.server needs the Cargo feature `http`, which this build lacks".to_owned(),
+            ));
+        }
+        #[cfg(feature = "http")]
         let listener = server::listen(&mut options).await?;
         let cluster = options.connect().await?;
         let admin = Admin::of(cluster);
@@ -165,7 +173,7 @@ impl Streams {
             let (runtime, done) = (tokio::runtime::Handle::current(), done.clone());
             let name = format!("{}-StreamThread-{number}", started.shared().application_id());
             let thread = std::thread::Builder::new().name(name).spawn(move || {
-                service::panics::unwind_on_this_thread();
+                net::panics::unwind_on_this_thread();
                 let shared = worker.shared();
                 let run = std::panic::AssertUnwindSafe(|| runtime.block_on(worker.run()));
                 if let Err(panic) = std::panic::catch_unwind(run) {
@@ -176,6 +184,7 @@ impl Streams {
             started.threads.push(thread.map_err(|error| Error::Config(format!("no thread: {error}")))?);
             started.instance.threads.push(queries);
         }
+        #[cfg(feature = "http")]
         if let Some(listener) = listener {
             tokio::spawn(server::serve(listener, started.instance.clone()));
         }

@@ -100,6 +100,7 @@ impl<T: Serialize + DeserializeOwned> Serde<T> for Json {
     }
 }
 
+#[cfg(feature = "schemas")]
 impl<T: Serialize + DeserializeOwned> Serde<T> for formats::SchemaSerde {
     fn serialize(&self, topic: &str, data: &T) -> Result<Bytes, BoxError> {
         Ok(self.encode(topic, data)?)

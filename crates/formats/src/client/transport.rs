@@ -4,8 +4,8 @@ use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
 use base64::Engine as _;
+use net::http::{self, Client, Method, Url};
 use serde_json::Value as Json;
-use service::http::{self, Client, Method, Url};
 use tokio::runtime::{Builder, Handle, Runtime, RuntimeFlavor};
 
 use crate::{Error, Result};
@@ -18,7 +18,7 @@ static BACKGROUND: LazyLock<std::io::Result<(Runtime, Client)>> = LazyLock::new(
     let runtime = Builder::new_multi_thread()
         .worker_threads(1)
         .thread_name("registry-client")
-        .on_thread_start(service::panics::unwind_on_this_thread)
+        .on_thread_start(net::panics::unwind_on_this_thread)
         .enable_all()
         .build()?;
     Ok((runtime, http::client()))

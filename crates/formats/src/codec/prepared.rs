@@ -8,7 +8,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::{Buf, BufMut, Bytes};
-use registry::Schema;
+use schema::Schema;
 
 use super::adapt::{adapt, expressible, spelled_as};
 use super::{avro, json, json_schema, protobuf};
@@ -68,7 +68,7 @@ impl Prepared {
     }
 
     /// Parses a schema that has no references.
-    pub fn parse(kind: registry::Kind, text: &str) -> Result<Self, String> {
+    pub fn parse(kind: schema::Kind, text: &str) -> Result<Self, String> {
         Schema::parse(kind, text, &[])
             .map(|schema| Self::new(Arc::new(schema)))
             .map_err(|error| error.to_string())

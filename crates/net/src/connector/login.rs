@@ -21,6 +21,7 @@ use tokio::time::Instant;
 use wire::reader::Reader;
 
 use crate::clock::SystemClock;
+#[cfg(feature = "oauth")]
 use crate::identity_provider::request_token;
 use crate::peer::request_frame;
 use crate::system::SYSTEM;
@@ -52,6 +53,7 @@ impl Authenticator {
         Self { credentials, token: Mutex::default(), clock: SystemClock::start() }
     }
 
+    #[cfg_attr(not(feature = "kerberos"), expect(unused_variables, reason = "only Kerberos names the host"))]
     pub(super) async fn start(self: &Arc<Self>, host: &str) -> Result<Login> {
         let mechanism = self.credentials.mechanism().name().to_owned();
         let (exchange, message) = match &self.credentials {
@@ -60,10 +62,14 @@ impl Authenticator {
             ClientCredentials::OAuthBearer(source) => {
                 ClientExchange::bearer(source, &self.token(source).await?)
             }
+            #[cfg(feature = "kerberos")]
             ClientCredentials::Gssapi(initiator) => ClientExchange::kerberos(
                 &initiator.ticket(host, SYSTEM, self.clock.now()).await?,
                 self.clock.now(),
             )?,
+            _ if mechanism == "GSSAPI" => {
+                return Err(Error::missing_feature("sasl.mechanism=GSSAPI", "kerberos"));
+            }
             _ => return Err(Error::Config(format!("{mechanism} is not supported"))),
         };
         let request = Some(Request::SaslHandshake(SaslHandshakeRequest { mechanism }));
@@ -91,6 +97,7 @@ impl Authenticator {
 
     /// The next login starts with a fresh token or ticket.
     fn forget(&self) {
+        #[cfg(feature = "kerberos")]
         if let ClientCredentials::Gssapi(initiator) = &self.credentials {
             initiator.forget_tickets();
         }
@@ -153,6 +160,11 @@ impl Login {
         self.renew_at = lifetime.and_then(|lifetime| Instant::now().checked_add(lifetime.mul_f64(RENEWAL)));
         self.exchange.step(&response.auth_bytes)
     }
+}
+
+#[cfg(not(feature = "oauth"))]
+async fn request_token(_: &security::Settings, _: &str) -> Result<Vec<u8>> {
+    Err(Error::missing_feature(TOKEN_URL, "oauth"))
 }
 
 fn decode<M: Message>(mut body: Reader) -> Result<M> {

@@ -2,11 +2,13 @@
 
 use std::sync::Arc;
 
+#[cfg(feature = "kerberos")]
 use base::time::Now;
 
 use super::oauth::TokenSource;
 use super::{JAAS_CONFIG, Mechanism, scram};
 use crate::jaas::{Module, quote};
+#[cfg(feature = "kerberos")]
 use crate::kerberos::{Context, Initiator, Ticket};
 use crate::{Environment, Result, Settings, misconfigured, rejected, secrets_match};
 
@@ -20,6 +22,7 @@ pub enum ClientCredentials {
     /// A source of OAuth tokens.
     OAuthBearer(TokenSource),
     /// A keytab or ticket cache.
+    #[cfg(feature = "kerberos")]
     Gssapi(Initiator),
 }
 
@@ -103,6 +106,11 @@ impl ClientCredentials {
         )?;
         Ok(match (mechanism, module) {
             (Mechanism::OAuthBearer, module) => Self::OAuthBearer(TokenSource::new(settings, module.ok())?),
+            #[cfg(not(feature = "kerberos"))]
+            (Mechanism::Gssapi, _) => {
+                let _ = environment;
+                return Err(crate::Error::missing_feature("sasl.mechanism=GSSAPI", "kerberos"));
+            }
             (_, Err(missing)) => return Err(missing),
             (Mechanism::Plain, Ok(module)) => {
                 Self::Plain(format!("\0{}\0{}", module.required("username")?, module.required("password")?))
@@ -113,6 +121,7 @@ impl ClientCredentials {
                 module.required("password")?,
                 module.is_true("tokenauth"),
             )),
+            #[cfg(feature = "kerberos")]
             (Mechanism::Gssapi, Ok(module)) => Self::Gssapi(Initiator::load(settings, &module, environment)?),
         })
     }
@@ -123,6 +132,7 @@ impl ClientCredentials {
             Self::Plain(_) => Mechanism::Plain,
             Self::Scram(password) => Mechanism::Scram(password.hash),
             Self::OAuthBearer(_) => Mechanism::OAuthBearer,
+            #[cfg(feature = "kerberos")]
             Self::Gssapi(_) => Mechanism::Gssapi,
         }
     }
@@ -136,6 +146,7 @@ enum State {
     ScramSignature(String),
     TokenVerdict,
     BadToken,
+    #[cfg(feature = "kerberos")]
     GssLayer(Context),
     Confirmation,
 }
@@ -158,6 +169,7 @@ impl ClientExchange {
     }
 
     /// Starts GSSAPI.
+    #[cfg(feature = "kerberos")]
     pub fn kerberos(ticket: &Ticket, now: Now) -> Result<(Self, Vec<u8>)> {
         Context::initiate(ticket, now).map(|(context, message)| (Self(State::GssLayer(context)), message))
     }
@@ -174,6 +186,7 @@ impl ClientExchange {
             }
             State::TokenVerdict if !response.is_empty() => (vec![1], State::BadToken),
             State::BadToken => return Err(rejected("the server rejected the token")),
+            #[cfg(feature = "kerberos")]
             State::GssLayer(context) => (
                 context.check_no_layer(response).and_then(|()| context.offer_no_layer())?,
                 State::Confirmation,

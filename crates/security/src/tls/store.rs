@@ -1,11 +1,10 @@
 //! Key stores and trust stores. The format is detected from the bytes, because `keytool` writes PKCS12 even into `x.jks`.
 
-use p12_keystore::Pkcs12Archive;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
 
-use super::{certificate, jks, pem};
+use super::{certificate, jks, pem, pkcs12};
 use crate::{Environment, Result, Settings, der, misconfigured};
 
 pub(super) const WRONG_PASSWORD: &str = "the store password is wrong or missing, or the file is corrupt";
@@ -28,7 +27,7 @@ impl Store {
         if matches!(file, [der::SEQUENCE, 0x80..=0x84, ..]) {
             return match certificate::parse(file) {
                 Ok(_) => Ok(Self { keys: Vec::new(), certificates: vec![file.to_vec().into()] }),
-                Err(_) => parse_pkcs12(file, password.unwrap_or_default(), key_password.is_some()),
+                Err(_) => pkcs12::parse(file, password.unwrap_or_default(), key_password.is_some()),
             };
         }
         let text = base::text::decode(file);
@@ -143,22 +142,4 @@ impl Store {
         }
         Ok(CertifiedKey::new(chain, key))
     }
-}
-
-fn parse_pkcs12(file: &[u8], password: &str, with_chains: bool) -> Result<Store> {
-    let archive = Pkcs12Archive::from_pkcs12(file, password).map_err(|error| match error {
-        p12_keystore::error::Error::MacError(_) => misconfigured(WRONG_PASSWORD),
-        error => misconfigured(format!(
-            "cannot read the PKCS12 file ({error}); its key must have the store's password"
-        )),
-    })?;
-    // Java trusts the certificate of a key entry, but not its issuers.
-    let certificates = archive
-        .certs
-        .iter()
-        .filter(|bag| with_chains || archive.keys.is_empty() || bag.trusted || bag.local_key_id.is_some());
-    Ok(Store {
-        certificates: certificates.map(|bag| bag.cert.as_der().to_vec().into()).collect(),
-        keys: archive.keys.iter().map(|bag| PrivateKeyDer::Pkcs8(bag.key.as_der().to_vec().into())).collect(),
-    })
 }

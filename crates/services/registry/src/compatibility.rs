@@ -8,7 +8,7 @@ mod protobuf;
 
 use serde::{Deserialize, Serialize};
 
-use crate::schema::Schema;
+use schema::Schema;
 
 /// What a new version must get along with.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -91,7 +91,7 @@ mod recorded;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::schema::Kind;
+    use schema::Kind;
 
     fn test(kind: Kind, level: Level, versions: &[&str], expect: bool) {
         let parse =

@@ -10,16 +10,12 @@
 //!
 //! Invariant: an answer never says what could still be lost. A schema has its id once the record is acknowledged and read again.
 
-mod canonical;
 mod compatibility;
 mod error;
-
 mod log;
-mod protobuf;
 mod record;
 mod registry;
 mod rest;
-mod schema;
 mod subject;
 
 pub use compatibility::Level;

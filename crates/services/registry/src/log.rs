@@ -102,7 +102,7 @@ impl SchemaRegistry {
     ///
     /// # Errors
     /// What is wrong with it, or with the cluster.
-    pub async fn register(&self, subject: &str, definition: &crate::schema::Definition) -> Result<i32> {
+    pub async fn register(&self, subject: &str, definition: &schema::Definition) -> Result<i32> {
         self.write(|registry| {
             let (value, changes) = registry.register(subject, &definition.into())?;
             Ok((value.id, changes))
@@ -124,10 +124,4 @@ impl SchemaRegistry {
 
 fn entry(Change { key, value }: Change) -> Entry {
     (serde_json::to_vec(&key).expect("keys are JSON").into(), value.map(Bytes::from))
-}
-
-impl From<client::Error> for Error {
-    fn from(error: client::Error) -> Self {
-        Self::backend(error)
-    }
 }

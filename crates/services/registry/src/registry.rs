@@ -3,17 +3,18 @@
 //! Invariant: asking changes nothing. A request that is granted gives [`Change`]s, and only [`Registry::apply`] makes them true.
 
 mod config;
+mod json_types;
 mod register;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
 use crate::compatibility::Level;
-use crate::error::{Error, Result};
+use crate::error::{Error, Result, no_schema, no_subject, no_version};
 use crate::record::{Change, ConfigValue, Contract, DeleteValue, Key, LAST_ID, Mode, ModeValue, SchemaValue};
-use crate::schema::{Definition, Schema};
 use crate::subject::{qualified, split};
 pub(crate) use register::Request;
+use schema::{Definition, Schema};
 
 /// A version of a subject.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -160,19 +161,19 @@ impl Registry {
                 40404,
                 format!("Subject '{subject}' was soft deleted.Set permanent=true to delete permanently"),
             )),
-            (true, false) => Err(Error::no_subject(subject)),
+            (true, false) => Err(no_subject(subject)),
         }
     }
 
     pub(crate) fn version(&self, subject: &str, version: Version, with_deleted: bool) -> Result<&Registered> {
         let all = self.versions(subject, with_deleted);
         if all.is_empty() {
-            return Err(Error::no_subject(subject));
+            return Err(no_subject(subject));
         }
         match version {
             Version::Latest => Ok(all[all.len() - 1]),
             Version::Number(number) => {
-                all.into_iter().find(|one| one.version == number).ok_or_else(|| Error::no_version(number))
+                all.into_iter().find(|one| one.version == number).ok_or_else(|| no_version(number))
             }
         }
     }
@@ -201,7 +202,7 @@ impl Registry {
             self.schemas.range((id, String::new())..).take_while(|((other, _), _)| *other == id);
         let found =
             candidates.find(|((_, context), _)| !subject.starts_with(":.") || context == split(subject).0);
-        found.map(|((_, context), stored)| (context.as_str(), stored)).ok_or_else(Error::no_schema)
+        found.map(|((_, context), stored)| (context.as_str(), stored)).ok_or_else(no_schema)
     }
 
     /// Collects the texts that a definition references, dependencies first.

@@ -3,7 +3,8 @@
 pub mod http;
 pub mod metrics;
 pub mod objects;
-pub mod panics;
 pub mod streamed;
 pub mod supervisor;
 pub mod topic_log;
+
+pub use net::panics;

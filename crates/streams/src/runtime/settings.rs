@@ -11,6 +11,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::Streams;
+#[cfg(feature = "http")]
 use super::server::{Show, show};
 use crate::error::{Error, Result};
 use crate::errors::{Errors, Failed, OnError};
@@ -81,6 +82,7 @@ pub struct StreamsOptions {
     pub(crate) errors: Errors,
     /// Where it answers questions over HTTP.
     pub(crate) server: Option<String>,
+    #[cfg(feature = "http")]
     pub(crate) shown: BTreeMap<String, Show>,
     /// Options of the clients, by Kafka's names.
     pub(crate) clients: Vec<(String, String)>,
@@ -131,6 +133,7 @@ impl StreamsOptions {
             instance_id: None,
             errors: Errors::default(),
             server: None,
+            #[cfg(feature = "http")]
             shown: BTreeMap::new(),
             clients: Vec::new(),
             topic_configs: BTreeMap::new(),
@@ -248,12 +251,14 @@ impl StreamsOptions {
     /// Answers questions over HTTP at this address (`application.server`), for all instances: they find each other by it, so it has to
     /// be one that the others reach. With port 0, [`Streams::server`] says which it is. What is asked for is named by
     /// [`StreamsOptions::queryable`].
+    #[cfg(feature = "http")]
     pub fn server(mut self, address: &str) -> Self {
         self.server = Some(address.to_owned());
         self
     }
 
     /// Shows the state store of this name as JSON: `GET /stores/NAME/KEY`, and `GET /stores/NAME` for all of it.
+    #[cfg(feature = "http")]
     pub fn queryable<K, V>(mut self, store: &str) -> Self
     where
         K: DefaultSerde + DeserializeOwned + Serialize + Send + Sync,

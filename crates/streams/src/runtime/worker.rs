@@ -506,7 +506,7 @@ impl Worker {
             }
         }
         self.shared.metrics.commits.fetch_add(1, Ordering::Relaxed);
-        service::panics::failpoint("query");
+        net::panics::failpoint("query");
         if self.purged.elapsed() >= self.shared.options.purge_interval {
             self.purged = Instant::now();
             self.purge(&offsets);

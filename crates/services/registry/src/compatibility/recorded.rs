@@ -7,7 +7,7 @@
 use serde_json::Value;
 
 use super::{Level, check};
-use crate::schema::{Kind, Schema};
+use schema::{Kind, Schema};
 
 /// Compares each pair of schemas with the answer: a line for each reader, in it a 1 for each writer whose data it reads. Gives how many
 /// differ.

@@ -3,13 +3,14 @@
 use serde::Deserialize;
 use serde_json::Value as Json;
 
+use super::json_types::check_json_types;
 use super::{Registered, Registry, Stored};
 use crate::compatibility::check;
-use crate::error::{Error, Result};
-use crate::protobuf;
+use crate::error::{Error, Result, no_schema, no_subject};
 use crate::record::{Change, Contract, Key, Mode, SchemaValue};
-use crate::schema::{Definition, Kind, Schema, check_json_types};
 use crate::subject::split;
+use schema::protobuf;
+use schema::{Definition, Kind, Schema};
 
 /// A schema in a request.
 #[derive(Debug, Default, Deserialize)]
@@ -121,7 +122,7 @@ impl Registry {
     pub(crate) fn find(&self, subject: &str, request: &Request, with_deleted: bool) -> Result<&Registered> {
         let all = self.versions(subject, with_deleted);
         if all.is_empty() {
-            return Err(Error::no_subject(subject));
+            return Err(no_subject(subject));
         }
         let (new, contract) = (self.candidate(subject, request)?, self.contract(subject, &request.contract));
         let found = all
@@ -133,7 +134,7 @@ impl Registry {
             })
             .filter(|one| self.stored(one.id, subject).is_ok_and(|(_, stored)| self.is_same(&new, stored)));
         // Versions may differ in layout alone. Then the identical text keeps its id.
-        found.max_by_key(|one| *one.definition == new.definition).ok_or_else(Error::no_schema)
+        found.max_by_key(|one| *one.definition == new.definition).ok_or_else(no_schema)
     }
 
     /// Why a schema is incompatible with these versions of a subject.

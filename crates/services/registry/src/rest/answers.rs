@@ -1,6 +1,5 @@
 //! What answers look like: `application/vnd.schemaregistry.v1+json`, errors with `error_code` and `message`.
 
-use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -9,22 +8,12 @@ use crate::error::{Error, Result};
 use crate::record::SchemaValue;
 use crate::registry::Registry;
 
-const JSON: [(header::HeaderName, &str); 1] =
-    [(header::CONTENT_TYPE, "application/vnd.schemaregistry.v1+json")];
-
-impl IntoResponse for Error {
-    fn into_response(self) -> Response {
-        let status = StatusCode::from_u16(self.status()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
-        (status, JSON, json!({"error_code": self.code, "message": self.message}).to_string()).into_response()
-    }
-}
-
 /// A value as JSON.
 pub(super) struct Answer(Value);
 
 impl IntoResponse for Answer {
     fn into_response(self) -> Response {
-        (JSON, self.0.to_string()).into_response()
+        (schema::CONTENT_TYPE, self.0.to_string()).into_response()
     }
 }
 

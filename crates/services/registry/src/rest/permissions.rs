@@ -2,7 +2,7 @@
 //!
 //! `T-key` and `T-value` belong to the topic `T`, in any context. Any other subject is checked as a topic of its own name.
 
-use service::http::{Denied, Operation};
+use service::http::Operation;
 
 use super::request::Call;
 use crate::error::{Error, Result};
@@ -12,12 +12,6 @@ use crate::subject::split;
 fn topic_of(subject: &str) -> &str {
     let name = split(subject).1;
     name.strip_suffix("-value").or_else(|| name.strip_suffix("-key")).unwrap_or(name)
-}
-
-impl From<Denied> for Error {
-    fn from(denied: Denied) -> Self {
-        Self::new(40301, denied.to_string())
-    }
 }
 
 impl Call {

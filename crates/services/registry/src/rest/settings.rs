@@ -8,7 +8,7 @@ use service::http::Operation::{AlterConfigs, Describe};
 use super::answers::{Answer, answer};
 use super::request::{Call, body};
 use crate::compatibility::Level;
-use crate::error::{Error, Result};
+use crate::error::{Error, Result, no_subject};
 use crate::record::{Change, Key, Mode, ModeValue};
 
 fn constant<T: DeserializeOwned>(value: &Value) -> Option<T> {
@@ -79,7 +79,7 @@ pub(super) async fn delete_config(call: Call) -> Result<Answer> {
             let subject = call.scope();
             registry.check_writable(subject.as_deref())?;
             if let Some(name) = subject.as_deref().filter(|name| registry.own_config(Some(name)).is_none()) {
-                return Err(Error::no_subject(name));
+                return Err(no_subject(name));
             }
             Ok((
                 answer(registry.config(subject.as_deref()))?,

@@ -6,7 +6,7 @@ use service::http::Operation::{Delete, Describe, Write};
 
 use super::answers::{Answer, answer, registered};
 use super::request::Call;
-use crate::error::{Error, Result};
+use crate::error::{Result, no_schema, no_subject};
 use crate::record::Contract;
 use crate::registry::Version;
 use crate::subject::has_prefix;
@@ -31,7 +31,7 @@ pub(super) async fn versions(call: Call) -> Result<Answer> {
     call.registry
         .read_soon(|registry| {
             let subject = call.subject(registry, Describe)?;
-            let all = registry.all(&subject, call.with_deleted()).map_err(|_| Error::no_subject(&subject))?;
+            let all = registry.all(&subject, call.with_deleted()).map_err(|_| no_subject(&subject))?;
             answer(call.page(
                 all.iter().filter(|one| one.deleted || !call.flag("deletedOnly")).map(|one| one.version),
             ))
@@ -79,7 +79,7 @@ pub(super) async fn with_metadata(call: Call) -> Result<Answer> {
                 .versions(&call.subject(registry, Describe)?, call.with_deleted())
                 .into_iter()
                 .rfind(|one| matches(&one.contract));
-            answer(registered(registry, found.ok_or_else(Error::no_schema)?.value(), call.serialized()))
+            answer(registered(registry, found.ok_or_else(no_schema)?.value(), call.serialized()))
         })
         .await
 }

@@ -1,6 +1,7 @@
 //! Decides what a panic ends: a request, a query or task, a service, or the process.
 //!
 //! Invariant: after [`abort_by_default`], a panic unwinds only where code has opted in. The broker never does.
+#![expect(clippy::disallowed_methods, reason = "failpoints are files, and the test starts a process")]
 
 use std::cell::RefCell;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -39,12 +40,13 @@ pub fn unwind_on_this_thread() {
     POLICY.set(Policy::Unwind);
 }
 
-pub(crate) fn report_to(supervisor: &Arc<Notify>) {
+/// Lets panics unwind on this thread, and notifies the supervisor of each.
+pub fn report_to(supervisor: &Arc<Notify>) {
     POLICY.set(Policy::Restart(supervisor.clone()));
 }
 
 /// Returns `None` if the future panics.
-pub(crate) async fn catch<T>(future: impl Future<Output = T>) -> Option<T> {
+pub async fn catch<T>(future: impl Future<Output = T>) -> Option<T> {
     let mut future = std::pin::pin!(future);
     std::future::poll_fn(|context| {
         let outer = POLICY.replace(Policy::Unwind);

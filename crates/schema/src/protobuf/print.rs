@@ -9,7 +9,8 @@ use prost_reflect::{
 
 type Lines = Vec<String>;
 
-pub(crate) fn print(file: &FileDescriptor) -> String {
+/// Returns the file as `.proto` source.
+pub fn print(file: &FileDescriptor) -> String {
     let mut lines =
         vec![format!("syntax = \"proto{}\";", if file.syntax() == Syntax::Proto3 { 3 } else { 2 })];
     if !file.package_name().is_empty() {

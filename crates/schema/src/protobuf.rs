@@ -8,7 +8,7 @@ use prost_reflect::FileDescriptor;
 use protox::file::{File, FileResolver, GoogleFileResolver};
 
 use crate::error::{Error, Result};
-pub(crate) use print::print;
+pub use print::print;
 
 /// The name of the schema's own file among its imports.
 const FILE: &str = "schema.proto";
@@ -91,11 +91,13 @@ fn descriptor(name: &str, text: &str) -> Option<File> {
     File::decode_file_descriptor_proto(&*bytes).ok()
 }
 
-pub(crate) fn is_serialized(text: &str) -> bool {
+/// Returns whether the text is a Base64 descriptor instead of `.proto` source.
+pub fn is_serialized(text: &str) -> bool {
     descriptor(FILE, text).is_some()
 }
 
-pub(crate) fn serialize(file: &FileDescriptor) -> String {
+/// Returns the file as a Base64 descriptor.
+pub fn serialize(file: &FileDescriptor) -> String {
     BASE64.encode(file.encode_to_vec())
 }
 

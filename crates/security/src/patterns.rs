@@ -1,0 +1,14 @@
+//! Regular expressions in settings.
+
+use fancy_regex::Regex;
+
+use crate::{Result, misconfigured};
+
+pub(crate) fn compile(pattern: &str) -> Result<Regex> {
+    Regex::new(pattern)
+        .map_err(|error| misconfigured(format!("invalid regular expression {pattern}: {error}")))
+}
+
+pub(crate) fn whole(pattern: &str) -> Result<Regex> {
+    compile(&format!("^(?:{pattern})$"))
+}
