@@ -1,12 +1,15 @@
-//! The allowed edges between the crates, as `layers.toml` gives them.
+//! The allowed dependencies between crates, as `layers.toml` lists them.
 //!
-//! Not a build step: the test of this crate compares what it reads here with what cargo says about the workspace.
-//! Invariant: a table that names something twice, or that is not understood to its last line, is an error and never a
-//! weaker rule.
+//! This crate's tests compare the table with Cargo's view of the workspace, and check the import rules inside
+//! `broker` and `connectors`. Invariant: a duplicate or unparsable line is an error, never a weaker rule.
+
+mod imports;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-/// One section of the table: crate name to the names it may depend on, or, in `guarded`, who may depend on it.
+pub use imports::top_level_imports;
+
+/// Maps a crate to its allowed dependencies or, in `guarded`, to its allowed dependents.
 pub type Section = BTreeMap<String, BTreeSet<String>>;
 
 /// The whole of `layers.toml`.
@@ -18,11 +21,11 @@ pub struct Layers {
     pub build_edges: Section,
     /// What a crate's tests may depend on beyond its edges.
     pub dev_edges: Section,
-    /// Crates from outside, and which of ours may name them, in code or in tests.
+    /// External crates, and the workspace crates that may use them in code or in tests.
     pub guarded: Section,
 }
 
-/// Why a crate depends on another, as cargo tells it.
+/// The kind of a dependency.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
     /// `[dependencies]`
@@ -40,12 +43,12 @@ pub struct Dependency {
     pub from: String,
     /// The crate depended on, of this workspace or from outside.
     pub to: String,
-    /// In which table of the manifest it stands.
+    /// The manifest table that lists it.
     pub kind: Kind,
 }
 
 impl Layers {
-    /// Reads the table. Its form is the part of TOML that it needs: comments, `[section]`, `name = ["a", "b"]` on one line.
+    /// Parses a subset of TOML: comments, `[section]`, and `name = ["a", "b"]` on one line.
     pub fn parse(text: &str) -> Result<Self, String> {
         let mut layers = Self::default();
         let mut section: Option<&mut Section> = None;
@@ -75,11 +78,11 @@ impl Layers {
         Ok(layers)
     }
 
-    /// What of the workspace breaks the table, one sentence each. `members` are the workspace's crates.
+    /// Returns a message for each violation of the table. `members` are the workspace's crates.
     pub fn broken(&self, members: &BTreeSet<String>, dependencies: &[Dependency]) -> Vec<String> {
         let mut broken = Vec::new();
         for member in members.iter().filter(|member| !self.edges.contains_key(*member)) {
-            broken.push(format!("{member} is not in [edges]: say on which floor it stands"));
+            broken.push(format!("{member} is not in [edges]: add it to its layer"));
         }
         for dependency in dependencies {
             let Dependency { from, to, kind } = dependency;
@@ -95,7 +98,7 @@ impl Layers {
         broken
     }
 
-    /// Whether lower would know higher somewhere: a crate of [edges] that reaches itself, named by its way.
+    /// Returns a dependency cycle in `[edges]`, if there is one.
     pub fn cycle(&self) -> Option<Vec<String>> {
         self.edges.keys().find_map(|start| {
             let mut ways = vec![vec![start.clone()]];

@@ -1,4 +1,4 @@
-//! The workspace as cargo describes it, against `layers.toml`; and that the rule itself can fail.
+//! Checks the workspace against `layers.toml` and the import rules, and that the checks can fail.
 
 #![expect(clippy::disallowed_methods, reason = "it reads manifests and asks cargo")]
 
@@ -6,22 +6,24 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use layers::{Dependency, Kind, Layers};
+use layers::{Dependency, Kind, Layers, top_level_imports};
 use serde_json::Value;
 
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(3).expect("three below the root").to_owned()
 }
 
+fn cargo(arguments: &[&str]) -> String {
+    let output =
+        Command::new(env!("CARGO")).args(arguments).current_dir(root()).output().expect("cargo runs");
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    String::from_utf8(output.stdout).expect("cargo writes UTF-8")
+}
+
 /// The members of the workspace, and every dependency that their manifests name.
 fn workspace() -> (BTreeSet<String>, Vec<Dependency>) {
-    let output = Command::new(env!("CARGO"))
-        .args(["metadata", "--no-deps", "--offline", "--format-version", "1"])
-        .current_dir(root())
-        .output()
-        .expect("cargo runs this test, so it is there");
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    let metadata: Value = serde_json::from_slice(&output.stdout).expect("cargo writes JSON");
+    let metadata = cargo(&["metadata", "--no-deps", "--offline", "--format-version=1"]);
+    let metadata: Value = serde_json::from_str(&metadata).expect("cargo writes JSON");
     let mut members = BTreeSet::new();
     let mut dependencies = Vec::new();
     for package in metadata["packages"].as_array().expect("packages") {
@@ -55,15 +57,78 @@ fn every_dependency_of_the_workspace_is_an_allowed_edge() {
 }
 
 #[test]
-fn lower_never_knows_higher() {
+fn the_allowed_dependencies_have_no_cycle() {
     assert_eq!(table().cycle(), None);
 }
 
+/// The folders of `crates/` whose crates are parts of the server or its tools.
+const FOLDERS: [&str; 4] = ["server", "services", "tools", "dev"];
+
 #[test]
-fn every_crate_stands_in_the_folder_of_its_name() {
+fn every_crate_is_in_a_directory_of_its_name() {
     for member in workspace().0 {
-        let exists = |group| root().join("crates").join(group).join(&member).join("Cargo.toml").is_file();
-        assert!(["", "server", "services", "tools", "dev"].into_iter().any(exists), "{member} is misplaced");
+        let exists = |folder| root().join("crates").join(folder).join(&member).join("Cargo.toml").is_file();
+        assert!(exists("") || FOLDERS.into_iter().any(exists), "{member} is misplaced");
+    }
+}
+
+/// Returns the crates that a program compiles if it uses `library` without default features, itself included.
+fn minimal_tree(library: &str) -> BTreeSet<String> {
+    let tree =
+        ["tree", "--offline", "--no-default-features", "--edges=normal", "--prefix=none", "-p", library];
+    cargo(&tree).lines().map(|line| line.trim_end_matches(" (*)").to_owned()).collect()
+}
+
+#[test]
+fn without_default_features_the_libraries_are_small_and_contain_no_server_code() {
+    for (library, crates_max) in [("client", 100), ("streams", 110), ("formats", usize::MAX)] {
+        let tree = minimal_tree(library);
+        assert!(tree.iter().any(|line| line.starts_with("base ")), "{tree:#?}");
+        assert!(tree.len() <= crates_max, "{library} resolves to {} crates: {tree:#?}", tree.len());
+        for folder in FOLDERS.map(|folder| format!("({}/", root().join("crates").join(folder).display())) {
+            assert_eq!(tree.iter().find(|line| line.contains(&folder)), None, "{library}");
+        }
+    }
+}
+
+/// Returns, for each source file of a crate, its top-level module, its path and the top-level modules that it imports.
+fn imports(directory: &str) -> Vec<(String, PathBuf, BTreeSet<String>)> {
+    let source = root().join("crates").join(directory).join("src");
+    let (mut pending, mut files) = (vec![source.clone()], Vec::new());
+    while let Some(path) = pending.pop() {
+        if path.is_dir() {
+            pending.extend(path.read_dir().unwrap().map(|entry| entry.unwrap().path()));
+        } else if path.extension().is_some_and(|extension| extension == "rs") {
+            let relative = path.strip_prefix(&source).unwrap().with_extension("");
+            let module = relative.iter().next().unwrap().to_str().unwrap().to_owned();
+            let text = std::fs::read_to_string(&path).unwrap();
+            let names = top_level_imports(&text, relative.iter().count());
+            files.push((module, relative, names.into_iter().map(str::to_owned).collect()));
+        }
+    }
+    files
+}
+
+#[test]
+fn only_dispatch_and_session_import_the_request_handlers() {
+    let files = imports("server/broker");
+    let outside = files.iter().filter(|(module, _, imported)| module != "apis" && imported.contains("apis"));
+    let importers: BTreeSet<_> = outside.map(|(_, path, _)| path.to_str().unwrap()).collect();
+    assert_eq!(importers, ["dispatch", "session"].into());
+}
+
+#[test]
+fn no_connector_imports_another() {
+    let files = imports("services/connectors");
+    let modules = files.iter().map(|(module, ..)| module.as_str());
+    let systems: BTreeSet<_> =
+        modules.filter(|name| !["lib", "reference", "common"].contains(name)).collect();
+    assert!(systems.contains("postgres_cdc") && systems.contains("s3"), "{systems:?}");
+    for (module, path, imported) in
+        files.iter().filter(|(module, ..)| module != "lib" && module != "reference")
+    {
+        let other = imported.iter().find(|name| *name != module && systems.contains(name.as_str()));
+        assert_eq!(other, None, "{} imports another system; move the code to common", path.display());
     }
 }
 
@@ -77,7 +142,7 @@ fn a_forbidden_edge_is_found_wherever_it_stands() {
     let members = ["low", "middle", "roof", "tables"].map(str::to_owned).into();
     let check = |from: &str, to: &str, kind, expect: usize| {
         let dependency = Dependency { from: from.to_owned(), to: to.to_owned(), kind };
-        // One sentence is always there: tables stands on no floor.
+        // One sentence is always there: tables is not in [edges].
         let broken = layers.broken(&members, &[dependency]);
         assert_eq!(broken.len(), 1 + expect, "{from} → {to} {kind:?}: {broken:?}");
     };
