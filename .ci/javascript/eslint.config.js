@@ -3,9 +3,9 @@ const globals = require("globals");
 
 module.exports = [
   // Generated bundles, and clients that predate this check.
-  { ignores: ["crates/services/webconsole/assets/vendor/", "compat/kafkajs/"] },
+  { ignores: ["crates/services/webconsole/assets/vendor/", "tests/clients/kafkajs/"] },
   js.configs.recommended,
   { rules: { "no-unused-vars": ["error", { argsIgnorePattern: "^_" }] } },
   { files: ["crates/**"], languageOptions: { globals: globals.browser } },
-  { files: ["compat/**", ".ci/**"], languageOptions: { sourceType: "commonjs", globals: globals.node } },
+  { files: ["tests/**", ".ci/**"], languageOptions: { sourceType: "commonjs", globals: globals.node } },
 ];

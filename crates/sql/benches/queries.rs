@@ -1,5 +1,5 @@
 //! How many records queries take in a second of processor time, how soon rows are found, and what a hundred queries need.
-//! `compat/streams-speed.py` runs it beside the same topologies in Kafka Streams.
+//! `tests/speed/streams.py` runs it beside the same topologies in Kafka Streams.
 //! `cargo build --release -p sql --bench queries` builds it as `target/release/deps/queries-…`.
 //!
 //! ```text

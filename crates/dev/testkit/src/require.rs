@@ -51,12 +51,12 @@ pub fn ottla_binary() -> Option<PathBuf> {
     existing(std::env::var_os("OTTLA").map(PathBuf::from).or_else(built).unwrap_or_default(), "OTTLA")
 }
 
-/// Runs a script of `compat/` and returns its standard output. Exit status 77 means that a prerequisite is missing.
+/// Runs a script of `tests/` and returns its standard output. Exit status 77 means that a prerequisite is missing.
 ///
 /// # Panics
 /// If the script fails.
 pub fn compat(script: &str, arguments: &[&str]) -> Option<String> {
-    let path = format!("{}/../../../compat/{script}", env!("CARGO_MANIFEST_DIR"));
+    let path = format!("{}/../../../tests/{script}", env!("CARGO_MANIFEST_DIR"));
     let ran = std::process::Command::new(path).args(arguments).output().expect("the script starts");
     let (output, errors) = (String::from_utf8_lossy(&ran.stdout), String::from_utf8_lossy(&ran.stderr));
     assert!(matches!(ran.status.code(), Some(0 | 77)), "{script}: {}\n{output}\n{errors}", ran.status);

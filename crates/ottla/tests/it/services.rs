@@ -254,6 +254,6 @@ async fn offsets_of_ottla_connect_continue_under_plain_ottla() {
 #[tokio::test]
 async fn ksqldb_clients_of_npm_and_pypi_work_unchanged() {
     let platform = Platform::start(&[]).await;
-    let Some(output) = testkit::compat("sql-clients/run", &[&platform.sql]) else { return };
+    let Some(output) = testkit::compat("sql/ksqldb-clients/run", &[&platform.sql]) else { return };
     assert_eq!(output.matches(": ok").count(), 3, "{output}");
 }

@@ -1,4 +1,4 @@
-//! Encodings that Apache Kafka 4.3.0 wrote, and the values from which it wrote them (`compat/codec-proof`).
+//! Encodings that Apache Kafka 4.3.0 wrote, and the values from which it wrote them (`tests/apache/codec-proof`).
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -48,9 +48,9 @@ fn what_kafka_wrote_is_what_we_write() {
     });
 }
 
-/// Prints the input of `compat/codec-proof`: what every message of every version becomes in this and other versions.
+/// Prints the input of `tests/apache/codec-proof`: what every message of every version becomes in this and other versions.
 #[test]
-#[ignore = "prints 40 MB for compat/codec-proof"]
+#[ignore = "prints 40 MB for tests/apache/codec-proof"]
 fn values_for_the_codec_proof() {
     each_version(|codec, from| {
         for seed in 0..40 {

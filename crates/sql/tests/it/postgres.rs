@@ -1,4 +1,4 @@
-//! The PostgreSQL protocol, with tokio-postgres. `compat/sql/run clients` has psql, psycopg and JDBC.
+//! The PostgreSQL protocol, with tokio-postgres. `tests/sql/run clients` has psql, psycopg and JDBC.
 
 use futures_util::{StreamExt, pin_mut};
 use tokio::task::JoinHandle;

@@ -1,5 +1,5 @@
 //! How many records an application takes in a second of processor time. `testdata/Speed.java` is the same in Kafka Streams, and
-//! `compat/streams-speed.py` runs both. `cargo build --release -p streams --bench speed` builds it as `target/release/deps/speed-…`.
+//! `tests/speed/streams.py` runs both. `cargo build --release -p streams --bench speed` builds it as `target/release/deps/speed-…`.
 //!
 //! ```text
 //! speed SERVERS fill               writes the inputs, once

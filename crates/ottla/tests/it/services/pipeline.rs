@@ -88,7 +88,8 @@ async fn run(converter: &str, format: &str) {
     application.close().await.unwrap();
 
     let consume = |topic| {
-        let lines = testkit::compat("schemas/consume", &[&platform.kafka, &platform.registry, topic])?;
+        let lines =
+            testkit::compat("clients/schemas/consume", &[&platform.kafka, &platform.registry, topic])?;
         Some(lines.lines().map(|line| serde_json::from_str(line).unwrap()).collect::<Vec<Value>>())
     };
     let (Some(orders), Some(totals)) = (consume("db.public.orders"), consume("totals")) else { return };

@@ -1,4 +1,4 @@
-//! Against a scripted server. `compat/connectors/search.py` runs the sink against OpenSearch.
+//! Against a scripted server. `tests/connectors/search.py` runs the sink against OpenSearch.
 
 use client::TopicPartition;
 use connect::data::Decimal;

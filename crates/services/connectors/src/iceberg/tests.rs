@@ -1,4 +1,4 @@
-//! Against a catalog in memory that can fail. `compat/connectors/lake.py` uses a real one, and independent readers.
+//! Against a catalog in memory that can fail. `tests/connectors/lake.py` uses a real one, and independent readers.
 
 use std::sync::{Arc, Mutex};
 

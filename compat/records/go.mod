@@ -1,3 +1,0 @@
-module ottla/compat/records
-
-go 1.23

@@ -1,0 +1,3 @@
+module ottla/tests/clients/records
+
+go 1.23

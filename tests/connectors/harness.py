@@ -1,0 +1,145 @@
+"""What the connector checks share: plain `ottla` on its default ports, servers that can be killed, and artifacts from Maven Central."""
+import json
+import os
+import random
+import shutil
+import subprocess
+import sys
+import tempfile
+import time
+import urllib.error
+import urllib.request
+from pathlib import Path
+
+sys.path.append(str(Path(__file__).resolve().parent.parent / "lib"))
+from local import end_all, jars, listens, program, start, until
+
+__all__ = ["HOME", "OTTLA", "Server", "apache_worker", "artifact", "consume", "http", "kill_rounds", "listens", "main", "ottla", "produce", "put", "run", "status", "until", "with_dependencies"]
+OTTLA = str(Path(program()).resolve())
+CACHE = Path(os.environ.get("COMPAT_HOME", Path.home() / ".cache/ottla-compat")) / "connectors"
+HOME = Path(tempfile.mkdtemp())
+HOME.chmod(0o777)
+KILLS = int(os.environ.get("KILLS", "10"))
+
+
+def run(*command, text=None):
+    result = subprocess.run([str(word) for word in command], input=text, capture_output=True, text=True, check=False, cwd=HOME)
+    if result.returncode:
+        sys.exit(f"{command[0]} failed: {result.stdout[-1000:]}{result.stderr[-2000:]}")
+    return result.stdout
+
+
+def artifact(coordinates):
+    """Returns a directory with the JAR or the unpacked archive. The first call needs the network."""
+    folder = CACHE / coordinates.replace(":", "_")
+    if not any(folder.glob("*")):
+        run("mvn", "-q", "dependency:copy", f"-Dartifact={coordinates}", f"-DoutputDirectory={folder}")
+        for archive in [*folder.glob("*.zip"), *folder.glob("*.tar.gz")]:
+            shutil.unpack_archive(archive, folder)
+    return folder
+
+
+def with_dependencies(coordinates):
+    """Returns a plugin path with a JAR and those that it needs at run time."""
+    folder = CACHE / coordinates.replace(":", "_")
+    if not any(folder.glob("*/*")):
+        dependency = "<groupId>{}</groupId><artifactId>{}</artifactId><version>{}</version>".format
+        project = f"<modelVersion>4.0.0</modelVersion>{dependency('a', 'a', 1)}<dependencies><dependency>{dependency(*coordinates.split(':'))}</dependency></dependencies>"
+        (HOME / "pom.xml").write_text(f"<project>{project}</project>")
+        run("mvn", "-q", "dependency:copy-dependencies", "-DincludeScope=runtime", f"-DoutputDirectory={folder}/plugin")
+    return folder
+
+
+def http(method, url, body=None):
+    request = urllib.request.Request(url, body and json.dumps(body).encode(), {"Content-Type": "application/json"}, method=method)
+    try:
+        with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request, timeout=180) as response:
+            return response.read()
+    except urllib.error.HTTPError as error:
+        raise OSError(f"{url}: {error.read().decode()}") from None
+
+
+class Server:
+    """A process that is ready when its port is open and `probe` raises no OSError."""
+
+    def __init__(self, name, command, port, probe=lambda: None, user=None):
+        self.name, self.command, self.port, self.probe, self.user = name, [str(word) for word in command], port, probe, user
+        self.start()
+
+    def start(self):
+        def is_ready():
+            try:
+                return listens(self.port) and self.probe() is not False
+            except OSError:
+                return False
+
+        self.process = start(self.command, HOME / f"{self.name}.log", self.user)
+        until(f"the start of {self.name}", is_ready, pause=0.1)
+
+    def kill(self):
+        self.process.kill()
+        self.process.wait()
+
+
+def ottla(*settings):
+    overrides = [word for setting in settings for word in ("--override", f"ottla.connect.{setting}")]
+    return Server("ottla", [OTTLA, *overrides], 8083, lambda: http("GET", "http://127.0.0.1:8083/connectors"))
+
+
+def apache_worker(plugins, settings):
+    """Starts Apache Kafka's standalone worker on port 8084, with the heap of its script."""
+    own = {"bootstrap.servers": "127.0.0.1:9092", "listeners": "http://127.0.0.1:8084", "plugin.path": plugins, "plugin.discovery": "service_load", "offset.storage.file.filename": "apache.offsets"}
+    (HOME / "apache.properties").write_text("".join(f"{name}={value}\n" for name, value in (own | settings).items()))
+    command = ["java", "-Xms256M", "-Xmx2G", "-XX:+UseG1GC", "-cp", jars(), "org.apache.kafka.connect.cli.ConnectStandalone", "apache.properties"]
+    return Server("apache", command, 8084, lambda: http("GET", "http://127.0.0.1:8084/connectors"))
+
+
+def put(name, config, port=8083):
+    defaults = {"task.restart.delay.ms": 500, "task.restart.delay.max.ms": 2000} if port == 8083 else {}
+    http("PUT", f"http://127.0.0.1:{port}/connectors/{name}/config", defaults | config)
+
+
+def status(name):
+    return json.dumps(json.loads(http("GET", "http://127.0.0.1:8083/connectors?expand=status")).get(name))
+
+
+def produce(topic, records):
+    """Writes pairs of a key and a JSON value. A value of None is a tombstone."""
+    lines = "".join(f"{key}\t{json.dumps(value)}\n" for key, value in records)
+    options = [word for option in ("parse.key=true", "null.marker=null") for word in ("--reader-property", option)]
+    run(OTTLA, "kafka-console-producer", "--bootstrap-server", "127.0.0.1:9092", "--topic", topic, *options, text=lines)
+
+
+def consume(topic):
+    """Returns the committed records of a topic, or none if it does not exist."""
+    result = subprocess.run([OTTLA, "consume", topic, "--output", "json"], capture_output=True, text=True, check=False)
+    return [json.loads(line) for line in result.stdout.splitlines()]
+
+
+def kill_rounds(servers, work, delay=1.5):
+    """Calls `work` with the number of each round, and kills each server in turn while the connector is busy with it."""
+    chance = random.Random(1)
+    for number in range(KILLS * len(servers)):
+        work(number)
+        time.sleep(chance.uniform(0, delay))
+        server = servers[number % len(servers)]
+        server.kill()
+        server.start()
+    return f"{KILLS} kills each of {' and '.join(server.name for server in servers)}"
+
+
+def main(*checks):
+    """Runs the checks that the arguments name, or all."""
+    try:
+        for check in checks:
+            if check.__name__ in sys.argv[1:] or not sys.argv[1:]:
+                print(f"{check.__name__}: {check()}", flush=True)
+                end_all()
+                shutil.rmtree(HOME / "ottla-data", ignore_errors=True)
+    except BaseException:
+        for log in HOME.glob("*.log"):
+            print(f"--- {log.name}\n{log.read_text(errors='replace')[-2500:]}")
+        raise
+    finally:
+        end_all()
+        shutil.rmtree(HOME, ignore_errors=True)

@@ -1,0 +1,232 @@
+#!/usr/bin/env python3
+"""Checks the sinks for data lakes with independent readers: Iceberg and Avro in SeaweedFS, and files in Hadoop's mini cluster.
+
+    [OTTLA=PROGRAM] [KILLS=10] tests/connectors/lake.py [iceberg_types] [iceberg_kills] [iceberg_races] [avro] [hdfs] [spark]
+
+Needs `weed`, Maven, a JDK, and from PyPI `pyiceberg[pyarrow,pyiceberg-core] boto3 chdb fastavro cramjam backports.zstd pyspark==4.0.1`. SeaweedFS opens
+many ports, so run it in a network namespace. It also has sockets at fixed paths in /tmp, so no other SeaweedFS may share that directory.
+"""
+import datetime
+import decimal
+import io
+import json
+import os
+import tempfile
+import time
+import urllib.parse
+from contextlib import suppress
+
+import boto3
+import chdb
+import fastavro
+from harness import (
+    HOME,
+    OTTLA,
+    Server,
+    artifact,
+    http,
+    kill_rounds,
+    main,
+    ottla,
+    produce,
+    put,
+    run,
+    until,
+)
+from pyiceberg.catalog.rest import RestCatalog
+from pyiceberg.exceptions import NoSuchTableError
+from pyspark.sql import SparkSession
+
+S3, CATALOG, USER, SECRET = "http://127.0.0.1:8333", "http://127.0.0.1:8181", "testuser", "testsecret"
+os.environ.update(AWS_ACCESS_KEY_ID=USER, AWS_SECRET_ACCESS_KEY=SECRET, AWS_DEFAULT_REGION="us-east-1", AWS_EC2_METADATA_DISABLED="true")
+ACCESS = {"s3.endpoint": S3, "s3.access-key-id": USER, "s3.secret-access-key": SECRET, "warehouse": "s3://lake/", "prefix": "lake", "uri": CATALOG}
+ICEBERG = {f"iceberg.catalog.{name}": value for name, value in ACCESS.items()} | {
+    "connector.class": "IcebergSinkConnector", "key.converter": "StringConverter", "iceberg.control.commit.interval-ms": 300,
+    "iceberg.tables.auto-create-enabled": True, "iceberg.tables.evolve-schema-enabled": True,
+}
+WITH_SCHEMAS = {"key.converter": "StringConverter", "value.converter": "JsonConverter", "value.converter.schemas.enable": True}
+JAXB = ["javax.xml.bind:jaxb-api:2.3.1", "javax.activation:javax.activation-api:1.2.0"]
+HADOOP = [f"org.apache.hadoop:hadoop-client-{part}:3.4.1" for part in ("api", "runtime", "minicluster")]
+CLASS_PATH = ":".join(f"{artifact(name)}/*" for name in [*HADOOP, "org.slf4j:slf4j-api:1.7.36", "commons-logging:commons-logging:1.2", "junit:junit:4.13.2", "org.mockito:mockito-core:2.28.2", *JAXB])
+
+
+def logical(kind, name, **parameters):
+    return {"type": kind, "name": f"org.apache.kafka.connect.data.{name}", "parameters": parameters}
+
+
+def decimals(precision):
+    return logical("bytes", "Decimal", scale="2", **{"connect.decimal.precision": str(precision)}), "/wY=", decimal.Decimal("-2.50")
+
+
+# A field's schema, its JSON, and what a reader must return.
+FIELDS = {
+    "big": ({"type": "int64"}, 2**53 + 1, 2**53 + 1), "small": ({"type": "int16"}, -3, -3), "ratio": ({"type": "double"}, 0.1, 0.1), "ok": ({"type": "boolean"}, True, True),
+    "name": ({"type": "string"}, "Zoë", "Zoë"), "raw": ({"type": "bytes"}, "AP4=", b"\0\xfe"), "absent": ({"type": "string", "optional": True}, None, None),
+    "d9": decimals(9), "d18": decimals(18), "d38": decimals(38), "day": (logical("int32", "Date"), -1, datetime.date(1969, 12, 31)),
+    "at": (logical("int64", "Timestamp"), 1709208000500, datetime.datetime(2024, 2, 29, 12, 0, 0, 500000, datetime.UTC)), "time": (logical("int32", "Time"), 1001, datetime.time(0, 0, 1, 1000)),
+    "list": ({"type": "array", "items": {"type": "int32"}}, [1, 2], [1, 2]), "inner": ({"type": "struct", "fields": [{"field": "x", "type": "string"}]}, {"x": "y"}, {"x": "y"}),
+    "map": ({"type": "map", "keys": {"type": "string"}, "values": {"type": "int32"}}, {"a": 1}, {"a": 1}),
+}
+TYPED = {"schema": {"type": "struct", "fields": [{"field": name, **field[0]} for name, field in FIELDS.items()]}, "payload": {name: field[1] for name, field in FIELDS.items()}}
+EXPECTED = {name: field[2] for name, field in FIELDS.items()}
+
+
+def aws(service):
+    return boto3.client(service, endpoint_url=S3, aws_access_key_id=USER, aws_secret_access_key=SECRET)
+
+
+def seaweed():
+    options = f"-ip 127.0.0.1 -ip.bind 127.0.0.1 -master.volumeSizeLimitMB 64 -volume.max 100 -s3 -s3.port 8333 -s3.port.iceberg 8181 -dir {tempfile.mkdtemp(dir=HOME)}"
+    server = Server("seaweed", ["weed", "server", *options.split()], 8181)
+    aws("s3tables").create_table_bucket(name="lake")
+    return server
+
+
+def catalog():
+    # Without a region, PyIceberg asks AWS for it.
+    return RestCatalog("lake", **ACCESS, **{"s3.region": "us-east-1"})
+
+
+def rows(name, **scan):
+    with suppress(NoSuchTableError):
+        return catalog().load_table(name).scan(**scan).to_arrow().to_pylist(maps_as_pydicts="strict")
+    return []
+
+
+def iceberg_types():
+    seaweed()
+    ottla()
+    produce("typed", [("a", TYPED)])
+    put("typed", ICEBERG | WITH_SCHEMAS | {"topics": "typed", "iceberg.tables": "db.typed", "iceberg.tables.default-partition-by": "hour(at),month(day),bucket(name,8),truncate(big,10),ok"})
+    until("the typed row", lambda: rows("db.typed") == [EXPECTED], 60, 0.5)
+    # The reader prunes by the partition values and bounds that the sink has written.
+    assert rows("db.typed", row_filter=f"name = 'Zoë' and big = {2**53 + 1} and day = '1969-12-31' and at = '2024-02-29T12:00:00.500+00:00' and small = -3") == [EXPECTED]
+    table = catalog().load_table("db.typed")
+    table.append(table.scan().to_arrow())
+    produce("typed", [("b", TYPED)])
+    until("a row after another writer's", lambda: rows("db.typed", row_filter="name = 'Zoë'") == [EXPECTED] * 3, 60, 0.5)
+    return f"{len(FIELDS)} types, 5 partition transforms and a commit of PyIceberg in between are read back"
+
+
+def iceberg_kills():
+    servers, expected = [seaweed(), ottla()], []
+    run(OTTLA, "topic", "create", "events", "--partitions", 3)
+    put("events", ICEBERG | {"topics": "events", "tasks.max": 2, "iceberg.tables": "db.events", "iceberg.tables.default-partition-by": "bucket(id,2)"})
+
+    def write(number):
+        expected.extend({"id": number * 2000 + n, f"c{number // 6}": "x"} for n in range(2000))
+        produce("events", [(row["id"], row) for row in expected[-2000:]])
+
+    def read():
+        return sorted(({name: value for name, value in row.items() if value is not None} for row in rows("db.events")), key=lambda row: row["id"])
+
+    result = kill_rounds(servers, write)
+    until("an equal table", lambda: read() == expected, pause=2)
+    location = catalog().load_table("db.events").location().replace("s3:/", S3)
+    counted = str(chdb.query(f"SELECT count(), uniqExact(id) FROM icebergS3('{location}', '{USER}', '{SECRET}')")).strip()
+    assert counted == f"{len(expected)},{len(expected)}", counted
+    return f"PyIceberg and chdb read {len(expected)} rows once each, in an evolved schema, after {result}"
+
+
+def iceberg_races():
+    """Three tasks of one worker, and two of another, commit to a table at the same moments."""
+    seaweed()
+    ottla()
+    (HOME / "second.properties").write_text("bootstrap.servers=127.0.0.1:9092\nlisteners=http://127.0.0.1:8084\nkey.converter=StringConverter\nvalue.converter=JsonConverter\nvalue.converter.schemas.enable=false\noffset.storage.file.filename=second.offsets\n")
+    Server("second", [OTTLA, "connect-standalone", "second.properties"], 8084)
+    run(OTTLA, "topic", "create", "racing", "--partitions", 3)
+    sink = ICEBERG | {"topics": "racing", "iceberg.tables": "db.racing", "task.restart.delay.ms": 500, "task.restart.delay.max.ms": 2000}
+    put("first", sink | {"tasks.max": 3})
+    put("second", sink | {"tasks.max": 2}, 8084)
+    for burst in range(40):
+        produce("racing", [(n, {"id": n}) for n in range(burst * 150, (burst + 1) * 150)])
+        time.sleep(0.8)
+    until("each row twice", lambda: sorted(row["id"] for row in rows("db.racing")) == sorted([*range(6000)] * 2), 60, 2)
+    lost = sum(log.read_text().count("the catalog has lost") for log in HOME.glob("*.log"))
+    return f"two connectors write 6000 rows once each; the logs report {lost} lost commits"
+
+
+def numbered(number):
+    schema = {"type": "struct", "fields": [{"field": "n", "type": "int32"}]}
+    produce("numbers", [(n, {"schema": schema, "payload": {"n": number * 1000 + n}}) for n in range(1000)])
+    return range((number + 1) * 1000)
+
+
+def avro():
+    servers, s3, expected = [seaweed(), ottla()], aws("s3"), []
+    s3.create_bucket(Bucket="files")
+    sink = WITH_SCHEMAS | {"connector.class": "S3SinkConnector", "store.url": S3, "s3.bucket.name": "files", "aws.access.key.id": USER, "aws.secret.access.key": SECRET, "format.class": "AvroFormat"}
+
+    def read(prefix):
+        keys = [item["Key"] for item in s3.list_objects_v2(Bucket="files", Prefix=prefix).get("Contents", [])]
+        return [row for key in keys for row in fastavro.reader(io.BytesIO(s3.get_object(Bucket="files", Key=key)["Body"].read()))]
+
+    produce("typed", [("a", TYPED)])
+    for codec in ("null", "deflate", "snappy", "zstandard"):
+        put(codec, sink | {"topics": "typed", "flush.size": 1, "avro.codec": codec, "topics.dir": codec})
+        until(f"the file with {codec}", lambda codec=codec: read(codec) == [EXPECTED], 60, 0.5)
+    put("numbers", sink | {"topics": "numbers", "flush.size": 250})
+    result = kill_rounds(servers, lambda number: expected.append(numbered(number)))
+    until("equal files", lambda: [row["n"] for row in read("topics")] == list(expected[-1]), pause=1)
+    return f"fastavro reads {len(FIELDS)} types in 4 codecs, and {len(expected[-1])} rows once each after {result}"
+
+
+def hadoop():
+    (HOME / "Cluster.java").write_text("""
+        public class Cluster {
+          public static void main(String[] arguments) throws Exception {
+            var settings = new org.apache.hadoop.conf.Configuration();
+            settings.set("hdfs.minidfs.basedir", "hdfs");
+            settings.set("dfs.namenode.safemode.extension", "0");
+            new org.apache.hadoop.hdfs.MiniDFSCluster.Builder(settings).format(!new java.io.File("hdfs").exists()).nameNodePort(8020).nameNodeHttpPort(9870).build().waitActive();
+            new java.net.ServerSocket(9871, 50, java.net.InetAddress.getLoopbackAddress());
+            Thread.currentThread().join();
+          }
+        }""")
+    return Server("hdfs", ["java", "-XX:TieredStopAtLevel=1", "-cp", CLASS_PATH, "Cluster.java"], 9871)
+
+
+def hdfs():
+    servers, user, expected = [hadoop(), ottla()], run("id", "-un").strip(), []
+    put("numbers", WITH_SCHEMAS | {"connector.class": "HdfsSinkConnector", "hdfs.url": "webhdfs://127.0.0.1:9870/lake", "hdfs.user": user, "topics": "numbers", "flush.size": 250})
+
+    def get(name, operation):
+        return http("GET", f"http://127.0.0.1:9870/webhdfs/v1/lake/topics/numbers/partition=0/{urllib.parse.quote(name)}?op={operation}&user.name={user}")
+
+    def read():
+        with suppress(OSError):
+            names = [file["pathSuffix"] for file in json.loads(get("", "LISTSTATUS"))["FileStatuses"]["FileStatus"]]
+            return [row["n"] for name in names if not name.startswith(".") for row in fastavro.reader(io.BytesIO(get(name, "OPEN")))]
+
+    result = kill_rounds(servers, lambda number: expected.append(numbered(number)))
+    until("equal files", lambda: read() == list(expected[-1]), pause=1)
+    return f"{len(expected[-1])} rows are there once each after {result}"
+
+
+def spark():
+    hadoop()
+    seaweed()
+    ottla()
+    # Spark 4.0 has no type for a time of day.
+    names = [name for name in FIELDS if name != "time"]
+    produce("typed", [("a", TYPED | {"schema": {"type": "struct", "fields": [field for field in TYPED["schema"]["fields"] if field["field"] in names]}})])
+    files = WITH_SCHEMAS | {"connector.class": "HdfsSinkConnector", "hdfs.url": "webhdfs://127.0.0.1:9870/lake", "hdfs.user": run("id", "-un").strip(), "topics": "typed", "flush.size": 1}
+    for name in ("Avro", "Parquet"):
+        put(name, files | {"format.class": f"{name}Format", "topics.dir": name.lower()})
+    put("typed", ICEBERG | WITH_SCHEMAS | {"topics": "typed", "iceberg.tables": "db.typed", "iceberg.tables.default-partition-by": "month(day)"})
+    until("the typed row", lambda: rows("db.typed"), 60, 0.5)
+    packages = ["org.apache.spark:spark-avro_2.13:4.0.1", "org.apache.iceberg:iceberg-spark-runtime-4.0_2.13:1.10.0", "org.apache.iceberg:iceberg-aws-bundle:1.10.0"]
+    lake = ACCESS | {"type": "rest", "io-impl": "org.apache.iceberg.aws.s3.S3FileIO", "s3.path-style-access": "true", "client.region": "us-east-1"}
+    session = SparkSession.builder.master("local[1]").config(map={f"spark.sql.catalog.lake.{name}": value for name, value in lake.items()} | {
+        "spark.sql.catalog.lake": "org.apache.iceberg.spark.SparkCatalog", "spark.driver.extraClassPath": ":".join(f"{artifact(name)}/*" for name in packages),
+        "spark.ui.enabled": "false", "spark.driver.host": "127.0.0.1", "spark.sql.warehouse.dir": str(HOME / "warehouse"),
+    }).getOrCreate()
+    frames = {kind: session.read.format(kind).load(f"hdfs://127.0.0.1:8020/lake/{kind}/typed") for kind in ("avro", "parquet")} | {"iceberg": session.table("lake.db.typed")}
+    for kind, frame in frames.items():
+        [row] = [row.asDict(recursive=True) for row in frame.select(*names).collect()]
+        assert row | {"at": row["at"].astimezone(datetime.UTC)} == {name: EXPECTED[name] for name in names}, (kind, row)
+    session.stop()
+    return f"Spark reads {len(names)} types from Avro and Parquet files in HDFS, and from an Iceberg table"
+
+
+main(iceberg_types, iceberg_kills, iceberg_races, avro, hdfs, spark)
