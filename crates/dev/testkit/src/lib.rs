@@ -1,5 +1,6 @@
 //! Test support shared by the workspace's crates. Only tests depend on it.
 
+mod eventually;
 mod node;
 mod ports;
 mod proxy;
@@ -9,6 +10,7 @@ pub mod servers;
 mod streams;
 mod used;
 
+pub use eventually::{eventually, eventually_async};
 pub use node::SingleNode;
 pub use ports::free_port;
 pub use proxy::FaultProxy;

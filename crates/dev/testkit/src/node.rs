@@ -2,7 +2,7 @@
 
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use crate::ports::claim_port;
 
@@ -41,16 +41,10 @@ impl SingleNode {
             .stderr(log)
             .spawn()
             .expect("the binary starts");
-        let (node, start) =
-            (Self { address: format!("127.0.0.1:{port}"), child, _claims: [first, second] }, Instant::now());
-        while std::net::TcpStream::connect(&node.address).is_err() {
-            assert!(
-                start.elapsed() < Duration::from_secs(30),
-                "{:?}",
-                std::fs::read_to_string(folder.join("log"))
-            );
-            std::thread::sleep(Duration::from_millis(10));
-        }
+        let node = Self { address: format!("127.0.0.1:{port}"), child, _claims: [first, second] };
+        let log = || std::fs::read_to_string(folder.join("log"));
+        let connect = || std::net::TcpStream::connect(&node.address).map_err(|_| log());
+        crate::eventually("the node listens", Duration::from_secs(30), connect, Result::is_ok).unwrap();
         node
     }
 

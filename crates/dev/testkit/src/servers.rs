@@ -73,16 +73,14 @@ impl Server {
         let input = self.child.stdin.take();
         self.child.wait().unwrap();
         drop(input);
-        // PostgreSQL's other processes notice within moments, and until then nobody else may have the data.
-        let deadline = Instant::now() + START;
-        loop {
-            // What the last life said is not said by this one.
+        // PostgreSQL's child processes take a moment to exit, and lock the data directory until then.
+        let restart = || {
+            // The readiness message of the previous run must not count for this one.
             std::fs::remove_file(self.folder.join("log")).unwrap();
             self.child = spawn(&self.program, &self.arguments, &self.folder).unwrap();
-            let Err(error) = self.wait() else { return };
-            assert!(Instant::now() < deadline, "it does not start again: {error}");
-            std::thread::sleep(Duration::from_millis(100));
-        }
+            self.wait()
+        };
+        crate::eventually("the server restarts", START, restart, Result::is_ok).unwrap();
     }
 }
 

@@ -29,6 +29,7 @@ use protocol::messages::offset_fetch_request::{
 use protocol::messages::offset_fetch_response::OffsetFetchResponse;
 use protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use protocol::messages::produce_response::ProduceResponse;
+use testkit::eventually;
 use wire::builder::BatchBuilder;
 use wire::compress::Compression;
 use wire::piece::Piece;
@@ -41,14 +42,6 @@ const PATIENCE: Duration = Duration::from_secs(60);
 
 async fn admin(node: &Node) -> Admin {
     Admin::connect(ClientOptions::new(node.address.as_str())).await.unwrap()
-}
-
-fn until(what: &str, mut is_so: impl FnMut() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
-    while !is_so() {
-        assert!(Instant::now() < deadline, "never: {what}");
-        std::thread::sleep(Duration::from_millis(20));
-    }
 }
 
 /// Appends a batch of an idempotent producer.
@@ -219,11 +212,12 @@ async fn idle_producers_are_forgotten_while_the_node_runs() {
     produce(&mut connection, topic, 0, b"v");
     let topics = vec![TopicRequest { name: "t".into(), partition_indexes: vec![0] }];
     let request = DescribeProducersRequest { topics };
-    until("forgotten", || {
-        let answer: DescribeProducersResponse =
+    let producers = || {
+        let response: DescribeProducersResponse =
             connection.ask(ApiKey::DESCRIBE_PRODUCERS, 0, &request).unwrap();
-        answer.topics[0].partitions[0].active_producers.is_empty()
-    });
+        response.topics[0].partitions[0].active_producers.clone()
+    };
+    eventually("the producer has expired", PATIENCE, producers, Vec::is_empty);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -289,9 +283,9 @@ async fn deleted_segments_go_after_their_delay_and_stray_logs_stay() {
     let more = ["log.segment.delete.delay.ms=1500", "log.retention.ms=1000"];
     let settings: Vec<&str> = settings.into_iter().chain(more).collect();
     let node = Node::start(dir.path(), port, &settings);
-    let deleted = || names(&known).iter().any(|name| name.ends_with(".deleted"));
-    until("deleted", deleted);
-    until("removed", || !deleted());
+    let has_deleted = |names: &[String]| names.iter().any(|name| name.ends_with(".deleted"));
+    eventually("a segment is marked as deleted", PATIENCE, || names(&known), |names| has_deleted(names));
+    eventually("its files are removed", PATIENCE, || names(&known), |names| !has_deleted(names));
     let strays = || names(dir.path()).into_iter().filter(|name| name.starts_with("u-0")).collect::<Vec<_>>();
     assert!(matches!(&strays()[..], [one] if one.ends_with("-stray")), "{:?}", strays());
     assert!(node.stop());

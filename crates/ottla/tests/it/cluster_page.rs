@@ -4,7 +4,9 @@
 
 use std::path::Path;
 use std::process::{Child, Command, Output, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use testkit::eventually;
 
 use crate::node::free_port;
 
@@ -85,10 +87,8 @@ fn each_command_of_the_page_runs() {
                 command.args(["server", &format!("{host}.properties")]).current_dir(dir);
                 nodes.0.push(command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap());
             }
-            let begin = Instant::now();
-            while !shell(dir, &here("ottla status --bootstrap-server a:9092")).status.success() {
-                assert!(begin.elapsed() < Duration::from_secs(60), "the nodes do not find each other");
-            }
+            let status = || shell(dir, &here("ottla status --bootstrap-server a:9092"));
+            eventually("the cluster forms", Duration::from_secs(60), status, |it| it.status.success());
             let topic = "--create --topic orders --partitions 3 --replication-factor 3";
             said(dir, &here(&format!("ottla kafka-topics --bootstrap-server a:9092 {topic}")));
         } else if line.starts_with("ottla kafka-replica-verification") {

@@ -15,9 +15,10 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use serde_json::Value;
+use testkit::eventually;
 
 /// How long anything may take on a loaded machine.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -79,19 +80,19 @@ impl Worker {
     pub fn stop(mut self) -> bool {
         let id = self.child.id().to_string();
         assert!(Command::new("kill").args(["-TERM", &id]).status().unwrap().success());
-        let deadline = Instant::now() + PATIENCE;
-        while Instant::now() < deadline {
-            if let Some(status) = self.child.try_wait().unwrap() {
-                return status.success();
-            }
-            std::thread::sleep(Duration::from_millis(20));
-        }
-        false
+        let status =
+            eventually("the worker exits", PATIENCE, || self.child.try_wait().unwrap(), Option::is_some);
+        status.unwrap().success()
     }
 
     /// Status and body of one answer.
     pub fn ask(&self, method: &str, path: &str, body: &str) -> (u16, String) {
         ask(&self.address, method, path, body).unwrap()
+    }
+
+    /// Returns the status of all connectors, for failure messages.
+    pub fn statuses(&self) -> std::io::Result<(u16, String)> {
+        ask(&self.address, "GET", "/connectors?expand=status", "")
     }
 
     /// The same until the body is as wanted.
@@ -102,14 +103,8 @@ impl Worker {
         body: &str,
         wanted: impl Fn(&str) -> bool,
     ) -> (u16, String) {
-        let deadline = Instant::now() + PATIENCE;
-        loop {
-            let answer = self.ask(method, path, body);
-            if wanted(&answer.1) || Instant::now() > deadline {
-                return answer;
-            }
-            std::thread::sleep(Duration::from_millis(50));
-        }
+        let what = format!("{method} {path} returns the expected body");
+        eventually(&what, PATIENCE, || self.ask(method, path, body), |(_, body)| wanted(body))
     }
 
     /// Waits until the connector has so many tasks, all of them RUNNING.
@@ -120,7 +115,6 @@ impl Worker {
             tasks.len() == count && tasks.iter().all(|task| task["state"] == "RUNNING")
         };
         let (_, body) = self.ask_until("GET", &format!("/connectors/{connector}/status"), "", running);
-        assert!(running(&body), "{connector} does not run {count} tasks: {body}");
         serde_json::from_str(&body).unwrap()
     }
 }

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use protocol::api::ApiKey;
 use protocol::messages::create_topics_request::{CreatableTopic, CreateTopicsRequest};
@@ -11,6 +11,7 @@ use protocol::messages::delete_topics_request::DeleteTopicsRequest;
 use protocol::messages::delete_topics_response::DeleteTopicsResponse;
 use protocol::messages::metadata_request::MetadataRequest;
 use protocol::messages::metadata_response::MetadataResponse;
+use testkit::eventually;
 
 use crate::cluster_page::{said, shell};
 use crate::node::{Node, free_port, refusal};
@@ -50,18 +51,20 @@ impl Hosts<'_> {
             "ottla kafka-metadata-quorum --bootstrap-server {} describe --replication",
             asked.address
         );
-        let begin = Instant::now();
-        loop {
+        let voters = || {
             let table = String::from_utf8(shell(self.dir, &line).stdout).unwrap();
-            let rows = table.lines().map(|row| row.split_whitespace().collect::<Vec<_>>());
-            let mut voters: Vec<_> =
-                rows.filter(|row| matches!(row.last(), Some(&("Leader" | "Follower")))).collect();
+            let rows = table.lines().map(|row| row.split_whitespace().map(str::to_owned).collect::<Vec<_>>());
+            let mut voters: Vec<_> = rows
+                .filter(|row| row.last().is_some_and(|role| role == "Leader" || role == "Follower"))
+                .collect();
             voters.sort();
-            if voters.iter().map(|row| &row[0]).eq(ids) && voters.iter().all(|row| row[3] == "0") {
-                return voters.iter().map(|row| row[1].to_owned()).collect();
-            }
-            assert!(begin.elapsed() < Duration::from_secs(60), "{ids:?} should vote:\n{table}");
-        }
+            voters
+        };
+        let what = format!("{ids:?} are the voters and have no lag");
+        let voters = eventually(&what, Duration::from_secs(60), voters, |rows| {
+            rows.iter().map(|row| &row[0]).eq(ids) && rows.iter().all(|row| row[3] == "0")
+        });
+        voters.iter().map(|row| row[1].clone()).collect()
     }
 }
 
@@ -90,10 +93,9 @@ fn a_static_quorum_becomes_dynamic_grows_and_loses_its_first_voter() {
     assert!(third.stop());
     hosts.ports[2].1 = free_port();
     let third = hosts.start(3, &joins, "--no-initial-controllers");
-    let (moved, begin) = (format!(":{}", hosts.ports[2].1), Instant::now());
-    while !tool("kafka-metadata-quorum", &second, "describe --status").contains(&moved) {
-        assert!(begin.elapsed() < Duration::from_secs(60), "nobody knows where node 3 listens");
-    }
+    let moved = format!(":{}", hosts.ports[2].1);
+    let status = || tool("kafka-metadata-quorum", &second, "describe --status");
+    eventually("node 3's new endpoint is known", Duration::from_secs(60), status, |it| it.contains(&moved));
 
     let directory = &hosts.voters(&second, &["1", "2", "3"])[0];
     let remove = format!("remove-controller --controller-id 1 --controller-directory-id {directory}");

@@ -8,6 +8,7 @@ use base::error_code::ErrorCode;
 use base::ids::NodeId;
 use client::admin::{LogDirDescription, NewTopic};
 use client::{Admin, ClientOptions, OffsetSpec, Producer, Record, TopicPartition};
+use testkit::eventually_async;
 
 use crate::first_light::read_topic;
 use crate::node::{Node, command, free_port, refusal};
@@ -104,10 +105,11 @@ async fn one_directory_fails_and_the_other_serves() {
     }
 
     dirs.break_dir("second");
-    let deadline = Instant::now() + Duration::from_secs(30);
-    while leaders(&client).await.values().all(Option::is_some) {
-        assert!(Instant::now() < deadline, "nobody noticed that the directory is gone");
-    }
+    let observe = async || leaders(&client).await;
+    eventually_async("a partition goes offline", Duration::from_secs(30), observe, |leaders| {
+        leaders.values().any(Option::is_none)
+    })
+    .await;
     check_broken(&dirs, &node, &client, &indexes(&second)).await;
     drop(node);
 

@@ -22,11 +22,12 @@ use protocol::messages::share_fetch_request::{
 use protocol::messages::share_fetch_response::{PartitionData, ShareFetchResponse};
 use protocol::messages::share_group_heartbeat_request::ShareGroupHeartbeatRequest;
 use protocol::messages::share_group_heartbeat_response::ShareGroupHeartbeatResponse;
+use testkit::eventually;
 use wire::builder::BatchBuilder;
 use wire::compress::Compression;
 use wire::record::RecordHeader;
 
-use crate::operations::rig::{CONTROLLER, Rig, batch, eventually};
+use crate::operations::rig::{CONTROLLER, Rig, TIMEOUT, batch};
 use crate::wire::Connection;
 
 const ACCEPT: i8 = 1;
@@ -62,18 +63,13 @@ fn produce(rig: &Rig, records: &[Vec<RecordHeader>]) {
 }
 
 fn coordinator(rig: &Rig, key_type: i8, key: &str) -> i32 {
-    let (request, mut node) = (
-        FindCoordinatorRequest { key_type, coordinator_keys: vec![key.to_owned()], ..Default::default() },
-        -1,
-    );
-    eventually("there is a coordinator", || {
-        node = rig
-            .ask::<FindCoordinatorResponse>(rig.leader(), ApiKey::FIND_COORDINATOR, 4, &request)
-            .coordinators[0]
-            .node_id;
-        node >= 0
-    });
-    node
+    let request =
+        FindCoordinatorRequest { key_type, coordinator_keys: vec![key.to_owned()], ..Default::default() };
+    let find = || {
+        let response: FindCoordinatorResponse = rig.ask(rig.leader(), ApiKey::FIND_COORDINATOR, 4, &request);
+        response.coordinators[0].node_id
+    };
+    eventually("there is a coordinator", TIMEOUT, find, |node| *node >= 0)
 }
 
 fn heartbeat(rig: &Rig, member: &str, member_epoch: i32) -> ShareGroupHeartbeatResponse {
@@ -98,11 +94,8 @@ struct Member {
 
 impl Member {
     fn join(rig: &Rig, id: &'static str) -> Self {
-        let mut topic = None;
-        eventually("the partition is assigned", || {
-            topic = heartbeat(rig, id, 0).assignment.and_then(|mut all| all.topic_partitions.pop());
-            topic.is_some()
-        });
+        let assigned = || heartbeat(rig, id, 0).assignment.and_then(|mut all| all.topic_partitions.pop());
+        let topic = eventually("the partition is assigned", TIMEOUT, assigned, Option::is_some);
         Self {
             id,
             connection: Connection::dial(&rig.address(rig.leader())),
@@ -174,7 +167,7 @@ fn confirmed_acknowledgements_survive_the_loss_of_each_broker() {
         assert_eq!(member.acknowledge(&[(0, last - 1, RELEASE), (last, last, ACCEPT)]), ErrorCode::NONE);
         let leader = rig.leader();
         rig.end(leader, "-KILL");
-        eventually("another broker leads", || ![leader, -1].contains(&rig.leader()));
+        eventually("another broker leads", TIMEOUT, || rig.leader(), |id| ![leader, -1].contains(id));
         rig.start(&[leader]);
         rig.await_isr(&[1, 2, 3]);
     }
@@ -265,18 +258,16 @@ fn delayed_records_wait_and_others_pass_them() {
 fn read_committed_skips_aborted_transactions_and_waits_for_open_ones() {
     let rig = single("");
     configure(&rig, "share.isolation.level=read_committed,");
-    let (id, mut producer) = (Some("x".to_owned()), (-1, -1));
+    let id = Some("x".to_owned());
     coordinator(&rig, 1, "x");
-    eventually("the producer has an id", || {
-        let request = InitProducerIdRequest {
-            transactional_id: id.clone(),
-            transaction_timeout_ms: 60_000,
-            ..Default::default()
-        };
-        let response: InitProducerIdResponse = rig.ask(1, ApiKey::INIT_PRODUCER_ID, 4, &request);
-        producer = (response.producer_id, response.producer_epoch);
-        response.error_code.is_none()
-    });
+    let request = InitProducerIdRequest {
+        transactional_id: id.clone(),
+        transaction_timeout_ms: 60_000,
+        ..Default::default()
+    };
+    let init = || rig.ask::<InitProducerIdResponse>(1, ApiKey::INIT_PRODUCER_ID, 4, &request);
+    let response = eventually("the producer has an id", TIMEOUT, init, |it| it.error_code.is_none());
+    let producer = (response.producer_id, response.producer_epoch);
     let mut member = Member::join(&rig, "a");
     for committed in [false, true] {
         let mut batch = BatchBuilder::new(Compression::None)
@@ -287,11 +278,11 @@ fn read_committed_skips_aborted_transactions_and_waits_for_open_ones() {
         let topic_data = vec![TopicProduceData { name: "t".into(), partition_data, ..Default::default() }];
         let request =
             ProduceRequest { transactional_id: id.clone(), acks: -1, timeout_ms: 10_000, topic_data };
-        eventually("the record is written", || {
+        let produce = || {
             rig.ask::<ProduceResponse>(1, ApiKey::PRODUCE, 12, &request).responses[0].partition_responses[0]
                 .error_code
-                .is_none()
-        });
+        };
+        eventually("the record is written", TIMEOUT, produce, |code| code.is_none());
         assert_eq!(member.fetch_within(10, 200), []);
         let request = EndTxnRequest {
             transactional_id: "x".to_owned(),
@@ -381,9 +372,8 @@ fn a_partition_that_is_added_later_is_read_from_its_start() {
     Member::join(&rig, "a");
     heartbeat(&rig, "a", -1);
     rig.tool("kafka-topics --alter --topic t --partitions 2");
-    eventually("the new partition takes a record", || {
-        rig.produce_to(1, &[1], &batch(3, None), 20_000).is_none()
-    });
+    let produce = || rig.produce_to(1, &[1], &batch(3, None), 20_000);
+    eventually("the new partition accepts a record", TIMEOUT, produce, |code| code.is_none());
     assert!(
         rig.tool("kafka-console-share-consumer --topic t --group g --max-messages 1 --timeout-ms 15000")
             .contains("xxx")

@@ -8,8 +8,9 @@ use std::time::Duration;
 
 use client::{Producer, Record};
 use serde_json::Value;
+use testkit::eventually;
 
-use crate::operations::rig::{CONTROLLER, Rig, eventually, ottla, program};
+use crate::operations::rig::{CONTROLLER, Rig, TIMEOUT, ottla, program};
 
 const SETTINGS: &str = "min.insync.replicas=2 offsets.topic.num.partitions=3 broker.session.timeout.ms=4000 broker.heartbeat.interval.ms=500";
 
@@ -37,9 +38,8 @@ fn spawn(rig: &Rig, line: &str) -> Child {
 }
 
 fn await_moves(rig: &Rig) {
-    eventually("moves are in progress", || {
-        rig.tool("kafka-reassign-partitions --list").contains("Current partition")
-    });
+    let list = || rig.tool("kafka-reassign-partitions --list");
+    eventually("moves are in progress", TIMEOUT, list, |output| output.contains("Current partition"));
 }
 
 fn assignments(rig: &Rig, topic: &str) -> Vec<Vec<i32>> {
@@ -93,9 +93,8 @@ fn assert_even(rig: &Rig, brokers: &[i32]) {
 #[track_caller]
 fn assert_unthrottled(rig: &Rig) {
     for kind in ["topics", "brokers"] {
-        eventually("no throttle is left", || {
-            !rig.tool(&format!("kafka-configs --describe --entity-type {kind}")).contains("throttled")
-        });
+        let configs = || rig.tool(&format!("kafka-configs --describe --entity-type {kind}"));
+        eventually("no throttle is left", TIMEOUT, configs, |output| !output.contains("throttled"));
     }
 }
 
@@ -137,10 +136,9 @@ fn a_loaded_cluster_grows_and_shrinks_through_controller_kills() {
         rig.end(active, "-KILL");
         let output = command.wait_with_output().unwrap();
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-        eventually("the broker has the final metadata", || {
-            rig.partitions("t")
-                .iter()
-                .all(|one| one.replica_nodes.len() == 3 && one.leader_id == one.replica_nodes[0])
+        let partitions = || rig.partitions("t");
+        eventually("the broker has the final metadata", TIMEOUT, partitions, |all| {
+            all.iter().all(|one| one.replica_nodes.len() == 3 && one.leader_id == one.replica_nodes[0])
         });
         assert_even(&rig, brokers);
         assert!(cluster(&rig, "balance --sample 0").1.contains("Nothing to move."));
@@ -191,21 +189,21 @@ fn moves_are_refused_cancelled_and_resumed() {
     };
     interrupt(&rig);
     assert!(cluster(&rig, "balance --cancel").0);
-    eventually("the moves are reverted", || assignments(&rig, "t") == before);
+    eventually("the moves are reverted", TIMEOUT, || assignments(&rig, "t"), |now| *now == before);
     assert_unthrottled(&rig);
 
     interrupt(&rig);
     let (is_ok, said) = cluster(&rig, "replicate 3 --sample 0");
     assert!(is_ok && !said.contains("(0 in progress)"), "{said}");
     for topic in ["t", "__consumer_offsets"] {
-        eventually("all replicas are in sync", || {
-            rig.partitions(topic).iter().map(|one| one.isr_nodes.len()).eq([3, 3, 3])
-        });
+        let isr_sizes = || rig.partitions(topic).iter().map(|one| one.isr_nodes.len()).collect::<Vec<_>>();
+        eventually("all replicas are in sync", TIMEOUT, isr_sizes, |sizes| *sizes == [3, 3, 3]);
     }
     assert_unthrottled(&rig);
 
     rig.end(3, "-TERM");
-    eventually("a plan is refused", || cluster(&rig, "balance --sample 0").1.contains("Broker 3 is down"));
+    let plan = || cluster(&rig, "balance --sample 0").1;
+    eventually("a plan is refused", TIMEOUT, plan, |output| output.contains("Broker 3 is down"));
     assert!(cluster(&rig, "decommission 3 --sample 0").1.contains("needs 3 replicas, and only 2 brokers"));
 }
 
@@ -218,10 +216,11 @@ fn the_balancer_replaces_the_replicas_of_a_lost_broker() {
     );
     fill(&rig, 6, 3, 60);
     rig.start(&[4]);
-    eventually("the new broker gets replicas", || assignments(&rig, "t").concat().contains(&4));
+    eventually("broker 4 gets replicas", TIMEOUT, || assignments(&rig, "t"), |all| all.concat().contains(&4));
     rig.end(1, "-KILL");
-    eventually("the lost replicas are replaced", || {
-        rig.partitions("t").iter().all(|one| one.isr_nodes.len() == 3 && !one.replica_nodes.contains(&1))
+    let partitions = || rig.partitions("t");
+    eventually("the lost replicas are replaced", TIMEOUT, partitions, |all| {
+        all.iter().all(|one| one.isr_nodes.len() == 3 && !one.replica_nodes.contains(&1))
     });
     rig.await_log(2, "lost brokers [1]");
     assert!(
@@ -240,8 +239,9 @@ fn the_number_of_replica_fetchers_changes_under_load() {
         let assignments = |id| rig.log(id).matches("to the replica fetchers").count();
         let before = [1, 2, 3].map(assignments);
         rig.tool(&format!("kafka-configs --alter --entity-type brokers --entity-default --add-config num.replica.fetchers={count}"));
-        eventually("every broker has reassigned its partitions", || {
-            (1..=3).all(|id| assignments(id) > before[id as usize - 1])
+        let counts = || [1, 2, 3].map(assignments);
+        eventually("every broker has reassigned its partitions", TIMEOUT, counts, |now| {
+            now.iter().zip(&before).all(|(now, before)| now > before)
         });
         assert!(
             rig.log(3)
@@ -256,9 +256,8 @@ fn the_number_of_replica_fetchers_changes_under_load() {
     let count = 600 + i64::from(producer.join().unwrap());
     assert!(rig.partitions("t").iter().all(|partition| partition.isr_nodes.len() == 3));
     for id in 1..=3 {
-        eventually("the replica has every record", || {
-            (0..12).map(|partition| rig.records_of(id, partition)).sum::<i64>() == count
-        });
+        let records = || (0..12).map(|partition| rig.records_of(id, partition)).sum::<i64>();
+        eventually(&format!("broker {id} has {count} records"), TIMEOUT, records, |found| *found == count);
     }
     rig.end(2, "-TERM");
     assert!(rig.dir(2).join(".kafka_cleanshutdown").exists(), "the fetchers released the log directories");

@@ -7,17 +7,18 @@ mod quotas;
 
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use protocol::api::ApiKey;
 use protocol::messages::sasl_authenticate_request::SaslAuthenticateRequest;
 use protocol::messages::sasl_authenticate_response::SaslAuthenticateResponse;
 use protocol::messages::sasl_handshake_request::SaslHandshakeRequest;
 use protocol::messages::sasl_handshake_response::SaslHandshakeResponse;
-use testkit::free_port;
+use testkit::{eventually, free_port};
 
 use crate::wire::Connection;
 
+const TIMEOUT: Duration = Duration::from_secs(60);
 const PASSWORD: &str = "hunter2";
 const PLAIN: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required";
 
@@ -117,7 +118,12 @@ impl Site {
     }
 
     fn wait_for_log(&self, text: &str) {
-        eventually(text, || self.read("log").contains(text));
+        eventually(
+            &format!("the node logs '{text}'"),
+            TIMEOUT,
+            || self.read("log"),
+            |log| log.contains(text),
+        );
     }
 }
 
@@ -150,14 +156,6 @@ fn shell(directory: &Path, script: &str) -> Command {
         .env("no_proxy", "*")
         .stdin(Stdio::null());
     command
-}
-
-fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
-    let start = Instant::now();
-    while !holds() {
-        assert!(start.elapsed() < Duration::from_secs(60), "timed out: {what}");
-        std::thread::sleep(Duration::from_millis(50));
-    }
 }
 
 fn authenticate(connection: &mut Connection, user: &str) -> SaslAuthenticateResponse {

@@ -9,9 +9,10 @@ mod web;
 use std::io::Write;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use serde_json::{Value, json};
+use testkit::eventually_async;
 
 const OTTLA: &str = env!("CARGO_BIN_EXE_ottla");
 
@@ -152,15 +153,8 @@ async fn until<E: std::fmt::Debug, F: PartialEq<E> + std::fmt::Debug>(
     expected: E,
     find: impl AsyncFn() -> F,
 ) {
-    let start = Instant::now();
-    loop {
-        let found = find().await;
-        if found == expected {
-            return;
-        }
-        assert!(start.elapsed() < Duration::from_secs(90), "{found:?} instead of {expected:?}");
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
+    let what = format!("the result is {expected:?}");
+    eventually_async(&what, Duration::from_secs(90), find, |found| *found == expected).await;
 }
 
 #[tokio::test]

@@ -9,8 +9,9 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use client::{Consumer, IsolationLevel, Offset, Producer, Record, TopicPartition, TransactionalProducer};
 use serde_json::Value;
+use testkit::eventually;
 
-use crate::operations::rig::{CONTROLLER, Rig, eventually};
+use crate::operations::rig::{CONTROLLER, Rig, TIMEOUT};
 
 const SETTINGS: &str = "remote.log.storage.system.enable=true remote.log.manager.task.interval.ms=200 \
     remote.log.manager.task.retry.backoff.max.ms=1000 rlmm.config.remote.log.metadata.topic.num.partitions=2 rsm.config.chunk.size=4096 \
@@ -147,17 +148,13 @@ fn number(row: &Value, field: &str) -> i64 {
 /// Waits until all replicas keep little on their disks.
 #[track_caller]
 fn await_offloaded(rig: &Rig) -> Vec<Value> {
-    let mut rows = Vec::new();
-    eventually("the replicas have deleted what is uploaded", || {
-        rows = tiers(rig);
-        !rows.is_empty()
-            && rows.iter().all(|row| {
-                number(row, "local_start") > 0
-                    && (0..=40_000).contains(&number(row, "local_bytes"))
-                    && number(row, "pending_bytes") == 0
-            })
-    });
-    rows
+    let is_offloaded = |row: &Value| {
+        number(row, "local_start") > 0
+            && (0..=40_000).contains(&number(row, "local_bytes"))
+            && number(row, "pending_bytes") == 0
+    };
+    let holds = |rows: &Vec<Value>| !rows.is_empty() && rows.iter().all(is_offloaded);
+    eventually("the replicas have deleted their uploaded segments", TIMEOUT, || tiers(rig), holds)
 }
 
 /// The files below a directory whose path contains `part`, sorted.
@@ -208,7 +205,8 @@ fn a_bucket_serves_committed_records_through_an_outage_a_kill_and_a_new_replica(
     await_offloaded(&rig);
 
     rig.tool(&format!("{} --execute", rig.reassignment(r#""replicas":[3]"#)));
-    eventually("broker 3 alone has the partition", || rig.partitions("t")[0].replica_nodes == [3]);
+    let replicas = || rig.partitions("t")[0].replica_nodes.clone();
+    eventually("broker 3 alone has the partition", TIMEOUT, replicas, |replicas| *replicas == [3]);
     assert!(rig.log(3).contains("continuing after the remote segments"));
     rig.end(3, "-KILL");
     rig.start(&[3]);
@@ -233,9 +231,8 @@ fn a_bucket_serves_committed_records_through_an_outage_a_kill_and_a_new_replica(
     // A segment of three parts.
     rig.tool("kafka-topics --create --topic large --replica-assignment 2 --config remote.storage.enable=true --config min.insync.replicas=1 --config segment.bytes=18000000 --config local.retention.bytes=1");
     rig.tool("kafka-producer-perf-test --topic large --num-records 200 --record-size 100000 --throughput -1");
-    eventually("it is uploaded", || {
-        rig.tool("kafka-get-offsets --topic large --time earliest-local").trim() != "large:0:0"
-    });
+    let local_start = || rig.tool("kafka-get-offsets --topic large --time earliest-local");
+    eventually("a segment is uploaded", TIMEOUT, local_start, |output| output.trim() != "large:0:0");
     assert_eq!(
         read_for(
             &rig.address(2),
@@ -250,7 +247,8 @@ fn a_bucket_serves_committed_records_through_an_outage_a_kill_and_a_new_replica(
 
     assert!(!files(&minio.data(), "tiers/one/t-").is_empty());
     rig.tool("kafka-topics --delete --topic t");
-    eventually("the topic's objects are deleted", || files(&minio.data(), "tiers/one/t-").is_empty());
+    let objects = || files(&minio.data(), "tiers/one/t-");
+    eventually("the topic's objects are deleted", TIMEOUT, objects, Vec::is_empty);
     assert!(!files(&minio.data(), "tiers/one/large-").is_empty());
 }
 
@@ -276,7 +274,7 @@ fn a_corrupt_or_missing_object_stops_readers_until_it_is_back() {
         let path = files(store.path(), suffix).remove(2);
         let intact = fs::read(&path).unwrap();
         damage(&path, intact.clone()).unwrap();
-        eventually(&format!("the status says '{message}'"), || {
+        let status_after_read = || {
             let records = read_for(
                 &rig.address(1),
                 "t",
@@ -285,7 +283,10 @@ fn a_corrupt_or_missing_object_stops_readers_until_it_is_back() {
                 Duration::from_millis(700),
             );
             assert_same(&records, &written[&0][..records.len()]);
-            rig.tool("cluster tiers").contains(message)
+            rig.tool("cluster tiers")
+        };
+        eventually(&format!("the status says '{message}'"), TIMEOUT, status_after_read, |it| {
+            it.contains(message)
         });
         fs::write(&path, intact).unwrap();
         assert_same(&read(&rig.address(1), 0), &written[&0]);
@@ -308,7 +309,7 @@ fn a_deleted_metadata_topic_is_rebuilt_from_the_store_and_orphans_are_swept() {
     fs::remove_file(rig.dir(1).join("t-0/leader-epoch-checkpoint")).unwrap();
     rig.start(&[1]);
     assert_same(&read(&rig.address(1), 0), &written[&0]);
-    eventually("the orphan is deleted", || !orphan.exists());
+    eventually("the orphan is deleted", TIMEOUT, || &orphan, |path| !path.exists());
     assert!(foreign.exists());
 }
 
@@ -332,9 +333,8 @@ fn retention_and_disabling_delete_objects_and_invalid_configs_are_refused() {
     }
     assert!(configure(&rig, "remote.copy.lag.ms=3600000,remote.copy.lag.bytes=9000000").0);
     write(&rig.address(1), 1, 21, &mut written);
-    eventually("the status names the lag", || {
-        rig.tool("cluster tiers").contains("wait for remote.copy.lag.ms")
-    });
+    let status = || rig.tool("cluster tiers");
+    eventually("the status names the lag", TIMEOUT, status, |it| it.contains("wait for remote.copy.lag.ms"));
     assert!(files(store.path(), ".log").is_empty());
     assert!(configure(&rig, "remote.copy.lag.ms=0").0);
     await_offloaded(&rig);
@@ -353,9 +353,10 @@ fn retention_and_disabling_delete_objects_and_invalid_configs_are_refused() {
     );
 
     assert!(configure(&rig, "retention.bytes=100000").0);
-    eventually("expired objects are deleted", || {
-        matches!(&tiers(&rig)[..], [row] if number(row, "log_start") > 0 && number(row, "expired_bytes") <= 0)
-            && files(store.path(), ".log").len() < count - 3
+    let observe = || (tiers(&rig), files(store.path(), ".log").len());
+    eventually("expired objects are deleted", TIMEOUT, observe, |(rows, objects)| {
+        matches!(&rows[..], [row] if number(row, "log_start") > 0 && number(row, "expired_bytes") <= 0)
+            && *objects < count - 3
     });
     let (start, kept) = (number(&tiers(&rig)[0], "log_start"), read(&rig.address(1), 0));
     assert!(start < number(&tiers(&rig)[0], "local_start"));
@@ -363,7 +364,7 @@ fn retention_and_disabling_delete_objects_and_invalid_configs_are_refused() {
 
     let local_start = number(&tiers(&rig)[0], "local_start");
     assert!(configure(&rig, "remote.storage.enable=false,remote.log.delete.on.disable=true").0);
-    eventually("all objects are deleted", || files(store.path(), "/t-").is_empty());
+    eventually("all objects are deleted", TIMEOUT, || files(store.path(), "/t-"), Vec::is_empty);
     assert_eq!(rig.tool("kafka-get-offsets --topic t --time earliest").trim(), format!("t:0:{local_start}"));
 }
 

@@ -7,6 +7,7 @@ use http_body_util::{BodyExt, Full};
 use hyper::body::Bytes;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use serde_json::{Value as Json, json};
+use testkit::eventually_async;
 use tokio::net::TcpStream;
 
 use crate::node::Node;
@@ -148,16 +149,10 @@ async fn what_a_query_kept_goes_with_it() {
                     INSERT INTO s VALUES ('a', 1); INSERT INTO s VALUES ('b', 1);";
         assert_eq!(statements(server, made).await.0, 200);
         let query = json!({"sql": "SELECT * FROM t WHERE v = 1;"}).to_string();
-        let begun = Instant::now();
-        loop {
-            let answer = ask(server, "POST", "/query-stream", &query).await.1;
-            // A query of the last round would count on.
-            if answer.ends_with("[1,2]\n") {
-                break;
-            }
-            assert!(begun.elapsed() < Duration::from_secs(45), "round {round}: {answer}");
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
+        // A query left over from the previous round would raise the count.
+        let response = async || ask(server, "POST", "/query-stream", &query).await.1;
+        let what = format!("the count is 2 in round {round}");
+        eventually_async(&what, Duration::from_secs(45), response, |it| it.ends_with("[1,2]\n")).await;
         let begun = Instant::now();
         let (status, answer) =
             statements(server, "DROP TABLE t DELETE TOPIC; DROP STREAM s DELETE TOPIC;").await;

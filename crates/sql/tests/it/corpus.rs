@@ -22,7 +22,7 @@ use serde_json::json;
 use crate::api::ask;
 use crate::node::Node;
 use crate::servers::Server;
-use testkit::free_port;
+use testkit::{eventually_async, free_port};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -58,11 +58,8 @@ impl Run {
     }
 
     async fn wait_for_server(&self) {
-        let start = Instant::now();
-        while std::net::TcpStream::connect(self.server.address).is_err() {
-            assert!(start.elapsed() < TIMEOUT, "the server does not listen");
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
+        let connect = async || std::net::TcpStream::connect(self.server.address);
+        eventually_async("the server listens", TIMEOUT, connect, Result::is_ok).await.unwrap();
     }
 
     async fn act(&mut self, line: &str) -> (u16, String) {

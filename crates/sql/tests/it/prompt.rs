@@ -1,7 +1,7 @@
 //! Statements as people type them, and what they see.
 
 use std::process::Stdio;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use client::{Admin, ClientOptions, Producer, Record};
 use serde_json::json;
@@ -10,7 +10,7 @@ use tokio::process::Command;
 use crate::api::ask;
 use crate::node::Node;
 use crate::servers::Server;
-use testkit::free_port;
+use testkit::{eventually_async, free_port};
 
 const PATIENCE: Duration = Duration::from_secs(60);
 const SALES: &str =
@@ -47,11 +47,9 @@ impl<'a> Prompt<'a> {
     }
 
     async fn until(&self, sql: &str, expect: &str) {
-        let begun = Instant::now();
-        while !self.say(sql).await.contains(expect) {
-            assert!(begun.elapsed() < PATIENCE, "{sql}\n{}", self.say(sql).await);
-            tokio::time::sleep(Duration::from_millis(100)).await;
-        }
+        let what = format!("{sql} prints {expect}");
+        eventually_async(&what, PATIENCE, async || self.say(sql).await, |output| output.contains(expect))
+            .await;
     }
 }
 
@@ -121,13 +119,12 @@ async fn servers_share_tables_and_nothing_of_their_clients() {
     // A query ends with its client, also when no row ever comes.
     let admin = Admin::connect(ClientOptions::new(&node.address)).await.unwrap();
     let until_kept = async |is_kept: bool| {
-        let begun = Instant::now();
-        while admin.list_topics(true).await.unwrap().iter().any(|topic| topic.contains("transient"))
-            != is_kept
-        {
-            assert!(begun.elapsed() < PATIENCE, "{:?}", admin.list_topics(true).await);
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
+        let topics = async || admin.list_topics(true).await.unwrap();
+        let what = if is_kept { "a transient topic exists" } else { "no transient topic exists" };
+        eventually_async(what, PATIENCE, topics, |topics| {
+            topics.iter().any(|topic| topic.contains("transient")) == is_kept
+        })
+        .await;
     };
     until_kept(false).await;
     let waits = format!("{SALES} SELECT k, SUM(v) FROM s GROUP BY k EMIT CHANGES;");

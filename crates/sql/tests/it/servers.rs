@@ -9,7 +9,7 @@ use serde_json::{Value as Json, json};
 
 use crate::api::ask;
 use crate::node::Node;
-use testkit::free_port;
+use testkit::{eventually_async, free_port};
 
 const KILLS: usize = 10;
 const KEYS: usize = 20;
@@ -54,11 +54,8 @@ impl Server {
     }
 
     pub(crate) async fn listens(&self) {
-        let begun = Instant::now();
-        while std::net::TcpStream::connect(self.address).is_err() {
-            assert!(begun.elapsed() < PATIENCE, "the server does not listen");
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
+        let connect = async || std::net::TcpStream::connect(self.address);
+        eventually_async("the server listens", PATIENCE, connect, Result::is_ok).await.unwrap();
     }
 
     pub(crate) async fn try_execute(&self, statements: &str) -> (u16, String) {
@@ -79,11 +76,19 @@ impl Server {
     }
 
     pub(crate) async fn expect_metric(&self, name: &str, expected: u64) {
-        eventually(name, async || self.metric(name).await, expected).await;
+        let what = format!("{name} is {expected}");
+        eventually_async(&what, PATIENCE, async || self.metric(name).await, |found| *found == expected).await;
     }
 
     pub(crate) async fn expect(&self, sql: &str, rows: &[Json]) {
-        eventually(sql, async || self.rows(sql).await, Ok(rows.to_vec())).await;
+        let what = format!("{sql} returns {rows:?}");
+        eventually_async(
+            &what,
+            PATIENCE,
+            async || self.rows(sql).await,
+            |found| found.as_deref() == Ok(rows),
+        )
+        .await;
     }
 
     /// The rows of a query, or the response if it failed.
@@ -95,18 +100,6 @@ impl Server {
             return Err(answer);
         }
         Ok(lines.iter().filter_map(|line| line["row"].get("columns").cloned()).collect())
-    }
-}
-
-async fn eventually<T: PartialEq + std::fmt::Debug>(what: &str, read: impl AsyncFn() -> T, expected: T) {
-    let begun = Instant::now();
-    loop {
-        let found = read().await;
-        if found == expected {
-            return;
-        }
-        assert!(begun.elapsed() < PATIENCE, "{what}: {found:?} instead of {expected:?}");
-        tokio::time::sleep(Duration::from_millis(50)).await;
     }
 }
 
@@ -189,7 +182,7 @@ async fn servers_share_the_rows_of_a_table_and_take_over_from_a_dead_one() {
         }
         counts.iter().sum::<u64>()
     };
-    eventually("shards", shards, 32).await;
+    eventually_async("the servers have 32 shards", PATIENCE, shards, |count| *count == 32).await;
 
     servers[0].kill();
     for item in 0..50 {
@@ -206,15 +199,13 @@ async fn expect(servers: &[Server], rounds: usize) {
     let count = rounds * RECORDS / KEYS;
     let right =
         |rows: &[Json]| rows.len() == KEYS && rows.iter().all(|row| row[1] == count && row[2] == 5 * count);
-    let begun = Instant::now();
+    let deadline = Instant::now() + PATIENCE;
     for server in servers {
-        loop {
-            let found = server.rows("SELECT * FROM totals;").await;
-            if found.as_ref().is_ok_and(|rows| right(rows)) {
-                break;
-            }
-            assert!(begun.elapsed() < PATIENCE, "{count} instead of {found:?}");
-            tokio::time::sleep(Duration::from_millis(100)).await;
-        }
+        let remaining = deadline.saturating_duration_since(Instant::now());
+        let totals = async || server.rows("SELECT * FROM totals;").await;
+        eventually_async(&format!("every count is {count}"), remaining, totals, |found| {
+            found.as_ref().is_ok_and(|rows| right(rows))
+        })
+        .await;
     }
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use streams::{DefaultStore, JoinWindows, Streams, StreamsBuilder, StreamsOptions, StreamsState, Topology};
+use testkit::eventually_async;
 
 use crate::node::Node;
 
@@ -73,11 +74,7 @@ async fn an_application_goes_on_where_it_stopped_with_its_files_or_without() {
         ("question", 1),
     ];
     expect_counts(&node, "counts", &expect).await;
-    let begun = Instant::now();
-    while streams.state() != StreamsState::Running {
-        assert!(begun.elapsed() < Duration::from_secs(45), "it is {:?}", streams.state());
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    await_running(&streams).await;
     let words = streams.key_value_store::<String, i64>("words").unwrap();
     assert_eq!(words.get(&"be".to_owned()).await.unwrap(), Some(2));
     assert_eq!(words.get(&"nobody".to_owned()).await.unwrap(), None);
@@ -144,32 +141,34 @@ async fn what_is_committed_has_left_its_results_in_the_cluster() {
         .await
         .unwrap();
     let lines = client::TopicPartition::new("lines", 0);
-    let begun = Instant::now();
-    while group.committed(std::slice::from_ref(&lines)).await.unwrap()[&lines].is_none() {
-        assert!(begun.elapsed() < Duration::from_secs(45), "nothing is committed");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    let committed = async || group.committed(std::slice::from_ref(&lines)).await.unwrap();
+    eventually_async("an offset is committed", Duration::from_secs(45), committed, |it| it[&lines].is_some())
+        .await;
     assert_eq!(node.records_of("words-words-repartition").await, 6);
     streams.close().await.unwrap();
     assert_eq!(node.records_of("counts").await, 6);
 }
 
-/// Asks an instance, until it has an answer other than that tasks are on their way.
+async fn await_running(streams: &streams::Streams) {
+    let is_running = |state: &StreamsState| *state == StreamsState::Running;
+    eventually_async("the instance runs", Duration::from_secs(45), async || streams.state(), is_running)
+        .await;
+}
+
+/// Sends a GET request to an instance, and retries while it responds with 503 because tasks are moving.
 async fn ask(server: &str, path: &str) -> (u16, serde_json::Value) {
     use std::io::{Read, Write};
-    let deadline = Instant::now() + Duration::from_secs(60);
-    loop {
+    let get = async || {
         let mut stream = std::net::TcpStream::connect(server).unwrap();
         write!(stream, "GET {path} HTTP/1.1\r\nHost: {server}\r\nConnection: close\r\n\r\n").unwrap();
         let mut answer = String::new();
         tokio::task::block_in_place(|| stream.read_to_string(&mut answer)).unwrap();
         let (head, body) = answer.split_once("\r\n\r\n").unwrap();
-        let status = head.split(' ').nth(1).unwrap().parse().unwrap();
-        if status != 503 || Instant::now() > deadline {
-            return (status, serde_json::from_str(body).unwrap());
-        }
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+        (head.split(' ').nth(1).unwrap().parse().unwrap(), body.to_owned())
+    };
+    let what = format!("{path} is available");
+    let (status, body) = eventually_async(&what, Duration::from_secs(60), get, |it| it.0 != 503).await;
+    (status, serde_json::from_str(&body).unwrap())
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -251,11 +250,9 @@ async fn records_that_are_repartitioned_are_not_overtaken() {
     people.join(&offers, windows, |person, offer| format!("{person} {offer}")).to("pairs");
     let state = tempfile::tempdir().unwrap();
     let streams = options(&node, state.path()).start(builder.build().unwrap()).await.unwrap();
-    let begun = Instant::now();
-    while node.records_of("pairs").await < COUNT as usize {
-        assert!(begun.elapsed() < Duration::from_secs(45), "{} pairs", node.records_of("pairs").await);
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
+    let pairs = async || node.records_of("pairs").await;
+    eventually_async("all pairs are joined", Duration::from_secs(45), pairs, |it| *it >= COUNT as usize)
+        .await;
     streams.close().await.unwrap();
 }
 
@@ -269,11 +266,7 @@ async fn a_static_member_takes_its_own_place() {
         let options = options(&node, state.path()).set("session.timeout.ms", "600000").unwrap();
         let options = options.default_store(DefaultStore::Memory).set("group.instance.id", "here").unwrap();
         let streams = options.start(topology).await.unwrap();
-        let begun = Instant::now();
-        while streams.state() != StreamsState::Running {
-            assert!(begun.elapsed() < Duration::from_secs(45), "it is {:?}", streams.state());
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
+        await_running(&streams).await;
         streams
     };
     // An earlier version of the program has fewer tasks.

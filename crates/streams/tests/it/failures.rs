@@ -7,6 +7,7 @@ use std::time::Duration;
 use client::admin::NewTopic;
 use client::{Admin, ClientOptions, Record};
 use streams::{OnError, Produced, Streams, StreamsBuilder, StreamsOptions, StreamsState, Topology};
+use testkit::eventually_async;
 
 use crate::node::Node;
 
@@ -130,9 +131,8 @@ async fn latest_skips_old_records_at_the_first_start_only_and_filters_keep_tombs
         builder.build().unwrap()
     };
     let app = options.clone().start(copy()).await.unwrap();
-    while app.state() == StreamsState::Rebalancing {
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
+    let is_done = |state: &StreamsState| *state != StreamsState::Rebalancing;
+    eventually_async("the rebalance ends", Duration::from_secs(60), async || app.state(), is_done).await;
     app.close().await.unwrap();
     node.send([Record::new("in").key("k")].into_iter()).await;
     write(&node, 4..=4).await;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use client::admin::NewTopic;
 use client::{Admin, AutoOffsetReset, ClientOptions, Consumer, IsolationLevel, Producer, Record};
 
-use testkit::free_port;
+use testkit::{eventually, eventually_async, free_port};
 
 /// A cluster; mostly one node.
 pub(crate) struct Node {
@@ -131,15 +131,11 @@ impl Node {
         let text = |record: client::ConsumerRecord| {
             String::from_utf8_lossy(&record.value.unwrap_or_default()).into_owned()
         };
-        let mut values = Vec::new();
-        for _ in 0..600 {
-            values = self.read(topic).await.into_iter().map(text).collect();
-            if values.iter().any(|value| value == last) {
-                return values;
-            }
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
-        panic!("{topic} has {values:?}, without {last}");
+        let values = async || self.read(topic).await.into_iter().map(text).collect::<Vec<_>>();
+        eventually_async(&format!("{topic} has {last}"), Duration::from_secs(60), values, |values| {
+            values.iter().any(|value| value == last)
+        })
+        .await
     }
 
     pub(crate) async fn records_of(&self, topic: &str) -> usize {
@@ -166,14 +162,10 @@ fn begin(program: &Path, file: &Path) -> Child {
 impl Broker {
     fn wait(&self) {
         let address = std::net::SocketAddr::from(([127, 0, 0, 1], self.port));
-        for _ in 0..3000 {
-            if std::net::TcpStream::connect_timeout(&address, Duration::from_secs(1)).is_ok() {
-                return;
-            }
-            std::thread::sleep(Duration::from_millis(10));
-        }
-        let log = std::fs::read_to_string(self.file.with_extension("log")).unwrap_or_default();
-        panic!("the node does not listen: {log}");
+        let log = || std::fs::read_to_string(self.file.with_extension("log")).unwrap_or_default();
+        let connect =
+            || std::net::TcpStream::connect_timeout(&address, Duration::from_secs(1)).map_err(|_| log());
+        eventually("the node listens", Duration::from_secs(30), connect, Result::is_ok).unwrap();
     }
 }
 

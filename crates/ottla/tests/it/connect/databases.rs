@@ -2,9 +2,10 @@
 
 pub use testkit::servers;
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use serde_json::{Value, json};
+use testkit::eventually_async;
 use tokio_postgres::{Client, NoTls};
 
 use super::owners::Owners;
@@ -15,19 +16,14 @@ use servers::{PASSWORD, Server};
 
 /// Waits for the server, too: it may just have been killed.
 pub async fn open(port: u16, database: &str) -> Client {
-    let deadline = Instant::now() + PATIENCE;
-    loop {
-        let mut config = tokio_postgres::Config::new();
-        config.host("127.0.0.1").port(port).user("tester").password(PASSWORD).dbname(database);
-        match config.connect(NoTls).await {
-            Ok((client, connection)) => {
-                tokio::spawn(connection);
-                return client;
-            }
-            Err(error) => assert!(Instant::now() < deadline, "{error:?}"),
-        }
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+    let mut config = tokio_postgres::Config::new();
+    config.host("127.0.0.1").port(port).user("tester").password(PASSWORD).dbname(database);
+    let connect = async || {
+        let (client, connection) = config.connect(NoTls).await?;
+        tokio::spawn(connection);
+        Ok::<_, tokio_postgres::Error>(client)
+    };
+    eventually_async("PostgreSQL accepts a connection", PATIENCE, connect, Result::is_ok).await.unwrap()
 }
 
 pub async fn rows(client: &Client, sql: &str) -> Vec<String> {
@@ -43,16 +39,9 @@ pub async fn rows(client: &Client, sql: &str) -> Vec<String> {
 
 /// Until the answer is as wanted.
 pub async fn wait_for(client: &Client, sql: &str, expect: &[&str], worker: &Worker) {
-    let deadline = Instant::now() + PATIENCE;
-    loop {
-        let found = rows(client, sql).await;
-        if found == expect {
-            return;
-        }
-        let status = || worker.ask("GET", "/connectors?expand=status", "").1;
-        assert!(Instant::now() < deadline, "{found:?} instead of {expect:?}: {}", status());
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+    let observe = async || (rows(client, sql).await, worker.statuses());
+    eventually_async(&format!("{sql} returns {expect:?}"), PATIENCE, observe, |(rows, _)| rows == expect)
+        .await;
 }
 
 pub fn start() -> Option<Server> {
@@ -61,8 +50,7 @@ pub fn start() -> Option<Server> {
 
 pub fn put(worker: &Worker, name: &str, config: &Value) {
     let path = format!("/connectors/{name}/config");
-    let (_, body) = worker.ask_until("PUT", &path, &config.to_string(), |body| body.contains("\"tasks\""));
-    assert!(body.contains("\"tasks\""), "{body}");
+    worker.ask_until("PUT", &path, &config.to_string(), |body| body.contains("\"tasks\""));
 }
 
 /// What change capture has to know of a server.

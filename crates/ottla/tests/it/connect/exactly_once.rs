@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use client::{AutoOffsetReset, Consumer, IsolationLevel};
 use serde_json::json;
+use testkit::eventually;
 
 use super::{PATIENCE, SHARED, Worker};
 use crate::node::{Node, free_port};
@@ -14,17 +15,12 @@ const LINES: usize = 2000;
 
 /// Which of them runs the task. After a kill the status names the dead one for a while.
 fn owner(workers: &[Worker]) -> usize {
-    let deadline = Instant::now() + PATIENCE;
-    loop {
-        let status = workers[0].wait_for_tasks("in", 1);
-        if let Some(place) =
-            workers.iter().position(|worker| status["tasks"][0]["worker_id"] == worker.address)
-        {
-            return place;
-        }
-        assert!(Instant::now() < deadline, "no worker takes the task: {status}");
-        std::thread::sleep(Duration::from_millis(50));
-    }
+    let position = |status: &serde_json::Value| {
+        workers.iter().position(|worker| status["tasks"][0]["worker_id"] == worker.address)
+    };
+    let status = || workers[0].wait_for_tasks("in", 1);
+    position(&eventually("a live worker runs the task", PATIENCE, status, |it| position(it).is_some()))
+        .unwrap()
 }
 
 #[tokio::test]
@@ -44,14 +40,9 @@ async fn each_line_arrives_once_whatever_is_killed() {
         "batch.size": "50", "task.restart.delay.ms": "200"
     });
     let put = |worker: &Worker| worker.ask("PUT", "/connectors/in/config", &config.to_string());
-    let deadline = Instant::now() + PATIENCE;
-    loop {
-        match put(&workers[0]) {
-            (200 | 201, _) => break,
-            (status, answer) => assert!(status != 400 && Instant::now() < deadline, "{status} {answer}"),
-        }
-        std::thread::sleep(Duration::from_millis(50));
-    }
+    let is_final = |(status, _): &(u16, String)| matches!(status, 200 | 201 | 400);
+    let (status, body) = eventually("the connector is created", PATIENCE, || put(&workers[0]), is_final);
+    assert_ne!(status, 400, "{body}");
 
     let mut consumer = Consumer::builder(&node.address)
         .auto_offset_reset(AutoOffsetReset::Earliest)

@@ -6,23 +6,20 @@ use std::time::{Duration, Instant};
 
 use client::{Admin, ClientOptions, Producer, Record};
 use serde_json::json;
+use testkit::{eventually, eventually_async};
 
 use super::databases::put;
 use super::{PATIENCE, QUICK_HEARTBEATS, SHARED, Worker};
 use crate::node::{Node, free_port};
 
 pub fn wait_for_lines(file: &Path, count: usize) -> Vec<String> {
-    let deadline = Instant::now() + PATIENCE;
-    loop {
-        let text = std::fs::read_to_string(file).unwrap_or_default();
-        let lines: Vec<String> = text.lines().map(str::to_owned).collect();
-        let distinct: BTreeSet<&String> = lines.iter().collect();
-        if distinct.len() >= count {
-            return lines;
-        }
-        assert!(Instant::now() < deadline, "{} of {count} lines", distinct.len());
-        std::thread::sleep(Duration::from_millis(50));
-    }
+    let mut lines = Vec::new();
+    let count_distinct = || {
+        lines = std::fs::read_to_string(file).unwrap_or_default().lines().map(str::to_owned).collect();
+        lines.iter().collect::<BTreeSet<&String>>().len()
+    };
+    eventually(&format!("the file has {count} distinct lines"), PATIENCE, count_distinct, |it| *it >= count);
+    lines
 }
 
 #[test]
@@ -60,7 +57,7 @@ fn a_worker_that_stands_alone_goes_on_where_it_was() {
     assert_eq!(wait_for_lines(&folder.path().join("copy.txt"), 2), ["Struct{line=one}", "Struct{line=two}"]);
     worker.ask_until("GET", "/connectors/in/offsets", "", |body| body.contains("\"position\":8"));
     let committed = |body: &str| body.contains("\"kafka_offset\":2");
-    assert!(committed(&worker.ask_until("GET", "/connectors/out/offsets", "", committed).1));
+    worker.ask_until("GET", "/connectors/out/offsets", "", committed);
     worker.kill();
 
     std::fs::write(path("in.txt"), "one\ntwo\nthree\n").unwrap();
@@ -83,15 +80,13 @@ async fn sinks_of_both_protocols_find_a_topic_that_comes_later() {
             "value.converter": "org.apache.kafka.connect.storage.StringConverter", format!("consumer.override.{key}"): value
         });
         put(&worker, name, &config);
-        let (group, deadline) = (format!("connect-{name}"), Instant::now() + PATIENCE);
-        loop {
-            let described = admin.describe_consumer_groups(&[&group]).await.remove(group.as_str()).unwrap();
-            if described.as_ref().is_ok_and(|group| !group.members.is_empty()) {
-                break;
-            }
-            assert!(Instant::now() < deadline, "{described:?}");
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
+        let group = format!("connect-{name}");
+        let describe =
+            async || admin.describe_consumer_groups(&[&group]).await.remove(group.as_str()).unwrap();
+        eventually_async("the sink joins its group", PATIENCE, describe, |described| {
+            described.as_ref().is_ok_and(|group| !group.members.is_empty())
+        })
+        .await;
     }
     let producer = Producer::builder(&node.address).build().await.unwrap();
     producer.send(Record::new("late").value("one")).await.unwrap().await.unwrap();
@@ -114,11 +109,10 @@ fn no_task_is_without_an_owner_for_long() {
             json!({"connector.class": "FileStreamSource", "file": file, "topic": format!("lines-{number}")});
         // Any worker takes it, and passes it on to the leader.
         let asked = &workers[number % 3];
-        let deadline = Instant::now() + PATIENCE;
-        while asked.ask("PUT", &format!("/connectors/c{number}/config"), &config.to_string()).0 != 201 {
-            assert!(Instant::now() < deadline, "nobody takes the connector {number}");
-            std::thread::sleep(Duration::from_millis(100));
-        }
+        let create = || asked.ask("PUT", &format!("/connectors/c{number}/config"), &config.to_string());
+        eventually(&format!("connector c{number} is created"), PATIENCE, create, |(status, _)| {
+            *status == 201
+        });
     }
     for round in 0..3 {
         for number in 0..6 {
@@ -131,8 +125,7 @@ fn no_task_is_without_an_owner_for_long() {
         dead.kill();
         for number in 0..6 {
             let moved = |body: &str| !body.contains(&address) && body.matches("RUNNING").count() == 2;
-            let (_, body) = workers[0].ask_until("GET", &format!("/connectors/c{number}/status"), "", moved);
-            assert!(moved(&body), "c{number} has no owner: {body}");
+            workers[0].ask_until("GET", &format!("/connectors/c{number}/status"), "", moved);
         }
         let without_owner = begin.elapsed();
         eprintln!("round {round}: everything has an owner after {without_owner:?}");
@@ -145,7 +138,6 @@ fn no_task_is_without_an_owner_for_long() {
     assert!(leaves.stop(), "SIGTERM is a clean stop");
     for number in 0..6 {
         let moved = |body: &str| !body.contains(&address) && body.matches("RUNNING").count() == 2;
-        let (_, body) = workers[0].ask_until("GET", &format!("/connectors/c{number}/status"), "", moved);
-        assert!(moved(&body), "c{number} has no owner: {body}");
+        workers[0].ask_until("GET", &format!("/connectors/c{number}/status"), "", moved);
     }
 }

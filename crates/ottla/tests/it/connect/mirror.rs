@@ -1,13 +1,14 @@
 //! Two clusters: topics with their partitions and configs, and groups that go on in the other one.
 
 use std::collections::HashMap;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use client::admin::{NewTopic, ResourceType};
 use client::{
     Admin, AutoOffsetReset, ClientOptions, Consumer, OffsetAndMetadata, Producer, Record, TopicPartition,
 };
 use serde_json::json;
+use testkit::eventually_async;
 
 use super::{PATIENCE, Worker};
 use crate::first_light::read_topic;
@@ -91,11 +92,9 @@ async fn topics_and_groups_go_on_in_another_cluster() {
         assert_eq!(status, 201, "{body}");
     }
     let admin = Admin::connect(ClientOptions::new(&here.address)).await.unwrap();
-    let deadline = Instant::now() + PATIENCE;
-    while !admin.list_topics(false).await.unwrap().contains(&"a.orders".into()) {
-        assert!(Instant::now() < deadline, "{}", worker.ask("GET", "/connectors?expand=status", "").1);
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+    let observe = async || (admin.list_topics(false).await.unwrap(), worker.statuses());
+    eventually_async("a.orders exists", PATIENCE, observe, |(topics, _)| topics.contains(&"a.orders".into()))
+        .await;
     let mut copied = read_topic(&here.address, "a.orders", 30).await;
     copied.sort();
     let mut expect: Vec<_> = (0..30).map(|number| format!("order {number}")).collect();
@@ -115,17 +114,13 @@ async fn topics_and_groups_go_on_in_another_cluster() {
         .build()
         .await
         .unwrap();
-    let deadline = Instant::now() + PATIENCE;
-    loop {
-        let committed = reader.committed(std::slice::from_ref(&copy)).await.unwrap();
-        if committed[&copy].as_ref().is_some_and(|committed| committed.offset.0 == 4) {
-            let ahead = reader.committed(&[TopicPartition::new("a.orders", 1)]).await.unwrap();
-            assert_eq!(ahead.into_values().flatten().next().unwrap().offset.0, 9);
-            break;
-        }
-        assert!(Instant::now() < deadline, "{committed:?}");
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
+    let committed = async || reader.committed(std::slice::from_ref(&copy)).await.unwrap();
+    eventually_async("the group's offset is translated", PATIENCE, committed, |committed| {
+        committed[&copy].as_ref().is_some_and(|committed| committed.offset.0 == 4)
+    })
+    .await;
+    let ahead = reader.committed(&[TopicPartition::new("a.orders", 1)]).await.unwrap();
+    assert_eq!(ahead.into_values().flatten().next().unwrap().offset.0, 9);
     // A version, the offsets in the source and in the copy, and empty metadata.
     let checkpoint = |offset: u8| [&[0; 9][..], &[offset], &[0; 7], &[offset], &[0; 2]].concat();
     let mut checkpoints = read_topic(&here.address, "a.checkpoints.internal", 2).await;
@@ -161,9 +156,7 @@ async fn disabled_mirror_connectors_have_no_tasks() {
                 worker.ask("PUT", &format!("/connectors/{class}/config"), &config.to_string());
             assert!(status < 300, "{body}");
             let count = |body: &str| body.matches("\"task\":").count();
-            let (_, body) = worker
-                .ask_until("GET", &format!("/connectors/{class}/tasks"), "", |body| count(body) == tasks);
-            assert_eq!(count(&body), tasks, "{name}={value}: {body}");
+            worker.ask_until("GET", &format!("/connectors/{class}/tasks"), "", |body| count(body) == tasks);
         }
     }
 }
@@ -185,9 +178,8 @@ async fn a_mirror_can_start_at_the_end() {
     assert_eq!(worker.ask("PUT", "/connectors/copy/config", &config.to_string()).0, 201);
     let admin = Admin::connect(ClientOptions::new(&node.address)).await.unwrap();
     let copies = async {
-        while !admin.list_topics(false).await.unwrap().contains(&"a.orders".into()) {
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
+        let topics = async || admin.list_topics(false).await.unwrap();
+        eventually_async("a.orders exists", PATIENCE, topics, |it| it.contains(&"a.orders".into())).await;
         read_topic(&node.address, "a.orders", 1).await
     };
     let write = async {

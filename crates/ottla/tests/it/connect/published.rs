@@ -4,13 +4,13 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::{Arc, Mutex};
-use std::time::Instant;
 
 use axum::Router;
 use axum::body::Bytes;
 use axum::http::{HeaderMap, Method, Uri};
 use client::{Producer, Record};
 use serde_json::{Value, json};
+use testkit::{eventually, eventually_async};
 
 use super::databases::servers::{self, PASSWORD};
 use super::databases::{capture_of, open, put, start};
@@ -74,10 +74,10 @@ impl Place {
     async fn first(&self, connector: &str, config: &Value, topic: &str) -> Value {
         put(&self.worker, connector, config);
         let path = format!("/connectors/{connector}/topics");
-        let (_, body) =
-            self.worker.ask_until("GET", &path, "", |body| body.contains(&format!("\"{topic}\"")));
-        let status = || self.worker.ask("GET", "/connectors?expand=status", "").1;
-        assert!(body.contains(topic), "{connector} brings nothing to {topic}: {body} {}", status());
+        let observe = || (self.worker.ask("GET", &path, "").1, self.worker.statuses());
+        eventually(&format!("{connector} writes to {topic}"), PATIENCE, observe, |(topics, _)| {
+            topics.contains(&format!("\"{topic}\""))
+        });
         serde_json::from_str(&read_topic(&self.node.address, topic, 1).await[0]).unwrap()
     }
 
@@ -184,26 +184,23 @@ async fn sinks_and_samples() {
     let sample = place.first("datagen_pageviews", &published(8, json!({})), "pageviews").await;
     assert!(sample["payload"]["pageid"].is_string(), "{sample}");
 
-    let deadline = Instant::now() + PATIENCE;
-    loop {
-        let seen = seen.lock().unwrap().clone();
-        let stored = seen.iter().find(|(what, ..)| what.starts_with("PUT "));
-        let told = seen.iter().find(|(what, ..)| what.starts_with("POST "));
-        if let (Some((object, signed, body)), Some((path, who, message))) = (stored, told)
-            && std::fs::read_to_string(&file).is_ok_and(|text| text == "one\ntwo\n")
-        {
-            assert!(object.starts_with("PUT /my-data-lake/topics/prod.orders.orders/year"), "{object}");
-            assert!(object.ends_with(".parquet") && body.starts_with(b"PAR1"), "{object}");
-            assert!(signed.starts_with("AWS4-HMAC-SHA256 Credential=tester/"), "{signed}");
-            assert_eq!((path.as_str(), &message[..]), ("POST /api/messages", &b"hello"[..]));
-            assert_eq!(who, "Basic dGVzdGVyOml0J3MgYSBzZSBjcmV0Jg==");
-            return;
-        }
-        let status = || place.worker.ask("GET", "/connectors?expand=status", "").1;
-        let paths: Vec<_> = seen.iter().map(|(what, ..)| what).collect();
-        assert!(Instant::now() < deadline, "{paths:?} {}", status());
-        tokio::time::sleep(std::time::Duration::from_millis(50)).await;
-    }
+    let request =
+        |method: &str| seen.lock().unwrap().iter().find(|(what, ..)| what.starts_with(method)).cloned();
+    let observe = async || {
+        let paths = ["PUT ", "POST "].map(|method| request(method).map(|(what, ..)| what));
+        (paths, std::fs::read_to_string(&file).unwrap_or_default(), place.worker.statuses())
+    };
+    eventually_async("all three sinks have written", PATIENCE, observe, |(paths, text, _)| {
+        paths.iter().all(Option::is_some) && text == "one\ntwo\n"
+    })
+    .await;
+    let (object, signed, body) = request("PUT ").unwrap();
+    assert!(object.starts_with("PUT /my-data-lake/topics/prod.orders.orders/year"), "{object}");
+    assert!(object.ends_with(".parquet") && body.starts_with(b"PAR1"), "{object}");
+    assert!(signed.starts_with("AWS4-HMAC-SHA256 Credential=tester/"), "{signed}");
+    let (path, authorization, message) = request("POST ").unwrap();
+    assert_eq!((path.as_str(), &message[..]), ("POST /api/messages", &b"hello"[..]));
+    assert_eq!(authorization, "Basic dGVzdGVyOml0J3MgYSBzZSBjcmV0Jg==");
 }
 
 #[tokio::test]

@@ -1,6 +1,8 @@
 //! Failure detection. Sessions are so long here that only proof of an exit can end one.
 
-use super::rig::{CONTROLLER, Rig, eventually};
+use testkit::eventually;
+
+use super::rig::{CONTROLLER, Rig, TIMEOUT};
 use crate::node::free_port;
 
 const LONG_SESSIONS: &str = "broker.session.timeout.ms=600000";
@@ -31,10 +33,10 @@ fn a_controller_failover_moves_no_leader_behind_an_unreachable_first_listener() 
     let heartbeats =
         || (CONTROLLER..CONTROLLER + 3).filter(|id| *id != active).map(|id| rig.heartbeats(id)).sum::<u64>();
     let before = heartbeats();
-    eventually("the brokers send heartbeats to the new controller", || heartbeats() >= before + 20);
+    eventually("the new controller gets heartbeats", TIMEOUT, heartbeats, |count| *count >= before + 20);
     assert_eq!(rig.partitions("t")[0].leader_epoch, 0);
     rig.end(1, "-KILL");
-    eventually("a real exit is still detected", || rig.leader() == 2);
+    eventually("a real exit is still detected", TIMEOUT, || rig.leader(), |leader| *leader == 2);
 }
 
 #[test]
@@ -68,16 +70,16 @@ fn a_dead_brokers_leaderships_spread_over_all_others() {
     rig.tool("kafka-topics --create --topic t --partitions 60 --replication-factor 3");
     rig.end(6, "-KILL");
     let led = |id: i32| rig.partitions("t").iter().filter(|partition| partition.leader_id == id).count();
-    eventually("broker 6 is replaced", || led(6) == 0 && led(1) > 0);
+    eventually("broker 6 is replaced", TIMEOUT, || (led(6), led(1)), |&(old, new)| old == 0 && new > 0);
     assert_eq!([1, 2, 3, 4, 5].map(led), [12; 5]);
 }
 
 #[test]
 fn a_broker_without_a_quorum_is_not_ready() {
     let mut rig = Rig::new(1, 1, "broker.session.timeout.ms=3000 broker.heartbeat.interval.ms=300").started();
-    eventually("ready", || rig.readyz(1).starts_with("HTTP/1.1 200"));
+    eventually("the node is ready", TIMEOUT, || rig.readyz(1), |it| it.starts_with("HTTP/1.1 200"));
     rig.end(CONTROLLER, "-KILL");
-    eventually("not ready", || rig.readyz(1).starts_with("HTTP/1.1 503"));
+    eventually("the node is not ready", TIMEOUT, || rig.readyz(1), |it| it.starts_with("HTTP/1.1 503"));
 }
 
 #[test]

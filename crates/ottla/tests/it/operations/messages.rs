@@ -1,8 +1,9 @@
 //! What logs, tools and health checks report.
 
 use base::error_code::ErrorCode;
+use testkit::eventually;
 
-use super::rig::{CONTROLLER, Rig, batch, ottla};
+use super::rig::{CONTROLLER, Rig, TIMEOUT, batch, ottla};
 
 const CONSUME: &str = "kafka-console-consumer --topic t --group g --timeout-ms 2000";
 
@@ -53,7 +54,12 @@ fn a_stalled_high_watermark_is_reported() {
     rig.write(1, 10);
     rig.signal(3, "-STOP");
     assert_eq!(rig.produce_to(1, &[0], &batch(10, None), 5_500), ErrorCode::REQUEST_TIMED_OUT);
-    super::rig::eventually("it is reported", || rig.readyz(1).contains("t-0: the high watermark is stalled"));
+    eventually(
+        "/readyz reports the stall",
+        TIMEOUT,
+        || rig.readyz(1),
+        |response| response.contains("t-0: the high watermark is stalled"),
+    );
     rig.signal(3, "-CONT");
     rig.await_status(true, "healthy");
 }

@@ -4,8 +4,9 @@ use std::fs;
 use std::net::TcpStream;
 
 use base::error_code::ErrorCode;
+use testkit::eventually;
 
-use super::rig::{Rig, batch, eventually};
+use super::rig::{Rig, TIMEOUT, batch};
 
 const FILL: &str = "kafka-configs --alter --entity-type brokers --entity-name 1 --add-config ottla.disk.reserve.bytes=1000000000000000000";
 const FREE: &str =
@@ -49,11 +50,9 @@ fn a_full_disk_refuses_writes_and_goes_on_reading_and_deleting() {
     );
     rig.tool("kafka-topics --delete --topic old");
     rig.tool("kafka-configs --alter --topic t --add-config retention.bytes=0");
-    eventually("retention and deletion have freed space", || {
-        rig.files(1, "", "-delete").is_empty()
-            && rig.records_of(1, 0) == 0
-            && rig.files(1, "t-0", ".deleted").is_empty()
-    });
+    let remaining =
+        || (rig.files(1, "", "-delete").len(), rig.records_of(1, 0), rig.files(1, "t-0", ".deleted").len());
+    eventually("no deleted partition, record or segment remains", TIMEOUT, remaining, |it| *it == (0, 0, 0));
     rig.tool(FREE);
     rig.write(1, 10);
     rig.await_status(true, "healthy");
@@ -78,14 +77,15 @@ fn more_partitions_than_descriptors_survive_a_kill() {
     let mut rig = rig.started();
     rig.create("t", &["1:2"; 300].join(","));
     let all: Vec<i32> = (0..300).collect();
-    eventually("the partitions exist", || rig.partitions("t").len() == all.len());
+    eventually("the partitions exist", TIMEOUT, || rig.partitions("t").len(), |count| *count == all.len());
     assert_eq!(rig.produce_to(1, &all, &batch(20_000, None), 50_000), ErrorCode::NONE);
     rig.end(1, "-KILL");
     rig.await_isr(&[2]);
     assert_eq!(rig.produce_to(2, &all, &batch(20_000, None), 50_000), ErrorCode::NONE);
     rig.start(&[1]);
     rig.await_isr(&[1, 2]);
-    eventually("every record is there", || all.iter().all(|partition| rig.records_of(1, *partition) == 2));
+    let incomplete = || all.iter().find(|partition| rig.records_of(1, **partition) != 2);
+    eventually("no partition lacks a record", TIMEOUT, incomplete, Option::is_none);
 }
 
 #[test]

@@ -6,7 +6,7 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::path::PathBuf;
 use std::process::{Child, Command};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use base::error_code::ErrorCode;
 use base::ids::{ProducerEpoch, ProducerId, Sequence};
@@ -20,6 +20,7 @@ use protocol::messages::metadata_response::{MetadataResponse, MetadataResponsePa
 use protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use protocol::messages::produce_response::ProduceResponse;
 use tempfile::TempDir;
+use testkit::eventually;
 use wire::batch::Batches;
 use wire::builder::BatchBuilder;
 use wire::compress::Compression;
@@ -28,7 +29,7 @@ use wire::piece::Piece;
 use crate::node::free_port;
 use crate::wire::Connection;
 
-const TIMEOUT: Duration = Duration::from_secs(40);
+pub const TIMEOUT: Duration = Duration::from_secs(40);
 /// The id of the first controller. Brokers are numbered from 1.
 pub const CONTROLLER: i32 = 100;
 
@@ -50,15 +51,6 @@ pub fn program() -> String {
 pub fn ottla(line: &str) -> (bool, String) {
     let output = Command::new(program()).args(line.split_whitespace()).output().unwrap();
     (output.status.success(), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
-}
-
-#[track_caller]
-pub fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
-    let start = Instant::now();
-    while !holds() {
-        assert!(start.elapsed() < TIMEOUT, "timed out waiting until {what}");
-        std::thread::sleep(Duration::from_millis(40));
-    }
 }
 
 /// One record of `size` bytes, from an idempotent producer if it has a sequence.
@@ -188,7 +180,7 @@ impl Rig {
 
     #[track_caller]
     pub fn await_log(&self, id: i32, text: &str) {
-        eventually(&format!("node {id} logs '{text}'"), || self.log(id).contains(text));
+        eventually(&format!("node {id} logs '{text}'"), TIMEOUT, || self.log(id), |log| log.contains(text));
     }
 
     fn any_broker(&self) -> i32 {
@@ -209,10 +201,8 @@ impl Rig {
 
     #[track_caller]
     pub fn await_status(&self, is_healthy: bool, text: &str) {
-        eventually(
-            &format!("the status says '{text}'"),
-            || matches!(self.try_tool("status"), (ok, said) if ok == is_healthy && said.contains(text)),
-        );
+        let holds = |(ok, output): &(bool, String)| *ok == is_healthy && output.contains(text);
+        eventually(&format!("the status says '{text}'"), TIMEOUT, || self.try_tool("status"), holds);
     }
 
     pub fn create(&self, topic: &str, assignment: &str) {
@@ -254,7 +244,8 @@ impl Rig {
         let is_expected = |one: &MetadataResponsePartition| {
             one.isr_nodes.len() == expected.len() && expected.iter().all(|id| one.isr_nodes.contains(id))
         };
-        eventually(&format!("the ISR is {expected:?}"), || self.partitions("t").iter().all(is_expected));
+        let what = format!("the ISR is {expected:?}");
+        eventually(&what, TIMEOUT, || self.partitions("t"), |all| all.iter().all(is_expected));
     }
 
     /// Sends a batch with `acks=all` to partitions of `t`. Returns the first error.
@@ -286,11 +277,12 @@ impl Rig {
     #[track_caller]
     pub fn write(&self, count: usize, size: usize) {
         for _ in 0..count {
-            eventually("a write is acknowledged", || {
+            let produce = || {
                 Some(self.leader())
                     .filter(|id| self.running.contains_key(id))
-                    .is_some_and(|id| self.produce(id, &batch(size, None)).is_none())
-            });
+                    .map(|id| self.produce(id, &batch(size, None)))
+            };
+            eventually("a write is acknowledged", TIMEOUT, produce, |code| *code == Some(ErrorCode::NONE));
         }
     }
 
@@ -322,9 +314,9 @@ impl Rig {
 
     #[track_caller]
     pub fn await_records(&self, ids: &[i32], count: i64) {
-        eventually(&format!("brokers {ids:?} serve {count} records"), || {
-            ids.iter().all(|id| self.records_of(*id, 0) == count)
-        });
+        let counts = || ids.iter().map(|id| self.records_of(*id, 0)).collect::<Vec<_>>();
+        let what = format!("brokers {ids:?} serve {count} records");
+        eventually(&what, TIMEOUT, counts, |counts| counts.iter().all(|found| *found == count));
     }
 
     /// The entries of a folder of a node whose names end with `suffix`, sorted.

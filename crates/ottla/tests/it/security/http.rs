@@ -1,8 +1,9 @@
 //! Logins and ACLs of the HTTP services, with curl.
 
 use serde_json::{Value, json};
+use testkit::eventually;
 
-use super::{PASSWORD, Site, address, eventually};
+use super::{PASSWORD, Site, TIMEOUT, address};
 
 /// Returns the status and the body. `user` is empty, a name, or `name:password`.
 fn call(site: &Site, user: &str, method: &str, url: &str, body: &str) -> (u16, String) {
@@ -44,7 +45,8 @@ fn platform_with(more: &str) -> (Site, [String; 3]) {
         CREATE SINK CONNECTOR `target` WITH ('connector.class'='FileStreamSink', 'topics'='classified', 'file'='classified',
           'value.converter'='io.confluent.connect.avro.AvroConverter');");
     assert_eq!(created.0, 200, "{}", created.1);
-    eventually("a record passes all services", || site.read("classified").contains("classified"));
+    let output = || site.read("classified");
+    eventually("a record passes all services", TIMEOUT, output, |text| text.contains("classified"));
     (site, urls)
 }
 
@@ -273,10 +275,10 @@ fn a_console_login_ends_with_its_password() {
     site.sh("echo password | ottla user set bob @admin; ottla acl create bob read --topic t @admin; ottla topic create t @admin");
     let params = json!({"user": "bob", "password": "password", "topic": "t", "from": "oldest"});
     let bob = |operation| console_call(&site, &console, "bob", operation, &params);
-    eventually("bob logs in", || bob("login").0 == 200);
+    eventually("bob logs in", TIMEOUT, || bob("login"), |(status, _)| *status == 200);
     assert_eq!(bob("records.scan").0, 200);
     site.sh("ottla user delete bob --yes @admin");
-    eventually("a new connection is refused", || bob("records.scan").0 == 401);
+    eventually("a new connection is refused", TIMEOUT, || bob("records.scan"), |(status, _)| *status == 401);
     assert_eq!([bob("topics.list").0, bob("login").0], [401, 401]);
 }
 
@@ -387,7 +389,7 @@ fn postgresql_clients_need_tls_a_login_and_rights() {
         assert!(output.contains(expected) && !output.contains("classified"), "{login} {sql}: {output}");
     }
     site.sh("ottla kafka-acls @admin --add --allow-principal User:alice --operation Read --topic target");
-    eventually("alice reads", || psql(&alice, "verify-ca", select).trim() == "classified");
+    eventually("alice reads", TIMEOUT, || psql(&alice, "verify-ca", select), |it| it.trim() == "classified");
 }
 
 #[test]
@@ -466,9 +468,8 @@ fn connect_workers_forward_over_https_with_the_users_login() {
     });
     let config = json!({"connector.class": "FileStreamSource", "file": "users", "topic": "t"}).to_string();
     for (name, url) in workers {
-        eventually(name, || {
-            call(&site, "operator:a,b", "PUT", &format!("{url}/connectors/{name}/config"), &config).0 < 300
-        });
+        let put = || call(&site, "operator:a,b", "PUT", &format!("{url}/connectors/{name}/config"), &config);
+        eventually(&format!("connector {name} is created"), TIMEOUT, put, |response| response.0 < 300);
     }
     assert_eq!(site.sh("ottla kafka-console-consumer @admin --topic t --from-beginning --max-messages 2 --timeout-ms 60000"), "operator=a,b\n".repeat(2));
 }
@@ -490,11 +491,10 @@ fn a_reader_sees_no_other_queries_or_schemas_and_its_query_ends_with_its_acl() {
     site.spawn(&format!(
         "curl -sSN --cacert keys/ca.pem -u alice:{PASSWORD} -o rows {sql}/query-stream --data-binary @query"
     ));
-    eventually("a row", || site.read("rows").contains("[\"classified\"]\n"));
+    eventually("a row arrives", TIMEOUT, || site.read("rows"), |rows| rows.contains("[\"classified\"]\n"));
     site.sh("ottla kafka-acls @admin --remove --force --topic target");
-    eventually("the query is aborted", || {
-        site.processes[1].try_wait().unwrap().is_some_and(|status| !status.success())
-    });
+    let status = || site.processes[1].try_wait().unwrap();
+    eventually("the query is aborted", TIMEOUT, status, |status| status.is_some_and(|it| !it.success()));
 }
 
 #[test]

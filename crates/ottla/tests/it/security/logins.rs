@@ -9,8 +9,9 @@ use protocol::api::ApiKey;
 use protocol::messages::sasl_handshake_request::SaslHandshakeRequest;
 use protocol::messages::sasl_handshake_response::SaslHandshakeResponse;
 use serde_json::Value;
+use testkit::eventually;
 
-use super::{PASSWORD, PLAIN, Site, authenticate, eventually, log_in};
+use super::{PASSWORD, PLAIN, Site, TIMEOUT, authenticate, log_in};
 use crate::wire::Connection;
 
 /// CVE-2019-12399, CVE-2026-116593, CVE-2026-33558.
@@ -160,7 +161,7 @@ fn a_replaced_certificate_is_used_unless_it_is_broken() {
     site.wait_for_log("other nodes would reject");
     assert_eq!(served(), first);
     site.sh("rm keys/node-1.pem; ottla security init --dir keys");
-    eventually("the new certificate", || served() != first);
+    eventually("the new certificate is served", TIMEOUT, served, |certificate| *certificate != first);
     let expiry = site.sh("date +%s -d \"$(openssl x509 -in keys/node-1.pem -noout -enddate | cut -d= -f2)\"");
     let metrics = site.sh(&format!("curl -sf -u admin:{PASSWORD} {}/metrics", site.metrics));
     assert!(

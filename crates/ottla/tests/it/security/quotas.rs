@@ -8,8 +8,9 @@ use protocol::messages::create_topics_request::{CreatableTopic, CreateTopicsRequ
 use protocol::messages::create_topics_response::CreateTopicsResponse;
 use protocol::messages::metadata_request::MetadataRequest;
 use protocol::messages::metadata_response::MetadataResponse;
+use testkit::eventually;
 
-use super::{Site, eventually, log_in};
+use super::{Site, TIMEOUT, log_in};
 use crate::wire::Connection;
 
 #[test]
@@ -40,7 +41,7 @@ fn request_time_is_reported_and_enforced_for_one_user() {
             .throttle_time_ms
     };
     let (mut alice, mut guest) = (log_in(&site.raw, "alice"), log_in(&site.raw, "guest"));
-    eventually("the longest throttle time", || throttle(&mut alice) == 1000);
+    eventually("the throttle time reaches its maximum", TIMEOUT, || throttle(&mut alice), |ms| *ms == 1000);
     let start = Instant::now();
     assert_eq!(
         [throttle(&mut alice), throttle(&mut alice), throttle(&mut guest), throttle(&mut guest)],

@@ -1,5 +1,7 @@
 //! `ottla restore` after all disks are lost.
 
+use testkit::eventually;
+
 use super::*;
 use crate::operations::rig::ottla;
 
@@ -37,9 +39,8 @@ fn await_backup(store: &Path) {
     let time = |path: PathBuf| {
         serde_json::from_slice::<Value>(&fs::read(path).ok()?).ok()?["cluster"]["time"].as_i64()
     };
-    eventually("the cluster is backed up", || {
-        files(store, "cluster.json").into_iter().filter_map(time).any(|time| time > now)
-    });
+    let newest = || files(store, "cluster.json").into_iter().filter_map(time).max();
+    eventually("the cluster is backed up", TIMEOUT, newest, |time| *time > Some(now));
 }
 
 #[test]
@@ -147,7 +148,12 @@ fn every_uploaded_record_returns_at_its_offset_with_configs_acls_and_groups() {
         ("acl list alice", "billing"),
         ("kafka-configs --describe --entity-type users", "producer_byte_rate=12345"),
     ] {
-        eventually(&format!("{line} says {expected}"), || new.tool(line).contains(expected));
+        eventually(
+            &format!("{line} says {expected}"),
+            TIMEOUT,
+            || new.tool(line),
+            |it| it.contains(expected),
+        );
     }
     let offsets = |group: &str| {
         let rows = new.tool(&format!("kafka-consumer-groups --describe --group {group}"));
@@ -207,7 +213,7 @@ fn gaps_timestamps_and_expired_records_survive_a_restore() {
     old.tool("kafka-topics --create --topic t --config cleanup.policy=compact --config internal.segment.bytes=20000 --config min.cleanable.dirty.ratio=0.01");
     let key = |index: usize| if index % 100 < 19 { format!("k{index}") } else { "k".to_owned() };
     put(&address, "t", (0..300).map(|index| (key(index), "v".repeat(1000))));
-    eventually("it is compacted", || all(&address, "t", 0).len() < 80);
+    eventually("the topic is compacted", TIMEOUT, || all(&address, "t", 0).len(), |count| *count < 80);
     assert!(
         configure(
             &old,
@@ -219,7 +225,7 @@ fn gaps_timestamps_and_expired_records_survive_a_restore() {
     put(&address, "state", [("k".to_owned(), "v".to_owned())]);
     old.tool("kafka-topics --create --topic _schemas --config cleanup.policy=compact");
     put(&address, "_schemas", [("k".to_owned(), "a schema".to_owned())]);
-    eventually("all is uploaded", || tiers(&old)[0]["local_start"] == 300);
+    eventually("all segments are uploaded", TIMEOUT, || tiers(&old), |rows| rows[0]["local_start"] == 300);
     let (records, state) = (all(&address, "t", 0), all(&address, "state", 0));
     assert!(records.len() >= 58 && records.last().unwrap().0 == 299);
     await_backup(store.path());
@@ -227,9 +233,8 @@ fn gaps_timestamps_and_expired_records_survive_a_restore() {
 
     let new = start();
     new.tool("kafka-configs --alter --entity-type brokers --entity-default --add-config log.retention.ms=1");
-    eventually("the default applies", || {
-        new.tool("kafka-configs --describe --all --broker 1").contains("log.retention.ms=1 ")
-    });
+    let configs = || new.tool("kafka-configs --describe --all --broker 1");
+    eventually("the default applies", TIMEOUT, configs, |configs| configs.contains("log.retention.ms=1 "));
     new.tool("kafka-topics --create --topic _schemas --config cleanup.policy=compact");
     put(&new.address(1), "_schemas", [(r#"{"keytype":"NOOP","magic":0}"#.to_owned(), "{}".to_owned())]);
     let (is_done, output) = restore(&new, "--yes");
@@ -240,8 +245,8 @@ fn gaps_timestamps_and_expired_records_survive_a_restore() {
     );
     assert_same(&all(&new.address(1), "t", 0), &records);
     assert_same(&all(&new.address(1), "state", 0), &state);
-    eventually("the saved timestamp configs are back", || {
-        let configs = new.tool("kafka-configs --describe --topic state");
+    let configs = || new.tool("kafka-configs --describe --topic state");
+    eventually("the saved timestamp configs are back", TIMEOUT, configs, |configs| {
         configs.contains("type=LogAppendTime")
             && configs.contains("before.max.ms=1 ")
             && !configs.contains("after.max.ms")
