@@ -48,7 +48,7 @@ impl SingleNode {
         node
     }
 
-    /// Its `host:port`.
+    /// Returns the node's `host:port`.
     pub fn address(&self) -> &str {
         &self.address
     }

@@ -1,12 +1,12 @@
 //! Ports for the servers that tests start.
 //!
-//! Invariant: a port stays its server's over restarts. It lies below those that the system gives to outgoing connections, and this
-//! process holds the UDP port of the same number, which keeps other tests and the demos away.
+//! Invariant: a port stays reserved for its server across restarts. It is below the ephemeral port range, and
+//! this process binds the UDP port of the same number as a lock against other tests and the demos.
 
 use std::net::{TcpStream, UdpSocket};
 use std::ops::Range;
 
-/// Above those of the tests of the crate `ottla`.
+/// The ports to allocate from. The tests of the `ottla` crate allocate lower ones.
 const PORTS: Range<u16> = 27_000..32_000;
 
 /// Returns a loopback port that stays reserved until the process exits.

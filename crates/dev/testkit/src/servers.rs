@@ -1,4 +1,5 @@
-//! Real databases for tests: each is started once a process, on loopback, with a data folder of its own, and ends with the process.
+//! Real databases and other servers for tests. Each runs on loopback with its own data directory, and is
+//! stopped when the test process exits.
 
 use std::io::Write;
 use std::os::unix::fs::chown;
@@ -10,20 +11,20 @@ use std::time::{Duration, Instant};
 
 use crate::free_port;
 
-/// How long a server may take to be there on a loaded machine.
+/// The startup timeout, long enough for a loaded machine.
 const START: Duration = Duration::from_secs(90);
 
-/// The password of `tester` everywhere.
+/// The password of the user `tester` on the database servers.
 pub const PASSWORD: &str = "it's a se cret&";
 
 /// A server that listens on 127.0.0.1.
 pub struct Server {
-    /// Its port on 127.0.0.1.
+    /// The server's port on 127.0.0.1.
     pub port: u16,
     folder: PathBuf,
     arguments: Vec<String>,
     program: PathBuf,
-    /// It ends when the standard input of the shell around it does.
+    /// The shell that wraps the server. It stops the server when its standard input closes.
     child: Child,
 }
 
@@ -38,7 +39,7 @@ impl Server {
     fn wait(&mut self) -> Result<(), String> {
         let deadline = Instant::now() + START;
         loop {
-            // A port that is open serves nobody yet.
+            // The port opens before the server is ready, so wait for the log message instead.
             let log = std::fs::read_to_string(self.folder.join("log")).unwrap_or_default();
             let is_mosquitto_ready = log.contains("mosquitto version") && log.contains(" running");
             if is_mosquitto_ready
@@ -55,21 +56,21 @@ impl Server {
         }
     }
 
-    /// Its data directory.
+    /// Returns the server's data directory.
     pub fn data(&self) -> PathBuf {
         self.folder.join("data")
     }
 
-    /// Sends it a signal, such as `-STOP`.
+    /// Sends a signal, such as `-STOP`, to the server.
     pub fn signal(&self, signal: &str) {
         let pid = std::fs::read_to_string(self.folder.join("pid")).unwrap();
         assert!(Command::new("kill").args([signal, pid.trim()]).status().unwrap().success());
     }
 
-    /// Ends it as a power cut would, and starts it again.
+    /// Kills the server with SIGKILL and restarts it on the same data.
     pub fn crash(&mut self) {
         self.signal("-9");
-        // A wait would close it, which ends the server for good, its folder too.
+        // `wait` would close standard input, which makes the shell delete the server's directory.
         let input = self.child.stdin.take();
         self.child.wait().unwrap();
         drop(input);
@@ -91,7 +92,8 @@ impl Drop for Server {
     }
 }
 
-/// Runs the server under a shell that ends it when nobody holds the pipe any more, however this process ended.
+/// Runs the server under a shell that stops it and deletes its directory when the standard input pipe closes.
+/// This works however the test process exits.
 fn spawn(program: &Path, arguments: &[String], folder: &Path) -> Result<Child, String> {
     let script = r#"
         exec 3<&0; folder=$1; shift
@@ -109,7 +111,7 @@ fn spawn(program: &Path, arguments: &[String], folder: &Path) -> Result<Child, S
     command.spawn().map_err(|error| format!("sh: {error}"))
 }
 
-/// Databases refuse to run as root.
+/// Returns a command that runs as an unprivileged user, because databases refuse to run as root.
 fn as_other_than_root(program: impl AsRef<std::ffi::OsStr>, folder: &Path) -> Command {
     let mut command = Command::new(program);
     command.current_dir(folder);
@@ -119,7 +121,7 @@ fn as_other_than_root(program: impl AsRef<std::ffi::OsStr>, folder: &Path) -> Co
     command
 }
 
-/// Nothing when this is not root.
+/// Returns the user and group ids to run servers as, or `None` if this process is not root.
 fn other_user() -> Option<(u32, u32)> {
     use std::os::unix::fs::MetadataExt;
     (std::fs::metadata("/proc/self").ok()?.uid() == 0).then_some(())?;
@@ -146,12 +148,12 @@ fn run(mut command: Command) -> Result<(), String> {
     if ran.status.success() { Ok(()) } else { Err(format!("{command:?}: {said}")) }
 }
 
-/// The program on the path, or where Debian keeps it.
+/// Looks for a program in `PATH` and in Debian's install directories.
 fn find(program: &str) -> Result<PathBuf, String> {
     find_that(program, |_| true)
 }
 
-/// The first one of that name that is the right one.
+/// Like [`find`], but returns the first candidate that satisfies `is_right`.
 fn find_that(program: &str, is_right: impl Fn(&Path) -> bool) -> Result<PathBuf, String> {
     let path = std::env::var("PATH").unwrap_or_default();
     let mut folders: Vec<PathBuf> = std::env::split_paths(&path).collect();
@@ -163,7 +165,7 @@ fn find_that(program: &str, is_right: impl Fn(&Path) -> bool) -> Result<PathBuf,
     found.ok_or_else(|| format!("{program} is not installed"))
 }
 
-/// PostgreSQL of its own, whose log can be decoded.
+/// Starts a dedicated PostgreSQL server with logical decoding enabled.
 pub fn start_postgres() -> Result<Server, String> {
     let (initdb, program) = (find("initdb")?, find("postgres")?);
     let (folder, port) = (folder("postgres"), free_port());
@@ -201,7 +203,7 @@ pub fn start_postgres() -> Result<Server, String> {
 /// The secret access key of `tester` in MinIO.
 pub const S3_SECRET: &str = "testsecret";
 
-/// MinIO of its own, with one bucket.
+/// Starts a dedicated MinIO server with one bucket.
 pub fn start_minio(bucket: &str) -> Result<Server, String> {
     let (minio, folder, port) = (find("minio")?, folder("minio"), free_port());
     let mut command = as_other_than_root("mkdir", &folder);
@@ -221,7 +223,7 @@ pub fn start_minio(bucket: &str) -> Result<Server, String> {
     Server::start(find("env")?, arguments.into(), folder, port)
 }
 
-/// MariaDB of its own.
+/// Starts a dedicated MariaDB server.
 pub fn start_mariadb() -> Result<Server, String> {
     let (install, program) = (find("mariadb-install-db")?, find("mariadbd")?);
     let (folder, port) = (folder("mariadb"), free_port());
@@ -234,7 +236,7 @@ pub fn start_mariadb() -> Result<Server, String> {
     Server::start(program, arguments, folder, port)
 }
 
-/// MySQL of its own. Debian's program of that name is MariaDB's.
+/// Starts a dedicated MySQL server. Skips Debian's `mysqld`, which is MariaDB.
 pub fn start_mysql() -> Result<Server, String> {
     let is_mysql = |program: &Path| {
         let ran = Command::new(program).arg("--version").output();
@@ -265,10 +267,10 @@ fn tmpdir(folder: &Path) -> String {
     format!("--tmpdir={}", folder.display())
 }
 
-/// What a server of MySQL's family is started with; `tester` may do everything.
+/// Returns the arguments that MySQL and MariaDB share. They grant `tester` all privileges.
 fn serving(folder: &Path, port: u16) -> Vec<String> {
     let path = |name: &str| folder.join(name).display().to_string();
-    // A line is a statement.
+    // The init file takes one statement per line.
     let login = format!("IDENTIFIED BY '{}'", PASSWORD.replace('\'', "''"));
     let user = |host: &str| {
         format!("CREATE USER IF NOT EXISTS tester@{host} {login};\nGRANT ALL ON *.* TO tester@{host};\n")
@@ -291,19 +293,19 @@ fn serving(folder: &Path, port: u16) -> Vec<String> {
     ]
 }
 
-/// One for all tests of this process that do not hurt it.
+/// Returns the PostgreSQL server that this process's tests share. Do not crash or reconfigure it.
 pub fn postgres() -> Option<&'static Server> {
     static SERVER: OnceLock<Result<Server, String>> = OnceLock::new();
     shown(SERVER.get_or_init(start_postgres))
 }
 
-/// One for all tests of this process that do not hurt it.
+/// Returns the MariaDB server that this process's tests share. Do not crash or reconfigure it.
 pub fn mariadb() -> Option<&'static Server> {
     static SERVER: OnceLock<Result<Server, String>> = OnceLock::new();
     shown(SERVER.get_or_init(start_mariadb))
 }
 
-/// One for all tests of this process that do not hurt it.
+/// Returns the MySQL server that this process's tests share. Do not crash or reconfigure it.
 pub fn mysql() -> Option<&'static Server> {
     static SERVER: OnceLock<Result<Server, String>> = OnceLock::new();
     shown(SERVER.get_or_init(start_mysql))

@@ -1,12 +1,12 @@
-//! What this process has used, from `/proc`.
+//! The resource usage of this process, from `/proc`.
 
 use std::io;
 
 /// The resources that this process has used so far.
 pub struct Used {
-    /// Seconds of processor time.
+    /// CPU time in seconds.
     pub cpu: f64,
-    /// The most memory that it ever had, in MiB.
+    /// Peak memory usage in MiB.
     pub peak_mib: u64,
 }
 

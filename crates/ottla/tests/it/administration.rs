@@ -1,4 +1,5 @@
-//! What is changed while a node runs: configs that count at once and after a restart, partitions, deleted records.
+//! Changes to a running node: dynamic configs, which apply at once and survive a restart, added partitions
+//! and deleted records.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -41,10 +42,14 @@ async fn configs_of_brokers_and_topics_count_at_once_and_after_a_restart() {
     set(&admin, ResourceType::Topic, "own", "max.message.bytes", limit("9000")).await;
     set(&admin, ResourceType::Broker, "", "message.max.bytes", limit("2000")).await;
     let too_large = Err(ErrorCode::MESSAGE_TOO_LARGE);
-    assert_eq!(send(&node.address, "plain", &large).await, too_large, "what counts for all brokers");
-    assert_eq!(send(&node.address, "own", &large).await, Ok(0), "the topic's own comes first");
+    assert_eq!(send(&node.address, "plain", &large).await, too_large, "the cluster-wide default applies");
+    assert_eq!(send(&node.address, "own", &large).await, Ok(0), "the topic config takes precedence");
     set(&admin, ResourceType::Broker, "1", "message.max.bytes", limit("7000")).await;
-    assert_eq!(send(&node.address, "plain", &large).await, Ok(1), "this broker's comes before that of all");
+    assert_eq!(
+        send(&node.address, "plain", &large).await,
+        Ok(1),
+        "the broker's config overrides the cluster-wide default"
+    );
     assert_eq!(source(&admin, "plain").await, ("7000".to_owned(), ConfigSource::DynamicBroker));
 
     assert!(node.stop());
@@ -59,7 +64,7 @@ async fn configs_of_brokers_and_topics_count_at_once_and_after_a_restart() {
     drop(node);
 }
 
-/// Which value of `max.message.bytes` counts for a topic, and where it is from.
+/// Returns a topic's effective `max.message.bytes` and its config source.
 async fn source(admin: &Admin, topic: &str) -> (String, ConfigSource) {
     let entries = admin.describe_config(ResourceType::Topic, topic, true).await.unwrap();
     let entry = entries.into_iter().find(|entry| entry.name == "max.message.bytes").unwrap();

@@ -1,4 +1,5 @@
-//! What a node does as Apache Kafka does, seen from outside: connections, names, files that are set aside.
+//! Externally visible behaviour that matches Apache Kafka's: connections, topic names, and stray and deleted
+//! files.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -37,7 +38,7 @@ use wire::piece::Piece;
 use crate::node::{Node, free_port};
 use crate::wire::Connection;
 
-/// How long something may take that happens by itself.
+/// The timeout for background work of the node.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 async fn admin(node: &Node) -> Admin {
@@ -48,7 +49,7 @@ async fn admin(node: &Node) -> Admin {
 fn produce(connection: &mut Connection, topic: Uuid, sequence: i32, value: &[u8]) {
     let mut batch =
         BatchBuilder::new(Compression::None).producer(ProducerId(4711), ProducerEpoch(0), Sequence(sequence));
-    // Records as old as this are in nobody's way, and their producer has long been idle.
+    // With a timestamp this old, the record is past retention and its producer counts as long idle.
     batch.append(1_700_000_000_000, None, Some(value), &[]);
     let records = Some(Piece::from(batch.finish()));
     let request = ProduceRequest {
@@ -95,9 +96,9 @@ fn numbers_below_one_mean_what_they_mean_in_kafka() {
     assert!(connection.is_served());
     let spent = node.cpu_time();
     std::thread::sleep(Duration::from_millis(500));
-    assert!(connection.is_served(), "it was idle for a while");
+    assert!(connection.is_served(), "an idle connection is still served");
     let spent = node.cpu_time() - spent;
-    assert!(spent < Duration::from_millis(250), "{spent:?} for nothing");
+    assert!(spent < Duration::from_millis(250), "{spent:?} of CPU while idle");
 }
 
 #[test]
@@ -144,7 +145,7 @@ async fn topics_are_found_by_id_and_names_of_other_encodings_are_refused() {
     admin(&node).await.create_topics(&[NewTopic::new("hello").partitions(1)], false).await.unwrap();
     let mut connection = Connection::dial(&node.address);
     let topic_id = metadata(&mut connection, named("hello")).topics[0].topic_id;
-    // As Java's client asks.
+    // The Java client sends an empty name with the topic id.
     let by_id = MetadataRequestTopic { topic_id, ..named("") };
     let found = &metadata(&mut connection, by_id).topics[0];
     assert_eq!((found.error_code, found.name.as_deref()), (ErrorCode::NONE, Some("hello")));
@@ -154,7 +155,7 @@ async fn topics_are_found_by_id_and_names_of_other_encodings_are_refused() {
 
     // `größe` typed in a Latin-1 terminal, in Metadata version 1.
     let request = b"\0\x03\0\x01\0\0\0\x07\xff\xff\0\0\0\x01\0\x05gr\xf6\xdfe";
-    let answer = connection.exchange(request).expect("the connection goes on");
+    let answer = connection.exchange(request).expect("the connection stays open");
     assert!(answer.ends_with("\0\x11\0\x09gr\u{fffd}\u{fffd}e\0\0\0\0\0".as_bytes()), "{answer:x?}");
     assert!(connection.is_served());
 }
@@ -180,7 +181,11 @@ fn what_is_wrong_with_a_request_is_said_before_who_coordinates() {
     let request = OffsetFetchRequest { groups: vec![group], ..Default::default() };
     let answer: OffsetFetchResponse = connection.ask(ApiKey::OFFSET_FETCH, 9, &request).unwrap();
     let group = &answer.groups[0];
-    assert_eq!((group.error_code, group.topics.len()), (ErrorCode::NOT_COORDINATOR, 0), "it is said once");
+    assert_eq!(
+        (group.error_code, group.topics.len()),
+        (ErrorCode::NOT_COORDINATOR, 0),
+        "the error is reported once, for the group"
+    );
     for (timeout_ms, expect) in [
         (0, ErrorCode::INVALID_TRANSACTION_TIMEOUT),
         (900_001, ErrorCode::INVALID_TRANSACTION_TIMEOUT),
@@ -255,11 +260,11 @@ async fn a_fetch_does_not_wait_where_a_segment_ends() {
     };
     let began = Instant::now();
     assert!([0, 1].into_iter().all(|offset| fetch(&mut connection, offset, 50_000, 1 << 20) > 900));
-    assert!(fetch(&mut connection, 2, 50_000, 900) > 900, "no more than max_bytes is waited for");
+    assert!(fetch(&mut connection, 2, 50_000, 900) > 900, "min_bytes is capped at max_bytes");
     assert!(began.elapsed() < Duration::from_secs(50), "{:?}", began.elapsed());
     let began = Instant::now();
     assert!(fetch(&mut connection, 2, 300, 1 << 20) > 900);
-    assert!(began.elapsed() >= Duration::from_millis(300), "behind the last one more may come");
+    assert!(began.elapsed() >= Duration::from_millis(300), "a fetch of the last segment waits for more data");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -274,12 +279,12 @@ async fn deleted_segments_go_after_their_delay_and_stray_logs_stay() {
     let topic = metadata(&mut connection, named("t")).topics[0].topic_id;
     produce(&mut connection, topic, 0, b"v");
     assert!(node.stop());
-    // A log that no topic of the cluster knows.
+    // A stray log, which belongs to no topic of the cluster.
     let (known, stray) = (dir.path().join("t-0"), dir.path().join("u-0"));
     std::fs::create_dir(&stray).unwrap();
     std::fs::copy(known.join("00000000000000000000.log"), stray.join("00000000000000000000.log")).unwrap();
 
-    // The one look of the hour deletes the old record's segment.
+    // The first retention check, the only one within an hour, deletes the old record's segment.
     let more = ["log.segment.delete.delay.ms=1500", "log.retention.ms=1000"];
     let settings: Vec<&str> = settings.into_iter().chain(more).collect();
     let node = Node::start(dir.path(), port, &settings);
@@ -317,6 +322,6 @@ async fn without_a_configuration_nothing_is_complained_of_and_the_first_consumer
     let mut consumer = consumer.build().await.unwrap();
     consumer.subscribe(["t"]).unwrap();
     while consumer.poll(PATIENCE).await.unwrap().is_empty() {}
-    // The delay of Kafka's groups is 3 s.
+    // Kafka's default `group.initial.rebalance.delay.ms` is 3 s.
     assert!(began.elapsed() < Duration::from_secs(3), "{:?}", began.elapsed());
 }

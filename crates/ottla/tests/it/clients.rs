@@ -1,4 +1,4 @@
-//! Producer, consumer and admin against a running cluster, whoever's it is.
+//! The producer, consumer and admin client against a running Ottla or Apache Kafka cluster.
 //!
 //! `BOOTSTRAP_SERVERS=127.0.0.1:9092 cargo test -p ottla --test it clients::`
 
@@ -74,7 +74,7 @@ async fn every_codec_and_acks_is_taken() {
             sent += 2000;
         }
     }
-    // What was sent without acknowledgement may still be in the broker's socket.
+    // Records sent with `acks=0` may still be in the broker's socket buffer.
     let all = async { while end(&admin, &name, 2).await < sent {} };
     tokio::time::timeout(Duration::from_secs(20), all).await.unwrap();
 }
@@ -128,7 +128,7 @@ async fn what_is_produced_is_consumed_in_order() {
     let mut count = 0;
     while count < 100_000 {
         let records = consumer.poll(Duration::from_secs(20)).await.unwrap();
-        assert!(!records.is_empty(), "only {count} came");
+        assert!(!records.is_empty(), "only {count} records arrived");
         for record in records {
             let number: i64 = std::str::from_utf8(&record.value.unwrap()).unwrap().parse().unwrap();
             let before = last.insert(record.key.unwrap(), number);
@@ -151,7 +151,7 @@ async fn seeking_moves_the_position() {
     let servers = cluster.servers.as_str();
     let (_, name) = topic(servers, "seek", 1).await;
     let producer = Producer::builder(servers).build().await.unwrap();
-    // Records with old timestamps would be deleted under the test's feet.
+    // Retention would delete records with old timestamps during the test.
     let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap();
     let start = i64::try_from(since.as_millis()).unwrap();
     for n in 0..100 {
@@ -178,7 +178,7 @@ async fn seeking_moves_the_position() {
     assert!(consumer.poll(Duration::from_millis(300)).await.unwrap().is_empty());
     producer.send(Record::new(name.as_str()).value("new")).await.unwrap().await.unwrap();
     assert_eq!(consumer.poll(long).await.unwrap()[0].offset, Offset(100));
-    // Beyond the end is out of range: the reset policy decides.
+    // An offset beyond the log end is out of range, so `auto.offset.reset` applies.
     consumer.seek(&partition, Offset(5000)).unwrap();
     assert!(consumer.poll(Duration::from_secs(2)).await.unwrap().is_empty());
     assert_eq!(consumer.position(&partition).await.unwrap(), Offset(101));

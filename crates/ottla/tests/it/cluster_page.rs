@@ -1,6 +1,7 @@
-//! The commands of `docs/cluster.md`, each run as it stands there: nodes a, b and c, and d, a broker alone.
+//! Runs the commands of `docs/cluster.md` as written, with the combined nodes a, b and c and the broker-only
+//! node d.
 //!
-//! Those of `ottla cluster`, which need fixed ports, are run in `quorum`.
+//! The `ottla cluster` commands need fixed ports, and are tested in `quorum`.
 
 use std::path::Path;
 use std::process::{Child, Command, Output, Stdio};
@@ -13,14 +14,14 @@ use crate::node::free_port;
 const PAGE: &str = include_str!("../../../../docs/cluster.md");
 const HOSTS: [&str; 4] = ["a", "b", "c", "d"];
 
-/// The blocks of this kind below a heading.
+/// Returns the page's code blocks in the language `kind` that follow `heading`.
 fn blocks(kind: &str, heading: &str) -> Vec<String> {
-    let page = PAGE.split_once(heading).expect("the heading is there").1;
+    let page = PAGE.split_once(heading).expect("the page has the heading").1;
     let fence = format!("```{kind}\n");
     page.split(&fence).skip(1).map(|rest| rest.split("```").next().unwrap_or_default().to_owned()).collect()
 }
 
-/// Nodes that end with the test.
+/// Node processes that are killed on drop.
 struct Nodes(Vec<Child>);
 
 impl Drop for Nodes {
@@ -32,10 +33,10 @@ impl Drop for Nodes {
     }
 }
 
-/// A command of the page, and what it printed.
+/// Runs a command line of the page in Bash and returns its output.
 pub fn shell(dir: &Path, line: &str) -> Output {
     let line = line.replacen("ottla ", &format!("'{}' ", env!("CARGO_BIN_EXE_ottla")), 1);
-    Command::new("bash").args(["-c", &line]).current_dir(dir).output().expect("there is a shell")
+    Command::new("bash").args(["-c", &line]).current_dir(dir).output().expect("bash starts")
 }
 
 pub fn said(dir: &Path, line: &str) -> String {
@@ -92,7 +93,7 @@ fn each_command_of_the_page_runs() {
             let topic = "--create --topic orders --partitions 3 --replication-factor 3";
             said(dir, &here(&format!("ottla kafka-topics --bootstrap-server a:9092 {topic}")));
         } else if line.starts_with("ottla kafka-replica-verification") {
-            // It goes on until somebody ends it.
+            // This tool runs until it is killed.
             let output = shell(dir, &format!("{} & sleep 3; kill $!", here(line)));
             assert!(!output.stdout.is_empty(), "{output:?}");
         } else {

@@ -1,4 +1,4 @@
-//! A compacted topic of a running node: of each key the newest record stays, also over a kill.
+//! Log compaction on a running node: the newest record of each key is retained, also across a kill.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -34,8 +34,8 @@ async fn the_newest_of_each_key_stays() {
     let deadline = Instant::now() + Duration::from_secs(60);
     let mut more = 0;
     while first_dirty(dir.path()) < COUNT as i64 {
-        assert!(Instant::now() < deadline, "never compacted");
-        // The last segment is closed by what comes after it.
+        assert!(Instant::now() < deadline, "the topic was not compacted");
+        // The active segment is not compacted, so append until it rolls.
         send("more".into(), more.to_string()).await;
         more += 1;
     }
@@ -62,7 +62,7 @@ fn first_dirty(dir: &Path) -> i64 {
     of_topic.map_or(0, |offset| offset.parse().unwrap())
 }
 
-/// Keys and values up to the last record.
+/// Returns the keys and values up to the last record.
 async fn read(address: &str) -> Vec<(String, String)> {
     let mut consumer = Consumer::builder(address).build().await.unwrap();
     let partitions = consumer.partitions_of(TOPIC).await.unwrap();

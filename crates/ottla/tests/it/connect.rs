@@ -1,4 +1,4 @@
-//! Kafka Connect from outside: workers as their own processes, against a node.
+//! End-to-end tests of Kafka Connect, with workers as separate processes against a node.
 
 pub mod databases;
 mod docs;
@@ -20,7 +20,7 @@ use std::time::Duration;
 use serde_json::Value;
 use testkit::eventually;
 
-/// How long anything may take on a loaded machine.
+/// The timeout of every wait, long enough for a loaded machine.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 /// A worker in a process of its own.
@@ -57,10 +57,10 @@ impl Worker {
             .spawn()
             .expect("the binary starts");
         let mut lines =
-            BufReader::new(child.stderr.take().expect("it is piped")).lines().map_while(Result::ok);
+            BufReader::new(child.stderr.take().expect("the stream is piped")).lines().map_while(Result::ok);
         let mut said = Vec::new();
         let address = loop {
-            let line = lines.next().unwrap_or_else(|| panic!("it never listened: {said:#?}"));
+            let line = lines.next().unwrap_or_else(|| panic!("the worker never listened: {said:#?}"));
             if let Some((_, address)) = line.split_once("REST API is on http://") {
                 break address.trim().to_owned();
             }
@@ -70,13 +70,13 @@ impl Worker {
         Self { child, address }
     }
 
-    /// kill -9.
+    /// Kills the worker with SIGKILL.
     pub fn kill(mut self) {
         self.child.kill().unwrap();
         self.child.wait().unwrap();
     }
 
-    /// SIGTERM; whether it ended well.
+    /// Sends SIGTERM and returns whether the worker exited successfully.
     pub fn stop(mut self) -> bool {
         let id = self.child.id().to_string();
         assert!(Command::new("kill").args(["-TERM", &id]).status().unwrap().success());
@@ -85,7 +85,7 @@ impl Worker {
         status.unwrap().success()
     }
 
-    /// Status and body of one answer.
+    /// Sends a REST request and returns the response's status and body.
     pub fn ask(&self, method: &str, path: &str, body: &str) -> (u16, String) {
         ask(&self.address, method, path, body).unwrap()
     }
@@ -95,7 +95,8 @@ impl Worker {
         ask(&self.address, "GET", "/connectors?expand=status", "")
     }
 
-    /// The same until the body is as wanted.
+    /// Repeats a REST request until the body satisfies `wanted`, and returns that response. Panics on
+    /// timeout.
     pub fn ask_until(
         &self,
         method: &str,
@@ -107,7 +108,7 @@ impl Worker {
         eventually(&what, PATIENCE, || self.ask(method, path, body), |(_, body)| wanted(body))
     }
 
-    /// Waits until the connector has so many tasks, all of them RUNNING.
+    /// Waits until the connector has `count` tasks, all RUNNING, and returns its status.
     pub fn wait_for_tasks(&self, connector: &str, count: usize) -> Value {
         let running = |body: &str| {
             let status: Value = serde_json::from_str(body).unwrap_or_default();
@@ -119,7 +120,7 @@ impl Worker {
     }
 }
 
-/// Status and body of one answer, if there is one.
+/// Sends an HTTP request and returns the response's status and body, or the I/O error.
 pub fn ask(address: &str, method: &str, path: &str, body: &str) -> std::io::Result<(u16, String)> {
     let mut stream = TcpStream::connect(address)?;
     stream.set_read_timeout(Some(PATIENCE))?;
@@ -142,14 +143,15 @@ impl Drop for Worker {
     }
 }
 
-/// For a node whose sinks begin before their topics are there: they hear of them with their next heartbeat.
+/// Broker settings for tests whose sinks start before their topics exist. A sink learns of a new topic at its
+/// next heartbeat.
 const QUICK_HEARTBEATS: &[&str] = &[
     "group.consumer.min.heartbeat.interval.ms=200",
     "group.consumer.heartbeat.interval.ms=200",
     "group.consumer.assignment.interval.ms=0",
 ];
 
-/// What a worker that shares its work needs besides.
+/// The additional settings of a distributed worker.
 pub const SHARED: &[(&str, &str)] = &[
     ("group.id", "workers"),
     ("config.storage.topic", "connect-configs"),

@@ -1,4 +1,4 @@
-//! Runs a tool on streams in memory.
+//! Runs a command-line tool with in-memory standard streams.
 
 use std::io::Cursor;
 

@@ -1,4 +1,5 @@
-//! Controllers by the commands that an operator types: they come and go while the cluster runs, and are asked directly.
+//! Dynamic controller quorums through an operator's commands: voters are added and removed in a running
+//! cluster, and tools connect to controllers directly.
 
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -19,7 +20,8 @@ use crate::wire::Connection;
 
 const CLUSTER_ID: &str = "AAAAAAAAAAAAAAAAAAAAAg";
 
-/// What starts the node of these properties, which is formatted with these flags unless it is already.
+/// Writes a node's properties, formats the node with `flags` unless it is formatted, and returns the command
+/// that starts it.
 fn formatted(dir: &Path, file: &str, properties: &str, flags: &str) -> Command {
     let all = format!("{properties}\ncontroller.listener.names=CONTROLLER\nottla.http.address=127.0.0.1:0\n");
     std::fs::write(dir.join(file), all).unwrap();
@@ -29,7 +31,7 @@ fn formatted(dir: &Path, file: &str, properties: &str, flags: &str) -> Command {
     command
 }
 
-/// Where nodes 1, 2 and 3 listen: as a broker, and as a controller.
+/// The broker and controller ports of nodes 1, 2 and 3.
 struct Hosts<'a> {
     dir: &'a Path,
     ports: [(u16, u16); 3],
@@ -45,7 +47,7 @@ impl Hosts<'_> {
         Node::run(formatted(self.dir, &format!("{id}.properties"), &properties, format), broker)
     }
 
-    /// Waits until these vote; the id of the directory of each.
+    /// Waits until exactly `ids` are voters, all without lag, and returns their directory ids.
     fn voters(&self, asked: &Node, ids: &[&str]) -> Vec<String> {
         let line = format!(
             "ottla kafka-metadata-quorum --bootstrap-server {} describe --replication",
@@ -89,7 +91,7 @@ fn a_static_quorum_becomes_dynamic_grows_and_loses_its_first_voter() {
     let third = hosts.start(3, &joins, "--no-initial-controllers");
     hosts.voters(&second, &["1", "2", "3"]);
 
-    // A voter that listens elsewhere says so by itself.
+    // A voter that restarts on another port updates its endpoint itself.
     assert!(third.stop());
     hosts.ports[2].1 = free_port();
     let third = hosts.start(3, &joins, "--no-initial-controllers");
@@ -107,7 +109,7 @@ fn a_static_quorum_becomes_dynamic_grows_and_loses_its_first_voter() {
     tool("kafka-topics", &third, "--create --topic after --replication-factor 2");
 }
 
-/// A formatted node of one role whose only voter is node 1, listening there.
+/// Returns the command for a formatted single-role node. The only voter is node 1 at `controller`.
 fn command(dir: &Path, controller: &str, own: &str) -> Command {
     let quorum = format!("controller.quorum.voters=1@{controller}");
     formatted(dir, "server.properties", &format!("{own}\n{quorum}\nlog.dirs=data"), "")

@@ -1,7 +1,8 @@
-//! kill -9 under load: nothing that was acknowledged is lost, nothing stands twice.
+//! kill -9 under load: no acknowledged record is lost or duplicated.
 //!
-//! `OTTLA_CRASHES` says how often (3). The page cache outlives the process, so this proves recovery, not syncs: those are
-//! the simulator's. Whatever moment a process ended in, `storage::verify` finds nothing wrong in its directory.
+//! `OTTLA_CRASHES` sets the number of kills (3). The page cache outlives the process, so this tests recovery,
+//! not fsync, which the simulator covers. After every kill, `storage::verify` must find no errors in the
+//! directory.
 
 mod load;
 
@@ -20,7 +21,7 @@ use crate::node::{Node, free_port};
 
 /// Acknowledged records between two kills.
 const BETWEEN: u64 = 2_000;
-/// The same under the mixed load, at least.
+/// The minimum number of acknowledged records between two kills under the mixed load.
 const BETWEEN_MIXED: u64 = 3_000;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -67,10 +68,10 @@ async fn kills_under_load_lose_and_double_nothing() {
     assert!(acknowledged.len() as u64 >= crashes * BETWEEN);
     let stored = read_topic(&node.address, "numbers", acknowledged.len()).await;
     let unique: HashSet<&String> = stored.iter().collect();
-    assert_eq!(unique.len(), stored.len(), "a record stands twice");
+    assert_eq!(unique.len(), stored.len(), "a record is duplicated");
     assert!(acknowledged.iter().all(|value| unique.contains(value)), "an acknowledged record is lost");
     let numbers: Vec<u64> = stored.iter().map(|value| value.parse().unwrap()).collect();
-    assert!(numbers.is_sorted(), "the order is not that of the sends");
+    assert!(numbers.is_sorted(), "the records are not in send order");
     assert!(node.stop(), "the node stops cleanly");
     check_directory(dir.path(), "a clean stop");
     println!("{crashes} kills, {} acknowledged, {} stored", acknowledged.len(), stored.len());
@@ -105,14 +106,15 @@ fn crashes() -> u64 {
     std::env::var("OTTLA_CRASHES").ok().and_then(|text| text.parse().ok()).unwrap_or(3)
 }
 
-/// Where the system can tell that it went on, a start notes since when: the next one after a kill reads only what it must.
+/// Checks that startup writes the incarnation file if the OS can prove that the page cache survived. The file
+/// lets recovery after a kill read less of the log.
 fn check_noted(dir: &Path) {
     let noted = std::fs::read_to_string(dir.join(".ottla_incarnation")).ok();
     let since = noted.as_deref().and_then(|noted| noted.lines().next());
     assert_eq!(since, OsDisk.incarnation(dir).unwrap().as_deref());
 }
 
-/// Nothing stands wrong in any file, whatever moment the process ended in.
+/// Asserts that `storage::verify` finds no errors, regardless of when the process was killed.
 fn check_directory(dir: &Path, after: &str) {
     let report = storage::verify::verify(&OsDisk, dir).unwrap();
     let wrong: Vec<String> = report.wrong().map(ToString::to_string).collect();

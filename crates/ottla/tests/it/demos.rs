@@ -1,11 +1,12 @@
-//! Each demo, small: a group at work, a member and the node killed, and the exit code that says whether all was right.
+//! Runs each demo at a small size. A demo kills a group member and the node, and its exit code says whether
+//! the results are correct.
 //!
-//! `BOOTSTRAP_SERVERS=127.0.0.1:9092 cargo test -p ottla --test it demos` runs them on a cluster, whoever's it is; there only a
-//! member is killed.
+//! `BOOTSTRAP_SERVERS=127.0.0.1:9092 cargo test -p ottla --test it demos` runs them on an existing Ottla or
+//! Apache Kafka cluster. Then only a member is killed.
 
 use std::process::Command;
 
-/// What a demo says that ends well, on the cluster if there is one.
+/// Runs a demo, on `cluster` if given, asserts that it succeeds, and returns its output.
 fn play(line: &str, cluster: Option<&str>) -> String {
     let mut command = Command::new(env!("CARGO_BIN_EXE_ottla"));
     command.arg("demo").args(line.split(' '));

@@ -1,4 +1,4 @@
-//! Records written before a stop are there after the next start.
+//! Records written before a shutdown are readable after a restart.
 
 use std::time::Duration;
 
@@ -33,12 +33,12 @@ async fn what_was_written_is_read_before_and_after_a_restart() {
     drop(node);
 }
 
-/// The first `count` values of the topic.
+/// Returns the first `count` values of the topic `greetings`.
 pub async fn read(address: &str, count: usize) -> Vec<String> {
     read_topic(address, "greetings", count).await
 }
 
-/// The first `count` values of a topic.
+/// Returns the first `count` values of a topic.
 pub async fn read_topic(address: &str, topic: &str, count: usize) -> Vec<String> {
     let mut consumer = Consumer::builder(address).build().await.unwrap();
     let partitions = consumer.partitions_of(topic).await.unwrap();

@@ -15,7 +15,7 @@ use crate::node::{Node, command, free_port, refusal};
 
 const PARTITIONS: i32 = 4;
 
-/// Two directories, of which the first has the metadata log.
+/// Two log directories. The first holds the metadata log.
 struct Dirs {
     parent: tempfile::TempDir,
     port: u16,
@@ -34,7 +34,7 @@ impl Dirs {
         let (first, second) = (self.path("first"), self.path("second"));
         vec![
             format!("log.dirs={},{}", first.display(), second.display()),
-            // So often that a directory that is gone is missed soon.
+            // Frequent checkpoints detect a failed directory quickly.
             "log.flush.offset.checkpoint.interval.ms=50".to_owned(),
             "log.initial.task.delay.ms=50".to_owned(),
         ]
@@ -46,7 +46,7 @@ impl Dirs {
         Node::start(&self.path("first"), self.port, &settings)
     }
 
-    /// The directory is gone, and a file in its place.
+    /// Makes a directory fail by replacing it with a regular file.
     fn break_dir(&self, name: &str) {
         std::fs::rename(self.path(name), self.path(&format!("{name}.away"))).unwrap();
         std::fs::write(self.path(name), "").unwrap();
@@ -99,7 +99,11 @@ async fn one_directory_fails_and_the_other_serves() {
     client.create_topics(&[NewTopic::new("t").partitions(PARTITIONS)], false).await.unwrap();
     let [first, second] =
         [described(&client, &dirs.path("first")).await, described(&client, &dirs.path("second")).await];
-    assert_eq!((first.partitions.len(), second.partitions.len()), (2, 2), "they are spread");
+    assert_eq!(
+        (first.partitions.len(), second.partitions.len()),
+        (2, 2),
+        "the partitions are spread over both directories"
+    );
     for index in 0..PARTITIONS {
         assert_eq!(send(&node, index).await.unwrap(), 0);
     }
@@ -113,7 +117,7 @@ async fn one_directory_fails_and_the_other_serves() {
     check_broken(&dirs, &node, &client, &indexes(&second)).await;
     drop(node);
 
-    // Nor does the next start find it.
+    // The directory is still missing at the next start.
     let node = dirs.start();
     let client = admin(&node).await;
     check_broken(&dirs, &node, &client, &indexes(&second)).await;
@@ -121,7 +125,7 @@ async fn one_directory_fails_and_the_other_serves() {
     assert_eq!(
         described(&client, &dirs.path("first")).await.partitions.len(),
         5,
-        "new ones go where they can"
+        "new partitions go to the online directory"
     );
     assert!(node.stop());
     assert!(dirs.path("first").join(".kafka_cleanshutdown").exists());
@@ -138,7 +142,7 @@ async fn one_directory_fails_and_the_other_serves() {
     assert!(node.stop());
 }
 
-/// The partitions of the second directory are offline; those of the first take records.
+/// Asserts that the second directory's partitions are offline and the first one's accept records.
 async fn check_broken(dirs: &Dirs, node: &Node, client: &Admin, lost: &BTreeSet<i32>) {
     let broken = described(client, &dirs.path("second")).await;
     assert_eq!((broken.error, broken.partitions.len()), (ErrorCode::KAFKA_STORAGE_ERROR, 0));
@@ -187,9 +191,9 @@ async fn the_metadata_log_may_lie_apart() {
         if round == 0 {
             client.create_topics(&[NewTopic::new("t").partitions(PARTITIONS)], false).await.unwrap();
         }
-        assert_eq!(send(&node, 0).await.unwrap(), round, "what was there is there");
+        assert_eq!(send(&node, 0).await.unwrap(), round, "the earlier records are kept");
         let described = client.describe_log_dirs(NodeId(1)).await.unwrap();
-        assert_eq!(described.len(), 2, "it is none that topics can lie in: {described:?}");
+        assert_eq!(described.len(), 2, "the metadata directory is not a log directory: {described:?}");
         node.stop();
     }
     assert!(dirs.path("apart").join("__cluster_metadata-0").exists());
@@ -215,7 +219,7 @@ async fn a_replica_is_moved_while_it_is_written() {
         assert_eq!(move_to(target).await, ErrorCode::NONE);
         let mut arrived = false;
         while !arrived {
-            assert!(Instant::now() < deadline, "never moved");
+            assert!(Instant::now() < deadline, "the replica did not move");
             let record = Record::new("t").partition(0).value(next.to_string());
             assert_eq!(producer.send(record).await.unwrap().await.unwrap().offset.0, next);
             next += 1;

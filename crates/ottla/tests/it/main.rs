@@ -1,4 +1,4 @@
-//! The binary from outside: what a user starts, kills and starts again.
+//! End-to-end tests of the `ottla` binary, which they start, kill and restart as a child process.
 
 #![allow(missing_docs, unreachable_pub, clippy::disallowed_methods)]
 

@@ -1,4 +1,4 @@
-//! A running binary on a port of its own.
+//! A node in a child process, on its own port.
 
 use std::io::{BufRead, BufReader, Read};
 use std::net::TcpStream;
@@ -11,25 +11,25 @@ use std::time::Duration;
 
 use tempfile::TempDir;
 
-/// How long a start may take on a loaded machine.
+/// The startup timeout, long enough for a loaded machine.
 const START: Duration = Duration::from_secs(60);
 
 pub struct Node {
     child: Child,
     pub address: String,
-    /// What it said before it served.
+    /// The log lines from before the node was ready.
     pub said: Vec<String>,
     log: Receiver<String>,
 }
 
-/// A cluster for tests that leave each other alone: the one that `BOOTSTRAP_SERVERS` names, whoever's it is, or a node that they
-/// share.
+/// A cluster for tests that do not interfere with each other: the Ottla or Apache Kafka cluster that
+/// `BOOTSTRAP_SERVERS` names, or else one shared node.
 pub struct Cluster {
     pub servers: String,
     _node: Option<Arc<Mutex<Running>>>,
 }
 
-/// Ends before its directory goes.
+/// The node comes first, so that it is killed before its directory is deleted.
 type Running = (Node, TempDir);
 
 impl Cluster {
@@ -49,8 +49,9 @@ impl Cluster {
     }
 }
 
-/// A port that nobody listens on at the moment, kept over restarts. It lies below those that the system hands out by itself, so
-/// that no connection takes it while its node is down, and far from the next one, because a cluster needs its neighbours.
+/// Returns an unused port that a node can keep across restarts. It is below the ephemeral range, so no
+/// outgoing connection takes it while the node is down. Successive ports are spaced apart, because a cluster
+/// also uses the adjacent ones.
 pub fn free_port() -> u16 {
     static GIVEN: AtomicU32 = AtomicU32::new(0);
     let next =
@@ -58,7 +59,7 @@ pub fn free_port() -> u16 {
     std::iter::repeat_with(next).find(|port| TcpStream::connect(("127.0.0.1", *port)).is_err()).unwrap()
 }
 
-/// The binary with the overrides of a one-node cluster.
+/// Returns the command for a single-node cluster, with the overrides in `more`.
 pub fn command(dir: &Path, port: u16, more: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_ottla"));
     command.arg("server");
@@ -75,15 +76,15 @@ pub fn command(dir: &Path, port: u16, more: &[&str]) -> Command {
 }
 
 impl Node {
-    /// Starts the binary and waits until it says that it serves.
+    /// Starts a node and waits until it logs that it is ready.
     pub fn start(dir: &Path, port: u16, more: &[&str]) -> Self {
         Self::run(command(dir, port, more), port)
     }
 
-    /// The same for a command of one's own.
+    /// Like [`Node::start`], with a custom command.
     pub fn run(mut command: Command, port: u16) -> Self {
         let mut child = command.spawn().expect("the binary starts");
-        let lines = BufReader::new(child.stderr.take().expect("it is piped"));
+        let lines = BufReader::new(child.stderr.take().expect("the stream is piped"));
         let (sender, log) = channel();
         std::thread::spawn(move || {
             for line in lines.lines().map_while(Result::ok) {
@@ -94,7 +95,8 @@ impl Node {
         });
         let mut said = Vec::new();
         loop {
-            let line = log.recv_timeout(START).unwrap_or_else(|_| panic!("it never served: {said:#?}"));
+            let line =
+                log.recv_timeout(START).unwrap_or_else(|_| panic!("the node never became ready: {said:#?}"));
             if line.contains("serving") {
                 break;
             }
@@ -103,7 +105,7 @@ impl Node {
         Self { child, address: format!("127.0.0.1:{port}"), said, log }
     }
 
-    /// Processor time that it has used, in steps of 10 ms.
+    /// Returns the node's CPU time, with a resolution of 10 ms.
     pub fn cpu_time(&self) -> Duration {
         let stat = std::fs::read_to_string(format!("/proc/{}/stat", self.child.id())).unwrap();
         let fields = stat.rsplit_once(')').unwrap().1.split_whitespace();
@@ -111,20 +113,20 @@ impl Node {
         Duration::from_millis(10 * ticks)
     }
 
-    /// Waits until it ends by itself, which is no success; what it said.
+    /// Waits until the node exits on its own, asserts that it failed, and returns its log.
     pub fn wait_for_end(mut self) -> String {
         let said: Vec<String> = std::iter::from_fn(|| self.log.recv_timeout(START).ok()).collect();
         assert!(!self.child.wait().unwrap().success(), "it should have failed: {said:#?}");
         said.join("\n")
     }
 
-    /// kill -9.
+    /// Kills the node with SIGKILL.
     pub fn kill(mut self) {
         self.child.kill().unwrap();
         self.child.wait().unwrap();
     }
 
-    /// SIGTERM; the exit status.
+    /// Sends SIGTERM and returns whether the node exited successfully.
     pub fn stop(mut self) -> bool {
         let id = self.child.id().to_string();
         assert!(Command::new("kill").args(["-TERM", &id]).status().unwrap().success());
@@ -139,7 +141,7 @@ impl Drop for Node {
     }
 }
 
-/// What a binary that must not start says on its standard error.
+/// Runs a command that must refuse to start, and returns its standard error.
 pub fn refusal(mut command: Command) -> String {
     let mut child = command.spawn().unwrap();
     let mut said = String::new();

@@ -99,7 +99,8 @@ async fn each_record_gets_its_own_outcome() {
     assert_eq!(results.try_recv().unwrap().offsets, [0, 1, 2, 3].map(Offset));
     assert_eq!(seen(&first.poll(WAIT).await.unwrap()), [(3, 1)]);
 
-    // A second member of the same partition gets what the first does not hold, and then what it releases by closing.
+    // A second member acquires the records that the first has not, and then those that the first releases on
+    // close.
     let mut second = options.build().await.unwrap();
     second.subscribe([queue.name.as_str()]).unwrap();
     assert_eq!(seen(&second.poll(WAIT).await.unwrap()), [(1, 2), (4, 1), (5, 1)]);

@@ -140,7 +140,7 @@ impl Member {
         self.send(acks, 0, 0).unwrap().acknowledge_error_code
     }
 
-    /// Returns first offset, last offset and delivery count of what it acquires.
+    /// Returns the first offset, last offset and delivery count of each acquired range.
     fn fetch_within(&mut self, max_records: i32, max_wait_ms: i32) -> Vec<(i64, i64, i16)> {
         let data = self.send(&[], max_records, max_wait_ms).unwrap();
         assert_eq!(data.error_code, ErrorCode::NONE, "{:?}", data.error_message);

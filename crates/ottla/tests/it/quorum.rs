@@ -1,6 +1,7 @@
-//! Three nodes that are controllers and brokers at once: whichever leads may die, and the next one goes on with its work.
+//! Three combined nodes (controller and broker): the active controller is killed, and the next one takes
+//! over.
 //!
-//! `OTTLA_CRASHES` says how often (3).
+//! `OTTLA_CRASHES` sets the number of kills (3).
 
 use std::collections::HashSet;
 use std::io::{BufRead, BufReader};
@@ -14,7 +15,7 @@ use tokio::sync::watch;
 use crate::first_light::read_topic;
 use crate::node::free_port;
 
-/// A cluster that ends with the test.
+/// A cluster that is stopped on drop.
 struct Cluster(Child);
 
 impl Drop for Cluster {
@@ -30,7 +31,7 @@ fn ottla(arguments: &[&str]) -> Command {
     command
 }
 
-/// The first of so many ports in a row that nobody listens on, with those 100 above them.
+/// Returns the first of `count` consecutive free ports. The ports 100 above them are free too.
 fn free_ports(count: u16) -> u16 {
     let is_free = |port: u16| std::net::TcpListener::bind(("127.0.0.1", port)).is_ok();
     loop {
@@ -41,7 +42,7 @@ fn free_ports(count: u16) -> u16 {
     }
 }
 
-/// Partitions of each topic that is made while controllers die.
+/// The partition count of each topic that is created while controllers are killed.
 const PARTITIONS: usize = 3;
 
 /// How often the active controller is killed.
@@ -61,7 +62,7 @@ fn replicated(name: impl Into<String>, partitions: usize) -> NewTopic {
     topic.config("min.insync.replicas", "2")
 }
 
-/// Writes numbers until it is told to stop, and says which were acknowledged.
+/// Produces numbers until stopped, and publishes the acknowledged ones in `acked`.
 async fn write(
     servers: String,
     topic: &'static str,
@@ -85,14 +86,15 @@ async fn write(
     producer.flush().await;
 }
 
-/// Makes topics until it is told to stop, and has made one: how many it asked for, and those that it was told are made.
+/// Creates topics until it is stopped and has created at least one. Returns the number of attempts and the
+/// topics whose creation was acknowledged.
 async fn make(admin: Admin, stop: watch::Receiver<bool>) -> (usize, Vec<String>) {
     let (mut asked, mut made) = (0, Vec::new());
     while !*stop.borrow() || made.is_empty() {
         let name = format!("made-{asked}");
         asked += 1;
         let answer = admin.create_topics(&[replicated(&name, PARTITIONS)], false).await;
-        // Asked twice because the first answer was lost: it is there, too.
+        // A retry after a lost response fails although the topic exists, so it is not counted.
         if answer.is_ok_and(|made| made[0].is_ok()) {
             made.push(name);
         }
@@ -110,7 +112,10 @@ async fn whichever_controller_dies_nothing_is_lost_or_half_made() {
     let mut child = ottla(&[&["3"], &at[..]].concat()).stdout(Stdio::piped()).spawn().unwrap();
     let mut lines = BufReader::new(child.stdout.take().unwrap()).lines().map_while(Result::ok);
     let _cluster = Cluster(child);
-    assert!(lines.any(|line| line.contains("3 nodes") && line.contains("ready")), "it never was ready");
+    assert!(
+        lines.any(|line| line.contains("3 nodes") && line.contains("ready")),
+        "the cluster never became ready"
+    );
 
     let servers: Vec<_> = (0..3).map(|place| format!("127.0.0.1:{}", port + place)).collect();
     let admin = Admin::connect(options(&servers)).await.unwrap();
@@ -122,7 +127,7 @@ async fn whichever_controller_dies_nothing_is_lost_or_half_made() {
     let made = tokio::spawn(make(maker, stopped));
     let mut led = Vec::new();
     for round in 0..kills() {
-        // Each controller dies under load.
+        // Each controller is killed under load.
         acknowledged.wait_for(|all| all.len() > 100 * (round + 1)).await.unwrap();
         let leader = admin.describe_quorum().await.unwrap().leader.to_string();
         let told = |order: &str| ottla(&[&[order, leader.as_str()], &at[..]].concat()).output().unwrap();
@@ -139,26 +144,31 @@ async fn whichever_controller_dies_nothing_is_lost_or_half_made() {
     writer.await.unwrap();
     let (written, (asked, made)) = (acknowledged.borrow().clone(), made.await.unwrap());
     assert!(written.len() > 100 * led.len(), "{} {}", written.len(), made.len());
-    assert!(led.windows(2).all(|two| two[0] != two[1]), "who was killed does not lead next: {led:?}");
+    assert!(led.windows(2).all(|two| two[0] != two[1]), "the killed controller leads again: {led:?}");
     assert_eq!(admin.describe_quorum().await.unwrap().voters.len(), 3);
 
     let stored = read_topic(&servers.join(","), "numbers", written.len()).await;
     let unique: HashSet<&String> = stored.iter().collect();
-    assert_eq!(unique.len(), stored.len(), "a record stands twice");
+    assert_eq!(unique.len(), stored.len(), "a record is duplicated");
     assert!(written.iter().all(|value| unique.contains(value)), "an acknowledged record is lost");
     let names = admin.list_topics(false).await.unwrap();
     assert!(made.iter().all(|made| names.iter().any(|name| **name == **made)), "a topic is lost: {names:?}");
     for topic in admin.describe_topics(&names).await.unwrap() {
         let topic = topic.unwrap();
         let expect = if topic.name.starts_with("made-") { PARTITIONS } else { topic.partitions.len() };
-        assert_eq!(topic.partitions.len(), expect, "half made: {topic:?}");
+        assert_eq!(topic.partitions.len(), expect, "partially created: {topic:?}");
         assert!(topic.partitions.iter().all(|partition| partition.replicas.len() == 3), "{topic:?}");
     }
-    println!("{} kills, {} acknowledged, {asked} topics, {} told", led.len(), written.len(), made.len());
+    println!(
+        "{} kills, {} acknowledged, {asked} topics requested, {} acknowledged",
+        led.len(),
+        written.len(),
+        made.len()
+    );
     levels_change_whichever_node_is_asked(&servers).await;
 }
 
-/// Two of them pass that on.
+/// Two of the three nodes must forward the request to the active controller.
 async fn levels_change_whichever_node_is_asked(servers: &[String]) {
     for server in servers {
         let admin = Admin::connect(ClientOptions::new(server)).await.unwrap();

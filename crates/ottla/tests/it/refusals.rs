@@ -1,4 +1,4 @@
-//! What is in the way of a start is said in one sentence that names it; what is only old is no obstacle.
+//! Startup errors: one sentence names the cause. Settings that are merely obsolete do not prevent a start.
 
 use std::ffi::OsStr;
 use std::net::TcpListener;
@@ -30,7 +30,7 @@ fn a_directory_that_is_not_ours() {
     std::fs::write(dir.path().join("photo.jpg"), "not a log").unwrap();
     let path = dir.path().display().to_string();
     check(&refusal(command(dir.path(), free_port(), &[])), &[&path, "never formatted"]);
-    assert!(!dir.path().join("meta.properties").exists(), "it was left as it was");
+    assert!(!dir.path().join("meta.properties").exists(), "the directory is unchanged");
 }
 
 #[test]

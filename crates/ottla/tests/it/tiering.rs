@@ -68,7 +68,7 @@ fn write(address: &str, partitions: i32, transactions: usize, written: &mut BTre
     });
 }
 
-/// Begins a transaction, and has ten batches in it acknowledged.
+/// Begins a transaction and waits until ten batches in it are acknowledged.
 async fn send(
     producer: &mut TransactionalProducer,
     partitions: i32,
@@ -89,7 +89,7 @@ async fn send(
     records
 }
 
-/// Reads from `from` to the end, or for `patience`.
+/// Reads from `from` to the log end, or until `patience` has elapsed.
 fn read_for(
     address: &str,
     topic: &str,
@@ -145,7 +145,7 @@ fn number(row: &Value, field: &str) -> i64 {
     row[field].as_i64().unwrap_or(-1)
 }
 
-/// Waits until all replicas keep little on their disks.
+/// Waits until all replicas have uploaded their closed segments and deleted the local copies.
 #[track_caller]
 fn await_offloaded(rig: &Rig) -> Vec<Value> {
     let is_offloaded = |row: &Value| {
@@ -228,7 +228,7 @@ fn a_bucket_serves_committed_records_through_an_outage_a_kill_and_a_new_replica(
         );
     }
 
-    // A segment of three parts.
+    // A segment that is uploaded in three parts.
     rig.tool("kafka-topics --create --topic large --replica-assignment 2 --config remote.storage.enable=true --config min.insync.replicas=1 --config segment.bytes=18000000 --config local.retention.bytes=1");
     rig.tool("kafka-producer-perf-test --topic large --num-records 200 --record-size 100000 --throughput -1");
     let local_start = || rig.tool("kafka-get-offsets --topic large --time earliest-local");

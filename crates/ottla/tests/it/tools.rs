@@ -1,4 +1,5 @@
-//! The tools against a running cluster, whoever's it is: what they print is what Apache Kafka's print there.
+//! The `kafka-*` tools against a running Ottla or Apache Kafka cluster. Their output must match that of
+//! Apache Kafka's tools.
 //!
 //! `BOOTSTRAP_SERVERS=127.0.0.1:9092 cargo test -p ottla --test it tools::`
 
@@ -12,7 +13,7 @@ struct Live {
     topic: String,
 }
 
-/// What Kafka's console consumer says of groups that speak the older protocol.
+/// The notice that Kafka's console consumer prints for groups with the classic protocol.
 const NEWER_PROTOCOL: &str = "The consumer rebalance protocol (KIP-848) is production-ready! Set group.protocol=consumer to \
                               try it out. See https://kafka.apache.org/documentation/#consumer_rebalance_protocol\n";
 
@@ -152,7 +153,8 @@ fn groups_are_seen_and_moved() {
     let gone = "Deletion of requested consumer groups ('TOPIC') was successful.\n";
     let none = "\nError: Deletion of some consumer groups failed:\n* Group 'TOPIC' could not be deleted due to: \
                 org.apache.kafka.common.errors.GroupIdNotFoundException: The group id does not exist.\n";
-    // A classic group without offsets goes by itself, one of the newer protocol when it is told to.
+    // A classic group without offsets is removed automatically. This one uses the consumer protocol, so it
+    // stays until it is deleted.
     live.check(&format!("{groups} --delete"), "", 0, gone, "");
     live.check(&format!("{groups} --delete"), "", 0, none, "");
 }

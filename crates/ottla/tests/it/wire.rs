@@ -1,4 +1,4 @@
-//! One connection that says what no client library would.
+//! A raw connection, for requests that no client library would send.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;
@@ -13,7 +13,7 @@ use protocol::request::{RequestHeader, decode_response_header};
 use wire::output::Output;
 use wire::reader::Reader;
 
-/// How long an answer may take on a loaded machine.
+/// The response timeout, long enough for a loaded machine.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 pub struct Connection(pub TcpStream);
@@ -23,7 +23,7 @@ impl Connection {
         Self(TcpStream::connect(address).unwrap())
     }
 
-    /// Sends a request and reads its answer; `None` when the node closed the connection.
+    /// Sends a request and returns its response, or `None` if the node closed the connection.
     pub fn ask<Q: Message, A: Message>(
         &mut self,
         api_key: ApiKey,
@@ -39,21 +39,22 @@ impl Connection {
         Some(A::decode(&mut answer, api_version).unwrap())
     }
 
-    /// Whether the node answers at all.
+    /// Returns whether the node responds to an ApiVersions request.
     pub fn is_served(&mut self) -> bool {
         let answer: Option<ApiVersionsResponse> =
             self.ask(ApiKey::API_VERSIONS, 0, &ApiVersionsRequest::default());
         answer.is_some()
     }
 
-    /// Sends a request as it stands here; its answer, or `None` when the node closed the connection.
+    /// Sends raw request bytes with a length prefix. Returns the response, or `None` if the node closed the
+    /// connection.
     pub fn exchange(&mut self, request: &[u8]) -> Option<Bytes> {
         self.0.write_all(&[&(request.len() as u32).to_be_bytes(), request].concat()).ok()?;
         self.0.set_read_timeout(Some(PATIENCE)).unwrap();
         let mut size = [0; 4];
         match self.0.read_exact(&mut size) {
             Ok(()) => {}
-            Err(error) if error.kind() == ErrorKind::WouldBlock => panic!("no answer within {PATIENCE:?}"),
+            Err(error) if error.kind() == ErrorKind::WouldBlock => panic!("no response within {PATIENCE:?}"),
             Err(_) => return None,
         }
         let mut answer = vec![0; i32::from_be_bytes(size) as usize];

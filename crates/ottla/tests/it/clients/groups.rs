@@ -1,4 +1,4 @@
-//! Groups, by every protocol that the cluster has.
+//! Consumer groups, with every group protocol that the cluster supports.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -13,7 +13,8 @@ use protocol::api::ApiKey;
 use super::{topic, unique};
 use crate::node::Cluster;
 
-/// What the cluster's groups can be asked for: the assignors of a classic one, or nothing for the newer protocol.
+/// Returns the group kinds that the cluster supports: each classic assignor, and `None` for the consumer
+/// protocol (KIP-848).
 async fn kinds(servers: &str) -> Vec<Option<Assignor>> {
     let (admin, _) = topic(servers, "kinds", 1).await;
     let newer = admin.has(ApiKey::CONSUMER_GROUP_HEARTBEAT).await.unwrap();
@@ -37,11 +38,11 @@ async fn produce(servers: &str, topic: &str, numbers: std::ops::Range<i32>) {
     producer.close().await.unwrap();
 }
 
-/// Polls once; nothing may come twice.
+/// Polls once, and asserts that no record is a duplicate.
 async fn read(consumer: &mut Consumer, seen: &mut BTreeSet<i32>) {
     for record in consumer.poll(Duration::from_millis(50)).await.unwrap() {
         let number = std::str::from_utf8(&record.value.unwrap()).unwrap().parse().unwrap();
-        assert!(seen.insert(number), "{number} came twice");
+        assert!(seen.insert(number), "{number} is duplicated");
     }
 }
 
@@ -57,7 +58,7 @@ async fn members_come_and_go_and_every_record_is_read_once() {
         first.subscribe([name.as_str()]).unwrap();
         produce(servers, &name, 0..1000).await;
         while seen.len() < 1000 {
-            assert!(Instant::now() < end, "{kind:?}: only {} came", seen.len());
+            assert!(Instant::now() < end, "{kind:?}: only {} records arrived", seen.len());
             read(&mut first, &mut seen).await;
         }
         let mut second = options(servers, &group, kind).build().await.unwrap();
@@ -73,7 +74,7 @@ async fn members_come_and_go_and_every_record_is_read_once() {
         }
         first.close().await.unwrap();
         while seen.len() < 2000 {
-            assert!(Instant::now() < end, "{kind:?}: only {} came", seen.len());
+            assert!(Instant::now() < end, "{kind:?}: only {} records arrived", seen.len());
             read(&mut second, &mut seen).await;
         }
         let partitions: Vec<_> = (0..4).map(|index| TopicPartition::new(name.as_str(), index)).collect();
@@ -94,7 +95,7 @@ async fn a_static_member_comes_back_to_its_partitions() {
         let mut before = None;
         for _ in 0..3 {
             let mut options = options(servers, &group, kind).group_instance_id("one");
-            // A pattern finds a new topic when metadata is asked for again.
+            // A pattern subscription finds a new topic at the next metadata refresh.
             options.client.metadata_max_age = Duration::from_secs(1);
             let mut member = options.build().await.unwrap();
             member.subscribe_pattern(&format!("{name}|no-such-topic")).unwrap();

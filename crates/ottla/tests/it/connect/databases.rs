@@ -1,4 +1,4 @@
-//! Databases on both sides of a cluster: both are equal, whatever is killed on the way.
+//! A source and a sink database connected through a cluster end up equal, whichever process is killed.
 
 pub use testkit::servers;
 
@@ -14,7 +14,7 @@ use super::{PATIENCE, QUICK_HEARTBEATS, SHARED, Worker};
 use crate::node::{Node, free_port};
 use servers::{PASSWORD, Server};
 
-/// Waits for the server, too: it may just have been killed.
+/// Connects to PostgreSQL, with retries because the server may be restarting after a kill.
 pub async fn open(port: u16, database: &str) -> Client {
     let mut config = tokio_postgres::Config::new();
     config.host("127.0.0.1").port(port).user("tester").password(PASSWORD).dbname(database);
@@ -37,7 +37,7 @@ pub async fn rows(client: &Client, sql: &str) -> Vec<String> {
     answer.iter().filter_map(row).collect()
 }
 
-/// Until the answer is as wanted.
+/// Waits until the query returns the expected rows.
 pub async fn wait_for(client: &Client, sql: &str, expect: &[&str], worker: &Worker) {
     let observe = async || (rows(client, sql).await, worker.statuses());
     eventually_async(&format!("{sql} returns {expect:?}"), PATIENCE, observe, |(rows, _)| rows == expect)
@@ -53,7 +53,7 @@ pub fn put(worker: &Worker, name: &str, config: &Value) {
     worker.ask_until("PUT", &path, &config.to_string(), |body| body.contains("\"tasks\""));
 }
 
-/// What change capture has to know of a server.
+/// Returns the CDC connection settings for a server.
 pub fn capture_of(server: &Server) -> Value {
     json!({
         "database.hostname": "127.0.0.1", "database.port": server.port.to_string(), "database.user": "tester",
@@ -103,7 +103,7 @@ fn number(name: &str, default: usize) -> usize {
     std::env::var(name).ok().and_then(|value| value.parse().ok()).unwrap_or(default)
 }
 
-/// `CONNECT_CONNECTORS=20 CONNECT_KILLS=20` is the long form.
+/// For the long run, set `CONNECT_CONNECTORS=20 CONNECT_KILLS=20`.
 #[tokio::test]
 async fn both_sides_are_equal_whatever_is_killed() {
     let (pairs, kills) = (number("CONNECT_CONNECTORS", 4).div_ceil(2), number("CONNECT_KILLS", 4));
@@ -175,7 +175,7 @@ async fn both_sides_are_equal_whatever_is_killed() {
                 owners.begins(&workers[2]);
             }
         }
-        // Sometimes the next one comes while the others still share out what this one had.
+        // Vary the pause, so that some kills happen during the rebalance after the previous kill.
         tokio::time::sleep(Duration::from_millis(500 * (round as u64 * 3 % 7))).await;
     }
     let copy = open(server.port, "copy").await;
@@ -189,7 +189,7 @@ async fn both_sides_are_equal_whatever_is_killed() {
     }
     let (longest, which) = owners.longest();
     println!("{kills} kills, {} connectors: {which} had no owner for {longest:?}", 2 * pairs);
-    // The goal is 5 s; machines that do much besides need longer.
+    // The goal is 5 s, but loaded machines need longer.
     let bound = number("CONNECT_OWNERLESS_S", 30) as u64;
     assert!(longest < Duration::from_secs(bound), "{which} had no owner for {longest:?}");
 }

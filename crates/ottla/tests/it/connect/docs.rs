@@ -1,4 +1,4 @@
-//! The examples of `docs/connect.md`: each is run, and prints what stands below it.
+//! Runs the examples of `docs/connect.md` and compares their output with the page.
 
 use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
@@ -8,7 +8,7 @@ use crate::node::free_port;
 
 const PAGE: &str = include_str!("../../../../../docs/connect.md");
 
-/// The commands of the page, and all that they print.
+/// Returns the page's commands and their expected output.
 fn examples() -> (String, String) {
     let (mut commands, mut output) = (String::new(), String::new());
     let mut inside: Option<&mut String> = None;
@@ -37,7 +37,7 @@ fn the_examples_do_what_the_page_says() {
     let (kafka, controller, rest) = (free_port(), free_port(), free_port());
     let (commands, expect) = examples();
     let quick = QUICK_HEARTBEATS.join(" --override ");
-    // The page's ports may be taken here.
+    // The ports that the page uses may be in use on this machine.
     let own = format!(
         "#!/bin/sh\ncase \"$1 ${{2-}}\" in 'connect validate' | 'connect preview') ;; connect*) shift; set -- connect \
          --override listeners=PLAINTEXT://127.0.0.1:{kafka},CONTROLLER://127.0.0.1:{controller} --override {quick} \

@@ -1,4 +1,5 @@
-//! Records that a connector cannot handle: they end its task and are named, or they are left out and kept.
+//! Records that a connector cannot process: the task fails and names the record, or the record is skipped and
+//! goes to the dead letter queue.
 
 use client::{Producer, Record};
 use serde_json::{Value, json};
@@ -54,7 +55,7 @@ async fn a_bad_record_is_named_or_kept() {
     );
     assert_eq!(wait_for_lines(&folder.path().join("lenient"), 2), ["{a=1}", "{a=2}"]);
     assert_eq!(read_topic(&node.address, "dead", 1).await, ["this is no JSON"]);
-    // The other task was started anew meanwhile, and fails at the same record: nothing is skipped in silence.
+    // The other task has restarted meanwhile and fails at the same record: nothing is skipped silently.
     let (_, body) = worker.ask_until("GET", "/connectors/strict/status", "", failed);
     assert!(failed(&body), "{body}");
     let metrics = worker.ask("GET", "/metrics", "").1;

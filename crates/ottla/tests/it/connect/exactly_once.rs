@@ -1,4 +1,5 @@
-//! Sources that write records and offsets in transactions: whatever is killed, each line of a file is in its topic once.
+//! Exactly-once sources, which write records and offsets in one transaction: each line of a file is in the
+//! topic once, despite kills.
 
 use std::io::Write;
 use std::time::{Duration, Instant};
@@ -13,7 +14,8 @@ use crate::node::{Node, free_port};
 const KILLS: usize = 4;
 const LINES: usize = 2000;
 
-/// Which of them runs the task. After a kill the status names the dead one for a while.
+/// Returns the index of the worker that runs the task. After a kill, the status names the dead worker for a
+/// while.
 fn owner(workers: &[Worker]) -> usize {
     let position = |status: &serde_json::Value| {
         workers.iter().position(|worker| status["tasks"][0]["worker_id"] == worker.address)
@@ -29,7 +31,7 @@ async fn each_line_arrives_once_whatever_is_killed() {
     let node = Node::start(&folder.path().join("data"), free_port(), &["group.min.session.timeout.ms=3000"]);
     let mut more = SHARED.to_vec();
     more.push(("exactly.once.source.support", "enabled"));
-    // A worker that dies before the other has met it is missed only when its session ends.
+    // If a worker dies before the other has connected to it, only the session timeout detects the failure.
     more.extend([("session.timeout.ms", "3000"), ("heartbeat.interval.ms", "200")]);
     let start = || Worker::start(folder.path(), "connect-distributed", &node.address, &more, &[]);
     let mut workers = vec![start(), start()];
@@ -56,7 +58,7 @@ async fn each_line_arrives_once_whatever_is_killed() {
         let place = owner(&workers);
         let lines = (LINES * round..LINES * (round + 1)).map(|number| format!("line {number}\n"));
         file.write_all(lines.collect::<String>().as_bytes()).unwrap();
-        // Some of them are under way by then, or all, or none.
+        // Vary the pause, so that none, some or all of the lines are in flight at the kill.
         tokio::time::sleep(Duration::from_millis(200 * round as u64)).await;
         if round < KILLS {
             workers.remove(place).kill();
@@ -82,5 +84,5 @@ async fn each_line_arrives_once_whatever_is_killed() {
         digits.parse().unwrap()
     };
     found.sort_by_key(number);
-    assert!(found.iter().map(number).eq(0..LINES * (KILLS + 1)), "some lines came twice");
+    assert!(found.iter().map(number).eq(0..LINES * (KILLS + 1)), "some lines are duplicated");
 }

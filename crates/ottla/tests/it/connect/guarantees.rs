@@ -46,7 +46,7 @@ impl Setup {
         merged(merged(capture_of(&self.postgres), &own), more)
     }
 
-    /// At least `count` committed values.
+    /// Reads at least `count` committed values.
     async fn read(&self, topic: &str, count: usize) -> Vec<String> {
         let options = Consumer::builder(&self.node.address).auto_offset_reset(AutoOffsetReset::Earliest);
         let mut consumer = options.isolation_level(IsolationLevel::ReadCommitted).build().await.unwrap();
@@ -126,7 +126,7 @@ async fn exactly_once_commits_reads_that_have_no_offsets() {
     };
     setup.jdbc("JdbcSource", &json!({ "mode": "bulk", "poll.interval.ms": "600000" }));
     assert_eq!(setup.read("t", 1).await, [r#"{"price":19.99,"day":"2024-01-02"}"#]);
-    // This read takes far longer than a transaction may, and longer than the test waits.
+    // This query takes far longer than the transaction timeout, and longer than the test waits.
     setup.jdbc("JdbcSource", &json!({
             "mode": "bulk", "topic.prefix": "slow", "batch.max.rows": "1", "producer.override.transaction.timeout.ms": "4000",
             "query": "SELECT repeat('x', 9000), pg_sleep(0.1) FROM generate_series(1, 2000)"

@@ -1,4 +1,4 @@
-//! Lines of a file through a topic into another file, whatever dies on the way.
+//! File source and file sink: lines pass through a topic into another file, despite kills.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -26,11 +26,11 @@ pub fn wait_for_lines(file: &Path, count: usize) -> Vec<String> {
 fn a_worker_that_stands_alone_goes_on_where_it_was() {
     let folder = tempfile::tempdir().unwrap();
     let path = |name: &str| folder.path().join(name).display().to_string();
-    // A sink does not wait for the session of its earlier life to end.
+    // A restarted sink must not wait for the session of its previous process to expire.
     let long = ["group.consumer.session.timeout.ms=600000", "group.consumer.max.session.timeout.ms=600000"];
     let node = Node::start(&folder.path().join("data"), free_port(), &[&long, QUICK_HEARTBEATS].concat());
     std::fs::write(path("in.txt"), "one\ntwo\n").unwrap();
-    // As people keep them: one as JSON of the REST API, one as properties, one as YAML.
+    // Each supported config format: the REST API's JSON, properties and YAML.
     std::fs::write(
         path("source.json"),
         json!({"name": "in", "config": {"connector.class": "FileStreamSource", "file": path("in.txt"), "topic": "lines"}})
@@ -70,7 +70,8 @@ async fn sinks_of_both_protocols_find_a_topic_that_comes_later() {
     let folder = tempfile::tempdir().unwrap();
     let node = Node::start(&folder.path().join("data"), free_port(), QUICK_HEARTBEATS);
     let admin = Admin::connect(ClientOptions::new(&node.address)).await.unwrap();
-    // These are the worker's alone: a consumer of the newer protocol would refuse them.
+    // These settings must apply only to the worker: a consumer with `group.protocol=consumer` would reject
+    // them.
     let more = [SHARED, &[("session.timeout.ms", "20000"), ("heartbeat.interval.ms", "200")]].concat();
     let worker = Worker::start(folder.path(), "connect-distributed", &node.address, &more, &[]);
     let sinks = [("classic", "heartbeat.interval.ms", "50"), ("consumer", "group.protocol", "consumer")];
@@ -107,7 +108,7 @@ fn no_task_is_without_an_owner_for_long() {
         std::fs::write(&file, "0\n").unwrap();
         let config =
             json!({"connector.class": "FileStreamSource", "file": file, "topic": format!("lines-{number}")});
-        // Any worker takes it, and passes it on to the leader.
+        // Any worker accepts the request and forwards it to the leader.
         let asked = &workers[number % 3];
         let create = || asked.ask("PUT", &format!("/connectors/c{number}/config"), &config.to_string());
         eventually(&format!("connector c{number} is created"), PATIENCE, create, |(status, _)| {
@@ -118,7 +119,7 @@ fn no_task_is_without_an_owner_for_long() {
         for number in 0..6 {
             workers[0].wait_for_tasks(&format!("c{number}"), 1);
         }
-        // The first one leads, most likely; the others follow.
+        // The first worker is most likely the leader. Later rounds kill other positions.
         let dead = workers.remove(round % workers.len());
         let address = dead.address.clone();
         let begin = Instant::now();
@@ -132,7 +133,7 @@ fn no_task_is_without_an_owner_for_long() {
         assert!(without_owner < Duration::from_secs(5), "{without_owner:?}");
         workers.push(start());
     }
-    // One that is told to end leaves the others its work, too.
+    // A worker that shuts down cleanly also hands its tasks to the others.
     let leaves = workers.remove(0);
     let address = leaves.address.clone();
     assert!(leaves.stop(), "SIGTERM is a clean stop");

@@ -1,4 +1,4 @@
-//! Two clusters: topics with their partitions and configs, and groups that go on in the other one.
+//! MirrorMaker between two clusters: topics with their partitions and configs, and translated group offsets.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -24,7 +24,7 @@ async fn topics_and_groups_go_on_in_another_cluster() {
     admin.create_topics(&[topic], false).await.unwrap().remove(0).unwrap();
     let producer = Producer::builder(&there.address).build().await.unwrap();
     for number in 0..30 {
-        // The first unread record of the first partition is aborted, and is later than all others.
+        // The first unconsumed record of partition 0 is aborted, and has a later timestamp than all others.
         if number == 12 {
             let mut aborter = Producer::builder(&there.address).transactional("aborter").await.unwrap();
             let mut transaction = aborter.begin().await.unwrap();
@@ -48,7 +48,7 @@ async fn topics_and_groups_go_on_in_another_cluster() {
         Consumer::builder(&there.address).group_id("billing").auto_commit(false).build().await.unwrap();
     reader.commit_offsets(HashMap::from([(partition, OffsetAndMetadata::new(4.into()))])).await.unwrap();
 
-    // On another partition it has already consumed further in the copy.
+    // On partition 1, the group is already further ahead in the target cluster.
     reader
         .commit_offsets(HashMap::from([(TopicPartition::new("orders", 1), OffsetAndMetadata::new(2.into()))]))
         .await
@@ -121,7 +121,7 @@ async fn topics_and_groups_go_on_in_another_cluster() {
     .await;
     let ahead = reader.committed(&[TopicPartition::new("a.orders", 1)]).await.unwrap();
     assert_eq!(ahead.into_values().flatten().next().unwrap().offset.0, 9);
-    // A version, the offsets in the source and in the copy, and empty metadata.
+    // A checkpoint value: the version, the upstream and downstream offsets, and empty metadata.
     let checkpoint = |offset: u8| [&[0; 9][..], &[offset], &[0; 7], &[offset], &[0; 2]].concat();
     let mut checkpoints = read_topic(&here.address, "a.checkpoints.internal", 2).await;
     checkpoints.sort();

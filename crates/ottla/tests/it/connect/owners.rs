@@ -1,4 +1,4 @@
-//! How long connectors and tasks are without a worker that lives, as the statuses say that people see.
+//! Measures how long connectors and tasks have no live worker, according to the REST API's statuses.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, mpsc};
@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use super::{Worker, ask};
 
-/// Looks at the statuses all the time, until it is asked for the result.
+/// Polls the statuses on a background thread until [`Owners::longest`] is called.
 pub struct Owners {
     alive: Arc<Mutex<Vec<String>>>,
     end: mpsc::Sender<()>,
@@ -17,7 +17,7 @@ pub struct Owners {
 }
 
 impl Owners {
-    /// Of everything that these workers have by now.
+    /// Starts watching the connectors and tasks that these workers have now.
     pub fn watch(workers: &[Worker]) -> Self {
         let alive = Arc::new(Mutex::new(workers.iter().map(|worker| worker.address.clone()).collect()));
         let (end, ended) = mpsc::channel();
@@ -26,7 +26,7 @@ impl Owners {
         Self { alive, end, watching }
     }
 
-    /// From now on this worker counts for nothing.
+    /// Marks a worker as dead, so that it no longer counts as an owner.
     pub fn dies(&self, worker: &Worker) {
         self.alive.lock().unwrap().retain(|address| *address != worker.address);
     }
@@ -35,7 +35,7 @@ impl Owners {
         self.alive.lock().unwrap().push(worker.address.clone());
     }
 
-    /// The longest time that something had no owner, and what it was.
+    /// Returns the longest time that a connector or task had no owner, and its name.
     pub fn longest(self) -> (Duration, String) {
         drop(self.end);
         self.watching.join().unwrap()
@@ -44,7 +44,7 @@ impl Owners {
 
 fn watch(alive: &Mutex<Vec<String>>, ended: &mpsc::Receiver<()>) -> (Duration, String) {
     let mut owned: BTreeMap<String, Instant> = BTreeMap::new();
-    // What people saw, for whoever wants to know why.
+    // The history of observed statuses, for diagnosing a failure.
     let mut seen: BTreeMap<String, Vec<String>> = BTreeMap::new();
     let begun = Instant::now();
     let mut longest = (Duration::ZERO, String::new());

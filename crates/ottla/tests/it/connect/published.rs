@@ -1,5 +1,5 @@
-//! Configurations as people publish them: each is valid as it is, and runs when it has the addresses and logins of servers that are
-//! here. Nothing else in them is changed.
+//! Published connector configurations: each validates unchanged, and runs once its addresses and credentials
+//! are replaced with those of local servers. Nothing else in them is changed.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -18,7 +18,7 @@ use super::{PATIENCE, QUICK_HEARTBEATS, Worker};
 use crate::first_light::read_topic;
 use crate::node::{Node, free_port};
 
-/// The files, in the order of their numbers.
+/// Returns the configuration files, ordered by number.
 fn files() -> Vec<PathBuf> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/it/connect/published");
     let mut files: Vec<_> = std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()).collect();
@@ -29,7 +29,7 @@ fn files() -> Vec<PathBuf> {
     files
 }
 
-/// One of them, with other addresses and logins.
+/// Returns the configuration `number`, with its addresses and credentials replaced by those in `servers`.
 pub fn published(number: usize, servers: Value) -> Value {
     let text = std::fs::read_to_string(&files()[number - 1]).unwrap();
     let mut config = serde_json::from_str::<Value>(&text).unwrap()["config"].take();
@@ -47,7 +47,7 @@ fn published_configurations_are_valid_as_they_are() {
         .output()
         .unwrap();
     let said = String::from_utf8_lossy(&ran.stdout);
-    // What other programs read in them is no fault.
+    // Settings that only other implementations use are not errors.
     let wrong: Vec<_> =
         said.lines().filter(|line| !line.ends_with(": valid") && !line.contains(": nobody reads ")).collect();
     assert!(wrong.is_empty() && said.lines().count() >= files.len(), "{wrong:#?}");
@@ -70,7 +70,7 @@ impl Place {
         Self { node, worker, folder }
     }
 
-    /// The first record that a source brings, as JSON.
+    /// Creates a source connector and returns its first record as JSON.
     async fn first(&self, connector: &str, config: &Value, topic: &str) -> Value {
         put(&self.worker, connector, config);
         let path = format!("/connectors/{connector}/topics");
@@ -118,7 +118,7 @@ async fn tables_and_changes_of_postgresql() {
 
 #[tokio::test]
 async fn tables_of_mysql() {
-    // Its own server cannot be had everywhere; this one speaks the same protocol.
+    // MySQL is not available everywhere, and MariaDB speaks the same protocol.
     let Some(server) = testkit::require(servers::start_mariadb()) else { return };
     let sql = "CREATE DATABASE logs_db; USE logs_db; \
                CREATE TABLE user_events (id int AUTO_INCREMENT PRIMARY KEY, updated_at timestamp NOT NULL, what text); \
@@ -144,10 +144,10 @@ async fn tables_of_mysql() {
     assert_eq!((&row["id"], &row["what"]), (&json!(1), &json!("login")));
 }
 
-/// What was asked, by whom, and what came with it.
+/// The received HTTP requests: method and path, `Authorization` header, and body.
 type Seen = Arc<Mutex<Vec<(String, String, Bytes)>>>;
 
-/// A server that takes whatever it is sent.
+/// Starts an HTTP server that accepts and records every request.
 async fn taker() -> (String, Seen) {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = format!("http://{}", listener.local_addr().unwrap());
@@ -212,7 +212,7 @@ async fn topics_of_another_cluster() {
     let clusters = json!({
         "source.cluster.bootstrap.servers": there.address, "target.cluster.bootstrap.servers": place.node.address
     });
-    // The converter is the worker's, and what it reads is bytes.
+    // The worker's default converter applies, and it writes the mirrored bytes as Base64.
     let copied = place.first("mm2-a-to-b-source", &published(9, clusters), "A.orders").await;
     assert!(copied.to_string().contains("eyJpZCI6IDF9"), "{copied}");
 }

@@ -1,4 +1,5 @@
-//! The REST API against what a worker of Apache Kafka answered to the same requests (`connect/testdata/record-rest.py`).
+//! Compares the REST API with the responses that an Apache Kafka worker gave to the same requests
+//! (`connect/testdata/record-rest.py`).
 
 use std::time::{Duration, Instant};
 
@@ -9,7 +10,7 @@ use crate::node::{Node, free_port};
 
 const RECORDED: &str = include_str!("../../../../connect/testdata/rest.out");
 
-/// What may differ: ids, versions, texts for people, the order of lists that have none.
+/// Normalizes what may differ: ids, versions, human-readable texts and the order of unordered lists.
 fn normal(json: Value) -> Value {
     match json {
         Value::Object(map) => {
@@ -27,7 +28,7 @@ fn normal(json: Value) -> Value {
                         })
                         .collect::<Map<_, _>>()
                         .into(),
-                    // Apache's lacks the transforms and converters of other projects.
+                    // Apache Kafka's list lacks the transforms and converters of other projects.
                     ("recommended_values", Value::Array(mut values)) => {
                         values.retain(|value| {
                             !value.as_str().is_some_and(|name| {
@@ -39,7 +40,7 @@ fn normal(json: Value) -> Value {
                         normal(values.into())
                     }
                     ("message", Value::String(text)) => {
-                        // Which connectors there are is the worker's own.
+                        // The list of available connectors differs between the implementations.
                         text.split("available connectors are:").next().unwrap_or_default().into()
                     }
                     (_, value) => normal(value),
@@ -98,7 +99,8 @@ fn requests_get_the_answers_of_apache_kafka() {
         let expect = parse(expect);
         let answer =
             |(status, body): (u16, String)| parse(&format!("{status} {}", body.replace(&dir, "DIR")));
-        // What was recorded is the state after a moment, and so it is here. To restart what failed, where nothing did, only asks too.
+        // The recording shows the settled state, so retry read-only requests. A restart with
+        // `onlyFailed=true` is read-only too, because nothing has failed.
         let asks = method == "GET" || path.contains("onlyFailed=true");
         let deadline = Instant::now() + Duration::from_secs(if asks && !differs { 20 } else { 0 });
         let mut found = answer(worker.ask(method, path, body));

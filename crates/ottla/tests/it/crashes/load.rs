@@ -1,5 +1,6 @@
-//! What runs while a node is killed again and again: producers of every kind of topic, topics that come and go, deletions of
-//! records, a reader. Each task says what was acknowledged to it, and nothing is expected of the rest.
+//! The mixed load that runs while a node is killed repeatedly: a producer for each kind of topic, topic
+//! creation and deletion, DeleteRecords, and a consumer. Each task returns what was acknowledged, and only
+//! that must survive.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
@@ -13,20 +14,20 @@ use client::{Acks, Admin, ClientOptions, Consumer, ConsumerRecord, Error, Produc
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-/// Keys of the compacted topic.
+/// The number of keys in the compacted topic.
 const KEYS: u64 = 50;
-/// Records between two waits for their acknowledgements.
+/// The number of records that a producer sends before it waits for their acknowledgements.
 const AT_ONCE: u64 = 200;
-/// Acknowledged records between two topics made, and between two deletions of records.
+/// Acknowledged records between two topic creations, and between two DeleteRecords requests.
 const BETWEEN: u64 = 300;
-/// Topics that are there at a time, of those that come and go.
+/// The number of short-lived topics that exist at a time.
 const ALIVE: u64 = 4;
 
-/// A topic that is there all the time.
+/// A topic that exists for the whole test.
 struct Topic {
     name: &'static str,
     configs: &'static [(&'static str, &'static str)],
-    /// Bytes of a value.
+    /// The size of a value in bytes.
     size: usize,
 }
 
@@ -39,7 +40,8 @@ const TOPICS: [Topic; 4] = [
             ("cleanup.policy", "compact"),
             ("segment.ms", "20"),
             ("min.cleanable.dirty.ratio", "0.01"),
-            // What is compacted before its producer hears of it is not recognised when it is sent again.
+            // If a batch is compacted before its producer gets the response, a retry is not detected as a
+            // duplicate.
             ("min.compaction.lag.ms", "500"),
         ],
         size: 30,
@@ -55,7 +57,7 @@ const TOPICS: [Topic; 4] = [
     },
 ];
 
-/// What the node must be started with.
+/// The broker settings that this load needs.
 pub const SETTINGS: [&str; 5] = [
     "log.cleaner.backoff.ms=20",
     "log.segment.delete.delay.ms=100",
@@ -64,9 +66,9 @@ pub const SETTINGS: [&str; 5] = [
     "num.partitions=1",
 ];
 
-/// The tasks.
+/// The running tasks of the load.
 pub struct Load {
-    /// How many records of all topics are acknowledged.
+    /// The number of acknowledged records across all topics.
     pub acknowledged: watch::Receiver<u64>,
     stop: Arc<AtomicBool>,
     producers: Vec<JoinHandle<Vec<u64>>>,
@@ -75,20 +77,20 @@ pub struct Load {
     reader: JoinHandle<u64>,
 }
 
-/// What was acknowledged.
+/// The operations that the node acknowledged.
 pub struct Acknowledged {
-    /// Of each topic of [`TOPICS`] the numbers that its records held, in the order of the sends.
+    /// For each topic of [`TOPICS`], the numbers in its acknowledged records, in send order.
     numbers: Vec<Vec<u64>>,
-    /// The topics that were made and not deleted.
+    /// The topics that were created and not deleted.
     alive: BTreeSet<String>,
-    /// Everything before was deleted from the short topic by request.
+    /// The offset before which DeleteRecords removed the records of the topic `short`.
     deleted_before: Offset,
-    /// Topics that were made, deletions of records, records that the reader saw.
+    /// The counts of created topics, DeleteRecords requests and consumed records.
     counts: (u64, u64, u64),
 }
 
 impl Load {
-    /// Makes the topics and begins.
+    /// Creates the topics and starts the tasks.
     pub async fn start(address: &str) -> Self {
         let admin = admin(address).await;
         let topics = TOPICS.map(|Topic { name, configs, .. }| {
@@ -116,7 +118,7 @@ impl Load {
         }
     }
 
-    /// Ends all tasks; a node must be there.
+    /// Stops all tasks. The node must be running.
     pub async fn finish(self) -> Acknowledged {
         self.stop.store(true, Ordering::Release);
         let mut numbers = Vec::new();
@@ -131,7 +133,7 @@ impl Load {
 }
 
 impl Acknowledged {
-    /// Holds what the node has against it.
+    /// Checks the node's data against what was acknowledged, and returns a summary.
     pub async fn check(&self, address: &str) -> String {
         let mut said = Vec::new();
         for (Topic { name, .. }, acked) in TOPICS.iter().zip(&self.numbers) {
@@ -146,7 +148,7 @@ impl Acknowledged {
         let there = admin(address).await.list_topics(false).await.unwrap();
         let there: BTreeSet<String> =
             there.iter().filter(|name| name.starts_with("made-")).map(|name| name.to_string()).collect();
-        assert_eq!(there, self.alive, "topics are lost, or come back");
+        assert_eq!(there, self.alive, "a topic is lost, or a deleted one is back");
         let (made, deleted, seen) = self.counts;
         said.push(format!(
             "{made} topics made, {deleted} deletions of records, {seen} records seen by the reader"
@@ -156,7 +158,7 @@ impl Acknowledged {
 }
 
 async fn admin(address: &str) -> Admin {
-    // A start may take long on a loaded machine.
+    // A restart may take long on a loaded machine.
     let api_timeout = Duration::from_secs(300);
     Admin::connect(ClientOptions { api_timeout, ..ClientOptions::new(address) }).await.unwrap()
 }
@@ -168,7 +170,7 @@ async fn reader(address: &str) -> Consumer {
     consumer
 }
 
-/// Sends numbers in order until told to stop; gives those that were acknowledged.
+/// Sends numbers in order until stopped, and returns those that were acknowledged.
 async fn produce(
     producer: Producer,
     topic: &'static str,
@@ -196,7 +198,7 @@ async fn produce(
     acknowledged
 }
 
-/// Makes topics and deletes them; gives those that must be there, and how many were made.
+/// Creates and deletes topics. Returns those that must still exist, and how many were created.
 async fn churn(
     admin: Admin,
     mut acked: watch::Receiver<u64>,
@@ -207,7 +209,7 @@ async fn churn(
     while go_on(&mut acked, &stop).await {
         let topic = NewTopic::new(name(made)).partitions(3);
         let results = admin.create_topics(&[topic], false).await.unwrap();
-        // The answer to an attempt before may be what was lost.
+        // An earlier attempt may have succeeded although its response was lost.
         allow(&results, ErrorCode::TOPIC_ALREADY_EXISTS);
         made += 1;
         if made > ALIVE {
@@ -219,10 +221,10 @@ async fn churn(
     ((made.saturating_sub(ALIVE)..made).map(name).collect(), made)
 }
 
-/// Waits for some progress of the producers; false when it is over.
+/// Waits until [`BETWEEN`] more records are acknowledged. Returns false once the load has stopped.
 async fn go_on(acked: &mut watch::Receiver<u64>, stop: &AtomicBool) -> bool {
     let until = *acked.borrow() + BETWEEN;
-    // The producers end when they are told to.
+    // The channel closes when the producers stop.
     acked.wait_for(|count| *count >= until).await.is_ok() && !stop.load(Ordering::Acquire)
 }
 
@@ -234,7 +236,7 @@ fn allow<T>(results: &[Result<T, Error>], code: ErrorCode) {
     }
 }
 
-/// Deletes records of the short topic; gives how often it was told that they are, and up to where.
+/// Deletes records of the topic `short`. Returns the number of successful requests and the last offset.
 async fn delete(admin: Admin, mut acked: watch::Receiver<u64>, stop: Arc<AtomicBool>) -> (u64, Offset) {
     let partition = TopicPartition::new("short", 0);
     let (mut deleted, mut deleted_before) = (0, Offset::ZERO);
@@ -248,7 +250,7 @@ async fn delete(admin: Admin, mut acked: watch::Receiver<u64>, stop: Arc<AtomicB
     (deleted, deleted_before)
 }
 
-/// Reads the plain topic from its begin on, over all kills: every number once, in order.
+/// Consumes the plain topic from the beginning, across all kills, and asserts each number once and in order.
 async fn follow(mut consumer: Consumer, stop: Arc<AtomicBool>) -> u64 {
     let mut next = 0;
     while !stop.load(Ordering::Acquire) {
@@ -260,7 +262,7 @@ async fn follow(mut consumer: Consumer, stop: Arc<AtomicBool>) -> u64 {
     next
 }
 
-/// All records of a topic's only partition.
+/// Returns all records of a topic's only partition.
 async fn read(address: &str, topic: &str) -> Vec<ConsumerRecord> {
     let mut consumer = Consumer::builder(address).build().await.unwrap();
     let partition = TopicPartition::new(topic, 0);
@@ -282,19 +284,19 @@ fn number(record: &ConsumerRecord) -> u64 {
     std::str::from_utf8(&value[..digits]).unwrap().parse().unwrap()
 }
 
-/// Every acknowledged number is there, none twice, in the order of the sends.
+/// Asserts that every acknowledged number is stored exactly once, in send order.
 fn check_all(topic: &str, acked: &[u64], stored: &[ConsumerRecord]) {
     let numbers: Vec<u64> = stored.iter().map(number).collect();
     if let Some(at) = (1..numbers.len()).find(|at| numbers[at - 1] >= numbers[*at]) {
         let around = |at: usize| (stored[at].offset, numbers[at]);
         let around: Vec<_> = (at.saturating_sub(5)..numbers.len().min(at + 5)).map(around).collect();
-        panic!("{topic}: a record stands twice, or before its turn: {around:?}");
+        panic!("{topic}: a record is duplicated or out of order: {around:?}");
     }
     let there: HashSet<u64> = numbers.into_iter().collect();
     assert!(acked.iter().all(|number| there.contains(number)), "an acknowledged record is lost");
 }
 
-/// The oldest may be deleted, whatever follows is whole.
+/// Asserts that only a prefix of the log is deleted, and that the rest is complete.
 fn check_suffix(acked: &[u64], stored: &[ConsumerRecord], deleted_before: Offset) {
     let first = stored.first().map_or(u64::MAX, number);
     let kept = acked.partition_point(|number| *number < first);
@@ -303,7 +305,7 @@ fn check_suffix(acked: &[u64], stored: &[ConsumerRecord], deleted_before: Offset
     check_all("short", &acked[kept..], stored);
 }
 
-/// Of each key the newest acknowledged number is there, or one that was sent after it.
+/// Asserts that each key has its newest acknowledged number, or one that was sent later.
 fn check_newest(acked: &[u64], stored: &[ConsumerRecord]) {
     check_all("latest", &[], stored);
     let newest: BTreeMap<u64, u64> =

@@ -1,4 +1,5 @@
-//! Failure detection. Sessions are so long here that only proof of an exit can end one.
+//! Failure detection. The session timeout is so long here that a broker is fenced only on proof that its
+//! process exited.
 
 use testkit::eventually;
 

@@ -14,7 +14,7 @@ fn open(path: &Path) -> fs::File {
     fs::File::options().write(true).open(path).unwrap()
 }
 
-/// Broker 1 leads last, loses files and starts first.
+/// Broker 1 is the last leader, loses files, and restarts first.
 fn check_last_leader_loses(signals: [&str; 2], tamper: fn(&Rig)) {
     let mut rig = Rig::replicated("log.segment.bytes=1048576");
     rig.write(25, 100_000);
@@ -26,7 +26,7 @@ fn check_last_leader_loses(signals: [&str; 2], tamper: fn(&Rig)) {
     tamper(&rig);
     rig.start(&[1]);
     rig.await_status(false, "t-0: lost records");
-    // The evidence outlasts another crash.
+    // The evidence of the data loss survives another crash.
     rig.end(1, "-KILL");
     rig.start(&[1]);
     assert_eq!(rig.leader(), -1);
@@ -107,7 +107,7 @@ fn records_lost_to_an_unclean_election_can_be_recovered_from_quarantine() {
     rig.await_log(1, "ERROR truncated below the high watermark");
     rig.await_status(true, "bytes of quarantined records in 1 folders");
 
-    // The steps of the manual.
+    // The recovery steps from the manual.
     let mut scratch = Rig::new(1, 1, "").started();
     scratch.create("t", "1");
     scratch.end(1, "-TERM");

@@ -273,7 +273,7 @@ impl Rig {
         self.produce_to(id, &[0], batch, 20_000)
     }
 
-    /// Has `count` records of `t-0` acknowledged.
+    /// Produces `count` records to `t-0`, and retries each until it is acknowledged.
     #[track_caller]
     pub fn write(&self, count: usize, size: usize) {
         for _ in 0..count {
@@ -286,7 +286,8 @@ impl Rig {
         }
     }
 
-    /// The intact records from offset 0 on, without a gap, that a broker serves of a partition of `t`.
+    /// Returns the number of contiguous intact records from offset 0 that a broker serves for a partition of
+    /// `t`.
     pub fn records_of(&self, id: i32, partition: i32) -> i64 {
         let mut next = 0;
         loop {

@@ -1,4 +1,4 @@
-//! Every version of every API in the dispatch tables, without a login and without rights.
+//! Every version of every API in the dispatch tables, unauthenticated and without ACLs.
 //!
 //! Requests name the topic, group and transactional id `target`. Everything else that is protected contains `classified`.
 

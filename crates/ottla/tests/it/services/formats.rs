@@ -77,7 +77,7 @@ async fn converters_keep_every_type_and_null() {
             class == "ProtobufConverter"
         );
     }
-    // Confluent's serializers write a value that is only bytes without Avro's length.
+    // Confluent's serializers write a top-level bytes value without Avro's length prefix.
     let avro = connect::converter::make(
         "AvroConverter",
         &[("schema.registry.url".into(), platform.registry.clone())].into(),

@@ -7,7 +7,8 @@ use serde_json::{Value, json};
 
 use super::{Platform, request, until};
 
-/// Has the generated `LinesSink`, the connectors of `plugins/connector.py`, and a plugin that does not start.
+/// Returns a platform with the generated `LinesSink`, the connectors of `plugins/connector.py`, and a plugin
+/// that fails to start.
 async fn with_python() -> Option<Platform> {
     crate::require_program("python3")?;
     let mut platform = Platform::new(&[
@@ -87,7 +88,7 @@ async fn a_faulty_plugin_fails_its_task_with_the_cause() {
         assert!(status == 400 && body.contains(expected), "{body}");
     }
 
-    // A process ends with its worker even in the middle of a call.
+    // A plugin process exits with its worker, even in the middle of a call.
     std::fs::remove_file(platform.path("hang")).unwrap();
     request("POST", &format!("{}/connectors/hang/tasks/0/restart", platform.connect), &[], Value::Null).await;
     until(false, async || platform.read("hang").is_empty()).await;
@@ -152,7 +153,7 @@ async fn kafkas_own_file_connectors_transforms_and_converters_run_in_the_java_ho
     until(platform.read("in"), async || platform.read("out")).await;
     assert!(platform.read("log").contains(&format!("loaded the plugin {}", classes[0])));
 
-    // A Java transform. Its exception is a dead letter, as is that of the converter, which is the worker's default.
+    // A Java transform. Its exceptions produce dead letters, as do those of the worker's default converter.
     platform.tool("topic create rows", "").unwrap();
     platform.tool("produce rows", "7\nnonsense\n{\"a\": {\"b\": [-5, 1.5, \"é\\u0001\"]}}\n").unwrap();
     let sink = json!({
@@ -164,7 +165,7 @@ async fn kafkas_own_file_connectors_transforms_and_converters_run_in_the_java_ho
     let letters = platform.tool("consume letters -o json", "").unwrap();
     assert!(letters.contains("found: java.lang.Long") && letters.contains("JsonParseException"), "{letters}");
 
-    // Keys and headers pass through the host, and so do escapes between other characters than Latin-1.
+    // Keys and headers pass through the host, and so do escapes mixed with non-Latin-1 characters.
     let value = json!({"records": ["€😀", "\"\\\n", "", "plain"]});
     std::fs::write(platform.path("parts"), format!("{}\n", json!({"id": 5, "a": value}))).unwrap();
     let source = json!({
@@ -180,7 +181,7 @@ async fn kafkas_own_file_connectors_transforms_and_converters_run_in_the_java_ho
     let value = value.to_string().replace('😀', "\\uD83D\\uDE00");
     until(Ok(format!("h:x,i:y\t{{\"id\":5}}\t{value}\n")), async || platform.tool(consume, "")).await;
 
-    // Only now other characters than ASCII: the connector counts characters, but resumes by bytes.
+    // Non-ASCII text comes last, because the connector counts characters but resumes at a byte offset.
     platform.kill();
     std::fs::write(platform.path("in"), platform.read("in") + "twö\n").unwrap();
     platform.restart(&[]).await;
@@ -195,7 +196,7 @@ async fn overlapped_puts_of_a_java_sink_keep_their_order_through_retries_a_seek_
         String::from_utf8(std::process::Command::new(oracle).arg("jars").output().unwrap().stdout).unwrap();
     let mut platform = Platform::new(&[
         "ottla.connect.plugin.path=plugins",
-        // Another collector than the default.
+        // A garbage collector other than the default.
         "ottla.connect.plugin.java.options=-XX:TieredStopAtLevel=1 -XX:+UseParallelGC",
         &format!("ottla.connect.plugin.java.classpath={}", jars.trim()),
         "group.initial.rebalance.delay.ms=0",

@@ -59,7 +59,7 @@ async fn a_source_resumes_despite_the_open_transaction_of_its_killed_task() {
     };
     until(true, async || is_at(2).await).await;
 
-    // What a kill during a commit leaves behind, with a timeout that outlasts this test.
+    // Leave a transaction open, as a kill during a commit does, with a timeout longer than this test.
     let mut options = Producer::builder(&platform.kafka);
     options.transaction_timeout = std::time::Duration::from_secs(900);
     let mut task = options.transactional("ottla-connect-in-0").await.unwrap();

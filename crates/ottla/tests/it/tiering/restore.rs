@@ -173,7 +173,8 @@ fn every_uploaded_record_returns_at_its_offset_with_configs_acls_and_groups() {
         .collect();
     assert_eq!(offsets("live"), ends);
 
-    // The restored topic takes records, also after a failover, and the next disaster loses none of the old ones.
+    // The restored topic accepts records, also after a failover, and a second restore loses none of the old
+    // ones.
     let mut more = BTreeMap::from([(0, committed(0)), (1, committed(1))]);
     let leader = new.leader();
     new.end(leader, "-KILL");
