@@ -9,7 +9,7 @@ use clap::{Args, Parser, Subcommand};
 use crate::broker::Contender;
 use crate::load::{EndToEnd, Extent, Fetch, Load, Produce};
 
-/// Measures brokers against each other and against the machine.
+/// Benchmarks brokers against each other and against the machine's limit.
 #[derive(Debug, Parser)]
 #[command(name = "bench", version)]
 pub struct Arguments {
@@ -21,46 +21,46 @@ pub struct Arguments {
 /// What to measure.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Batches of 1 KiB records into a running broker, acks=1.
+    /// Produce batches of 1 KiB records to a running broker, with acks=1.
     Produce(ProduceArguments),
-    /// Data that was just written out of a running broker, 1 partition, 1 connection.
+    /// Fetch recently written data from a running broker: 1 partition, 1 connection.
     Fetch(FetchArguments),
-    /// Send to arrival at a steady rate, through a running broker.
+    /// Measure end-to-end latency through a running broker, at a steady rate.
     EndToEnd(EndToEndArguments),
-    /// From the start of an empty node to the ack of its first produce.
+    /// Measure the time from starting an empty node to the ack of its first produce.
     Start(StartArguments),
-    /// Starts, clean and after kill -9, of a broker that holds much, and the table of goals.
+    /// Measure restarts, clean and after kill -9, with many partitions or much data.
     Starts(StartsArguments),
-    /// What committed offsets and living groups cost, and the table of goals.
+    /// Measure the cost of committed offsets and of idle consumer groups.
     Groups(GroupsArguments),
-    /// A rolling restart of a large group in both protocols, and the table of goals.
+    /// Measure a rolling restart of a large consumer group, in both protocols.
     Rolling(RollingArguments),
-    /// Three nodes: replicated writes, and the end of a leader, and the table of goals.
+    /// Measure replicated writes and leader failover on three nodes.
     Cluster(ClusterArguments),
     /// Only the replicated writes of `cluster`.
     Replication(ReplicationArguments),
-    /// What transactions cost, and the table of goals.
+    /// Measure the cost of transactions.
     Transactions(TransactionsArguments),
-    /// What share groups cost and how soon they deliver, and the table of goals.
+    /// Measure the cost and delivery latency of share groups.
     Queues(QueuesArguments),
-    /// Memory and CPU of a process that has nothing to do.
+    /// Measure the memory and CPU of an idle process.
     Idle(IdleArguments),
-    /// Two brokers and the machine's limit by turns, and the table of goals.
+    /// Run two brokers and the machine's limit in turn, and print the table of goals.
     Compare(CompareArguments),
-    /// The bare loop of system calls; ends when its standard input does.
+    /// Serve the bare loop of system calls until standard input closes.
     Limit(LimitArguments),
 }
 
-/// A broker that runs already.
+/// A broker that is already running.
 #[derive(Debug, Args)]
 pub struct Target {
-    /// Where it listens.
+    /// The broker's address.
     #[arg(long, default_value = "127.0.0.1:9092", value_parser = address)]
     pub address: SocketAddr,
-    /// Its process id: its CPU time is shown too.
+    /// The broker's process id, to report its CPU time too.
     #[arg(long)]
     pub pid: Option<u32>,
-    /// How often the load runs; each run has a new topic.
+    /// The number of runs. Each run uses a new topic.
     #[arg(long, default_value_t = 3)]
     pub passes: u32,
     /// How long each run lasts.
@@ -74,7 +74,7 @@ pub struct ProduceArguments {
     /// The broker.
     #[command(flatten)]
     pub target: Target,
-    /// Records in a batch, one batch in a request.
+    /// Records per batch. Each request has one batch.
     #[arg(long, default_value_t = 128, value_parser = clap::value_parser!(u32).range(1..=1000))]
     pub records: u32,
     /// Connections.
@@ -86,7 +86,7 @@ pub struct ProduceArguments {
     /// Partitions of the topic.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1000))]
     pub partitions: u32,
-    /// On disk before the ack: the topic has flush.messages=1.
+    /// Fsync before each ack: sets flush.messages=1 on the topic.
     #[arg(long)]
     pub durable: bool,
 }
@@ -97,7 +97,7 @@ pub struct FetchArguments {
     /// The broker.
     #[command(flatten)]
     pub target: Target,
-    /// Records in a batch of the log.
+    /// Records per batch in the log.
     #[arg(long, default_value_t = 128, value_parser = clap::value_parser!(u32).range(1..=1000))]
     pub records: u32,
     /// Megabytes in the log.
@@ -111,7 +111,7 @@ pub struct EndToEndArguments {
     /// The broker.
     #[command(flatten)]
     pub target: Target,
-    /// Records a second.
+    /// Records per second.
     #[arg(long, default_value_t = 1000, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     pub rate: u32,
 }
@@ -121,24 +121,25 @@ pub struct EndToEndArguments {
 pub struct StartArguments {
     /// NAME=COMMAND with {dir}, {port}, {properties}, or NAME=oracle:SCRIPT.
     pub contender: Contender,
-    /// How often.
+    /// The number of starts.
     #[arg(long, default_value_t = 5)]
     pub passes: u32,
-    /// Where the directories are made.
+    /// The parent of the data directories.
     #[arg(long, default_value = "target/bench-data")]
     pub dir: PathBuf,
 }
 
-/// Who is measured, one after the other, and where.
+/// The brokers to measure, one after the other, and their data directory.
 #[derive(Debug, Args)]
 pub struct Contenders {
-    /// The one that is judged, in the forms of `bench compare`; `bench cluster` calls NAME=PROGRAM as `PROGRAM cluster`.
+    /// The broker under test, written as for `bench compare`. `bench cluster` runs NAME=PROGRAM as
+    /// `PROGRAM cluster`.
     #[arg(long)]
     pub a: Contender,
-    /// The one it is compared with, in the same forms.
+    /// The baseline broker, in the same form.
     #[arg(long)]
     pub b: Option<Contender>,
-    /// Where data directories are made.
+    /// The parent of the data directories.
     #[arg(long, default_value = "target/bench-data")]
     pub dir: PathBuf,
 }
@@ -146,22 +147,22 @@ pub struct Contenders {
 /// `bench starts`
 #[derive(Debug, Args)]
 pub struct StartsArguments {
-    /// Who is measured.
+    /// The brokers to measure.
     #[command(flatten)]
     pub contenders: Contenders,
-    /// Starts of each kind.
+    /// The number of starts of each kind.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
     pub rounds: u32,
-    /// Partitions, 1,000 to a topic.
+    /// The number of partitions, 1,000 per topic.
     #[arg(long, default_value_t = 10_000, value_parser = clap::value_parser!(i32).range(1..=200_000))]
     pub partitions: i32,
-    /// Nothing is written to the partitions before the starts; else each gets a batch.
+    /// Leave the partitions empty. By default each gets one batch before the starts.
     #[arg(long)]
     pub empty: bool,
-    /// Megabytes in ten partitions when the process is killed under load; 0 leaves this out.
+    /// Megabytes written to ten partitions before the kill under load; 0 skips this measurement.
     #[arg(long, default_value_t = 4000)]
     pub load_mb: u64,
-    /// Without the starts of many partitions.
+    /// Skip the starts with many partitions.
     #[arg(long)]
     pub only_load: bool,
 }
@@ -169,13 +170,13 @@ pub struct StartsArguments {
 /// `bench groups`
 #[derive(Debug, Args)]
 pub struct GroupsArguments {
-    /// Who is measured.
+    /// The brokers to measure.
     #[command(flatten)]
     pub contenders: Contenders,
     /// Groups; each commits the offsets of 100 partitions.
     #[arg(long, default_value_t = 10_000)]
     pub groups: usize,
-    /// How long to look at groups that only live.
+    /// How long to measure groups that only send heartbeats.
     #[arg(long, default_value = "15", value_parser = seconds, value_name = "SECONDS")]
     pub seconds: Duration,
 }
@@ -183,13 +184,13 @@ pub struct GroupsArguments {
 /// `bench rolling`
 #[derive(Debug, Args)]
 pub struct RollingArguments {
-    /// Who is measured.
+    /// The brokers to measure.
     #[command(flatten)]
     pub contenders: Contenders,
     /// Members of the group.
     #[arg(long, default_value_t = 200)]
     pub members: usize,
-    /// Between two restarts.
+    /// The pause between two restarts.
     #[arg(long, default_value = "0.1", value_parser = seconds, value_name = "SECONDS")]
     pub pause: Duration,
 }
@@ -197,19 +198,19 @@ pub struct RollingArguments {
 /// `bench cluster`
 #[derive(Debug, Args)]
 pub struct ClusterArguments {
-    /// Who is measured.
+    /// The brokers to measure.
     #[command(flatten)]
     pub contenders: Contenders,
-    /// Ends of a leader of each kind.
+    /// The number of leader failures of each kind.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
     pub rounds: u32,
     /// How long each load runs.
     #[arg(long, default_value = "5", value_parser = seconds, value_name = "SECONDS")]
     pub seconds: Duration,
-    /// Idle partitions, of three replicas each, beside a load; 0 leaves this out.
+    /// Idle partitions, with three replicas each, to add beside a load; 0 skips this measurement.
     #[arg(long, default_value_t = 10_000, value_parser = clap::value_parser!(i32).range(0..=100_000))]
     pub partitions: i32,
-    /// Clients that go to another node at once.
+    /// The number of clients that reconnect to another node at once.
     #[arg(long, default_value_t = 4000, value_parser = clap::value_parser!(u32).range(1..=16_000))]
     pub clients: u32,
 }
@@ -217,7 +218,7 @@ pub struct ClusterArguments {
 /// `bench transactions`
 #[derive(Debug, Args)]
 pub struct TransactionsArguments {
-    /// Who is measured.
+    /// The brokers to measure.
     #[command(flatten)]
     pub contenders: Contenders,
     /// Rounds that are counted; one before them warms up.
@@ -226,7 +227,7 @@ pub struct TransactionsArguments {
     /// How long each load runs in a round.
     #[arg(long, default_value = "3", value_parser = seconds, value_name = "SECONDS")]
     pub seconds: Duration,
-    /// Transactional ids that a broker has to remember.
+    /// The number of transactional ids to register.
     #[arg(long, default_value_t = 100_000)]
     pub ids: u32,
 }
@@ -273,7 +274,7 @@ pub struct IdleArguments {
     /// The process.
     #[arg(long)]
     pub pid: u32,
-    /// How long to look.
+    /// How long to measure.
     #[arg(long, default_value = "5", value_parser = seconds, value_name = "SECONDS")]
     pub seconds: Duration,
 }
@@ -281,21 +282,21 @@ pub struct IdleArguments {
 /// `bench limit`
 #[derive(Debug, Args)]
 pub struct LimitArguments {
-    /// Where to listen.
+    /// The address to listen on.
     #[arg(value_parser = address)]
     pub address: SocketAddr,
-    /// Where the files go; must exist.
+    /// The directory for the log files. It must exist.
     pub dir: PathBuf,
 }
 
 /// `bench compare`
 #[derive(Debug, Args)]
 pub struct CompareArguments {
-    /// The one that is judged: NAME=COMMAND with {dir}, {port}, {properties} (a program alone is called
-    /// `PROGRAM server {properties}`), or NAME=oracle:SCRIPT.
+    /// The broker under test: NAME=COMMAND with {dir}, {port}, {properties}, or NAME=oracle:SCRIPT. A program
+    /// without placeholders is run as `PROGRAM server {properties}`.
     #[arg(long)]
     pub a: Contender,
-    /// The one it is compared with, in the same forms.
+    /// The baseline broker, in the same form.
     #[arg(long)]
     pub b: Option<Contender>,
     /// Rounds that warm up and are not counted.
@@ -307,25 +308,26 @@ pub struct CompareArguments {
     /// How long each load runs in a round.
     #[arg(long, default_value = "3", value_parser = seconds, value_name = "SECONDS")]
     pub seconds: Duration,
-    /// How long to look at idle brokers.
+    /// How long to measure the idle brokers.
     #[arg(long, default_value = "10", value_parser = seconds, value_name = "SECONDS")]
     pub idle_seconds: Duration,
-    /// How often the judged one is started on an empty directory.
+    /// How often to start the broker under test on an empty directory.
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..))]
     pub starts: u32,
-    /// Only these loads, by name; those of the log (cold-fetch, cold-beside, compaction, retention) run only so.
+    /// Run only these loads. The log's loads (cold-fetch, cold-beside, compaction, retention) run only when
+    /// named here.
     #[arg(long, value_delimiter = ',')]
     pub only: Vec<String>,
-    /// Without the machine's limit.
+    /// Do not measure the machine's limit.
     #[arg(long)]
     pub no_limit: bool,
-    /// Where data directories are made, all on one disk.
+    /// The parent of the data directories, so that all are on one disk.
     #[arg(long, default_value = "target/bench-data")]
     pub dir: PathBuf,
 }
 
 impl ProduceArguments {
-    /// The load that is asked for.
+    /// Returns the load that the arguments describe.
     pub fn load(&self) -> Load {
         Load::Produce(Produce {
             records: self.records,
@@ -340,7 +342,7 @@ impl ProduceArguments {
 }
 
 impl FetchArguments {
-    /// The load that is asked for.
+    /// Returns the load that the arguments describe.
     pub fn load(&self) -> Load {
         let log_bytes = self.log_mb * 1_000_000;
         Load::Fetch(Fetch { log_bytes, records: self.records, extent: Extent::Again(self.target.seconds) })
@@ -348,7 +350,7 @@ impl FetchArguments {
 }
 
 impl EndToEndArguments {
-    /// The load that is asked for.
+    /// Returns the load that the arguments describe.
     pub fn load(&self) -> Load {
         Load::EndToEnd(EndToEnd { rate: self.rate, duration: self.target.seconds })
     }

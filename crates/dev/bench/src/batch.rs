@@ -1,6 +1,7 @@
-//! A record batch, made once and sent many times.
+//! Record batches that are built once and sent many times.
 //!
-//! Version 2, no compression, no producer id. Values are pseudo-random bytes, so that no layer below can make them smaller.
+//! Magic 2, uncompressed, without a producer id. Values are pseudo-random, so that no lower layer can
+//! compress them.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -9,27 +10,27 @@ use wire::output::Output;
 
 /// Bytes before the first record.
 pub const HEADER_SIZE: usize = 61;
-/// Position of the checksum; it covers everything behind it.
+/// The position of the CRC, which covers everything after it.
 const CRC_AT: usize = 17;
 /// Bytes of a key.
 const KEY_SIZE: usize = 8;
 
-/// A batch whose records have keys, made once and sent with others.
+/// A batch of keyed records that is built once and reused with different keys.
 pub struct Keyed {
     bytes: Vec<u8>,
-    /// Where each key lies.
+    /// The position of each key in `bytes`.
     keys_at: Vec<usize>,
 }
 
 impl Keyed {
-    /// As [`prebuilt`], with keys of eight bytes.
+    /// Builds a batch like [`prebuilt`], with keys of eight bytes.
     pub fn new(records: u32, value_size: usize) -> Self {
         let (body, keys_at) = records_of(records, value_size, Some([0; KEY_SIZE]));
         let keys_at = keys_at.into_iter().map(|at| HEADER_SIZE + at).collect();
         Self { bytes: batch_of(records, &body), keys_at }
     }
 
-    /// The batch with these keys, one for each record.
+    /// Writes one key into each record, updates the CRC, and returns the batch.
     pub fn with(&mut self, keys: impl Iterator<Item = u64>) -> &[u8] {
         let mut set = 0;
         for (at, key) in self.keys_at.iter().zip(keys) {
@@ -43,7 +44,7 @@ impl Keyed {
     }
 }
 
-/// A batch of `records` records whose values have `value_size` bytes each. The same arguments give the same values.
+/// Returns a batch of `records` records with values of `value_size` bytes. The values are deterministic.
 pub fn prebuilt(records: u32, value_size: usize) -> Vec<u8> {
     batch_of(records, &records_of(records, value_size, None).0)
 }
@@ -65,7 +66,7 @@ fn batch_of(records: u32, body: &[u8]) -> Vec<u8> {
     let checked = in_memory(checked);
 
     let mut batch = Output::with_capacity(checked.len() + 21);
-    batch.put_i64(0); // base offset: the broker's to say
+    batch.put_i64(0); // base offset: assigned by the broker
     batch.put_i32((checked.len() + 9) as i32);
     batch.put_i32(-1); // partition leader epoch
     batch.put_i8(2); // magic
@@ -74,7 +75,7 @@ fn batch_of(records: u32, body: &[u8]) -> Vec<u8> {
     in_memory(batch)
 }
 
-/// The first offset behind the last whole batch of `bytes`, or nothing when none is whole.
+/// Returns the offset after the last complete batch in `bytes`, or `None` if no batch is complete.
 pub fn next_offset(bytes: &[u8]) -> Option<i64> {
     let mut next = None;
     let mut rest = bytes;
@@ -91,12 +92,12 @@ pub fn next_offset(bytes: &[u8]) -> Option<i64> {
     next
 }
 
-/// The bytes of something that has no piece apart.
+/// Returns the bytes of an output that contains no file range.
 pub(crate) fn in_memory(output: Output) -> Vec<u8> {
     output.to_bytes().expect("reads no file").into()
 }
 
-/// The records, and where their keys lie.
+/// Returns the encoded records and the positions of their keys.
 fn records_of(records: u32, value_size: usize, key: Option<[u8; KEY_SIZE]>) -> (Vec<u8>, Vec<usize>) {
     let mut keys_at = Vec::new();
     let mut random = 0x9e37_79b9_7f4a_7c15_u64;

@@ -1,8 +1,8 @@
-//! Brokers started for a measurement, and stopped after it.
+//! Starts brokers for a measurement and stops them afterwards.
 //!
-//! Three kinds: a command that stays in the foreground, an oracle script that starts Apache Kafka, and the bare loop of this
-//! program. Invariant: what was started here is stopped when its [`Broker`] goes, also after an error and
-//! when this program is killed.
+//! There are three kinds: a foreground command, an oracle script that starts Apache Kafka, and this program's
+//! bare loop. Invariant: a started process is stopped when its [`Broker`] is dropped, also after an error,
+//! and when this program is killed.
 
 pub mod cluster;
 pub mod files;
@@ -26,19 +26,19 @@ use crate::error::{Error, Result, Tried};
 use crate::load::VALUE_SIZE;
 use crate::process::Process;
 
-/// What a started process prints goes to this file in its directory.
+/// The file in a broker's directory that receives its standard output.
 const PRINTED: &str = "bench.out";
-/// And what it complains about to this one.
+/// The file that receives its standard error.
 const ERRORS: &str = "bench.err";
 
-/// Which broker, as the command line names it: `NAME=COMMAND` or `NAME=oracle:SCRIPT`.
+/// A broker to measure, as given on the command line: `NAME=COMMAND` or `NAME=oracle:SCRIPT`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Contender {
-    /// What it is called in the report.
+    /// The name in the report.
     pub name: String,
-    /// How it is started.
+    /// How to start the broker.
     pub launch: Launch,
-    /// Broker configs beside the usual ones.
+    /// Additional broker configs.
     pub settings: Vec<(String, String)>,
 }
 
@@ -48,8 +48,8 @@ pub enum Launch {
     /// A program with arguments that stays in the foreground. `{dir}`, `{port}` and `{properties}` (a file for a
     /// combined node) are filled in.
     Command(Vec<String>),
-    /// A script that is called `SCRIPT start DIR PORT KEY=VALUE…`, prints a process id when the broker listens, and stops it on
-    /// `SCRIPT stop DIR`.
+    /// A script. `SCRIPT start DIR PORT KEY=VALUE…` prints a process id once the broker listens, and
+    /// `SCRIPT stop DIR` stops it.
     Oracle(PathBuf),
     /// This program's bare loop.
     Limit,
@@ -57,15 +57,15 @@ pub enum Launch {
 
 /// A running broker.
 pub struct Broker {
-    /// What it is called in the report.
+    /// The name in the report.
     pub name: String,
-    /// Where it listens.
+    /// The listener's address.
     pub address: SocketAddr,
-    /// Its process.
+    /// The broker's process.
     pub process: Process,
-    /// Its files are below.
+    /// The directory that contains all of the broker's files.
     pub dir: PathBuf,
-    /// From its start to the ack of its first produce.
+    /// The time from process start to the ack of the first produce.
     pub first_ack: Duration,
     _stop: Stop,
 }
@@ -88,23 +88,23 @@ impl FromStr for Contender {
 }
 
 impl Contender {
-    /// The bare loop.
+    /// Returns the contender for the bare loop.
     pub fn limit() -> Self {
         Self { name: "limit".to_owned(), launch: Launch::Limit, settings: Vec::new() }
     }
 
-    /// Starts the broker on an empty directory `dir`, which is made, and waits for the ack of a first produce of one record.
+    /// Recreates `dir` empty, starts the broker in it, and waits for the ack of a one-record produce.
     pub fn start(&self, dir: &Path) -> Result<Broker> {
         if dir.exists() {
             fs::remove_dir_all(dir).tried(|| format!("empty {}", dir.display()))?;
         }
-        fs::create_dir_all(dir).tried(|| format!("make {}", dir.display()))?;
+        fs::create_dir_all(dir).tried(|| format!("create {}", dir.display()))?;
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, free_port()?));
         self.launch(dir, address, |control| control.create_topic("first", 1, &[]).map(|topic| (topic, 0)))
     }
 
-    /// Starts the broker on what an earlier one left in `dir`, at the same address, and waits for the ack of a produce of
-    /// one record to a partition that is there.
+    /// Restarts the broker on the existing data in `dir` at `address`, and waits for the ack of a one-record
+    /// produce to an existing partition.
     pub fn start_again(&self, dir: &Path, address: SocketAddr, partition: (Uuid, i32)) -> Result<Broker> {
         self.launch(dir, address, |_| Ok(partition))
     }
@@ -124,7 +124,7 @@ impl Contender {
         let mut stop = Stop::of(child, &self.launch, &dir)?;
         let mut control = Control::connect_when_up(address, || is_coming(&mut stop, &self.launch, &dir))
             .map_err(|error| {
-                Error::Usage(format!("{} does not come up ({error}); {}", self.name, last_words(&dir)))
+                Error::Usage(format!("{} did not start ({error}); {}", self.name, last_words(&dir)))
             })?;
         let (topic, index) = partition(&mut control)?;
         control.produce(topic, index, &batch)?;
@@ -174,24 +174,24 @@ impl Contender {
 }
 
 impl Broker {
-    /// Stops it as its operator would; how long that took.
+    /// Shuts the broker down cleanly and returns how long that took.
     pub fn stop(self) -> Duration {
         let begin = Instant::now();
         drop(self);
         begin.elapsed()
     }
 
-    /// Ends its process at once, whatever it does.
+    /// Kills the broker with SIGKILL.
     pub fn kill(self) -> Result<()> {
         self.process.kill()
     }
 
-    /// Bytes of the logs of a topic.
+    /// Returns the total size of a topic's segments in bytes.
     pub fn log_bytes(&self, topic: &str) -> u64 {
         files::log_bytes(&self.dir, topic)
     }
 
-    /// Waits until nothing of a deleted topic is left in the broker's directory: ten seconds at most.
+    /// Waits up to ten seconds until a deleted topic's directories are gone.
     pub fn await_deletion(&self, topic: &str) {
         let begin = Instant::now();
         while holds(&self.dir, topic, 3) && begin.elapsed() < Duration::from_secs(10) {
@@ -199,25 +199,26 @@ impl Broker {
         }
     }
 
-    /// Waits until its disk has no work left, so that one run does not pay for another.
+    /// Syncs the broker's file system, so that one run does not pay for the write-back of another.
     pub fn quiet_disk(&self) -> Result<()> {
         let dir = File::open(&self.dir).tried(|| format!("open {}", self.dir.display()))?;
         rustix::fs::syncfs(dir).tried(|| "syncfs".to_owned())
     }
 
-    /// Has the kernel forget the contents of its files, which must be on the disk, see [`Broker::quiet_disk`].
+    /// Evicts the broker's files from the page cache. Call [`Broker::quiet_disk`] first, because dirty pages
+    /// stay.
     pub fn drop_pages(&self) -> Result<()> {
         files::drop_pages(&self.dir).tried(|| format!("drop the pages of {}", self.dir.display()))
     }
 
-    /// Reads the segments of a topic from start to end; how long that takes.
+    /// Reads a topic's segments sequentially and returns how long that took.
     pub fn read_raw(&self, topic: &str) -> Result<Duration> {
         let begin = Instant::now();
         files::read_raw(&self.dir, topic).tried(|| format!("read the segments of {topic}"))?;
         Ok(begin.elapsed())
     }
 
-    /// Sends all segments of a topic, one after the other.
+    /// Sends all segments of a topic to a socket, in order.
     ///
     /// # Errors
     /// When a file cannot be read, or the socket fails.
@@ -226,8 +227,8 @@ impl Broker {
     }
 }
 
-/// Whether what was started may still come up. The script of an oracle ends when its broker listens, or when it has lost
-/// patience with one that still starts.
+/// Returns whether the broker may still come up. An oracle script exits when its broker listens, or when it
+/// times out while the broker is still starting.
 fn is_coming(stop: &mut Stop, launch: &Launch, dir: &Path) -> bool {
     let ended = stop.child().try_wait().ok().flatten();
     ended.is_none_or(|status| {
@@ -236,7 +237,7 @@ fn is_coming(stop: &mut Stop, launch: &Launch, dir: &Path) -> bool {
     })
 }
 
-/// The process of a broker that listens.
+/// Returns the process of a broker that is listening.
 fn process_of(stop: &mut Stop, launch: &Launch, dir: &Path) -> Result<Process> {
     let Launch::Oracle(script) = launch else { return Ok(Process(stop.child().id())) };
     stop.child().wait().tried(|| format!("wait for {}", script.display()))?;
@@ -247,12 +248,12 @@ fn process_of(stop: &mut Stop, launch: &Launch, dir: &Path) -> Result<Process> {
     id.or_else(|| noted_process(dir)).ok_or_else(silent)
 }
 
-/// The process id that a script may leave in its directory.
+/// Returns the process in the `pid` file that a script may write.
 fn noted_process(dir: &Path) -> Option<Process> {
     fs::read_to_string(dir.join("pid")).ok()?.trim().parse().ok().map(Process)
 }
 
-/// A combined node of a cluster of one, as Kafka's own configuration says it.
+/// Returns the Kafka properties of a single combined node.
 fn properties_text(port: u16, data: &Path) -> String {
     let controller = port + 1000;
     format!(
@@ -265,14 +266,15 @@ fn properties_text(port: u16, data: &Path) -> String {
     )
 }
 
-/// The last line that a process wrote before it ended, for whoever wonders why.
+/// Describes the last line of a process's output, for an error message.
 fn last_words(dir: &Path) -> String {
     let text = [ERRORS, PRINTED].map(|name| fs::read_to_string(dir.join(name)).unwrap_or_default());
     let last = text.iter().find_map(|text| text.lines().rfind(|line| !line.trim().is_empty()));
-    last.map_or("it says nothing".to_owned(), |line| format!("it says: {line}"))
+    last.map_or("it printed nothing".to_owned(), |line| format!("its last output: {line}"))
 }
 
-/// A command without a place to fill in is Ottla's binary, which is given a properties file.
+/// Splits a command into words. A command without placeholders is taken as Ottla's binary and gets a
+/// properties file.
 fn command_words(text: &str) -> Vec<String> {
     let mut words: Vec<String> = text.split_whitespace().map(str::to_owned).collect();
     if !text.contains('{') {
@@ -281,8 +283,8 @@ fn command_words(text: &str) -> Vec<String> {
     words
 }
 
-/// A port that is free with those of a cluster's other nodes, and those of their controllers 100 or 1,000 above. It lies below the
-/// ports that the system gives to connections, of which a load leaves thousands behind.
+/// Returns the first of enough consecutive free ports for a cluster. The controller ports 100 and 1,000 above
+/// are free too. All are below the ephemeral range, where a load leaves thousands of ports in use.
 fn free_port() -> Result<u16> {
     let is_free = |port| TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok();
     for attempt in 0..100 {
@@ -298,7 +300,7 @@ fn free_port() -> Result<u16> {
     Err(Error::Usage("no free port".to_owned()))
 }
 
-/// Whether some directory below `dir` has a name that begins with `topic`.
+/// Returns whether a directory up to `depth` levels below `dir` has a name that starts with `topic`.
 fn holds(dir: &Path, topic: &str, depth: u32) -> bool {
     let Ok(entries) = fs::read_dir(dir) else { return false };
     entries.flatten().filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir())).any(|entry| {

@@ -1,11 +1,11 @@
-//! Three nodes: what a gigabyte with three replicas costs, and how long a producer waits when its leader goes.
+//! Benchmarks of a three-node cluster: the cost of replication, and failover times.
 //!
 //! ```text
 //! start ─► first write with three replicas
 //! the loads of `replication`; batches with acks=all, alone and beside many idle partitions
-//! a record every 2 ms ─► the leader is killed, or stopped ─► the longest time without an ack
-//! the leader is killed ─► thousands of clients go to another node at once ─► the slowest of them
-//! the active controller is killed ─► the next topic is made
+//! a record every 2 ms ─► the leader is killed or stopped ─► the longest time without an ack
+//! the leader is killed ─► thousands of clients reconnect to another node at once ─► the slowest
+//! the active controller is killed ─► the next topic is created
 //! ```
 
 use std::net::SocketAddr;
@@ -32,20 +32,20 @@ use crate::load::{Produce, Topic};
 use crate::replication::replication;
 
 const TOPIC: &str = "replicated";
-/// Passes of a load that do not count.
+/// Warm-up passes of a load, which are not counted.
 const WARM: u32 = 3;
-/// A pass ends after so many bytes at the latest: three nodes share one disk.
+/// The byte limit of a pass. The three nodes share one disk.
 const PASS_BYTES: u64 = 250_000_000;
-/// Idle partitions are made so many at a time.
+/// The number of idle partitions per topic.
 const IDLE_OF_A_TOPIC: i32 = 1_000;
-/// Between two records of a producer whose leader goes.
+/// The interval between two records during a leader failure.
 const STEP: Duration = Duration::from_millis(2);
-/// How long it writes before, and after the next ack.
+/// How long to produce before a failure. Producing continues for at least twice as long after it.
 const AROUND: Duration = Duration::from_secs(1);
-/// A cluster that does not take a write for so long never will.
+/// The timeout for the cluster to accept a request.
 const PATIENCE: Duration = Duration::from_secs(90);
 
-/// How a leader goes.
+/// The kind of leader failure.
 #[derive(Clone, Copy)]
 enum End {
     Killed,
@@ -53,7 +53,7 @@ enum End {
     Stopped,
 }
 
-/// What is found of one contender.
+/// The results of one contender.
 #[derive(Default)]
 struct Found {
     start: Series,
@@ -65,10 +65,11 @@ struct Found {
     controller_killed: Series,
 }
 
-/// Measures all of it.
+/// Runs the cluster benchmarks and returns the report.
 ///
 /// # Errors
-/// When the judged cluster does not start, or refuses. What the other one does not do stays empty.
+/// If the cluster under test does not start or rejects a request. A failure of the baseline leaves its
+/// results empty.
 pub fn cluster(arguments: &ClusterArguments) -> Result<Report> {
     let runtime = Runtime::new().tried(|| "start threads".to_owned())?;
     let measure = |contender: &Contender, found: &mut Found| measure(contender, arguments, &runtime, found);
@@ -82,7 +83,7 @@ pub fn cluster(arguments: &ClusterArguments) -> Result<Report> {
 fn lines(arguments: &ClusterArguments, a: Found, b: Found) -> Vec<Line> {
     let line = |title: &str, unit, a, b, goal| Line::of_brokers(title.to_owned(), unit, a, b, goal);
     let idle = format!("beside {} idle partitions, share of the rate", arguments.partitions);
-    let reconnects = format!("{} clients go to another node at once, the slowest", arguments.clients);
+    let reconnects = format!("{} clients reconnect to another node at once, the slowest", arguments.clients);
     vec![
         line(&idle, "of 1", a.idle_share, b.idle_share, goals::IDLE_SHARE),
         line("leader killed, until the next ack", "ms", a.killed, b.killed, goals::LEADER_KILLED),
@@ -102,7 +103,7 @@ fn lines(arguments: &ClusterArguments, a: Found, b: Found) -> Vec<Line> {
         ),
         line(&reconnects, "ms", a.reconnects, b.reconnects, goals::RECONNECTS),
         line(
-            "active controller killed, until a topic is made",
+            "active controller killed, until a topic is created",
             "ms",
             a.controller_killed,
             b.controller_killed,
@@ -143,7 +144,7 @@ fn measure(
         let slowest = runtime.block_on(reconnect(address, arguments.clients))?;
         found.reconnects.note(contender, "the slowest client", slowest);
     }
-    // Nobody looks at it.
+    // Cleanup is best effort.
     let _ = std::fs::remove_dir_all(&dir);
     Ok(())
 }
@@ -169,7 +170,7 @@ pub(crate) async fn connect(cluster: &Cluster) -> Result<Admin> {
     Ok(Admin::connect(options).await?)
 }
 
-/// Makes a topic as soon as it can have three replicas, and writes to it.
+/// Creates a topic as soon as three replicas are possible, and writes one record to it.
 async fn first_write(admin: &Admin, servers: &str, name: &str) -> Result<Topic> {
     let topic = NewTopic::new(name).partitions(1).replication_factor(NODES as i16);
     let id = create(admin, &topic.config("min.insync.replicas", "2")).await?;
@@ -179,7 +180,7 @@ async fn first_write(admin: &Admin, servers: &str, name: &str) -> Result<Topic> 
     Ok(Topic { name: name.to_owned(), id: id.0, log_end: 1 })
 }
 
-/// Asks for a topic until it is made.
+/// Retries CreateTopics until it succeeds or times out.
 pub(crate) async fn create(admin: &Admin, topic: &NewTopic) -> Result<TopicId> {
     let begin = Instant::now();
     loop {
@@ -191,7 +192,7 @@ pub(crate) async fn create(admin: &Admin, topic: &NewTopic) -> Result<TopicId> {
     }
 }
 
-/// From the death of the active controller until a topic is made.
+/// Kills the active controller and returns the time until a topic is created.
 async fn without_controller(cluster: &Cluster, admin: &Admin) -> Result<Duration> {
     tokio::time::sleep(AROUND).await;
     let active = admin.describe_quorum().await?.leader;
@@ -212,10 +213,10 @@ async fn leader(admin: &Admin, name: &str) -> Result<u16> {
         }
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
-    Err(Error::Answer(format!("nobody leads {name}")))
+    Err(Error::Answer(format!("{name} has no leader")))
 }
 
-/// What idle partitions take from the rate.
+/// Measures how much idle partitions reduce the produce rate.
 fn beside_idle(
     contender: &Contender,
     cluster: &Cluster,
@@ -225,7 +226,7 @@ fn beside_idle(
     found: &mut Found,
 ) -> Result<()> {
     let mut names = (0..).map(|number| format!("load-{number}"));
-    // MB/s. Each pass has a new topic, and a disk that is done with the last one.
+    // Returns MB/s. Each pass uses a new topic and starts after a sync of the previous pass's data.
     let mut passes = |records| {
         let mut rates = Series::default();
         for (pass, name) in (0..WARM + arguments.rounds).zip(&mut names) {
@@ -265,7 +266,7 @@ fn beside_idle(
     Ok(())
 }
 
-/// The longest time without an ack around the end of the leader.
+/// Returns the longest time without an ack around a leader failure.
 async fn without_leader(cluster: &Cluster, admin: &Admin, end: End) -> Result<Duration> {
     let producer = Producer::builder(&cluster.servers()).build().await?;
     let acks = Arc::new(Mutex::new(Vec::<Instant>::new()));
@@ -293,10 +294,10 @@ async fn without_leader(cluster: &Cluster, admin: &Admin, end: End) -> Result<Du
                 ended = Some(Instant::now());
                 before = count();
             }
-            // Acks that were under way already are not the next leader's.
+            // The first acks may have been in flight from the old leader, so wait for many more.
             Some(ended) if ended.elapsed() > AROUND * 2 && count() > before + 100 => break,
             Some(ended) if ended.elapsed() > PATIENCE => {
-                return Err(Error::Answer("no write is taken after the leader's end".to_owned()));
+                return Err(Error::Answer("no write was acknowledged after the leader failed".to_owned()));
             }
             _ => {}
         }
@@ -306,12 +307,12 @@ async fn without_leader(cluster: &Cluster, admin: &Admin, end: End) -> Result<Du
         return Err(Error::Answer("the restarted node has exited".to_owned()));
     }
     let acks = acks.lock().unwrap_or_else(PoisonError::into_inner);
-    let ended = ended.expect("it has ended");
+    let ended = ended.expect("the loop ends after the failure");
     let around = acks.windows(2).filter(|pair| pair[1] > ended);
     Ok(around.map(|pair| pair[1] - pair[0]).max().unwrap_or_default())
 }
 
-/// As many clients connect at once and ask what the node can do; the slowest of them.
+/// Connects `clients` clients at once, each with an ApiVersions request, and returns the slowest time.
 async fn reconnect(address: SocketAddr, clients: u32) -> Result<Duration> {
     let mut all = JoinSet::new();
     for _ in 0..clients {
@@ -326,7 +327,7 @@ async fn reconnect(address: SocketAddr, clients: u32) -> Result<Duration> {
         });
     }
     let mut slowest = Duration::ZERO;
-    // All stay connected until the last has its answer.
+    // All clients stay connected until the last one has its response.
     let mut connected = Vec::new();
     while let Some(one) = all.join_next().await {
         let one = one.map_err(std::io::Error::other).and_then(|one| one);

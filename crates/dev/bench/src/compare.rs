@@ -1,8 +1,8 @@
-//! Two brokers and the machine's limit by turns: A B L A B L …
+//! Runs each load on two brokers and the machine's limit in turn: A B L A B L …
 //!
-//! All three run from the beginning to the end on one disk, only one of them under load at a time. The first rounds warm up,
-//! the others count. Before the clock starts the topic is made and the disk is quiet; where a load reads from the disk, nothing
-//! of it is in memory. What the limit is, the load says.
+//! All three stay up throughout and share one disk, but only one is under load at a time. The first rounds
+//! warm up, and the rest are counted. Before timing starts, the topic is created and the disk is synced. For
+//! a cold read, the page cache is dropped too. Each workload defines its own limit.
 
 pub mod goals;
 pub mod pass;
@@ -21,16 +21,16 @@ use crate::load::{Site, Topic};
 
 const MIB: f64 = (1 << 20) as f64;
 
-/// The brokers, in the order of the turns: the judged one first, the limit last.
+/// The brokers in the order of their turns: the broker under test first, the limit last.
 struct Field {
     brokers: Vec<Broker>,
     has_b: bool,
 }
 
-/// Measures all that is asked for.
+/// Runs the selected benchmarks and returns the report.
 ///
 /// # Errors
-/// When a broker does not start, or answers a load with an error.
+/// If a broker does not start or returns an error during a load.
 pub fn compare(arguments: &CompareArguments) -> Result<Report> {
     let chosen = chosen(arguments)?;
     let starts = starts(arguments)?;
@@ -98,7 +98,7 @@ impl Field {
         (place < self.brokers.len()).then_some(place)
     }
 
-    /// Runs a load on all by turns; the counted passes of each.
+    /// Runs a load on each broker in turn and returns the counted passes.
     fn rounds(&self, workload: &Workload, arguments: &CompareArguments) -> Result<Passes> {
         let mut passes = Passes { of: vec![Vec::new(); self.brokers.len()], raw: Vec::new() };
         for round in 0..arguments.warm + arguments.rounds {
@@ -125,7 +125,7 @@ impl Field {
         Ok(passes)
     }
 
-    /// Memory and CPU of brokers that were started and have nothing to do. All are looked at at the same time.
+    /// Measures the memory and CPU of all idle brokers over the same interval.
     fn idle_lines(&self, arguments: &CompareArguments) -> Result<Vec<Line>> {
         let cpu = |broker: &Broker| broker.process.cpu_of_living_threads();
         let before = self.brokers.iter().map(cpu).collect::<Result<Vec<_>>>()?;
@@ -141,7 +141,7 @@ impl Field {
         Ok(vec![memory, used])
     }
 
-    /// A line with one value of each broker. The bare loop is no node: it has none.
+    /// Returns a report line with one value per broker. The bare loop is not a node, so it has none.
     fn line(
         &self,
         title: &str,
@@ -158,9 +158,9 @@ impl Field {
 
 /// The counted passes of a load.
 struct Passes {
-    /// Of each broker.
+    /// The passes of each broker.
     of: Vec<Vec<Pass>>,
-    /// What the disk does without a broker.
+    /// The figures of the raw disk, without a broker.
     raw: Vec<(Figure, f64)>,
 }
 
@@ -170,7 +170,7 @@ impl Passes {
         Series(passes.iter().filter_map(|pass| figure.of(pass)).collect())
     }
 
-    /// What stands for the machine: the disk alone, or the bare loop.
+    /// Returns the machine's limit: the raw disk's figures if there are any, otherwise the bare loop's.
     fn limit(&self, place: Option<usize>, figure: Figure) -> Series {
         if self.raw.is_empty() {
             return self.series(place, figure);
@@ -188,7 +188,8 @@ fn run(workload: &Workload, broker: &Broker, topic: &Topic) -> Result<Pass> {
     Pass::measure(&workload.load, &Site::from(broker), topic)
 }
 
-/// The judged broker's starts on an empty directory, but for the one that then stays: milliseconds to the first ack.
+/// Starts the broker under test on an empty directory, and returns the milliseconds to each first ack. The
+/// last start is left to the instance that runs the loads.
 fn starts(arguments: &CompareArguments) -> Result<Vec<f64>> {
     let count = if arguments.only.is_empty() { arguments.starts - 1 } else { 0 };
     let mut found = Vec::new();
@@ -206,7 +207,7 @@ fn chosen(arguments: &CompareArguments) -> Result<Vec<Workload>> {
     let all = workloads(arguments.seconds);
     let names: Vec<&str> = all.iter().map(|workload| workload.name).collect();
     if let Some(unknown) = arguments.only.iter().find(|name| !names.contains(&name.as_str())) {
-        return Err(Error::Usage(format!("no load is called {unknown}; there are {}", names.join(", "))));
+        return Err(Error::Usage(format!("unknown load {unknown}; the loads are {}", names.join(", "))));
     }
     let only = |name: &str| arguments.only.iter().any(|chosen| chosen == name);
     Ok(all.into_iter().filter(|workload| only(workload.name)).collect())

@@ -1,4 +1,4 @@
-//! One blocking connection for what happens before and after a measurement: topics, a first batch.
+//! A blocking connection for the setup and cleanup around a measurement, such as creating topics.
 
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -11,27 +11,27 @@ use bytes::Bytes;
 use crate::error::{Error, Result, Tried};
 use crate::frames;
 
-/// No answer to a control request is longer.
+/// The maximum size of a response.
 const ANSWER_MAX: usize = 1 << 20;
-/// A broker that does not answer for so long is given up: Apache Kafka needs more than a minute for thousands of logs.
+/// The request timeout. Apache Kafka needs more than a minute to load thousands of logs.
 const PATIENCE: Duration = Duration::from_secs(300);
-/// Between two tries of what the broker refuses only for now.
+/// The backoff between retries.
 const RETRY: Duration = Duration::from_micros(500);
 
-/// The connection.
+/// A blocking connection to a broker.
 pub struct Control {
     address: SocketAddr,
     stream: TcpStream,
 }
 
 impl Control {
-    /// Connects.
+    /// Connects to a broker.
     pub fn connect(address: SocketAddr) -> Result<Self> {
         let stream = open(address).tried(|| format!("connect to {address}"))?;
         Ok(Self { address, stream })
     }
 
-    /// Connects as soon as somebody listens: tries again every half millisecond while `alive` says so.
+    /// Connects as soon as the broker listens. Retries every half millisecond while `alive` returns true.
     pub fn connect_when_up(address: SocketAddr, mut alive: impl FnMut() -> bool) -> Result<Self> {
         let begin = Instant::now();
         loop {
@@ -48,13 +48,13 @@ impl Control {
         }
     }
 
-    /// Sends one frame, gives back what stands behind the answer's length.
+    /// Sends one request frame and returns the response without its length prefix.
     pub fn call(&mut self, frame: &[u8]) -> Result<Bytes> {
         let address = self.address;
         exchange(&mut self.stream, frame).tried(|| format!("a request to {address}"))
     }
 
-    /// Creates a topic; while the broker is not ready for it, again.
+    /// Creates a topic and returns its id. Retries while the broker is not ready.
     pub fn create_topic(&mut self, name: &str, partitions: i32, settings: &[(&str, &str)]) -> Result<Uuid> {
         let frame = frames::create_topic(name, partitions, settings);
         self.until_done(|control| frames::created_topic(control.call(&frame)?))
@@ -70,39 +70,41 @@ impl Control {
         frames::altered_topic(self.call(&frames::alter_topic(name, settings))?)
     }
 
-    /// Writes one batch and gives back its base offset; while the partition has no leader yet, again.
+    /// Produces one batch and returns its base offset. Retries while the partition has no leader.
     pub fn produce(&mut self, topic: Uuid, partition: i32, batch: &[u8]) -> Result<i64> {
         let frame = frames::produce(topic, partition, batch);
         self.until_done(|control| frames::produced(&control.call(&frame)?))
     }
 
-    /// Returns when a group has a coordinator.
+    /// Waits until a group has a coordinator.
     pub fn find_coordinator(&mut self, group: &str) -> Result<()> {
         let frame = frames::find_coordinator(group);
         self.until_done(|control| frames::found_coordinator(control.call(&frame)?))
     }
 
-    /// Makes a transactional id known; while it has no coordinator yet, again.
+    /// Sends InitProducerId for a transactional id. Retries while it has no coordinator.
     pub fn init_producer(&mut self, id: &str) -> Result<()> {
         let frame = frames::init_producer(id);
         self.until_done(|control| frames::inited_producer(control.call(&frame)?))
     }
 
-    /// Commits offsets of the first partitions of a topic; while the group has no coordinator yet, again.
+    /// Commits offsets for a topic's first `partitions` partitions. Retries while the group has no
+    /// coordinator.
     pub fn commit(&mut self, group: &str, topic: Uuid, partitions: i32) -> Result<()> {
         self.find_coordinator(group)?;
         let frame = frames::commit(group, topic, partitions, 0);
         self.until_done(|control| frames::committed(&control.call(&frame)?))
     }
 
-    /// A static member joins a group of its own; generation and member id. While the group has no coordinator yet, again.
+    /// Joins a group as its only, static member, and returns the generation and member id. Retries while the
+    /// group has no coordinator.
     pub fn join(&mut self, group: &str, session_ms: i32) -> Result<(i32, String)> {
         self.find_coordinator(group)?;
         let frame = frames::join(group, session_ms);
         self.until_done(|control| frames::joined(control.call(&frame)?))
     }
 
-    /// Repeats what is refused with a retriable code, or what ends the connection.
+    /// Retries a request after retriable error codes and connection errors.
     fn until_done<T>(&mut self, mut what: impl FnMut(&mut Self) -> Result<T>) -> Result<T> {
         let begin = Instant::now();
         loop {
@@ -139,7 +141,7 @@ fn exchange(stream: &mut TcpStream, frame: &[u8]) -> io::Result<Bytes> {
     stream.read_exact(&mut length)?;
     let length = u32::from_be_bytes(length) as usize;
     if length > ANSWER_MAX {
-        return Err(io::Error::new(io::ErrorKind::InvalidData, format!("an answer of {length} bytes")));
+        return Err(io::Error::new(io::ErrorKind::InvalidData, format!("a response of {length} bytes")));
     }
     let mut answer = vec![0; length];
     stream.read_exact(&mut answer)?;

@@ -1,4 +1,4 @@
-//! What ends a measurement.
+//! The errors that end a measurement.
 
 use std::fmt;
 use std::io;
@@ -6,35 +6,35 @@ use std::io;
 use base::error_code::ErrorCode;
 use wire::reader::DecodeError;
 
-/// Why there is no figure.
+/// The reason that a measurement failed.
 #[derive(Debug)]
 pub enum Error {
-    /// The operating system said no.
+    /// A system call failed.
     Io {
-        /// What was tried.
+        /// The operation that was attempted.
         what: String,
-        /// Its answer.
+        /// The underlying error.
         source: io::Error,
     },
-    /// The broker answered with an error code.
+    /// The broker responded with an error code.
     Refused {
         /// The request's name.
         api: &'static str,
         /// The code.
         code: ErrorCode,
     },
-    /// The broker answered with bytes that are no answer to what was asked.
+    /// A malformed or unexpected response, or a client error.
     Answer(String),
-    /// The command line cannot be done.
+    /// The command line cannot be carried out.
     Usage(String),
 }
 
-/// What is measured, or why it is not.
+/// The result of a measurement.
 pub type Result<T> = std::result::Result<T, Error>;
 
-/// Says what was tried when the operating system refuses.
+/// Adds the attempted operation to an I/O error.
 pub trait Tried<T> {
-    /// The error with `what` before it.
+    /// Converts an error into [`Error::Io`], with `what` as its context.
     fn tried(self, what: impl FnOnce() -> String) -> Result<T>;
 }
 
@@ -48,8 +48,8 @@ impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Io { what, source } => write!(f, "{what}: {source}"),
-            Self::Refused { api, code } => write!(f, "{api}: the broker answers {code}"),
-            Self::Answer(what) => write!(f, "not an answer of Kafka's protocol: {what}"),
+            Self::Refused { api, code } => write!(f, "{api}: the broker returned {code}"),
+            Self::Answer(what) => write!(f, "unexpected result: {what}"),
             Self::Usage(what) => f.write_str(what),
         }
     }

@@ -1,7 +1,8 @@
-//! The few requests that a measurement needs, as bytes.
+//! Encoders for the few requests that the benchmarks need, and parsers for their responses.
 //!
-//! Written here by hand so that the generator shares nothing with the brokers it measures. Versions are those that a current
-//! Java client speaks to Kafka 4.3: topics are named by id. All have the same header (request header version 2):
+//! They are handwritten, so that the generator shares no message code with the brokers that it measures. The
+//! versions are those that a current Java client uses with Kafka 4.3, so topics are named by id. All requests
+//! use request header version 2:
 //! ```text
 //! 0      4     6         8                12         14      19     20
 //! ┌──────┬─────┬─────────┬────────────────┬──────────┬───────┬──────┐
@@ -42,7 +43,7 @@ pub const DELETE_TOPICS: i16 = 20;
 /// IncrementalAlterConfigs's API key.
 pub const INCREMENTAL_ALTER_CONFIGS: i16 = 44;
 
-/// Position of the correlation id in a frame of either direction's request.
+/// Position of the correlation id in a request frame.
 pub const CORRELATION_AT: usize = 8;
 /// Bytes before a request's body.
 pub const HEADER_SIZE: usize = 20;
@@ -50,47 +51,47 @@ pub const HEADER_SIZE: usize = 20;
 pub const PRODUCE_TOPIC_AT: usize = HEADER_SIZE + 8;
 /// Position of the length of a produce's records.
 pub const PRODUCE_RECORDS_AT: usize = PRODUCE_TOPIC_AT + 16 + 5;
-/// Bytes behind a produce's records: three empty tag sections.
+/// Bytes after a produce's records: three empty tagged-field sections.
 pub const PRODUCE_TAIL: usize = 3;
-/// Position of a fetch's longest wait.
+/// Position of a fetch's `max_wait_ms`.
 pub const FETCH_WAIT_AT: usize = HEADER_SIZE;
 /// Position of a fetch's topic id.
 pub const FETCH_TOPIC_AT: usize = HEADER_SIZE + 22;
 /// Position of a fetch's offset.
 pub const FETCH_OFFSET_AT: usize = FETCH_TOPIC_AT + 16 + 9;
-/// Bytes of an answer to [`fetch`] that surely hold all that stands before the records.
+/// An upper bound on the bytes before the records in a response to [`fetch`].
 pub const FETCH_ANSWER_HEAD: usize = 96;
 
-/// What a fetch asks for.
+/// The limits of a fetch request.
 #[derive(Clone, Copy, Debug)]
 pub struct FetchTerms {
     /// How long the broker may wait for data, in milliseconds.
     pub wait_ms: i32,
-    /// The most bytes of the whole answer.
+    /// The maximum size of the whole response, in bytes.
     pub bytes_max: i32,
-    /// The most bytes of the partition.
+    /// The maximum size of the partition's data, in bytes.
     pub partition_bytes_max: i32,
 }
 
-/// As the Java consumer asks when nothing is configured.
+/// The Java consumer's defaults.
 impl Default for FetchTerms {
     fn default() -> Self {
         Self { wait_ms: 500, bytes_max: 50 << 20, partition_bytes_max: 1 << 20 }
     }
 }
 
-/// The head of a fetch's answer.
+/// The fields of a fetch response that precede the records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FetchAnswer {
     /// The high watermark.
     pub high_watermark: i64,
-    /// Where the records begin, counted from behind the length.
+    /// The position of the records, counted from after the length prefix.
     pub records_at: usize,
-    /// How many bytes of records.
+    /// The size of the records in bytes.
     pub records_length: usize,
 }
 
-/// A topic for a measurement: `settings` are topic configs.
+/// Encodes a CreateTopics request with replication factor 1. `settings` are topic configs.
 pub fn create_topic(name: &str, partitions: i32, settings: &[(&str, &str)]) -> Vec<u8> {
     let mut frame = header(CREATE_TOPICS, 7);
     frame.put_uvarint(2); // one topic
@@ -111,7 +112,7 @@ pub fn create_topic(name: &str, partitions: i32, settings: &[(&str, &str)]) -> V
     finish(frame)
 }
 
-/// The id of the created topic.
+/// Parses a CreateTopics response and returns the topic id.
 pub fn created_topic(answer: Bytes) -> Result<Uuid> {
     let mut reader = answer_body(answer)?;
     reader.skip(4)?; // throttle time
@@ -122,7 +123,7 @@ pub fn created_topic(answer: Bytes) -> Result<Uuid> {
     Ok(id)
 }
 
-/// Deletes a topic by name.
+/// Encodes a DeleteTopics request by name.
 pub fn delete_topic(name: &str) -> Vec<u8> {
     let mut frame = header(DELETE_TOPICS, 6);
     frame.put_uvarint(2);
@@ -134,7 +135,7 @@ pub fn delete_topic(name: &str) -> Vec<u8> {
     finish(frame)
 }
 
-/// Whether the topic is deleted.
+/// Checks a DeleteTopics response for an error code.
 pub fn deleted_topic(answer: Bytes) -> Result<()> {
     let mut reader = answer_body(answer)?;
     reader.skip(4)?;
@@ -144,7 +145,7 @@ pub fn deleted_topic(answer: Bytes) -> Result<()> {
     refuse("DeleteTopics", reader.i16()?)
 }
 
-/// Sets configs of a topic.
+/// Encodes an IncrementalAlterConfigs request that sets topic configs.
 pub fn alter_topic(name: &str, settings: &[(&str, &str)]) -> Vec<u8> {
     let mut frame = header(INCREMENTAL_ALTER_CONFIGS, 1);
     frame.put_uvarint(2); // one resource
@@ -163,7 +164,7 @@ pub fn alter_topic(name: &str, settings: &[(&str, &str)]) -> Vec<u8> {
     finish(frame)
 }
 
-/// Whether the configs are set.
+/// Checks an IncrementalAlterConfigs response for an error code.
 pub fn altered_topic(answer: Bytes) -> Result<()> {
     let mut reader = answer_body(answer)?;
     reader.skip(4)?;
@@ -171,7 +172,7 @@ pub fn altered_topic(answer: Bytes) -> Result<()> {
     refuse("IncrementalAlterConfigs", reader.i16()?)
 }
 
-/// A produce of one batch to one partition, acks=1.
+/// Encodes a Produce request with one batch for one partition, and acks=1.
 pub fn produce(topic: Uuid, partition: i32, batch: &[u8]) -> Vec<u8> {
     let mut frame = header(PRODUCE, 13);
     frame.put_uvarint(0); // no transactional id
@@ -189,14 +190,14 @@ pub fn produce(topic: Uuid, partition: i32, batch: &[u8]) -> Vec<u8> {
     finish(frame)
 }
 
-/// Has a produce answered only when all replicas in sync have the batch: acks=all.
+/// Changes a frame from [`produce`] to acks=all.
 pub fn await_all_replicas(produce: &mut [u8]) {
     const ACKS_AT: usize = PRODUCE_TOPIC_AT - 1 - 4 - 2;
     debug_assert_eq!(produce[ACKS_AT..ACKS_AT + 2], [0, 1]);
     produce[ACKS_AT..ACKS_AT + 2].copy_from_slice(&(-1i16).to_be_bytes());
 }
 
-/// The base offset that a produce was given. `answer` is what stands behind the length.
+/// Parses a Produce response, without its length prefix, and returns the base offset.
 pub fn produced(answer: &[u8]) -> Result<i64> {
     const ERROR_AT: usize = 4 + 1 + 1 + 16 + 1 + 4;
     if answer.len() < ERROR_AT + 10 || answer[5] != 2 || answer[22] != 2 {
@@ -206,12 +207,12 @@ pub fn produced(answer: &[u8]) -> Result<i64> {
     Ok(i64::from_be_bytes(answer[ERROR_AT + 2..ERROR_AT + 10].try_into().expect("eight bytes")))
 }
 
-/// Whether a produce of one batch was taken.
+/// Checks a Produce response for an error code.
 pub fn acked(answer: &[u8]) -> Result<()> {
     produced(answer).map(drop)
 }
 
-/// Asks who coordinates a group.
+/// Encodes a FindCoordinator request for a group.
 pub fn find_coordinator(group: &str) -> Vec<u8> {
     let mut frame = header(FIND_COORDINATOR, 3);
     put_text(&mut frame, group);
@@ -220,7 +221,7 @@ pub fn find_coordinator(group: &str) -> Vec<u8> {
     finish(frame)
 }
 
-/// What can the node do?
+/// Encodes an ApiVersions request.
 pub fn api_versions() -> Vec<u8> {
     let mut frame = header(API_VERSIONS, 3);
     put_text(&mut frame, "bench");
@@ -229,7 +230,7 @@ pub fn api_versions() -> Vec<u8> {
     finish(frame)
 }
 
-/// Asks for a producer id for a transactional id.
+/// Encodes an InitProducerId request for a transactional id.
 pub fn init_producer(id: &str) -> Vec<u8> {
     let mut frame = header(INIT_PRODUCER_ID, 4);
     put_text(&mut frame, id);
@@ -240,21 +241,22 @@ pub fn init_producer(id: &str) -> Vec<u8> {
     finish(frame)
 }
 
-/// Whether it was given.
+/// Checks an InitProducerId response for an error code.
 pub fn inited_producer(answer: Bytes) -> Result<()> {
     let mut reader = answer_body(answer)?;
     reader.skip(4)?; // throttle time
     refuse("InitProducerId", reader.i16()?)
 }
 
-/// Whether somebody does.
+/// Checks a FindCoordinator response for an error code.
 pub fn found_coordinator(answer: Bytes) -> Result<()> {
     let mut reader = answer_body(answer)?;
     reader.skip(4)?; // throttle time
     refuse("FindCoordinator", reader.i16()?)
 }
 
-/// Commits the offset of the first so many partitions of a topic, by nobody in particular.
+/// Encodes an OffsetCommit request for a topic's first `partitions` partitions, without a member id or
+/// generation.
 pub fn commit(group: &str, topic: Uuid, partitions: i32, offset: i64) -> Vec<u8> {
     let mut frame = header(OFFSET_COMMIT, 10);
     put_text(&mut frame, group);
@@ -276,7 +278,7 @@ pub fn commit(group: &str, topic: Uuid, partitions: i32, offset: i64) -> Vec<u8>
     finish(frame)
 }
 
-/// Whether the offsets are committed, by the first of them.
+/// Checks the first partition of an OffsetCommit response for an error code.
 pub fn committed(answer: &[u8]) -> Result<()> {
     let head = Bytes::copy_from_slice(&answer[..answer.len().min(64)]);
     let mut reader = answer_body(head)?;
@@ -288,7 +290,7 @@ pub fn committed(answer: &[u8]) -> Result<()> {
     refuse("OffsetCommit", reader.i16()?)
 }
 
-/// A static member joins a classic group, which needs no id beforehand. Times are in milliseconds.
+/// Encodes a JoinGroup request of a static member, which needs no member id beforehand.
 pub fn join(group: &str, session_ms: i32) -> Vec<u8> {
     let mut frame = header(JOIN_GROUP, 9);
     put_text(&mut frame, group);
@@ -306,7 +308,7 @@ pub fn join(group: &str, session_ms: i32) -> Vec<u8> {
     finish(frame)
 }
 
-/// Generation and member id of who joined.
+/// Parses a JoinGroup response and returns the generation and member id.
 pub fn joined(answer: Bytes) -> Result<(i32, String)> {
     let mut reader = answer_body(answer)?;
     reader.skip(4)?; // throttle time
@@ -319,7 +321,7 @@ pub fn joined(answer: Bytes) -> Result<(i32, String)> {
     Ok((generation, reader.compact_nullable_string()?.unwrap_or_default()))
 }
 
-/// The only member of a group gives itself an assignment.
+/// Encodes a SyncGroup request in which a group's only member gives itself an assignment.
 pub fn sync(group: &str, generation: i32, member: &str) -> Vec<u8> {
     let mut frame = header(SYNC_GROUP, 5);
     put_text(&mut frame, group);
@@ -336,14 +338,14 @@ pub fn sync(group: &str, generation: i32, member: &str) -> Vec<u8> {
     finish(frame)
 }
 
-/// Whether it has it.
+/// Checks a SyncGroup response for an error code.
 pub fn synced(answer: Bytes) -> Result<()> {
     let mut reader = answer_body(answer)?;
     reader.skip(4)?; // throttle time
     refuse("SyncGroup", reader.i16()?)
 }
 
-/// A member lives.
+/// Encodes a Heartbeat request.
 pub fn heartbeat(group: &str, generation: i32, member: &str) -> Vec<u8> {
     let mut frame = header(HEARTBEAT, 4);
     put_text(&mut frame, group);
@@ -354,14 +356,14 @@ pub fn heartbeat(group: &str, generation: i32, member: &str) -> Vec<u8> {
     finish(frame)
 }
 
-/// Whether that was heard.
+/// Checks a Heartbeat response for an error code.
 pub fn heard(answer: Bytes) -> Result<()> {
     let mut reader = answer_body(answer)?;
     reader.skip(4)?; // throttle time
     refuse("Heartbeat", reader.i16()?)
 }
 
-/// A consumer's fetch of one partition, outside of any session.
+/// Encodes a consumer's Fetch request for one partition, without a fetch session.
 pub fn fetch(topic: Uuid, partition: i32, offset: i64, terms: FetchTerms) -> Vec<u8> {
     let mut frame = header(FETCH, 17);
     debug_assert_eq!(frame.len(), FETCH_WAIT_AT);
@@ -389,7 +391,8 @@ pub fn fetch(topic: Uuid, partition: i32, offset: i64, terms: FetchTerms) -> Vec
     finish(frame)
 }
 
-/// The head of a fetch's answer. `answer` is what stands behind the length, or its first [`FETCH_ANSWER_HEAD`] bytes.
+/// Parses a Fetch response up to its records. `answer` excludes the length prefix, and its first
+/// [`FETCH_ANSWER_HEAD`] bytes suffice.
 pub fn fetched(answer: &[u8]) -> Result<FetchAnswer> {
     let head = Bytes::copy_from_slice(&answer[..answer.len().min(FETCH_ANSWER_HEAD)]);
     let mut reader = answer_body(head)?;
@@ -411,7 +414,7 @@ pub fn fetched(answer: &[u8]) -> Result<FetchAnswer> {
     Ok(FetchAnswer { high_watermark, records_at: reader.position(), records_length })
 }
 
-/// A frame up to its body; the length is filled in by [`finish`].
+/// Starts a frame with the request header. [`finish`] fills in the length.
 fn header(api_key: i16, version: i16) -> Output {
     let mut frame = Output::new();
     frame.put_i32(0);
@@ -436,7 +439,7 @@ fn put_text(frame: &mut Output, text: &str) {
     frame.put_slice(text.as_bytes());
 }
 
-/// Behind the response header version 1.
+/// Returns a reader positioned after the response header (version 1).
 fn answer_body(answer: Bytes) -> Result<Reader> {
     let mut reader = Reader::new(answer);
     reader.skip(4)?;
@@ -450,7 +453,7 @@ fn expect_one(compact_count: u32, what: &str) -> Result<()> {
     if compact_count == 2 {
         return Ok(());
     }
-    Err(Error::Answer(format!("{} {what}s where one was asked for", i64::from(compact_count) - 1)))
+    Err(Error::Answer(format!("{} {what}s in the response, expected one", i64::from(compact_count) - 1)))
 }
 
 fn refuse(api: &'static str, code: i16) -> Result<()> {

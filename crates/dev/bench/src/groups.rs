@@ -1,11 +1,12 @@
-//! What groups cost a broker: a million committed offsets, in memory and at a start, and thousands of groups that only live.
+//! The cost of consumer groups: memory and load time of a million committed offsets, and CPU of thousands of
+//! idle groups.
 //!
 //! ```text
-//! commit for every group ─► resident memory ─► stop ─► start ─► until every partition of the offsets topic answers
-//! join every group ─► heartbeats, one every three seconds each ─► CPU of the broker
-//!                └──── by turns with a bare loop that only answers ───► its CPU
+//! commit for every group ─► resident memory ─► restart ─► until every offsets partition responds
+//! join every group ─► one heartbeat per member every three seconds ─► CPU of the broker
+//!                └──── alternating with a bare loop that only responds ─► its CPU
 //! ```
-//! Contenders come one after the other, each on its own directory.
+//! Contenders are measured one after the other, each in its own directory.
 
 use std::path::Path;
 use std::thread;
@@ -23,32 +24,34 @@ use crate::frames;
 
 /// Partitions that each group commits.
 const PARTITIONS: i32 = 100;
-/// Groups that are asked whether their coordinator is there: enough to meet each of the 50 partitions.
+/// The number of groups that probe for their coordinator: enough to hit all 50 offsets partitions.
 const PROBES: usize = 500;
-/// Between two heartbeats of a member.
+/// The heartbeat interval.
 const HEARTBEAT: Duration = Duration::from_secs(3);
-/// Connections that heartbeats come through.
+/// The number of connections that carry the heartbeats.
 const CONNECTIONS: usize = 10;
-/// Times that the broker and the bare loop take turns.
+/// How often the broker and the bare loop alternate.
 const TURNS: u32 = 5;
-/// A member that pauses so long is gone.
+/// The session timeout.
 const SESSION_MS: i32 = 60_000;
 const MIB: f64 = (1 << 20) as f64;
 
-/// What is found of one contender, a series for each line of the report.
+/// The results of one contender, with a series for each line of the report.
 #[derive(Debug, Default)]
 struct Found {
     memory: Series,
     load: Series,
     idle_cpu: Series,
-    /// That of the bare loop, by turns with it: what a wake-up costs changes by the minute on a shared machine.
+    /// The bare loop's CPU. It alternates with the broker, because the cost of a wake-up varies by the minute
+    /// on a shared machine.
     bare_cpu: Series,
 }
 
-/// Measures all of it.
+/// Runs the group benchmarks and returns the report.
 ///
 /// # Errors
-/// When the judged broker does not start, or answers with an error. What the other one does not do stays empty.
+/// If the broker under test does not start or returns an error. A failure of the baseline leaves its results
+/// empty.
 pub fn groups(arguments: &GroupsArguments) -> Result<Report> {
     let measure = |contender: &Contender, found: &mut Found| measure(contender, arguments, found);
     Report::of_each(&arguments.contenders, measure, |a, b| lines(arguments, a, b))
@@ -86,13 +89,13 @@ fn lines(arguments: &GroupsArguments, a: Found, b: Found) -> Vec<Line> {
 }
 
 fn measure(contender: &Contender, arguments: &GroupsArguments, found: &mut Found) -> Result<()> {
-    // Each on a directory of its own: what is left of a million commits is compacted for a while.
+    // Use separate directories, because compacting a million commits keeps the broker busy for a while.
     let dir = |what: &str| arguments.contenders.dir.join(format!("{}-{what}", contender.name));
     let dirs = [dir("offsets"), dir("groups")];
     committed_offsets(contender, arguments.groups, &dirs[0], found)?;
     living_groups(contender, arguments, &dirs[1], found)?;
     for dir in dirs {
-        // Nobody looks at it.
+        // Cleanup is best effort.
         let _ = std::fs::remove_dir_all(dir);
     }
     Ok(())
@@ -116,7 +119,7 @@ fn committed_offsets(contender: &Contender, groups: usize, dir: &Path, found: &m
     Ok(())
 }
 
-/// Returns when every coordinator has answered.
+/// Waits until every coordinator has responded.
 fn probe(control: &mut Control, topic: Uuid) -> Result<()> {
     (0..PROBES).try_for_each(|probe| control.commit(&format!("probe-{probe}"), topic, 1))
 }
@@ -148,7 +151,7 @@ fn living_groups(
     Ok(())
 }
 
-/// Sends the heartbeats of all members again and again; the broker's CPU, in percent of a core.
+/// Sends all members' heartbeats for `time`, and returns the broker's CPU usage in percent of a core.
 fn live(broker: &Broker, heartbeats: &[Vec<u8>], time: Duration) -> Result<f64> {
     let connect = |_| Control::connect(broker.address);
     let mut connections = (0..CONNECTIONS).map(connect).collect::<Result<Vec<_>>>()?;

@@ -1,17 +1,17 @@
-//! Latencies, counted.
+//! A latency histogram.
 //!
-//! Buckets grow with the value, 128 to each power of two: a percentile is true to 0.8 %, from a nanosecond to an hour, in
-//! 40 KiB that never grow. Invariant: noting a value allocates nothing.
+//! There are 128 buckets per power of two, so a percentile is accurate to 0.8 % from a nanosecond to an hour,
+//! in a fixed 40 KiB. Invariant: recording a value does not allocate.
 
 use std::time::Duration;
 
-/// Sub-buckets of each power of two, as a power of two.
+/// The base-2 logarithm of the number of buckets per power of two.
 const PRECISION_BITS: u32 = 7;
 const SUB_BUCKETS: usize = 1 << PRECISION_BITS;
-/// 2^42 ns is 73 minutes; what is longer counts as that.
+/// 2^42 ns is 73 minutes. Longer latencies are clamped to that.
 const BITS_MAX: u32 = 42;
 
-/// How often which latency was seen.
+/// A histogram of latencies.
 #[derive(Clone)]
 pub struct Histogram {
     counts: Vec<u64>,
@@ -27,24 +27,24 @@ impl Default for Histogram {
 }
 
 impl Histogram {
-    /// Notes one latency.
+    /// Records one latency.
     pub fn note(&mut self, latency: Duration) {
         self.counts[bucket(latency.as_nanos() as u64)] += 1;
         self.total += 1;
         self.longest = self.longest.max(latency);
     }
 
-    /// How many were noted.
+    /// Returns the number of recorded latencies.
     pub fn count(&self) -> u64 {
         self.total
     }
 
-    /// The longest, exactly.
+    /// Returns the exact maximum.
     pub fn longest(&self) -> Duration {
         self.longest
     }
 
-    /// The latency that `percent` (0 to 100) of the noted ones do not exceed; zero when none was noted.
+    /// Returns the percentile `percent` (0 to 100), or zero if the histogram is empty.
     pub fn percentile(&self, percent: f64) -> Duration {
         assert!((0.0..=100.0).contains(&percent));
         let rank = ((self.total as f64 * percent / 100.0).ceil() as u64).max(1);

@@ -1,12 +1,13 @@
-//! Measures brokers against each other and against the machine.
+//! Benchmarks brokers against each other and against the machine's limit.
 //!
-//! A figure of this crate is a ratio: the same generator, on the same disk, in the same run, drives Ottla, Apache Kafka and a
-//! bare loop of system calls ([`limit`]) by turns.
+//! Results are ratios: in one run and on one disk, the same load generator drives Ottla, Apache Kafka and a
+//! bare loop of system calls ([`limit`]) in turn.
 //! ```text
-//! compare ─► broker (starts, stops) ─► load (one thread, frames made beforehand) ─► address
+//! compare ─► broker (starts, stops) ─► load (one thread, prebuilt frames) ─► address
 //!    └─────► process (/proc: CPU, memory, idle)
 //! ```
-//! Invariant: while the clock runs the generator makes nothing; it moves bytes that are ready and notes times.
+//! Invariant: during a timed run, the generator builds no requests. It sends prebuilt bytes and records
+//! times.
 
 pub mod args;
 pub mod batch;

@@ -1,10 +1,11 @@
-//! The machine's limit: a bare loop of system calls that answers the generator's frames.
+//! The machine's limit: a bare loop of system calls that responds to the generator's requests.
 //!
-//! It is no broker. It believes every byte: it checks no checksum, knows one partition a topic, one size of batch a log, and
-//! no index. What it does is what no broker can leave out: read the socket, write the file, sync if asked, answer; and for
-//! a fetch sendfile. One thread, one turn:
+//! It is not a broker. It trusts its input: it verifies no checksums, keeps no index, and supports one
+//! partition per topic and one batch size per log. It does only what no broker can omit: read the socket,
+//! write the file, sync if requested, respond, and `sendfile` for a fetch. Each iteration of its single
+//! thread does this:
 //! ```text
-//! poll ─► recv from all that are ready ─► one pwritev per log ─► one fdatasync ─► answers ─► waiting fetches
+//! poll ─► recv from ready sockets ─► one pwritev per log ─► one fdatasync ─► responses ─► parked fetches
 //! ```
 //! Invariant: an ack of a durable log is sent after the sync that covers it.
 
@@ -31,13 +32,13 @@ pub struct Server {
     waiting: Vec<Waiting>,
 }
 
-/// A fetch without an answer yet: there was no data.
+/// A fetch that is parked until data arrives.
 struct Waiting {
     connection: usize,
     request: connection::Fetch,
 }
 
-/// A produce that lies in a connection's buffer.
+/// A produce request whose records are still in a connection's buffer.
 struct Append {
     connection: usize,
     request: connection::Produce,
@@ -45,10 +46,10 @@ struct Append {
 }
 
 impl Server {
-    /// Listens, with files in `dir`, which must exist.
+    /// Binds the listener. Logs are stored in `dir`, which must exist.
     ///
     /// # Errors
-    /// When the address cannot be listened on.
+    /// If the address cannot be bound.
     pub fn bind(address: SocketAddr, dir: &Path) -> io::Result<Self> {
         let listener = TcpListener::bind(address)?;
         listener.set_nonblocking(true)?;
@@ -56,7 +57,7 @@ impl Server {
         Ok(Self { listener, dir: dir.to_owned(), logs, connections, waiting })
     }
 
-    /// Where it listens.
+    /// Returns the listener's address.
     ///
     /// # Errors
     /// Never after [`Server::bind`].
@@ -67,7 +68,7 @@ impl Server {
     /// Serves until `stop` can be read or is closed at its other end.
     ///
     /// # Errors
-    /// When a file or the socket of the listener fails; what a client does only ends its connection.
+    /// If a file or the listener fails. A client's error only closes its connection.
     pub fn run(mut self, stop: impl AsFd) -> io::Result<()> {
         loop {
             let mut fds = vec![PollFd::new(&stop, PollFlags::IN), PollFd::new(&self.listener, PollFlags::IN)];
@@ -135,7 +136,8 @@ impl Server {
                 self.logs.push(Log::create(&self.dir.join(format!("{}.log", self.logs.len())), durable)?);
                 self.connections[index].outbound.extend(answers::created_topic(correlation_id, topic));
             }
-            // Which one is not looked at: those that are being written are not deleted.
+            // The topic name is ignored and all logs are truncated. The generator never deletes during a
+            // load.
             Request::DeleteTopic { correlation_id } => {
                 self.logs.iter_mut().for_each(Log::empty);
                 self.connections[index].outbound.extend(answers::deleted_topic(correlation_id));
@@ -150,7 +152,7 @@ impl Server {
         Ok(())
     }
 
-    /// Writes everything that came in this turn: one write and at most one sync per log.
+    /// Writes the batches of this iteration, with one write and at most one sync per log.
     fn append(&mut self, appends: &mut [Append]) -> io::Result<()> {
         for (index, log) in self.logs.iter_mut().enumerate() {
             let topic = answers::topic_id(index);

@@ -1,7 +1,7 @@
 //! The loads, each driven by one thread; the reader of [`ColdBeside`] has one more.
 //!
-//! A load is prepared (topic, first batch, data to fetch), run with the clock on, and cleaned up. A topic lives for one run,
-//! so that each pass begins with an empty log.
+//! A load is prepared (topic, first batch, data to fetch), run and timed, and cleaned up. Each run has its
+//! own topic, so that each pass starts with an empty log.
 
 mod after_burst;
 mod cold_beside;
@@ -41,40 +41,40 @@ pub use retention::Retention;
 /// Bytes of every record's value.
 pub const VALUE_SIZE: usize = 1024;
 
-/// Records of a batch where a load leaves no choice.
+/// Records per batch for loads that have no setting for it.
 pub(crate) const BATCH_RECORDS: u32 = 128;
 
 /// One of the loads.
 #[derive(Clone, Debug)]
 pub enum Load {
-    /// Batches in.
+    /// Produces batches.
     Produce(Produce),
-    /// Batches out.
+    /// Fetches batches.
     Fetch(Fetch),
-    /// Single records, in and out.
+    /// Produces and fetches single records, to measure end-to-end latency.
     EndToEnd(EndToEnd),
-    /// Batches in, alone and beside a reader of what is on the disk only.
+    /// Produces batches, first alone and then beside a consumer that reads from disk.
     ColdBeside(ColdBeside),
     /// Keyed records that the broker compacts.
     Compaction(Compaction),
-    /// Batches in while old segments are deleted.
+    /// Produces batches while retention deletes old segments.
     Retention(Retention),
-    /// Offsets of a group.
+    /// Commits a group's offsets.
     Commits(Commits),
-    /// Batches in at half of the disk's rate.
+    /// Produces batches at half of the disk's write rate.
     HalfDisk(HalfDisk),
-    /// Durable records after many plain ones.
+    /// Produces records with fsync after a burst without fsync.
     AfterBurst(AfterBurst),
 }
 
-/// Where a load goes, and what is known of the broker there.
+/// The broker that a load targets.
 #[derive(Clone, Debug)]
 pub struct Site {
-    /// Where it listens.
+    /// The broker's address.
     pub address: SocketAddr,
-    /// Its process.
+    /// The broker's process, if known.
     pub process: Option<Process>,
-    /// Its files are below.
+    /// The directory that contains the broker's files, if known.
     pub dir: Option<PathBuf>,
 }
 
@@ -90,42 +90,43 @@ impl From<&Broker> for Site {
     }
 }
 
-/// What a run gave.
+/// The result of a run.
 pub struct Outcome {
-    /// Bytes of record values that were acked or arrived.
+    /// Bytes of record values that were acknowledged or consumed.
     pub bytes: u64,
-    /// Requests that were answered; for end to end, records.
+    /// Completed requests, or records for the end-to-end load.
     pub requests: u64,
-    /// From the first request to the last answer.
+    /// The time from the first request to the last response.
     pub elapsed: Duration,
-    /// Request to answer; for end to end, send to arrival; at a steady rate, from when the request was due.
+    /// Request latency, or send-to-delivery latency for the end-to-end load. At a steady rate, it counts from
+    /// when the request was due.
     pub latency: Histogram,
-    /// Of a load that is compared with itself: its first and its last part.
+    /// The first and last part of the run, for a load that compares them.
     pub parts: Option<Box<[Part; 2]>>,
 }
 
 /// A part of a run.
 #[derive(Clone, Default)]
 pub struct Part {
-    /// Of the requests that were answered in it.
+    /// The latencies of the requests that completed in this part.
     pub latency: Histogram,
-    /// Bytes of the broker's resident memory at its end, where that was looked at.
+    /// The broker's resident memory in bytes at the end of this part, if it was measured.
     pub resident: Option<u64>,
 }
 
 /// The topic of one run.
 #[derive(Clone, Debug)]
 pub struct Topic {
-    /// Its name.
+    /// The topic name.
     pub name: String,
-    /// Its id.
+    /// The topic id.
     pub id: Uuid,
-    /// The end of each partition before the run.
+    /// The log end offset of each partition before the run.
     pub log_end: i64,
 }
 
 impl Load {
-    /// Makes the topic, and for a fetch what is in it.
+    /// Creates the topic, and fills it if the load reads.
     pub fn prepare(&self, address: SocketAddr, name: &str) -> Result<Topic> {
         match self {
             Self::Produce(load) => load.prepare(address, name),
@@ -142,7 +143,7 @@ impl Load {
         }
     }
 
-    /// Runs with the clock on.
+    /// Runs the timed part of the load.
     pub fn run(&self, site: impl Into<Site>, topic: &Topic) -> Result<Outcome> {
         let site = site.into();
         let address = site.address;
@@ -159,7 +160,7 @@ impl Load {
         }
     }
 
-    /// Whether nothing of the topic may be in memory when the clock starts.
+    /// Returns whether the topic must be evicted from the page cache before timing starts.
     pub fn is_cold(&self) -> bool {
         matches!(self, Self::Fetch(Fetch { extent: Extent::Once, .. }) | Self::ColdBeside(_))
     }
@@ -174,7 +175,7 @@ fn delete(address: SocketAddr, topic: &Topic) -> Result<()> {
     Control::connect(address)?.delete_topic(&topic.name)
 }
 
-/// A topic whose every partition has a leader and one batch. Its files go soon after it is deleted.
+/// Creates a topic and writes one batch to each partition. Its files are removed soon after it is deleted.
 fn topic(
     address: SocketAddr,
     name: &str,

@@ -1,4 +1,4 @@
-//! The program `bench`.
+//! The `bench` binary.
 
 use std::io;
 use std::process::ExitCode;

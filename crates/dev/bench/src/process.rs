@@ -1,4 +1,4 @@
-//! What a process and the machine have used, as `/proc` tells it.
+//! The resource usage of a process and of the machine, from `/proc`.
 
 use std::fs;
 use std::time::Duration;
@@ -14,68 +14,69 @@ pub struct Process(pub u32);
 /// Memory of a process, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Memory {
-    /// Resident now.
+    /// The current resident set size.
     pub resident: u64,
-    /// The most that was ever resident.
+    /// The peak resident set size.
     pub peak: u64,
 }
 
 /// CPU time of the whole machine since it started, in ticks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct MachineTime {
-    /// Idle, or waiting for a disk.
+    /// Idle and I/O wait time.
     pub idle: u64,
-    /// All.
+    /// The total time.
     pub total: u64,
 }
 
 impl Process {
-    /// This process.
+    /// Returns the current process.
     pub fn own() -> Self {
         Self(std::process::id())
     }
 
-    /// CPU time of all its threads, also of those that have ended; in steps of 10 ms on most machines.
+    /// Returns the CPU time of all threads, including exited ones. The resolution is 10 ms on most machines.
     pub fn cpu(self) -> Result<Duration> {
         let stat = self.read("stat")?;
         let ticks = cpu_ticks(&stat).ok_or_else(|| self.strange("stat"))?;
         Ok(of_ticks(ticks))
     }
 
-    /// CPU time of the threads that live, to the nanosecond: for a process that does next to nothing.
+    /// Returns the CPU time of the live threads with nanosecond resolution, for a process that is nearly
+    /// idle.
     pub fn cpu_of_living_threads(self) -> Result<Duration> {
         let folder = format!("/proc/{}/task", self.0);
         let mut nanos = 0;
         for thread in fs::read_dir(&folder).tried(|| folder.clone())? {
             let path = thread.tried(|| folder.clone())?.path().join("schedstat");
-            // A thread may end between the listing and the reading.
+            // A thread may exit between the listing and the read.
             let Ok(text) = fs::read_to_string(path) else { continue };
             nanos += text.split_whitespace().next().and_then(|first| first.parse::<u64>().ok()).unwrap_or(0);
         }
         Ok(Duration::from_nanos(nanos))
     }
 
-    /// Its memory.
+    /// Returns the process's memory usage.
     pub fn memory(self) -> Result<Memory> {
         let status = self.read("status")?;
         let field = |name| status_bytes(&status, name).ok_or_else(|| self.strange("status"));
         Ok(Memory { resident: field("VmRSS:")?, peak: field("VmHWM:")? })
     }
 
-    /// Its open descriptors.
+    /// Returns the number of open file descriptors.
     pub fn descriptors(self) -> Result<usize> {
         let folder = format!("/proc/{}/fd", self.0);
         Ok(fs::read_dir(&folder).tried(|| folder)?.count())
     }
 
-    /// Whether it has not ended.
+    /// Returns whether the process still exists.
     pub fn is_alive(self) -> bool {
         self.pid().is_some_and(|pid| test_kill_process(pid).is_ok())
     }
 
-    /// Ends it at once.
+    /// Kills the process with SIGKILL.
     pub fn kill(self) -> Result<()> {
-        let pid = self.pid().ok_or_else(|| Error::Usage(format!("{} is no process id", self.0)))?;
+        let pid = self.pid().ok_or_else(|| Error::Usage(format!("{} is not a process id", self.0)))?;
         kill_process(pid, Signal::KILL).tried(|| format!("kill {}", self.0))
     }
 
@@ -89,25 +90,25 @@ impl Process {
     }
 
     fn strange(self, file: &str) -> Error {
-        Error::Answer(format!("/proc/{}/{file} has another form", self.0))
+        Error::Answer(format!("/proc/{}/{file} has an unexpected format", self.0))
     }
 }
 
 impl MachineTime {
-    /// Up to now.
+    /// Reads the current counters.
     pub fn now() -> Result<Self> {
         let path = "/proc/stat";
         let text = fs::read_to_string(path).tried(|| path.to_owned())?;
-        Self::parse(&text).ok_or_else(|| Error::Answer(format!("{path} has another form")))
+        Self::parse(&text).ok_or_else(|| Error::Answer(format!("{path} has an unexpected format")))
     }
 
-    /// How much of the machine was idle since `earlier`, 0 to 1.
+    /// Returns the machine's idle fraction since `earlier`, from 0 to 1.
     pub fn idle_since(self, earlier: Self) -> f64 {
         let total = self.total.saturating_sub(earlier.total).max(1);
         self.idle.saturating_sub(earlier.idle) as f64 / total as f64
     }
 
-    /// CPU time that was used since `earlier`, over all cores.
+    /// Returns the CPU time used since `earlier`, summed over all cores.
     pub fn busy_since(self, earlier: Self) -> Duration {
         let busy = |time: Self| time.total.saturating_sub(time.idle);
         of_ticks(busy(self).saturating_sub(busy(earlier)))
@@ -126,7 +127,8 @@ fn of_ticks(ticks: u64) -> Duration {
     Duration::from_nanos(ticks * (1_000_000_000 / rustix::param::clock_ticks_per_second()))
 }
 
-/// utime + stime of `/proc/PID/stat`. The name in parentheses may hold anything, so counting begins behind it.
+/// Returns utime + stime from `/proc/PID/stat`. The name in parentheses may contain anything, so fields are
+/// counted from after it.
 fn cpu_ticks(stat: &str) -> Option<u64> {
     let (_, behind_name) = stat.rsplit_once(')')?;
     let mut fields = behind_name.split_whitespace().skip(11);

@@ -1,4 +1,5 @@
-//! What share groups cost a broker, and how soon they deliver. The clients are this project's own for all brokers.
+//! The broker's CPU cost and the delivery latency of share groups. All brokers are measured with this
+//! project's client.
 //!
 //! ```text
 //! a backlog ─► a new group of 16 consumers accepts it ─► confirmed records per CPU-second of the broker
@@ -43,7 +44,8 @@ struct Found {
 /// Measures each contender in turn.
 ///
 /// # Errors
-/// The judged broker does not start, or fails a request. Figures that the other one fails stay empty.
+/// If the broker under test does not start or fails a request. A failure of the baseline leaves its results
+/// empty.
 pub fn queues(arguments: &QueuesArguments) -> Result<Report> {
     let runtime = Runtime::new().tried(|| "start threads".to_owned())?;
     let measure = |contender: &Contender, found: &mut Found| {

@@ -40,7 +40,7 @@ type Found = [Series; 4];
 /// Measures `rounds` warm passes of at most `duration` for each load.
 ///
 /// # Errors
-/// The judged cluster does not start, or rejects a request.
+/// If the cluster under test does not start or rejects a request.
 pub fn replication(contenders: &Contenders, rounds: u32, duration: Duration) -> Result<Report> {
     let runtime = Runtime::new().tried(|| "start threads".to_owned())?;
     let loads = BATCHES.map(|(records, value_size)| Replicated {

@@ -1,11 +1,11 @@
-//! A rolling restart of a large group, as its application sees it: one member after another leaves, and a new process takes
-//! its place while the group still moves partitions.
+//! A rolling restart of a large consumer group, as the application sees it: each member in turn leaves and is
+//! replaced while the group is still rebalancing.
 //!
 //! ```text
-//! all have their share ─► restart 0, 1, 2 … ─► all have their share again
-//!                         └── time until stable ──┘     and, per partition, the time in which nobody read it
+//! balanced ─► restart member 0, 1, 2 … ─► balanced again
+//!             └──── time until stable ────┘    and, per partition, the time without an owner
 //! ```
-//! Members are this project's own client for all brokers, with Kafka's default settings.
+//! All brokers are measured with this project's client, with Kafka's default settings.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -24,7 +24,7 @@ use crate::error::{Error, Result, Tried};
 
 /// Partitions of each member when the group is stable.
 const SHARE: usize = 2;
-/// A group that is not stable after so long never will be.
+/// The timeout for the group to become stable.
 const PATIENCE: Duration = Duration::from_secs(180);
 const TOPIC: &str = "rolling";
 
@@ -32,34 +32,34 @@ const TOPIC: &str = "rolling";
 type Protocol = (&'static str, GroupProtocol);
 const PROTOCOLS: [Protocol; 2] = [("classic", GroupProtocol::Classic), ("KIP-848", GroupProtocol::Consumer)];
 
-/// How a member that should live came to an end.
+/// The result of a member's task, which ends only on an error.
 type Ended = std::result::Result<(), client::Error>;
 
-/// By protocol.
+/// The results of one contender, by protocol.
 #[derive(Default)]
 struct Found {
     stable: [Series; 2],
     unread: [Series; 2],
 }
 
-/// Who reads what.
+/// The current partition assignment.
 struct Owners {
-    /// Readers of each partition, and since when there has been none.
+    /// For each partition, the number of owners and the time of its last revocation.
     partitions: Vec<(usize, Instant)>,
-    /// Partitions of each member.
+    /// The number of partitions of each member.
     shares: Vec<usize>,
-    /// Time without a reader, over all partitions.
+    /// The time without an owner, summed over all partitions.
     unread: Duration,
 }
 
-/// What the members of a run have in common.
+/// The state that the members of a run share.
 struct Group {
     owners: Mutex<Owners>,
-    /// Something changed hands.
+    /// Notified when a partition is assigned or revoked.
     moved: Notify,
 }
 
-/// Tells the group what a member has.
+/// Records a member's assignment in the [`Group`].
 struct Listener {
     group: Arc<Group>,
     member: usize,
@@ -68,7 +68,7 @@ struct Listener {
 /// Measures both protocols on each broker.
 ///
 /// # Errors
-/// When the judged broker does not start, or its group does not become stable.
+/// If the broker under test does not start, or its group does not become stable.
 pub fn rolling(arguments: &RollingArguments) -> Result<Report> {
     let measure = |contender: &Contender, found: &mut Found| measure(contender, arguments, found);
     Report::of_each(&arguments.contenders, measure, |a, b| lines(arguments, a, b))
@@ -102,13 +102,14 @@ fn measure(contender: &Contender, arguments: &RollingArguments, found: &mut Foun
         found.stable[place].0.push(stable.as_secs_f64());
         found.unread[place].0.push(unread);
         broker.stop();
-        // Nobody looks at it.
+        // Cleanup is best effort.
         let _ = std::fs::remove_dir_all(&dir);
     }
     Ok(())
 }
 
-/// The time from the first restart until the group is stable again, and the time without a reader over all partitions.
+/// Returns the time from the first restart until the group is stable again, and the total time that
+/// partitions had no owner.
 async fn restart_all(
     address: String,
     protocol: GroupProtocol,
@@ -131,7 +132,7 @@ async fn restart_all(
     Ok((begin.elapsed(), group.owners().unread.saturating_sub(before)))
 }
 
-/// One member after another in the same place, each until it is told to restart.
+/// Runs a member, and replaces it with a new consumer each time that `restart` is notified.
 async fn live(
     address: String,
     protocol: GroupProtocol,
@@ -168,7 +169,7 @@ impl Group {
         self.owners.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns when every member has its share and no partition two readers.
+    /// Waits until every member has its share and every partition has exactly one owner.
     async fn await_stable(&self, running: &mut JoinSet<Ended>) -> Result<()> {
         let stable = async {
             loop {
@@ -181,7 +182,7 @@ impl Group {
         };
         tokio::select! {
             () = stable => Ok(()),
-            ended = running.join_next() => Err(Error::Answer(format!("a member ended: {ended:?}"))),
+            ended = running.join_next() => Err(Error::Answer(format!("a member exited: {ended:?}"))),
             () = tokio::time::sleep(PATIENCE) => {
                 let shares = self.owners().shares.iter().fold(BTreeMap::new(), |mut counts, share| {
                     *counts.entry(*share).or_insert(0) += 1;

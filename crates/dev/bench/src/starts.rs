@@ -1,11 +1,13 @@
-//! How long a broker that holds much is away: its stop, and its starts after a stop and after `kill -9`.
+//! The downtime of a broker with many partitions or much data: shutdown, and startup after a clean shutdown
+//! and after `kill -9`.
 //!
 //! ```text
 //! many partitions   create ─► write ─► stop ─► start ─► … ─► idle ─► write ─► kill -9 ─► start ─► …
 //! much data         load ─► kill -9 while it is written ─► start
 //! ```
-//! Contenders come one after the other, each on its own directory. A start is timed from the call to the ack of a produce to
-//! a partition that was there before: the last one of the last topic, or one that was being written.
+//! Contenders are measured one after the other, each in its own directory. A start is timed from the spawn to
+//! the ack of a produce to an existing partition: the last one of the last topic, or one that was being
+//! written.
 
 use std::path::Path;
 use std::thread;
@@ -24,15 +26,15 @@ use crate::load::{Load, Produce, VALUE_SIZE};
 
 /// Partitions of each topic.
 const PARTITIONS_PER_TOPIC: i32 = 1000;
-/// Partitions under load, and connections that load them.
+/// The number of partitions under load, and of the connections that write to them.
 const LOADED_PARTITIONS: u32 = 10;
-/// How long a broker has been idle when its memory is looked at.
+/// How long a broker idles before its memory is measured.
 const IDLE: Duration = Duration::from_secs(2);
-/// Between two looks at how much is written.
+/// The interval for polling the size of the log.
 const LOOK: Duration = Duration::from_millis(5);
 const MIB: f64 = (1 << 20) as f64;
 
-/// What is found of one contender, a series for each line of the report.
+/// The results of one contender, with a series for each line of the report.
 #[derive(Debug, Default)]
 struct Found {
     creation: Series,
@@ -44,10 +46,11 @@ struct Found {
     loaded_start: Series,
 }
 
-/// Measures all that is asked for.
+/// Runs the selected startup benchmarks and returns the report.
 ///
 /// # Errors
-/// When the judged broker does not start, or answers with an error. What the other one does not do stays empty.
+/// If the broker under test does not start or returns an error. A failure of the baseline leaves its results
+/// empty.
 pub fn starts(arguments: &StartsArguments) -> Result<Report> {
     let measure = |contender: &Contender, found: &mut Found| measure(contender, arguments, found);
     Report::of_each(&arguments.contenders, measure, |a, b| lines(arguments, a, b))
@@ -67,7 +70,7 @@ fn measure(contender: &Contender, arguments: &StartsArguments, found: &mut Found
             );
         }
     }
-    // It is gigabytes, and nobody looks at it.
+    // Free the gigabytes of data. Cleanup is best effort.
     let _ = std::fs::remove_dir_all(&dir);
     Ok(())
 }
@@ -106,7 +109,8 @@ fn many_partitions(
     Ok(())
 }
 
-/// Topics of 1,000 partitions, and one of the rest: id and partitions of each. Only the full ones are timed.
+/// Creates topics of 1,000 partitions, plus one for the remainder, and returns each one's id and partition
+/// count. Only the full ones are timed.
 fn create(
     broker: &Broker,
     partitions: i32,
@@ -123,7 +127,7 @@ fn create(
         let topic = control.create_topic(&format!("many-{}", topics.len()), count, &[])?;
         control.produce(topic, count - 1, &batch)?;
         if count == PARTITIONS_PER_TOPIC {
-            creation.note(contender, "1,000 partitions made", begin.elapsed());
+            creation.note(contender, "1,000 partitions created", begin.elapsed());
         }
         topics.push((topic, count));
         left -= count;
@@ -142,7 +146,7 @@ fn write_to_each(broker: &Broker, topics: &[(Uuid, i32)]) -> Result<()> {
     Ok(())
 }
 
-/// The start after a kill in the middle of a load that has written so much.
+/// Kills the broker once a running load has written `load_mb`, and returns the restart time.
 fn under_load(contender: &Contender, arguments: &StartsArguments, dir: &Path) -> Result<Duration> {
     let broker = contender.start(dir)?;
     let address = broker.address;
@@ -163,7 +167,7 @@ fn under_load(contender: &Contender, arguments: &StartsArguments, dir: &Path) ->
     }
     let ended_early = running.is_finished();
     broker.kill()?;
-    // It ends in an error because its connections do; an earlier end is the broker's fault.
+    // The kill makes the load fail with a connection error. Only an earlier failure is the broker's fault.
     if let (true, Ok(Some(error))) = (ended_early, running.join()) {
         return Err(error);
     }
@@ -184,7 +188,7 @@ fn lines(arguments: &StartsArguments, a: Found, b: Found) -> Vec<Line> {
     let mut lines = Vec::new();
     if !arguments.only_load {
         lines.extend([
-            line("1,000 partitions made".to_owned(), "ms", a.creation, b.creation, goals::CREATION),
+            line("1,000 partitions created".to_owned(), "ms", a.creation, b.creation, goals::CREATION),
             line(format!("clean stop {with}"), "ms", a.stop, b.stop, goals::STOP),
             line(
                 format!("clean start {with} to its first ack"),

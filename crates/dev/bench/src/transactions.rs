@@ -1,12 +1,12 @@
-//! What transactions cost: many small ones, one at rest, and large ones beside the same records without.
+//! The cost of transactions: the rate of small ones, commit latency, and the overhead of large ones.
 //!
 //! ```text
-//! begin, 100 records, commit, again and again ─► transactions a second
-//! the same with a record and a pause ─► how long a commit takes
-//! 10,000 records a transaction, and without any ─► rate against rate
-//! thousands of producers with an id of their own ─► resident memory ─► stop ─► start ─► the first of them again
+//! begin, 100 records, commit, repeated ─► transactions per second
+//! the same with one record and a pause ─► commit latency
+//! 10,000 records per transaction, and no transactions ─► the ratio of the rates
+//! thousands of transactional ids ─► resident memory ─► restart ─► until the first id is initialized
 //! ```
-//! The producer is this project's own for all brokers.
+//! All brokers are measured with this project's producer.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -28,7 +28,7 @@ const SMALL: u32 = 100;
 const LARGE: u32 = 10_000;
 const MIB: f64 = (1 << 20) as f64;
 
-/// What is found of one contender.
+/// The results of one contender.
 #[derive(Default)]
 struct Found {
     /// With one partition, and with ten.
@@ -39,10 +39,11 @@ struct Found {
     load: Series,
 }
 
-/// Measures all of it.
+/// Runs the transaction benchmarks and returns the report.
 ///
 /// # Errors
-/// When the judged broker does not start, or refuses. What the other one does not do stays empty.
+/// If the broker under test does not start or rejects a request. A failure of the baseline leaves its results
+/// empty.
 pub fn transactions(arguments: &TransactionsArguments) -> Result<Report> {
     let runtime = Runtime::new().tried(|| "start threads".to_owned())?;
     let measure = |contender: &Contender, found: &mut Found| measure(contender, arguments, &runtime, found);
@@ -56,16 +57,16 @@ fn lines(arguments: &TransactionsArguments, a: Found, b: Found) -> Vec<Line> {
     vec![
         line("100 × 1 KiB, 1 partition", "transactions/s", a1, b1, goals::TRANSACTIONS),
         line("100 × 1 KiB, 10 partitions", "transactions/s", a10, b10, goals::TRANSACTIONS),
-        line("commit of one record, at rest", "p99 ms", a.commit, b.commit, goals::COMMIT),
+        line("commit of one record, idle broker", "p99 ms", a.commit, b.commit, goals::COMMIT),
         line(
-            "10,000 × 1 KiB a transaction, against none",
+            "10,000 × 1 KiB per transaction, against no transactions",
             "of 1",
             a.share,
             b.share,
             goals::TRANSACTIONAL_SHARE,
         ),
         line(&ids("resident"), "MiB", a.memory, b.memory, goals::IDS_MEMORY),
-        line(&ids("start until one is known"), "ms", a.load, b.load, goals::IDS_LOAD),
+        line(&ids("start until one is initialized"), "ms", a.load, b.load, goals::IDS_LOAD),
     ]
 }
 
@@ -104,7 +105,7 @@ fn measure(
         Ok::<_, crate::error::Error>(())
     })?;
     many_ids(contender, broker, &dir, arguments.ids, runtime, found)?;
-    // Nobody looks at it.
+    // Cleanup is best effort.
     let _ = std::fs::remove_dir_all(&dir);
     Ok(())
 }
@@ -142,7 +143,7 @@ async fn write(
     transaction.commit().await.map_err(sentence)
 }
 
-/// 99 of 100 commits of one record that was acknowledged before take no longer.
+/// Returns the p99 commit latency of transactions whose single record is already acknowledged.
 async fn at_rest(producer: &mut TransactionalProducer, time: Duration) -> Result<Duration> {
     let (begin, mut latency) = (Instant::now(), Histogram::default());
     while begin.elapsed() < time {
@@ -156,7 +157,7 @@ async fn at_rest(producer: &mut TransactionalProducer, time: Duration) -> Result
     Ok(latency.percentile(99.0))
 }
 
-/// Records a second in large transactions.
+/// Returns the records per second in large transactions.
 async fn large(producer: &mut TransactionalProducer, time: Duration) -> Result<f64> {
     let (begin, mut count) = (Instant::now(), 0_u32);
     while begin.elapsed() < time {
@@ -166,7 +167,7 @@ async fn large(producer: &mut TransactionalProducer, time: Duration) -> Result<f
     Ok(f64::from(count) / begin.elapsed().as_secs_f64())
 }
 
-/// Records a second without transactions, all acknowledged every so many.
+/// Returns the records per second without transactions, with a flush after every [`LARGE`] records.
 async fn plain(server: &str, time: Duration) -> Result<f64> {
     let producer = Producer::builder(server).build().await?;
     let value = bytes::Bytes::from(vec![7; VALUE_SIZE]);

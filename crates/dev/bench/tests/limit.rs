@@ -1,4 +1,5 @@
-//! The bare loop answers every load of the generator, so that a figure of a broker always has one of the machine beside it.
+//! The bare loop serves the generator's produce and fetch loads, so that a broker's figures can be compared
+//! with the machine's limit.
 
 use std::net::SocketAddr;
 use std::os::unix::net::UnixStream;
@@ -8,7 +9,7 @@ use std::time::Duration;
 use bench::limit::Server;
 use bench::load::{ColdBeside, EndToEnd, Extent, Fetch, Load, Outcome, Produce, Retention, VALUE_SIZE};
 
-/// Runs a load against a bare loop that lives for it.
+/// Runs a load against a new bare loop.
 fn run(load: &Load) -> Outcome {
     let dir = tempfile::tempdir().unwrap();
     let (keep, stop) = UnixStream::pair().unwrap();
@@ -39,7 +40,7 @@ fn produce(records: u32, connections: u32, durable: bool, requests: u64) -> Load
 fn every_produce_is_answered() {
     let check = |records, connections, durable, requests: u64| {
         let outcome = run(&produce(records, connections, durable, requests));
-        // Acks that come in one turn, and then what is still in flight.
+        // The load overshoots by the acks of one iteration, plus the requests that are still in flight.
         let beyond = u64::from(connections) * 2 * 5;
         assert!((requests..=requests + beyond).contains(&outcome.requests), "{}", outcome.requests);
         assert_eq!(outcome.bytes, outcome.requests * u64::from(records) * VALUE_SIZE as u64);

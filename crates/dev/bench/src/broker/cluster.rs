@@ -1,6 +1,7 @@
-//! Three nodes of one cluster, started for a measurement and stopped after it.
+//! Starts a three-node cluster for a measurement and stops it afterwards.
 //!
-//! Ottla's are those of `ottla cluster`, Apache Kafka's those of the oracle's `cluster`: both combine brokers and controllers.
+//! Ottla's nodes are started by `ottla cluster`, Apache Kafka's by the oracle script's `cluster`. Both run
+//! combined nodes (broker and controller).
 
 use std::fs::{self, File};
 use std::net::{Ipv4Addr, SocketAddr};
@@ -16,16 +17,16 @@ use super::{Contender, ERRORS, Launch, PRINTED, free_port};
 use crate::error::{Error, Result, Tried};
 use crate::process::Process;
 
-/// Nodes of a cluster.
+/// The number of nodes in a cluster.
 pub const NODES: u16 = 3;
-/// How long the processes may take to be there.
+/// How long to wait for a node's process to appear.
 const PATIENCE: Duration = Duration::from_secs(120);
 
-/// The nodes.
+/// A running cluster.
 pub struct Cluster {
-    /// Where they listen, node 1 first.
+    /// The nodes' addresses, starting with node 1.
     pub addresses: Vec<SocketAddr>,
-    /// When they were started.
+    /// When the nodes were started.
     pub started: Instant,
     dir: PathBuf,
     launch: Launch,
@@ -33,12 +34,12 @@ pub struct Cluster {
 }
 
 impl Contender {
-    /// Starts three nodes on an empty directory, which is made. They may not have found each other yet.
+    /// Recreates `dir` empty and starts three nodes in it. Returns without waiting for the quorum to form.
     pub fn start_cluster(&self, dir: &Path) -> Result<Cluster> {
         if dir.exists() {
             fs::remove_dir_all(dir).tried(|| format!("empty {}", dir.display()))?;
         }
-        fs::create_dir_all(dir).tried(|| format!("make {}", dir.display()))?;
+        fs::create_dir_all(dir).tried(|| format!("create {}", dir.display()))?;
         let dir = dir.canonicalize().tried(|| format!("find {}", dir.display()))?;
         let port = free_port()?;
         let mut command = match &self.launch {
@@ -66,12 +67,12 @@ impl Contender {
 }
 
 impl Cluster {
-    /// All addresses, as clients take them.
+    /// Returns all addresses as a `bootstrap.servers` value.
     pub fn servers(&self) -> String {
         self.addresses.iter().map(ToString::to_string).collect::<Vec<_>>().join(",")
     }
 
-    /// The process of a node, from 1 on, as soon as there is one.
+    /// Waits for the process of node `id` (from 1) and returns it.
     pub fn process(&self, id: u16) -> Result<Process> {
         let begin = Instant::now();
         loop {
@@ -90,7 +91,7 @@ impl Cluster {
             let pid = fs::read_to_string(self.dir.join(id.to_string()).join("pid")).ok()?;
             return pid.trim().parse().ok().map(Process);
         }
-        // Each node is given its own file.
+        // A node's command line contains its own properties file.
         let file = self.dir.join(format!("{id}.properties"));
         let pids = fs::read_dir("/proc").ok()?.flatten();
         let mut pids = pids.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
@@ -101,7 +102,7 @@ impl Cluster {
         .map(Process)
     }
 
-    /// CPU time that all nodes have used.
+    /// Returns the total CPU time of all nodes.
     pub fn cpu(&self) -> Result<Duration> {
         (1..=NODES).map(|id| self.process(id)?.cpu()).sum()
     }
@@ -124,7 +125,7 @@ impl Cluster {
         command.spawn().map(Restarted).tried(|| format!("restart node {id}"))
     }
 
-    /// Asks a node to stop as its operator would.
+    /// Sends SIGTERM to a node, for a controlled shutdown.
     pub fn stop_node(&self, id: u16) -> Result<()> {
         let Process(pid) = self.process(id)?;
         let pid = i32::try_from(pid).ok().and_then(Pid::from_raw);

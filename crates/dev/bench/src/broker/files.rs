@@ -1,4 +1,5 @@
-//! The files of a broker, seen from outside. It may make and delete some at any moment: what is gone is not there.
+//! Direct access to a running broker's files. The broker may delete files at any time, so listings ignore
+//! those that disappear.
 
 use std::fs::{self, File};
 use std::io;
@@ -8,18 +9,18 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::Advice;
 
-/// Bytes of a raw read at once.
+/// The buffer size of a raw read.
 const RAW_READ: usize = 1 << 20;
 
-/// Bytes of a topic's segments.
+/// Returns the total size of a topic's segments in bytes.
 pub fn log_bytes(dir: &Path, topic: &str) -> u64 {
     segments(dir, topic).iter().map(|path| path.metadata().map_or(0, |found| found.len())).sum()
 }
 
-/// Has the kernel forget the contents of all files below `dir` that are on the disk.
+/// Evicts the clean pages of all files below `dir` from the page cache.
 ///
 /// # Errors
-/// The kernel refuses.
+/// If `fadvise` fails.
 pub fn drop_pages(dir: &Path) -> io::Result<()> {
     for path in files_below(dir) {
         let Ok(file) = File::open(&path) else { continue };
@@ -31,7 +32,7 @@ pub fn drop_pages(dir: &Path) -> io::Result<()> {
 /// Reads a topic's segments from start to end.
 ///
 /// # Errors
-/// The disk fails.
+/// If a segment cannot be read.
 pub fn read_raw(dir: &Path, topic: &str) -> io::Result<()> {
     let mut buffer = vec![0; RAW_READ];
     for path in segments(dir, topic) {
@@ -47,12 +48,12 @@ pub fn read_raw(dir: &Path, topic: &str) -> io::Result<()> {
     Ok(())
 }
 
-/// Sends all segments of a topic, as the kernel does it best.
+/// Sends all segments of a topic with `io::copy`, which lets the kernel copy them.
 pub fn send_raw(dir: &Path, topic: &str, to: &mut TcpStream) -> io::Result<()> {
     segments(dir, topic).iter().try_for_each(|path| io::copy(&mut File::open(path)?, to).map(drop))
 }
 
-/// In the order of their partitions and offsets.
+/// Returns a topic's segment files, sorted by path.
 fn segments(dir: &Path, topic: &str) -> Vec<PathBuf> {
     let mut files = files_below(dir);
     files.retain(|path| is_segment_of(path, topic));
@@ -72,7 +73,7 @@ fn files_below(dir: &Path) -> Vec<PathBuf> {
     found
 }
 
-/// Whether a file is a segment in a partition's directory of the topic.
+/// Returns whether a file is a segment of one of the topic's partitions.
 fn is_segment_of(path: &Path, topic: &str) -> bool {
     let partition = path.parent().and_then(Path::file_name).map(|name| name.to_string_lossy());
     let of_topic = partition.as_deref().and_then(|name| name.rsplit_once('-')).map(|(name, _)| name);

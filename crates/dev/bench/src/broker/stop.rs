@@ -1,8 +1,8 @@
-//! How what was started comes to its end, also when this program is killed.
+//! Stops started processes, even if this program is killed.
 //!
-//! A started process has a ward: a shell in a group of its own that waits for the end of its input. Only this program holds
-//! the other end, so the ward acts when this program ends, however that happens. The bare loop needs none: it ends with
-//! its own input.
+//! Each started process has a watchdog (`ward`): a shell in its own process group that waits for its standard
+//! input to close. Only this program holds the write end, so the watchdog acts however this program exits.
+//! The bare loop needs none, because it exits when its own input closes.
 
 use std::os::unix::process::CommandExt;
 use std::path::Path;
@@ -18,16 +18,16 @@ use crate::error::{Result, Tried};
 /// How long a process may take to stop before it is killed.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// What must be stopped. Dropping it does so and waits for the end.
+/// A guard that stops a process on drop and waits for its exit.
 pub(super) struct Stop {
     child: Child,
     ward: Option<Child>,
-    /// Whether the ward stops the broker, or only stands by.
+    /// Whether the watchdog also performs the normal stop, or acts only if this program is killed.
     ward_stops: bool,
 }
 
 impl Stop {
-    /// Takes charge of a child that was just spawned with its files in `dir`.
+    /// Takes ownership of a newly spawned child whose files are in `dir`.
     pub(super) fn of(mut child: Child, launch: &Launch, dir: &Path) -> Result<Self> {
         let ward = match launch {
             Launch::Limit => Ok(None),
@@ -42,7 +42,7 @@ impl Stop {
         Ok(Self { child, ward: ward?, ward_stops: matches!(launch, Launch::Oracle(_)) })
     }
 
-    /// The spawned process: the broker itself or the script that starts it.
+    /// Returns the spawned process: the broker, or the script that starts it.
     pub(super) fn child(&mut self) -> &mut Child {
         &mut self.child
     }
@@ -55,7 +55,7 @@ impl Drop for Stop {
                 stop_child(&mut self.child);
                 drop(ward.stdin.take());
             }
-            // It must not meet the process id when that belongs to somebody else.
+            // Kill the watchdog first, so that it cannot signal a reused process id.
             Some(ward) => {
                 let _ = ward.kill();
                 stop_child(&mut self.child);
@@ -84,12 +84,12 @@ fn stop_child(child: &mut Child) {
     if matches!(child.try_wait(), Ok(Some(_))) {
         return;
     }
-    // It may end by itself at this moment; then there is nothing to signal.
+    // The process may have just exited, so ignore the error.
     let _ = kill_process(Pid::from_child(child), Signal::TERM);
     let begin = Instant::now();
     while matches!(child.try_wait(), Ok(None)) {
         if begin.elapsed() > PATIENCE {
-            eprintln!("bench: process {} does not stop, killed", child.id());
+            eprintln!("bench: process {} did not stop and was killed", child.id());
             let _ = child.kill();
             let _ = child.wait();
             return;
@@ -127,12 +127,12 @@ mod tests {
         let mut child = spawn().unwrap();
         let mut output = child.stdout.take().unwrap();
         drop(Stop::of(child, &command, here).unwrap());
-        assert_eq!(output.read(&mut [0]).unwrap(), 0, "its output is closed, so it has ended");
+        assert_eq!(output.read(&mut [0]).unwrap(), 0, "its output is closed, so it has exited");
 
-        // As if this program were killed: only the ward's input closes.
+        // As if this program were killed: only the watchdog's input closes.
         let mut stop = Stop::of(spawn().unwrap(), &command, here).unwrap();
         let mut output = stop.child.stdout.take().unwrap();
         drop(stop.ward.as_mut().unwrap().stdin.take());
-        assert_eq!(output.read(&mut [0]).unwrap(), 0, "the ward has ended it");
+        assert_eq!(output.read(&mut [0]).unwrap(), 0, "the watchdog stopped it");
     }
 }

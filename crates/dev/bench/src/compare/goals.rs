@@ -1,6 +1,7 @@
-//! What is measured in a comparison, and what is asked of the judged broker.
+//! The workloads of a comparison, and the performance goals of the broker under test.
 //!
-//! These are the tables "Speed and memory" of the node, the log and groups: one [`Goal`] a line of the report.
+//! The goals cover the speed and memory of the node, the log and groups. Each [`Goal`] is one line of the
+//! report.
 
 use std::time::Duration;
 
@@ -13,26 +14,27 @@ use crate::load::{
 pub struct Workload {
     /// The name.
     pub name: &'static str,
-    /// What it is, for people.
+    /// The description in the report.
     pub title: &'static str,
     /// The load.
     pub load: Load,
-    /// The lines of the report that come from it.
+    /// The report lines that this workload produces.
     pub goals: &'static [Goal],
-    /// What stands for the machine.
+    /// How the machine's limit is measured.
     pub limit: Limit,
-    /// Broker configs without which it cannot be measured, the same for all.
+    /// Broker configs that the workload needs, the same for all brokers.
     pub settings: &'static [(&'static str, &'static str)],
 }
 
-/// What a load is compared with to see the machine's limit.
+/// How the machine's limit is measured for a load.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Limit {
     /// The bare loop of system calls, under the same load.
     BareLoop,
-    /// The disk: the judged broker's files of the topic are read in order; beside a producer, bare appends take its place.
+    /// The raw disk: a sequential read of the tested broker's segments. Plain appends replace a concurrent
+    /// producer.
     RawDisk,
-    /// Nothing.
+    /// No limit is measured.
     None,
 }
 
@@ -40,75 +42,75 @@ pub enum Limit {
 pub struct Goal {
     /// Which figure.
     pub figure: Figure,
-    /// What it must reach.
+    /// The bound that the figure must meet.
     pub least: Bound,
-    /// What it should reach.
+    /// The stretch goal.
     pub aim: Option<Bound>,
 }
 
 /// A figure of a pass, with its unit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Figure {
-    /// Million bytes of values a second.
+    /// MB (10⁶ bytes) of values per second.
     MbPerSecond,
-    /// Thousand requests a second.
+    /// Thousands of requests per second.
     ThousandsPerSecond,
-    /// CPU milliseconds of the broker for 10⁹ bytes of values.
+    /// The broker's CPU milliseconds per GB (10⁹ bytes) of values.
     CpuPerGb,
-    /// CPU milliseconds of the broker for 1,000 requests.
+    /// The broker's CPU milliseconds per 1,000 requests.
     CpuPerThousand,
-    /// 99 of 100 latencies, in milliseconds.
+    /// The p99 latency in milliseconds.
     P99,
-    /// 999 of 1,000 latencies, in milliseconds.
+    /// The p99.9 latency in milliseconds.
     P999,
-    /// 99 of 100 of the first part of a run.
+    /// The p99 latency of the first part of a run.
     P99First,
-    /// The same of the last part.
+    /// The p99 latency of the last part of a run.
     P99Last,
-    /// How many times the first part's is the last part's.
+    /// The ratio of the last part's p99 to the first part's.
     P99Growth,
-    /// The same of 999 of 1,000 latencies.
+    /// The ratio of the last part's p99.9 to the first part's.
     P999Growth,
     /// Resident memory at the end of the first part, in MiB.
     ResidentFirst,
-    /// How many times that is it at the end of the last part.
+    /// The ratio of resident memory after the last part to that after the first.
     ResidentGrowth,
 }
 
-/// How a figure is judged. B is the broker compared with, L the machine's limit.
+/// A bound on a figure. B is the baseline broker's figure, and L the machine's limit.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Bound {
-    /// Not below so many times B's.
+    /// At least B times this factor.
     AtLeastB(f64),
-    /// Not above B's divided by so much.
+    /// At most B divided by this factor.
     AtMostBOver(f64),
-    /// Not below this part of L's.
+    /// At least this fraction of L.
     AtLeastLimit(f64),
-    /// Not above so many times L's.
+    /// At most L times this factor.
     AtMostLimit(f64),
-    /// Not above this.
+    /// At most this value.
     AtMost(f64),
-    /// Not below this.
+    /// At least this value.
     AtLeast(f64),
-    /// From 1 by no more than this.
+    /// Within this distance of 1.
     NearOne(f64),
-    /// Whatever it is: the line is there to be read.
+    /// No bound: the line is informational.
     Any,
 }
 
-/// One of the three verdicts.
+/// The result of checking a bound.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// Kept.
+    /// The bound is met.
     Kept,
-    /// Not kept.
+    /// The bound is not met.
     Missed,
-    /// What it is compared with was not measured.
+    /// There is no bound, or the figure that it refers to was not measured.
     Unknown,
 }
 
 impl Figure {
-    /// The figure of a pass, where it is known.
+    /// Returns this figure of a pass, if it was measured.
     pub fn of(self, pass: &Pass) -> Option<f64> {
         match self {
             Self::MbPerSecond => Some(pass.mb_per_second),
@@ -126,7 +128,7 @@ impl Figure {
         }
     }
 
-    /// Its unit.
+    /// Returns the figure's unit.
     pub fn unit(self) -> &'static str {
         match self {
             Self::MbPerSecond => "MB/s",
@@ -145,13 +147,13 @@ impl Figure {
     }
 }
 
-/// The second by the first.
+/// Returns `last / first`, or `None` if `first` is zero.
 fn growth([first, last]: [f64; 2]) -> Option<f64> {
     (first > 0.0).then(|| last / first)
 }
 
 impl Bound {
-    /// Whether `a` keeps it.
+    /// Checks the tested broker's figure `a` against the bound.
     pub fn judge(self, a: f64, b: Option<f64>, limit: Option<f64>) -> Verdict {
         let kept = match self {
             Self::AtLeastB(times) => b.map(|b| a >= b * times),
@@ -166,7 +168,7 @@ impl Bound {
         kept.map_or(Verdict::Unknown, |kept| if kept { Verdict::Kept } else { Verdict::Missed })
     }
 
-    /// For the report; `b` is the name of the broker compared with.
+    /// Formats the bound for the report. `b` is the baseline broker's name.
     pub fn text(self, b: &str) -> String {
         match self {
             Self::AtLeastB(times) => format!("≥ {times} × {b}"),
@@ -185,29 +187,29 @@ impl Bound {
 pub const START: (Bound, Bound) = (Bound::AtMost(50.0), Bound::AtMost(20.0));
 /// Start of a node with 10,000 partitions that was stopped cleanly, to the ack of its first produce, in milliseconds.
 pub const CLEAN_START: (Bound, Bound) = (Bound::AtMost(500.0), Bound::AtMost(150.0));
-/// The same after `kill -9`.
+/// Like [`CLEAN_START`], after `kill -9`.
 pub const KILLED_START: (Bound, Bound) = (Bound::AtMost(1000.0), Bound::AtMost(300.0));
-/// The same after `kill -9` under load, with 4 GB in 10 partitions.
+/// Like [`CLEAN_START`], after `kill -9` under load, with 4 GB in 10 partitions.
 pub const LOADED_START: (Bound, Bound) = (Bound::AtMost(700.0), Bound::AtMost(50.0));
 /// Resident memory of an idle node with 10,000 partitions, in MiB.
 pub const PARTITIONS_MEMORY: (Bound, Bound) = (Bound::AtMost(80.0), Bound::AtMost(40.0));
-/// Its open descriptors.
+/// Open file descriptors of an idle node with 10,000 partitions.
 pub const PARTITIONS_DESCRIPTORS: (Bound, Bound) = (Bound::AtMost(2000.0), Bound::AtMost(200.0));
-/// Its clean stop, in milliseconds.
+/// Clean shutdown of a node with 10,000 partitions, in milliseconds.
 pub const STOP: (Bound, Bound) = (Bound::AtMost(10_000.0), Bound::AtMost(2000.0));
-/// 1,000 partitions made, until the last of them takes a batch, in milliseconds.
+/// Creation of 1,000 partitions, until the last one accepts a batch, in milliseconds.
 pub const CREATION: (Bound, Bound) = (Bound::AtMost(2000.0), Bound::AtMost(500.0));
 /// Resident memory with a million committed offsets, in MiB.
 pub const OFFSETS_MEMORY: (Bound, Bound) = (Bound::AtMost(400.0), Bound::AtMost(150.0));
-/// A start with them, until every coordinator answers, in milliseconds.
+/// Start with a million committed offsets, until every coordinator responds, in milliseconds.
 pub const OFFSETS_LOAD: (Bound, Bound) = (Bound::AtMost(2000.0), Bound::AtMost(500.0));
-/// CPU of a node with 10,000 groups of one member that only live, in percent of a core.
+/// CPU of a node with 10,000 single-member groups that only send heartbeats, in percent of a core.
 pub const GROUPS_CPU: (Bound, Bound) = (Bound::AtMost(5.0), Bound::AtMost(1.0));
 /// Seconds of a rolling restart.
 pub const ROLLING: (Bound, Bound) = (Bound::AtMostBOver(1.0), Bound::AtMostBOver(2.0));
 /// CPU of all nodes for a gigabyte with three replicas.
 pub const REPLICATED_CPU: (Bound, Bound) = (Bound::AtMostBOver(5.0), Bound::AtMostBOver(8.0));
-/// What is left of the rate beside idle partitions.
+/// The fraction of the produce rate that remains beside idle partitions.
 pub const IDLE_SHARE: (Bound, Bound) = (Bound::AtLeast(0.9), Bound::AtLeast(1.0));
 /// The next ack after a leader was killed, in milliseconds.
 pub const LEADER_KILLED: (Bound, Bound) = (Bound::AtMostBOver(2.0), Bound::AtMost(500.0));
@@ -217,19 +219,19 @@ pub(crate) const LEADER_RESTARTED: (Bound, Bound) = (Bound::AtMost(1500.0), Boun
 pub const LEADER_STOPPED: (Bound, Bound) = (Bound::AtMostBOver(1.0), Bound::AtMost(20.0));
 /// The slowest of many clients that connect at once, in milliseconds.
 pub const RECONNECTS: (Bound, Bound) = (Bound::AtMostBOver(1.0), Bound::AtMost(50.0));
-/// The active controller killed, until the next topic is made, in milliseconds.
+/// The time from killing the active controller until a topic is created, in milliseconds.
 pub const CONTROLLER_KILLED: (Bound, Bound) = (Bound::AtMostBOver(2.0), Bound::AtMost(300.0));
 /// Three empty nodes, start to the first ack, in milliseconds.
 pub const CLUSTER_START: (Bound, Bound) = (Bound::AtMost(1500.0), Bound::AtMost(200.0));
-/// Small transactions a second.
+/// Small transactions per second.
 pub const TRANSACTIONS: (Bound, Bound) = (Bound::AtLeastB(2.0), Bound::AtLeastB(6.0));
-/// A commit at rest.
+/// The commit latency on an otherwise idle broker.
 pub const COMMIT: (Bound, Bound) = (Bound::AtMostBOver(2.0), Bound::AtMostBOver(6.0));
-/// The rate in large transactions against that without any.
+/// The ratio of the produce rate in large transactions to the rate without transactions.
 pub const TRANSACTIONAL_SHARE: (Bound, Bound) = (Bound::AtLeast(0.9), Bound::AtLeast(0.97));
 /// Resident memory with 100,000 transactional ids, in MiB.
 pub const IDS_MEMORY: (Bound, Bound) = (Bound::AtMost(200.0), Bound::AtMost(60.0));
-/// A start with them, until one is known, in milliseconds.
+/// Start with 100,000 transactional ids, until one can be initialized, in milliseconds.
 pub const IDS_LOAD: (Bound, Bound) = (Bound::AtMost(2000.0), Bound::AtMost(500.0));
 /// Records that share consumers acknowledge per CPU-second of the broker.
 pub const ACKNOWLEDGED_PER_CPU: (Bound, Bound) = (Bound::AtLeastB(3.0), Bound::AtLeastB(8.0));
@@ -312,19 +314,19 @@ const COMMITS: &[Goal] = &[
 
 /// Bytes of values in the log of the loads that read from the disk.
 const COLD_LOG_BYTES: u64 = 4_000_000_000;
-/// Bytes of values a second of the producer beside a reader.
+/// Bytes of values per second of the producer that runs beside a reader.
 const BESIDE_RATE: u64 = 100_000_000;
 /// Bytes of values that are written before the durable ones.
 const BURST_BYTES: u64 = 6_000_000_000;
 /// Records of the log that is compacted: 1 GiB of values.
 const COMPACTION_RECORDS: u64 = 1 << 20;
 
-/// All loads: those of the node, which run when none is chosen, those of the log, and those of groups.
+/// Returns all workloads: the node's, which run by default, the log's and those of groups.
 pub fn workloads(duration: Duration) -> Vec<Workload> {
     of_node(duration).into_iter().chain(of_log(duration)).chain(of_groups(duration)).collect()
 }
 
-/// The loads of groups.
+/// Returns the workloads of groups.
 fn of_groups(duration: Duration) -> Vec<Workload> {
     vec![Workload {
         name: "commits",
@@ -336,7 +338,7 @@ fn of_groups(duration: Duration) -> Vec<Workload> {
     }]
 }
 
-/// The loads of the log.
+/// Returns the log's workloads.
 pub fn of_log(duration: Duration) -> Vec<Workload> {
     let cold_fetch = Load::Fetch(Fetch { log_bytes: COLD_LOG_BYTES, records: 128, extent: Extent::Once });
     let cold_beside =
@@ -386,17 +388,22 @@ pub fn of_log(duration: Duration) -> Vec<Workload> {
             ..workload("retention", "half of the maximum rate in, old segments deleted", retention, RETENTION)
         },
         workload("half-disk", "128 × 1 KiB batches at half of the disk's rate", half_disk, HALF_DISK),
-        workload("after-burst", "on disk, 1 at a time, after 6 GB of others", after_burst(1, 1), AFTER_BURST),
+        workload(
+            "after-burst",
+            "on disk, 1 at a time, after 6 GB without fsync",
+            after_burst(1, 1),
+            AFTER_BURST,
+        ),
         workload(
             "after-burst-32",
-            "on disk, 32 × 5 at a time, after 6 GB of others",
+            "on disk, 32 × 5 at a time, after 6 GB without fsync",
             after_burst(32, 5),
             AFTER_BURST,
         ),
     ]
 }
 
-/// The loads of the node, in the order of the report.
+/// Returns the node's workloads, in report order.
 pub fn of_node(duration: Duration) -> Vec<Workload> {
     let produce = |records, connections, durable| {
         Load::Produce(Produce {

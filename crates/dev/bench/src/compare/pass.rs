@@ -1,4 +1,4 @@
-//! One run of one load on one broker, in figures.
+//! The figures of one run of one load on one broker.
 
 use std::fmt;
 use std::time::Duration;
@@ -10,46 +10,46 @@ use crate::process::{MachineTime, Process};
 /// The figures of a run.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Pass {
-    /// Million bytes of record values.
+    /// MB (10⁶ bytes) of record values.
     pub mb: f64,
-    /// Million bytes of record values a second.
+    /// MB of record values per second.
     pub mb_per_second: f64,
-    /// Requests a second; for end to end, records.
+    /// Requests per second, or records per second for the end-to-end load.
     pub requests_per_second: f64,
-    /// Half of the requests took no longer.
+    /// The median latency.
     pub p50: Duration,
-    /// 99 of 100 took no longer.
+    /// The p99 latency.
     pub p99: Duration,
-    /// 999 of 1,000 took no longer.
+    /// The p99.9 latency.
     pub p999: Duration,
-    /// CPU seconds of the broker for 10⁹ bytes of values; nothing where its process is not known.
+    /// The broker's CPU seconds per GB (10⁹ bytes) of values, or `None` if its process is unknown.
     pub cpu_per_gb: Option<f64>,
-    /// CPU seconds of the broker for 1,000 requests.
+    /// The broker's CPU seconds per 1,000 requests.
     pub cpu_per_thousand: Option<f64>,
-    /// CPU seconds of the generator for each second of the run.
+    /// The load generator's CPU usage, in cores.
     pub generator: f64,
-    /// How much of the machine was idle, 0 to 1.
+    /// The machine's idle fraction, from 0 to 1.
     pub idle: f64,
-    /// CPU seconds of everything else (the kernel's own threads included) for each second of the run; nothing where the
-    /// broker's process is not known.
+    /// The CPU usage of everything else, including kernel threads, in cores. `None` if the broker's process
+    /// is unknown.
     pub others: Option<f64>,
-    /// Of a load that is compared with itself.
+    /// The first and last part of the run, for a load that compares them.
     pub parts: Option<Parts>,
 }
 
 /// The first and the last part of a run.
 #[derive(Clone, Copy, Debug)]
 pub struct Parts {
-    /// 99 of 100 requests of each part took no longer.
+    /// The p99 latency of each part.
     pub p99: [Duration; 2],
-    /// 999 of 1,000 took no longer.
+    /// The p99.9 latency of each part.
     pub p999: [Duration; 2],
-    /// Bytes of resident memory at the end of each part, where that was looked at.
+    /// Resident memory in bytes at the end of each part, if it was measured.
     pub resident: Option<[u64; 2]>,
 }
 
 impl Pass {
-    /// Runs the load with the clock on.
+    /// Runs the load and measures it.
     pub fn measure(load: &Load, site: &Site, topic: &Topic) -> Result<Self> {
         let broker = site.process;
         let cpu = |process: Option<Process>| process.map(Process::cpu).transpose();

@@ -1,4 +1,4 @@
-//! What the machine does by itself under the conditions of a load that is about its disk: no broker.
+//! The machine's limit for disk-bound loads: the same I/O without a broker.
 
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
@@ -16,7 +16,7 @@ use crate::load::{BATCH_RECORDS, ColdBeside, Load, Topic, VALUE_SIZE};
 
 const BATCH_BYTES: usize = BATCH_RECORDS as usize * VALUE_SIZE;
 
-/// The figures that a load has of the disk alone, on the files that the broker has of the topic.
+/// Returns the raw disk's figures for a load, measured on the broker's segments of the topic.
 pub(super) fn measure(
     workload: &Workload,
     broker: &Broker,
@@ -36,8 +36,8 @@ pub(super) fn measure(
     Ok(vec![(Figure::MbPerSecond, speed)])
 }
 
-/// How long batches take from the moment when they were due through a bare socket into a file, and back: first alone, then
-/// while the topic goes from the disk through another socket.
+/// Measures the latency of appending batches to a file through a plain socket, from when each batch was due
+/// until its ack. It runs first alone, then while another socket streams the topic from disk.
 fn append_beside_read(load: &ColdBeside, broker: &Broker, topic: &Topic) -> Result<Vec<(Figure, f64)>> {
     let path = broker.dir.join("bare-appends");
     let through = |what: &str| format!("{what} through a bare socket");
@@ -79,7 +79,7 @@ fn append_beside_read(load: &ColdBeside, broker: &Broker, topic: &Topic) -> Resu
     Ok(vec![(Figure::P99First, first), (Figure::P99Last, last), (Figure::P99Growth, last / first)])
 }
 
-/// Two ends of a connection, as a client and a broker have them.
+/// Returns both ends of a loopback connection, with `TCP_NODELAY`.
 fn pair() -> io::Result<(TcpStream, TcpStream)> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
     let client = TcpStream::connect(listener.local_addr()?)?;
@@ -89,7 +89,7 @@ fn pair() -> io::Result<(TcpStream, TcpStream)> {
     Ok((client, server))
 }
 
-/// Writes each batch, and answers with a byte.
+/// Appends each batch to the file and acknowledges it with one byte.
 fn append_all(mut client: TcpStream, mut file: File) -> io::Result<()> {
     let mut batch = vec![0; BATCH_BYTES];
     loop {

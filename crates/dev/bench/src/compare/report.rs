@@ -9,7 +9,8 @@ use crate::args::Contenders;
 use crate::broker::Contender;
 use crate::error::Result;
 
-/// What everything but broker and generator may use, in cores: the kernel's write-back and a broker at rest stay below.
+/// The CPU limit, in cores, for everything except the broker and the generator. Kernel write-back and an idle
+/// broker stay below it.
 const OTHERS_MAX: f64 = 0.5;
 
 /// Values of one figure over the counted passes.
@@ -20,25 +21,25 @@ pub struct Series(pub Vec<f64>);
 pub struct Line {
     /// What was measured.
     pub title: String,
-    /// In which unit.
+    /// The unit of the values.
     pub unit: &'static str,
-    /// The judged broker.
+    /// The values of the broker under test.
     pub a: Series,
-    /// The broker compared with, where it was measured.
+    /// The values of the baseline broker, if it was measured.
     pub b: Series,
-    /// The machine's limit, where it was measured.
+    /// The machine's limit, if it was measured.
     pub limit: Series,
-    /// What must be reached.
+    /// The bound that must be met.
     pub least: Bound,
-    /// What should be reached.
+    /// The stretch goal.
     pub aim: Option<Bound>,
 }
 
 impl Report {
-    /// Contenders one after the other, each measured as a whole. What the one that is compared with does not do stays empty.
+    /// Measures the contenders one after the other. If the baseline fails, its remaining results stay empty.
     ///
     /// # Errors
-    /// Those of the judged one.
+    /// If measuring the broker under test fails.
     pub fn of_each<Found: Default>(
         contenders: &Contenders,
         measure: impl Fn(&Contender, &mut Found) -> Result<()>,
@@ -58,14 +59,14 @@ impl Report {
 }
 
 impl Line {
-    /// What no bare loop can show.
+    /// Returns a line that compares the two brokers, without a machine limit.
     pub fn of_brokers(title: String, unit: &'static str, a: Series, b: Series, goal: (Bound, Bound)) -> Self {
         let (least, aim) = goal;
         Self { title, unit, a, b, limit: Series::default(), least, aim: Some(aim) }
     }
 }
 
-/// How one broker fared in one load, beside the goals.
+/// The details of one broker's passes in one load, which are printed below the goals.
 pub struct Condition {
     /// The load.
     pub workload: &'static str,
@@ -75,11 +76,11 @@ pub struct Condition {
     pub passes: Vec<Pass>,
 }
 
-/// Everything that was found.
+/// The results of a benchmark.
 pub struct Report {
-    /// Name of the judged broker.
+    /// The name of the broker under test.
     pub a: String,
-    /// Name of the broker compared with.
+    /// The name of the baseline broker.
     pub b: String,
     /// The table.
     pub lines: Vec<Line>,
@@ -88,7 +89,7 @@ pub struct Report {
 }
 
 impl Series {
-    /// The middle value; the mean of the two in the middle of an even number.
+    /// Returns the median, or `None` for an empty series.
     pub fn median(&self) -> Option<f64> {
         let mut sorted = self.0.clone();
         sorted.sort_by(f64::total_cmp);
@@ -96,7 +97,7 @@ impl Series {
         Some(if sorted.len() % 2 == 1 { upper } else { (upper + sorted[sorted.len() / 2 - 1]) / 2.0 })
     }
 
-    /// Largest less smallest, as a part of the median.
+    /// Returns the range (maximum minus minimum) as a fraction of the median.
     pub fn spread(&self) -> Option<f64> {
         let median = self.median()?;
         let largest = self.0.iter().copied().fold(f64::MIN, f64::max);
@@ -114,7 +115,7 @@ impl fmt::Display for Series {
 }
 
 impl Line {
-    /// What the line comes to: the aim counts only where the least is kept.
+    /// Returns the line's verdict. The stretch goal counts only if the required bound is met.
     pub fn verdict(&self) -> &'static str {
         let (b, limit) = (self.b.median(), self.limit.median());
         let Some(a) = self.a.median() else { return "–" };
@@ -130,7 +131,7 @@ impl Line {
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (a, b) = (&self.a, &self.b);
-        writeln!(f, "Medians of the counted passes, spread (largest less smallest) in parentheses.\n")?;
+        writeln!(f, "Medians of the counted passes, spread (maximum minus minimum) in parentheses.\n")?;
         writeln!(f, "| measured | unit | {a} | {b} | limit | {a} : {b} | {a} : limit | at least | aim | |")?;
         writeln!(f, "|---|---|---|---|---|---|---|---|---|---|")?;
         for line in &self.lines {
@@ -170,7 +171,7 @@ impl fmt::Display for Report {
         if others > OTHERS_MAX {
             writeln!(
                 f,
-                "\nNOT VALID: in some pass others used {others:.2} cores. Measure again on a machine at rest."
+                "\nNOT VALID: other processes used {others:.2} cores in one pass. Measure again on an idle machine."
             )?;
         }
         Ok(())
@@ -200,7 +201,7 @@ impl fmt::Display for Condition {
     }
 }
 
-/// Three digits that count.
+/// Formats a value with about three significant digits.
 fn number(value: f64) -> String {
     match value.abs() {
         size if size >= 100.0 => format!("{value:.0}"),

@@ -1,22 +1,22 @@
-//! The answers of the bare loop, in the versions that [`crate::frames`] asks in.
+//! The bare loop's responses, in the versions that [`crate::frames`] requests.
 
 use base::uuid::Uuid;
 use wire::output::Output;
 
 use crate::batch::in_memory;
 
-/// What stands behind the records of a fetch: the empty tags of partition, topic and answer.
+/// The bytes after a fetch response's records: the empty tagged fields of partition, topic and response.
 pub(super) const FETCHED_TAIL: [u8; 3] = [0; 3];
 
-/// Ids begin where Kafka's reserved ones end.
+/// Topic ids start above those that Kafka reserves.
 const FIRST_ID: u128 = 100;
 
-/// The id of the topic whose log has this place.
+/// Returns the id of the topic whose log has the index `place`.
 pub(super) fn topic_id(place: usize) -> Uuid {
     Uuid::from_u128(FIRST_ID + place as u128)
 }
 
-/// The place of the log of this topic; one that no log has when the id was never given.
+/// Returns the index of a topic's log. The index is out of range for an unknown id.
 pub(super) fn topic_place(id: Uuid) -> usize {
     id.as_u128().checked_sub(FIRST_ID).and_then(|place| usize::try_from(place).ok()).unwrap_or(usize::MAX)
 }
@@ -38,7 +38,7 @@ pub(super) fn produced(correlation_id: i32, topic: Uuid, base_offset: i64) -> Ve
     finish(answer, 0)
 }
 
-/// All of a fetch's answer that stands before its records.
+/// Returns the part of a fetch response that precedes the records.
 pub(super) fn fetched(correlation_id: i32, topic: Uuid, log_end: i64, records_length: u64) -> Vec<u8> {
     let mut answer = header(correlation_id);
     answer.put_i32(0); // throttle time
@@ -99,7 +99,7 @@ fn header(correlation_id: i32) -> Output {
     answer
 }
 
-/// Fills in the length; `beyond` bytes follow what is here.
+/// Fills in the length prefix, including `beyond` bytes that are sent separately.
 fn finish(mut answer: Output, beyond: usize) -> Vec<u8> {
     let length = answer.len() - 4 + beyond;
     answer.patch_i32(0, length as i32);

@@ -1,6 +1,6 @@
-//! One connection of the bare loop: a buffer with frames in it, answers that wait to be sent.
+//! One connection of the bare loop, with its receive buffer and unsent responses.
 //!
-//! The socket blocks for sending; reading never waits. Whatever is wrong closes the connection.
+//! Writes block, and reads do not. Any error closes the connection.
 
 use std::fs::File;
 use std::io::{IoSlice, Write};
@@ -16,7 +16,7 @@ use wire::reader::{DecodeError, Reader};
 use crate::batch;
 use crate::frames;
 
-/// Larger than what a generator has in flight, so that bytes are seldom moved.
+/// Larger than what a generator has in flight, so that the buffer is rarely compacted.
 const BUFFER_SIZE: usize = 2 << 20;
 /// Below this, reading and sending in one call is cheaper than sendfile.
 const COPY_MAX: usize = 16 << 10;
@@ -25,14 +25,14 @@ const COPY_MAX: usize = 16 << 10;
 pub(super) struct Connection {
     pub(super) stream: TcpStream,
     buffer: Vec<u8>,
-    /// What of the buffer is neither taken nor empty.
+    /// `start..filled` is the received part of the buffer that is not parsed yet.
     start: usize,
     filled: usize,
     pub(super) outbound: Vec<u8>,
     pub(super) closed: bool,
 }
 
-/// One frame.
+/// A parsed request.
 pub(super) enum Request {
     Produce(Produce),
     Fetch(Fetch),
@@ -42,15 +42,15 @@ pub(super) enum Request {
     Unknown,
 }
 
-/// Batches for a log.
+/// A produce request.
 pub(super) struct Produce {
     pub(super) correlation_id: i32,
     pub(super) topic: Uuid,
-    /// Where in the buffer the records are, until the next [`Connection::forget_taken`].
+    /// The records' range in the buffer, valid until the next [`Connection::forget_taken`].
     pub(super) records: Range<usize>,
 }
 
-/// Batches wanted.
+/// A fetch request.
 pub(super) struct Fetch {
     pub(super) correlation_id: i32,
     pub(super) topic: Uuid,
@@ -70,7 +70,7 @@ impl Connection {
         }
     }
 
-    /// Takes what is there.
+    /// Reads the available bytes without blocking.
     pub(super) fn receive(&mut self) {
         let free = &mut self.buffer[self.filled..];
         match rustix::net::recv(&self.stream, free, RecvFlags::DONTWAIT) {
@@ -80,7 +80,7 @@ impl Connection {
         }
     }
 
-    /// The next whole frame.
+    /// Parses the next complete frame, if there is one.
     pub(super) fn next_request(&mut self) -> Option<Request> {
         let bytes = &self.buffer[self.start..self.filled];
         let length = u32::from_be_bytes(*bytes.first_chunk()?) as usize;
@@ -101,7 +101,7 @@ impl Connection {
         &mut self.buffer[range]
     }
 
-    /// Makes room: frames that were taken are no longer needed.
+    /// Frees the buffer space of the frames that were parsed.
     pub(super) fn forget_taken(&mut self) {
         if self.start == self.filled {
             (self.start, self.filled) = (0, 0);
@@ -111,7 +111,7 @@ impl Connection {
         }
     }
 
-    /// Sends the answers.
+    /// Sends the pending responses.
     pub(super) fn flush(&mut self) {
         if !self.outbound.is_empty() && self.stream.write_all(&self.outbound).is_err() {
             self.closed = true;
@@ -119,7 +119,7 @@ impl Connection {
         self.outbound.clear();
     }
 
-    /// Sends an answer whose middle lies in a file.
+    /// Sends a response that consists of `head`, a file range and `tail`.
     pub(super) fn send_file(&mut self, head: &[u8], file: &File, range: Range<u64>, tail: &[u8]) {
         let length = (range.end - range.start) as usize;
         let sent = if length <= COPY_MAX {
@@ -165,7 +165,7 @@ impl Connection {
     }
 }
 
-/// Reads a frame that [`frames`] wrote; `at` is its place in the buffer.
+/// Parses a frame that [`frames`] encoded. `at` is its position in the buffer.
 fn parse(frame: &[u8], at: usize) -> Option<Request> {
     let correlation_id = i32::from_be_bytes(*frame.get(frames::CORRELATION_AT..)?.first_chunk()?);
     match i16::from_be_bytes(*frame.get(4..)?.first_chunk()?) {
@@ -199,7 +199,7 @@ fn uuid_at(frame: &[u8], at: usize) -> Option<Uuid> {
     Some(Uuid::from_bytes(*frame.get(at..)?.first_chunk()?))
 }
 
-/// Whether a CreateTopics sets `flush.messages`.
+/// Returns whether a CreateTopics request sets `flush.messages`.
 fn is_durable(frame: Bytes) -> Result<bool, DecodeError> {
     let mut reader = Reader::new(frame);
     reader.skip(frames::HEADER_SIZE)?;

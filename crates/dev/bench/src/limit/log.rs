@@ -1,22 +1,22 @@
-//! One file of batches of one size.
+//! The bare loop's log: one file of equally sized batches.
 
 use std::fs::File;
 use std::io::{self, IoSlice};
 use std::ops::Range;
 use std::path::Path;
 
-/// What one `pwritev` takes at most (`IOV_MAX` of Linux).
+/// The maximum number of buffers per `pwritev` (Linux's `IOV_MAX`).
 const BUFFERS_MAX: usize = 1024;
 
-/// The file, and where it ends.
+/// A log file and its end.
 pub(super) struct Log {
     file: File,
     durable: bool,
-    /// Records stamped so far.
+    /// The log end offset.
     log_end: i64,
     /// Bytes written so far.
     size: u64,
-    /// Of every batch: bytes and records; nothing before the first.
+    /// The size and record count of every batch, or `None` before the first.
     batch: Option<(u64, i64)>,
 }
 
@@ -34,7 +34,7 @@ impl Log {
         self.log_end
     }
 
-    /// Gives a batch its base offset, in place.
+    /// Assigns a batch its base offset, in place, and returns the offset.
     pub(super) fn stamp(&mut self, batch: &mut [u8]) -> i64 {
         let base_offset = self.log_end;
         let records = i64::from(i32::from_be_bytes(batch[57..61].try_into().expect("four bytes")));
@@ -44,7 +44,7 @@ impl Log {
         base_offset
     }
 
-    /// Writes stamped batches, and syncs them where an ack means that.
+    /// Appends batches that have their offsets, and syncs them if the log is durable.
     pub(super) fn write(&mut self, batches: &[IoSlice<'_>]) -> io::Result<()> {
         for some in batches.chunks(BUFFERS_MAX) {
             let wanted: usize = some.iter().map(|batch| batch.len()).sum();
@@ -60,7 +60,8 @@ impl Log {
         Ok(())
     }
 
-    /// Where whole batches from `offset` on lie: at least one if there is one, and not above `bytes_max` if that is more.
+    /// Returns the byte range of the complete batches from `offset` on, up to `bytes_max`. The first batch is
+    /// included even if it is larger.
     pub(super) fn range(&self, offset: i64, bytes_max: u64) -> Range<u64> {
         let Some((size, records)) = self.batch.filter(|_| offset >= 0) else { return 0..0 };
         let start = offset as u64 / records as u64 * size;
@@ -68,9 +69,9 @@ impl Log {
         start..start + length
     }
 
-    /// Gives the file's space back.
+    /// Truncates the file to free its disk space.
     pub(super) fn empty(&mut self) {
-        // A file that cannot be cut only keeps its space until the server ends.
+        // If truncating fails, the file only keeps its space until the server exits.
         let _ = self.file.set_len(0);
         self.size = 0;
         self.batch = None;

@@ -1,4 +1,4 @@
-//! Records that must be on the disk before they are acked, right after many that need not be.
+//! Durable writes (fsync before the ack) right after a large burst of writes without fsync.
 
 use std::time::Duration;
 
@@ -8,9 +8,9 @@ use crate::error::Result;
 /// The load.
 #[derive(Clone, Debug)]
 pub struct AfterBurst {
-    /// Bytes of values that are written before, as fast as the broker takes them, to another topic.
+    /// Bytes of values in the burst, which goes to another topic as fast as the broker accepts it.
     pub burst_bytes: u64,
-    /// What counts.
+    /// The load that is measured.
     pub durable: Produce,
 }
 

@@ -1,4 +1,4 @@
-//! A producer at a steady rate, first alone, then beside a reader of a log that is on the disk only.
+//! A producer at a steady rate, first alone, then beside a consumer of a log that is not in the page cache.
 //! ```text
 //! partition 1   ── produce ───────────────┬── produce ──────────────────┐
 //! partition 0                             └── read from start to end ──┘
@@ -20,9 +20,9 @@ use crate::frames::FetchTerms;
 pub struct ColdBeside {
     /// Bytes of values in the log that is read.
     pub log_bytes: u64,
-    /// Bytes of values a second that are produced.
+    /// Bytes of values produced per second.
     pub rate: u64,
-    /// How long without the reader.
+    /// How long to produce before the consumer starts.
     pub alone: Duration,
 }
 

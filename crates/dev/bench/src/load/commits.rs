@@ -1,4 +1,4 @@
-//! Offset commits of one group: some connections, one request in flight on each, as consumers do.
+//! Offset commits of one group on several connections, each with one request in flight like a consumer.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -11,14 +11,14 @@ use crate::error::Result;
 use crate::frames;
 use crate::histogram::Histogram;
 
-/// The load. Its bytes are none: what counts is requests.
+/// The load. It reports requests, and zero bytes.
 #[derive(Clone, Debug)]
 pub struct Commits {
     /// Partitions that each request commits.
     pub partitions: u32,
     /// Connections.
     pub connections: u32,
-    /// No request begins later.
+    /// No request starts after this time.
     pub duration: Duration,
 }
 

@@ -1,12 +1,13 @@
-//! A log of keyed records, each key written twice, that the broker compacts: timed from outside.
+//! Times the broker's compaction of a log in which each key is written twice.
 //!
-//! Every even record is written over by the odd one [`APART`] records later, so that of each batch in the middle half stays:
+//! Each even record is overwritten by the odd one [`APART`] records later, so half of each batch in the
+//! middle is retained:
 //! ```text
 //! record   0  1  2  3  4 …   APART   APART + 2 …
 //! key      0  ·  1  ·  2 …     0        1      …       (·: of a record near the end)
 //! ```
-//! The clock starts when the topic's `cleanup.policy` becomes `compact`, and stops when `cleaner-offset-checkpoint` says that
-//! all but the active segment is clean.
+//! Timing starts when the topic's `cleanup.policy` becomes `compact`, and stops when
+//! `cleaner-offset-checkpoint` shows that all but the active segment is clean.
 
 use std::fs;
 use std::net::SocketAddr;
@@ -21,15 +22,15 @@ use crate::control::Control;
 use crate::error::{Error, Result};
 use crate::histogram::Histogram;
 
-/// The second record of a key is so many later than the first: 64 MiB. It is odd.
+/// The distance in records between the two writes of a key (64 MiB). It must be odd.
 const APART: u64 = (64 << 10) + 1;
-/// A broker may take so long to do as a topic's new configs say.
+/// How long a broker may take to apply new topic configs.
 const SETTLE: Duration = Duration::from_secs(1);
-/// Between two looks at the checkpoint.
+/// The interval for polling the checkpoint.
 const LOOK: Duration = Duration::from_millis(2);
-/// A broker that is not done after so long is given up.
+/// The timeout for the compaction.
 const PATIENCE: Duration = Duration::from_secs(600);
-/// Until the clock starts nothing is cleaned. Nothing is ever deleted for its age.
+/// Compaction is off until timing starts, and time-based retention is always off.
 const SETTINGS: &[(&str, &str)] = &[
     ("cleanup.policy", "delete"),
     ("retention.ms", "-1"),
@@ -42,7 +43,7 @@ const SETTINGS: &[(&str, &str)] = &[
 /// The load.
 #[derive(Clone, Debug)]
 pub struct Compaction {
-    /// Records of 1 KiB in the log; a multiple of a batch's.
+    /// The number of 1 KiB records in the log, a multiple of the batch size.
     pub records: u64,
 }
 
@@ -55,7 +56,7 @@ impl Compaction {
         for first in (0..self.records).step_by(BATCH_RECORDS as usize) {
             control.produce(id, 0, batch.with((first..).map(|record| self.key(record))))?;
         }
-        // What comes next is later than every record by more than a millisecond: it begins a segment, which stays active.
+        // The next record is more than a millisecond later than all others, so it rolls a new active segment.
         control.alter_topic(name, &[("segment.ms", "1")])?;
         thread::sleep(SETTLE);
         let mut last = Keyed::new(1, VALUE_SIZE);
@@ -97,7 +98,7 @@ impl Compaction {
     }
 }
 
-/// Where the broker notes how far the topic is clean: beside its one partition.
+/// Returns the path of the cleaner checkpoint, which is next to the topic's only partition.
 fn checkpoint(dir: &Path, topic: &str) -> Result<PathBuf> {
     Ok(partition(dir, topic)?.with_file_name("cleaner-offset-checkpoint"))
 }
@@ -108,7 +109,8 @@ fn partition(dir: &Path, topic: &str) -> Result<PathBuf> {
     found.ok_or_else(|| Error::Usage(format!("{name} is not below {}", dir.display())))
 }
 
-/// The first offset of partition 0 that is not clean, of a checkpoint file's text: version, count, then a line each.
+/// Returns partition 0's first dirty offset from a checkpoint file: a version, a count, and one line per
+/// partition.
 fn first_dirty(text: &str, topic: &str) -> Option<i64> {
     text.lines().skip(2).find_map(|line| {
         let mut words = line.split(' ');

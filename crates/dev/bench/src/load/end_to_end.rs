@@ -1,7 +1,7 @@
-//! Single records at a steady rate, in on one connection and out on another: how long from send to arrival.
+//! End-to-end latency: single records at a steady rate, produced on one connection and fetched on another.
 //!
-//! The consumer always has a fetch waiting at the broker. A send does not wait for the answer before it, so a slow broker
-//! is met by the same rate as a fast one.
+//! The consumer always has a fetch parked at the broker. The load is open-loop: a send does not wait for
+//! earlier responses, so a slow broker gets the same rate as a fast one.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -21,7 +21,7 @@ const DRAIN: Duration = Duration::from_secs(10);
 /// The load.
 #[derive(Clone, Debug)]
 pub struct EndToEnd {
-    /// Records of 1 KiB a second.
+    /// Records of 1 KiB per second.
     pub rate: u32,
     /// How long to send.
     pub duration: Duration,
@@ -100,7 +100,7 @@ impl EndToEnd {
                         let index = (offset - topic.log_end) as usize;
                         let begun = sent
                             .get(index)
-                            .ok_or_else(|| Error::Answer("a record nobody sent".to_owned()))?;
+                            .ok_or_else(|| Error::Answer("a record that was never sent".to_owned()))?;
                         latency.note(now - *begun);
                     }
                     set_offset(&mut fetch, until);
@@ -128,7 +128,7 @@ impl EndToEnd {
     }
 }
 
-/// Until one of the two can go on, or the time is over.
+/// Waits until a socket is ready or `waiting` has elapsed. Returns which of the two are ready.
 fn wait(producer: &Side, consumer: &Side, waiting: Duration) -> Result<(bool, bool)> {
     let mut fds = [
         PollFd::new(&producer.stream, producer.interest()),
@@ -149,7 +149,7 @@ fn set_offset(fetch: &mut [u8], offset: i64) {
     fetch[at..at + 8].copy_from_slice(&offset.to_be_bytes());
 }
 
-/// One connection, with bytes that wait to go out and bytes that came in.
+/// A non-blocking connection with its send and receive buffers.
 struct Side {
     stream: TcpStream,
     outbound: Vec<u8>,
@@ -184,7 +184,7 @@ impl Side {
     fn receive(&mut self) -> Result<()> {
         let mut bytes = [0; 64 << 10];
         match self.stream.read(&mut bytes) {
-            Ok(0) => Err(Error::Answer("the connection ends".to_owned())),
+            Ok(0) => Err(Error::Answer("the connection closed".to_owned())),
             Ok(count) => {
                 self.inbound.extend(&bytes[..count]);
                 Ok(())
@@ -194,7 +194,7 @@ impl Side {
         }
     }
 
-    /// The first whole answer, without its length.
+    /// Removes and returns the first complete response, without its length prefix.
     fn next_answer(&mut self) -> Option<Vec<u8>> {
         let length = u32::from_be_bytes(*self.inbound.first_chunk()?) as usize;
         let answer = self.inbound.get(4..4 + length)?.to_vec();

@@ -1,4 +1,4 @@
-//! Batches out: one connection, one partition, one fetch at a time, as the Java consumer does.
+//! The fetch load: one connection, one partition and one request in flight, like the Java consumer.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -10,7 +10,7 @@ use crate::error::{Error, Result, Tried};
 use crate::frames::{self, FetchTerms};
 use crate::histogram::Histogram;
 
-/// A broker that takes the data to be fetched for longer is given up.
+/// The timeout for filling the log.
 const FILL_MAX: Duration = Duration::from_secs(600);
 
 /// The load.
@@ -27,9 +27,9 @@ pub struct Fetch {
 /// How much of a log is read.
 #[derive(Clone, Copy, Debug)]
 pub enum Extent {
-    /// From its start to its end, and then again; no fetch begins after so long.
+    /// Read the log from start to end repeatedly. No fetch starts after this time.
     Again(Duration),
-    /// From its start to its end, off the disk.
+    /// Read the log once from start to end, from disk.
     Once,
 }
 
@@ -69,7 +69,7 @@ impl Fetch {
     }
 }
 
-/// A topic whose partition 0 has so many bytes of values.
+/// Creates a topic with `log_bytes` bytes of values in partition 0.
 pub(super) fn fill(
     address: SocketAddr,
     name: &str,
@@ -114,12 +114,12 @@ impl Consumer {
         Ok(Self { stream, frame: frames::fetch(topic.id, 0, 0, terms), buffer, offset: 0 })
     }
 
-    /// What it fetches next.
+    /// Returns the next offset to fetch.
     pub(super) fn offset(&self) -> i64 {
         self.offset
     }
 
-    /// One fetch; moves the offset behind the last whole batch of the answer.
+    /// Fetches once, and advances the offset past the response's last complete batch.
     pub(super) fn fetch(&mut self) -> Result<()> {
         let at = frames::FETCH_OFFSET_AT;
         self.frame[at..at + 8].copy_from_slice(&self.offset.to_be_bytes());
@@ -130,13 +130,13 @@ impl Consumer {
         while filled < wanted {
             let count = self.stream.read(&mut self.buffer[filled..]).tried(|| "read records".to_owned())?;
             if count == 0 {
-                return Err(Error::Answer("the connection ends within an answer".to_owned()));
+                return Err(Error::Answer("the connection closed in the middle of a response".to_owned()));
             }
             filled += count;
             if wanted == 4 && filled >= 4 {
                 wanted += u32::from_be_bytes(self.buffer[..4].try_into().expect("four bytes")) as usize;
                 if wanted > self.buffer.len() {
-                    return Err(Error::Answer(format!("an answer of {wanted} bytes to a fetch")));
+                    return Err(Error::Answer(format!("a fetch response of {wanted} bytes")));
                 }
             }
         }

@@ -1,4 +1,5 @@
-//! Batches in at half of the rate that the disk takes for long, so that what a broker leaves to the system comes due meanwhile.
+//! Produces at half of the disk's sustained write rate, so that the kernel writes back the broker's dirty
+//! pages during the run.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -12,10 +13,10 @@ use super::{BATCH_RECORDS, Outcome, Site, VALUE_SIZE};
 use crate::error::{Error, Result, Tried};
 use crate::histogram::Histogram;
 
-/// Written to learn how fast the disk is.
+/// The bytes written to measure the disk's rate.
 const PROBE_BYTES: usize = 2 << 30;
 
-/// In bytes a second, once it is known: all brokers get the same.
+/// The disk's rate in bytes per second. It is measured once, so that all brokers get the same load.
 static DISK_RATE: Mutex<Option<f64>> = Mutex::new(None);
 
 /// The load.
@@ -51,7 +52,7 @@ fn disk_rate(dir: &Path) -> Result<f64> {
     let taken = probe(&path).tried(|| format!("write {}", path.display()))?;
     fs::remove_file(&path).tried(|| format!("remove {}", path.display()))?;
     let rate = PROBE_BYTES as f64 / taken.as_secs_f64();
-    eprintln!("the disk takes {:.0} MB/s", rate / 1e6);
+    eprintln!("the disk writes {:.0} MB/s", rate / 1e6);
     *known = Some(rate);
     Ok(rate)
 }

@@ -1,13 +1,14 @@
-//! One connection with several equal requests in flight: as many as fit, or each at its moment ([`Pipeline::open`]).
+//! One connection with several identical requests in flight: as many as allowed, or on a schedule
+//! ([`Pipeline::open`]).
 //!
-//! All frames are equal but for the correlation id, so `depth` copies stand side by side and the socket takes as many bytes
-//! as it likes:
+//! The frames differ only in the correlation id, so a ring holds `depth` contiguous copies and each write may
+//! cover any number of bytes:
 //! ```text
 //!         acked            written            acked + depth
-//! ──────────┬─────────────────┬─────────────────────┬────────► requests (place in the ring: modulo depth)
+//! ──────────┬─────────────────┬─────────────────────┬────────► requests (ring slot: modulo depth)
 //!           │  in flight      │ may be sent         │ waits for an ack
 //! ```
-//! Invariant: answers come in the order of the requests, or the run ends in an error.
+//! Invariant: responses arrive in request order, or the run fails.
 
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind, Read, Write};
@@ -20,12 +21,12 @@ use crate::error::{Error, Result, Tried};
 use crate::frames;
 use crate::histogram::Histogram;
 
-/// No answer is longer.
+/// The maximum size of a response.
 const ANSWER_MAX: usize = 64 << 10;
-/// A broker that answers nothing for so long is given up.
+/// The timeout for any response.
 const PATIENCE: Timespec = Timespec { tv_sec: 60, tv_nsec: 0 };
 
-/// Looks at an answer, which stands behind its length.
+/// Checks a response, without its length prefix, for errors.
 type Check = fn(&[u8]) -> Result<()>;
 
 /// The connection.
@@ -35,23 +36,23 @@ pub(super) struct Pipeline {
     ring: Vec<u8>,
     frame_size: usize,
     depth: u64,
-    /// Bytes given to the socket since the beginning.
+    /// The total bytes written to the socket.
     written: u64,
-    /// Requests answered.
+    /// The number of requests that have their response.
     acked: u64,
-    /// Requests that may still begin; then no more do.
+    /// The total number of requests to send, or `u64::MAX` until the pipeline is closed.
     closed_at: u64,
-    /// When each request is to begin, where that does not depend on the answers.
+    /// When each request is due, for an open-loop load.
     schedule: Option<Schedule>,
-    /// When each request in flight began, or was to begin.
+    /// The start time, or due time, of each request in flight.
     begun: VecDeque<Instant>,
     inbound: Vec<u8>,
     filled: usize,
-    /// Whether the socket took less than it was offered.
+    /// Whether the last write would have blocked.
     pub(super) blocked: bool,
 }
 
-/// A request every so often.
+/// A fixed interval between requests.
 #[derive(Clone, Copy)]
 pub(super) struct Schedule {
     pub(super) begin: Instant,
@@ -59,12 +60,12 @@ pub(super) struct Schedule {
 }
 
 impl Schedule {
-    /// When a request is due; the first is number 0.
+    /// Returns when a request is due. The first is number 0.
     pub(super) fn due(&self, request: u64) -> Instant {
         self.begin + Duration::from_nanos(self.interval.as_nanos() as u64 * request)
     }
 
-    /// How many requests were due before or at `now`.
+    /// Returns how many requests are due at or before `now`.
     pub(super) fn due_by(&self, now: Instant) -> u64 {
         match now.checked_duration_since(self.begin) {
             Some(passed) => (passed.as_nanos() / self.interval.as_nanos()) as u64 + 1,
@@ -74,7 +75,7 @@ impl Schedule {
 }
 
 impl Pipeline {
-    /// Connects. `frame` is what is sent again and again, and `check` refuses answers.
+    /// Connects. `frame` is the request to repeat, and `check` validates each response.
     pub(super) fn connect(address: SocketAddr, frame: &[u8], depth: u32, check: Check) -> Result<Self> {
         assert!(depth > 0);
         let stream = TcpStream::connect(address).tried(|| format!("connect to {address}"))?;
@@ -103,7 +104,8 @@ impl Pipeline {
         })
     }
 
-    /// From now on a request begins only when it is due, and its latency counts from then, however late it is sent.
+    /// Makes the load open-loop: a request starts only when it is due, and its latency counts from then,
+    /// however late it is sent.
     pub(super) fn open(&mut self, schedule: Schedule) {
         assert_eq!(self.begun_count(), 0, "before the first request");
         self.schedule = Some(schedule);
@@ -117,7 +119,7 @@ impl Pipeline {
         self.acked
     }
 
-    /// Begins no further request; those that have begun are finished.
+    /// Stops starting new requests. Those that have started are completed.
     pub(super) fn close(&mut self) {
         self.closed_at = self.closed_at.min(self.begun_count());
     }
@@ -126,7 +128,7 @@ impl Pipeline {
         self.acked == self.closed_at
     }
 
-    /// Sends what may be sent.
+    /// Writes as many requests as the depth, the schedule and the socket allow.
     pub(super) fn send(&mut self) -> Result<()> {
         let frame_size = self.frame_size as u64;
         self.blocked = false;
@@ -155,14 +157,14 @@ impl Pipeline {
         }
     }
 
-    /// Takes the answers that are there.
+    /// Reads the available responses and records their latencies.
     pub(super) fn receive(&mut self, latency: &mut Histogram) -> Result<()> {
         let count = match self.stream.read(&mut self.inbound[self.filled..]) {
             Ok(0) => Err(io::Error::from(ErrorKind::UnexpectedEof)),
             Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(()),
             other => other,
         };
-        self.filled += count.tried(|| "await an answer".to_owned())?;
+        self.filled += count.tried(|| "read a response".to_owned())?;
         let now = Instant::now();
         let mut at = 0;
         while let Some(answer) = next_frame(&self.inbound[at..self.filled])? {
@@ -176,10 +178,10 @@ impl Pipeline {
             }
             (self.check)(answer)?;
             let Some(begun) = self.begun.pop_front() else {
-                return Err(Error::Answer("an answer to nothing".to_owned()));
+                return Err(Error::Answer("a response without a request".to_owned()));
             };
             latency.note(now.saturating_duration_since(begun));
-            // The slot is free: it becomes the request that is `depth` further on.
+            // Reuse the free slot for the request that is `depth` further on.
             let slot = (self.acked % self.depth) as usize;
             patch_correlation(&mut self.ring[slot * self.frame_size..], self.acked + self.depth);
             self.acked += 1;
@@ -194,7 +196,7 @@ impl Pipeline {
     }
 }
 
-/// Sends on all of them until `is_over`, and takes what was begun to its end; how long it took.
+/// Sends on all pipelines until `is_over`, drains the requests in flight, and returns the elapsed time.
 pub(super) fn run(
     pipelines: &mut [Pipeline],
     latency: &mut Histogram,
@@ -213,7 +215,7 @@ pub(super) fn run(
     Ok(begin.elapsed())
 }
 
-/// Waits until some connection can go on, and lets each of those go on.
+/// Waits until a connection is ready, and then receives and sends on each ready one.
 fn turn(pipelines: &mut [Pipeline], latency: &mut Histogram) -> Result<()> {
     let mut fds: Vec<PollFd<'_>> = pipelines
         .iter()
@@ -223,7 +225,7 @@ fn turn(pipelines: &mut [Pipeline], latency: &mut Histogram) -> Result<()> {
         })
         .collect();
     if poll(&mut fds, Some(&PATIENCE)).tried(|| "poll".to_owned())? == 0 {
-        return Err(Error::Answer("nothing at all for a minute".to_owned()));
+        return Err(Error::Answer("no response for a minute".to_owned()));
     }
     let ready: Vec<PollFlags> = fds.iter().map(PollFd::revents).collect();
     for (pipeline, ready) in pipelines.iter_mut().zip(ready) {
@@ -242,12 +244,12 @@ fn patch_correlation(frame: &mut [u8], request: u64) {
     frame[at..at + 4].copy_from_slice(&(request as i32).to_be_bytes());
 }
 
-/// The first answer of `bytes` without its length, if it is whole.
+/// Returns the first response in `bytes` without its length prefix, if it is complete.
 fn next_frame(bytes: &[u8]) -> Result<Option<&[u8]>> {
     let Some((length, rest)) = bytes.split_first_chunk::<4>() else { return Ok(None) };
     let length = u32::from_be_bytes(*length) as usize;
     if !(5..=ANSWER_MAX - 4).contains(&length) {
-        return Err(Error::Answer(format!("an answer of {length} bytes")));
+        return Err(Error::Answer(format!("a response of {length} bytes")));
     }
     Ok(rest.get(..length))
 }

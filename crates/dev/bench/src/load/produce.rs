@@ -1,4 +1,4 @@
-//! Batches in: some connections, some requests in flight on each.
+//! The produce load: several connections, each with several requests in flight.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -15,17 +15,17 @@ use crate::histogram::Histogram;
 pub struct Produce {
     /// Records of 1 KiB in a batch; a request carries one batch.
     pub records: u32,
-    /// Connections, dealt out over the partitions.
+    /// Connections, assigned to the partitions round-robin.
     pub connections: u32,
-    /// Requests in flight on each.
+    /// Requests in flight per connection.
     pub in_flight: u32,
     /// Partitions of the topic.
     pub partitions: u32,
     /// Whether an ack means that the record is on disk (`flush.messages=1`).
     pub durable: bool,
-    /// No request begins later.
+    /// No request starts after this time.
     pub duration: Duration,
-    /// Nor after so many bytes of values.
+    /// No request starts after this many bytes of values are acknowledged.
     pub bytes_max: u64,
 }
 
@@ -43,7 +43,7 @@ impl Produce {
     /// Runs with acks=all against the leader of all partitions.
     ///
     /// # Errors
-    /// When it refuses, or its connections end.
+    /// If the broker returns an error or closes a connection.
     pub fn run_replicated(&self, address: SocketAddr, topic: &Topic) -> Result<Outcome> {
         self.run_with(address, topic, frames::await_all_replicas)
     }

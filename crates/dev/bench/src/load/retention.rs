@@ -1,4 +1,4 @@
-//! Batches in at half of what the broker can take, into a topic whose old segments are deleted all the time.
+//! Produces at half of the broker's maximum rate, to a topic whose old segments are continuously deleted.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -8,11 +8,11 @@ use super::{BATCH_RECORDS, Outcome, Part, Produce, Site, Topic, VALUE_SIZE, topi
 use crate::batch;
 use crate::error::Result;
 
-/// The time is looked at in so many parts; the first is compared with the last.
+/// The run is divided into this many parts, and the first is compared with the last.
 const PARTS: usize = 5;
 /// How long the maximum rate is measured.
 const FULL_SPEED: Duration = Duration::from_secs(3);
-/// A fraction of a second of data in each segment, and of a few seconds in all.
+/// Small segments and retention: a fraction of a second of data per segment, and a few seconds in total.
 const SETTINGS: &[(&str, &str)] = &[("segment.bytes", "33554432"), ("retention.bytes", "268435456")];
 
 /// The load.

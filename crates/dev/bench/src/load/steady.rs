@@ -1,4 +1,5 @@
-//! Batches in at a steady rate, whatever the broker makes of it: latency counts from the moment a batch was due.
+//! An open-loop producer at a steady rate. Latency counts from when a batch was due, however slow the broker
+//! is.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -13,9 +14,9 @@ use crate::error::{Error, Result, Tried};
 use crate::frames;
 use crate::histogram::Histogram;
 
-/// Requests in flight at most. What is due beyond waits here, and its latency grows.
+/// The maximum number of requests in flight. Further due requests wait, and their latency grows.
 const IN_FLIGHT: u32 = 64;
-/// A broker that answers nothing for so long is given up.
+/// The timeout for any response.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 /// A producer of batches of [`BATCH_RECORDS`] records on one connection.
@@ -26,7 +27,7 @@ pub(super) struct Steady {
 }
 
 impl Steady {
-    /// Connects; the first batch is due now. `rate` is bytes of values a second.
+    /// Connects, with the first batch due immediately. `rate` is in bytes of values per second.
     pub(super) fn start(address: SocketAddr, topic: Uuid, partition: i32, rate: f64) -> Result<Self> {
         let mut frame = frames::produce(topic, partition, &batch::prebuilt(BATCH_RECORDS, VALUE_SIZE));
         frames::await_all_replicas(&mut frame);
@@ -37,18 +38,19 @@ impl Steady {
         Ok(Self { pipeline, schedule, answered: schedule.begin })
     }
 
-    /// How long it has been at work.
+    /// Returns the time since the first batch was due.
     pub(super) fn elapsed(&self) -> Duration {
         self.schedule.begin.elapsed()
     }
 
-    /// Sends what is due, waits for an answer or until the next batch is due, and notes the latencies of what was answered.
+    /// Sends the due batches, waits for a response or the next due time, and records the latencies of the
+    /// responses.
     pub(super) fn turn(&mut self, latency: &mut Histogram) -> Result<()> {
         self.pipeline.send()?;
         let due = self.schedule.due(self.pipeline.begun_count());
         let in_flight = self.pipeline.begun_count() - self.pipeline.acked();
         let waiting = match due.saturating_duration_since(Instant::now()) {
-            // It is due and may not begin: an answer must come first, or room in the socket.
+            // The next batch is due but cannot start until a response arrives or the socket is writable.
             Duration::ZERO if in_flight == u64::from(IN_FLIGHT) || self.pipeline.blocked => PATIENCE,
             // Zero: it has become due since the send.
             waiting => waiting,
@@ -56,7 +58,8 @@ impl Steady {
         self.wait(waiting, latency)
     }
 
-    /// Sends no more, and waits for the answers; bytes of values that were acked.
+    /// Stops sending, waits for the outstanding responses, and returns the bytes of values that were
+    /// acknowledged.
     pub(super) fn finish(mut self, latency: &mut Histogram) -> Result<u64> {
         self.pipeline.close();
         while !self.pipeline.is_done() {
@@ -77,13 +80,13 @@ impl Steady {
             return self.pipeline.receive(latency);
         }
         if self.pipeline.acked() < self.pipeline.begun_count() && self.answered.elapsed() >= PATIENCE {
-            return Err(Error::Answer("no answer to a produce for a minute".to_owned()));
+            return Err(Error::Answer("no response to a produce for a minute".to_owned()));
         }
         Ok(())
     }
 }
 
-/// Between two batches at so many bytes of values a second.
+/// Returns the interval between batches at `rate` bytes of values per second.
 pub(crate) fn interval(rate: f64) -> Result<Duration> {
     let bytes = f64::from(BATCH_RECORDS) * VALUE_SIZE as f64;
     match Duration::try_from_secs_f64(bytes / rate) {
