@@ -73,7 +73,7 @@ fn no_route_discloses_or_changes_anything_without_a_login_or_rights() {
     // With the number of routes, and those that succeed for a user without rights.
     let routers = [
         (
-            include_str!("../../../../registry/src/rest.rs"),
+            include_str!("../../../../services/registry/src/rest.rs"),
             &registry,
             20,
             "/ /contexts /schemas /schemas/types /subjects /config /mode",
@@ -189,7 +189,7 @@ fn the_console_and_the_proxy_disclose_and_change_nothing_without_a_login_or_righ
         "script": "SELECT * FROM target;", "statement": "SELECT * FROM target;",
         "config": {"name": "target", "connector.class": "FileStreamSource", "file": "classified", "topic": "target"},
     });
-    let source = include_str!("../../../../webconsole/src/api.rs").lines().map(str::trim);
+    let source = include_str!("../../../../services/webconsole/src/api.rs").lines().map(str::trim);
     let operations: Vec<_> =
         source.filter_map(|line| Some(line.strip_prefix('"')?.split_once("\" => ")?.0)).collect();
     assert!(operations.len() >= 45, "{operations:?}");
@@ -217,7 +217,7 @@ fn the_console_and_the_proxy_disclose_and_change_nothing_without_a_login_or_righ
     assert_eq!(["admin:wrong", "admin", "guest"].map(create), [401, 200, 200]);
     let instance = "/consumers/target/instances/target";
     let partitions = json!([{"topic": "target", "partition": 0, "offset": 9}, {"topic": "target", "partition": 1, "offset": 9}, {"topic": "target", "partition": 2, "offset": 9}]);
-    let source = include_str!("../../../../restproxy/src/lib.rs");
+    let source = include_str!("../../../../services/restproxy/src/lib.rs");
     let (of_instance, others) = source.rsplit_once("Router::new()").unwrap();
     let routes =
         |source: &'static str| source.split(".route(").skip(1).map(|rest| rest.split('"').nth(1).unwrap());
