@@ -51,7 +51,8 @@ pub fn ottla_binary() -> Option<PathBuf> {
     existing(std::env::var_os("OTTLA").map(PathBuf::from).or_else(built).unwrap_or_default(), "OTTLA")
 }
 
-/// Runs a script of `tests/` and returns its standard output. Exit status 77 means that a prerequisite is missing.
+/// Runs a script of `tests/` and returns its standard output. Exit status 77 means that a
+/// prerequisite is missing.
 ///
 /// # Panics
 /// If the script fails.

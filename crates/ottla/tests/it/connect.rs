@@ -91,8 +91,9 @@ impl Worker {
     }
 
     /// Returns the status of all connectors, for failure messages.
-    pub fn statuses(&self) -> std::io::Result<(u16, String)> {
-        ask(&self.address, "GET", "/connectors?expand=status", "")
+    pub fn statuses(&self) -> String {
+        let response = ask(&self.address, "GET", "/connectors?expand=status", "");
+        response.map_or_else(|error| error.to_string(), |(_, body)| body)
     }
 
     /// Repeats a REST request until the body satisfies `wanted`, and returns that response. Panics on

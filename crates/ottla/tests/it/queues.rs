@@ -267,7 +267,7 @@ fn read_committed_skips_aborted_transactions_and_waits_for_open_ones() {
     };
     let init = || rig.ask::<InitProducerIdResponse>(1, ApiKey::INIT_PRODUCER_ID, 4, &request);
     let response = eventually("the producer has an id", TIMEOUT, init, |it| it.error_code.is_none());
-    let producer = (response.producer_id, response.producer_epoch);
+    let mut producer = (response.producer_id, response.producer_epoch);
     let mut member = Member::join(&rig, "a");
     for committed in [false, true] {
         let mut batch = BatchBuilder::new(Compression::None)

@@ -88,7 +88,8 @@ impl Server {
             async || self.rows(sql).await,
             |found| found.as_deref() == Ok(rows),
         )
-        .await;
+        .await
+        .unwrap();
     }
 
     /// The rows of a query, or the response if it failed.
@@ -206,6 +207,7 @@ async fn expect(servers: &[Server], rounds: usize) {
         eventually_async(&format!("every count is {count}"), remaining, totals, |found| {
             found.as_ref().is_ok_and(|rows| right(rows))
         })
-        .await;
+        .await
+        .unwrap();
     }
 }

@@ -171,7 +171,7 @@ impl fmt::Display for Report {
         if others > OTHERS_MAX {
             writeln!(
                 f,
-                "\nNOT VALID: other processes used {others:.2} cores in one pass. Measure again on an idle machine."
+                "\nNOT VALID: others used {others:.2} cores in one pass. Measure again on an idle machine."
             )?;
         }
         Ok(())

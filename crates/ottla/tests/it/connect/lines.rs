@@ -87,7 +87,8 @@ async fn sinks_of_both_protocols_find_a_topic_that_comes_later() {
         eventually_async("the sink joins its group", PATIENCE, describe, |described| {
             described.as_ref().is_ok_and(|group| !group.members.is_empty())
         })
-        .await;
+        .await
+        .unwrap();
     }
     let producer = Producer::builder(&node.address).build().await.unwrap();
     producer.send(Record::new("late").value("one")).await.unwrap().await.unwrap();
