@@ -1,4 +1,4 @@
-//! Kafka Connect from outside: workers as their own processes, against a node.
+//! End-to-end tests of Kafka Connect, with workers as separate processes against a node.
 
 pub mod databases;
 mod docs;
@@ -15,11 +15,12 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use serde_json::Value;
+use testkit::eventually;
 
-/// How long anything may take on a loaded machine.
+/// The timeout of every wait, long enough for a loaded machine.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 /// A worker in a process of its own.
@@ -56,10 +57,10 @@ impl Worker {
             .spawn()
             .expect("the binary starts");
         let mut lines =
-            BufReader::new(child.stderr.take().expect("it is piped")).lines().map_while(Result::ok);
+            BufReader::new(child.stderr.take().expect("the stream is piped")).lines().map_while(Result::ok);
         let mut said = Vec::new();
         let address = loop {
-            let line = lines.next().unwrap_or_else(|| panic!("it never listened: {said:#?}"));
+            let line = lines.next().unwrap_or_else(|| panic!("the worker never listened: {said:#?}"));
             if let Some((_, address)) = line.split_once("REST API is on http://") {
                 break address.trim().to_owned();
             }
@@ -69,32 +70,34 @@ impl Worker {
         Self { child, address }
     }
 
-    /// kill -9.
+    /// Kills the worker with SIGKILL.
     pub fn kill(mut self) {
         self.child.kill().unwrap();
         self.child.wait().unwrap();
     }
 
-    /// SIGTERM; whether it ended well.
+    /// Sends SIGTERM and returns whether the worker exited successfully.
     pub fn stop(mut self) -> bool {
         let id = self.child.id().to_string();
         assert!(Command::new("kill").args(["-TERM", &id]).status().unwrap().success());
-        let deadline = Instant::now() + PATIENCE;
-        while Instant::now() < deadline {
-            if let Some(status) = self.child.try_wait().unwrap() {
-                return status.success();
-            }
-            std::thread::sleep(Duration::from_millis(20));
-        }
-        false
+        let status =
+            eventually("the worker exits", PATIENCE, || self.child.try_wait().unwrap(), Option::is_some);
+        status.unwrap().success()
     }
 
-    /// Status and body of one answer.
+    /// Sends a REST request and returns the response's status and body.
     pub fn ask(&self, method: &str, path: &str, body: &str) -> (u16, String) {
         ask(&self.address, method, path, body).unwrap()
     }
 
-    /// The same until the body is as wanted.
+    /// Returns the status of all connectors, for failure messages.
+    pub fn statuses(&self) -> String {
+        let response = ask(&self.address, "GET", "/connectors?expand=status", "");
+        response.map_or_else(|error| error.to_string(), |(_, body)| body)
+    }
+
+    /// Repeats a REST request until the body satisfies `wanted`, and returns that response. Panics on
+    /// timeout.
     pub fn ask_until(
         &self,
         method: &str,
@@ -102,17 +105,11 @@ impl Worker {
         body: &str,
         wanted: impl Fn(&str) -> bool,
     ) -> (u16, String) {
-        let deadline = Instant::now() + PATIENCE;
-        loop {
-            let answer = self.ask(method, path, body);
-            if wanted(&answer.1) || Instant::now() > deadline {
-                return answer;
-            }
-            std::thread::sleep(Duration::from_millis(50));
-        }
+        let what = format!("{method} {path} returns the expected body");
+        eventually(&what, PATIENCE, || self.ask(method, path, body), |(_, body)| wanted(body))
     }
 
-    /// Waits until the connector has so many tasks, all of them RUNNING.
+    /// Waits until the connector has `count` tasks, all RUNNING, and returns its status.
     pub fn wait_for_tasks(&self, connector: &str, count: usize) -> Value {
         let running = |body: &str| {
             let status: Value = serde_json::from_str(body).unwrap_or_default();
@@ -120,12 +117,11 @@ impl Worker {
             tasks.len() == count && tasks.iter().all(|task| task["state"] == "RUNNING")
         };
         let (_, body) = self.ask_until("GET", &format!("/connectors/{connector}/status"), "", running);
-        assert!(running(&body), "{connector} does not run {count} tasks: {body}");
         serde_json::from_str(&body).unwrap()
     }
 }
 
-/// Status and body of one answer, if there is one.
+/// Sends an HTTP request and returns the response's status and body, or the I/O error.
 pub fn ask(address: &str, method: &str, path: &str, body: &str) -> std::io::Result<(u16, String)> {
     let mut stream = TcpStream::connect(address)?;
     stream.set_read_timeout(Some(PATIENCE))?;
@@ -148,14 +144,15 @@ impl Drop for Worker {
     }
 }
 
-/// For a node whose sinks begin before their topics are there: they hear of them with their next heartbeat.
+/// Broker settings for tests whose sinks start before their topics exist. A sink learns of a new topic at its
+/// next heartbeat.
 const QUICK_HEARTBEATS: &[&str] = &[
     "group.consumer.min.heartbeat.interval.ms=200",
     "group.consumer.heartbeat.interval.ms=200",
     "group.consumer.assignment.interval.ms=0",
 ];
 
-/// What a worker that shares its work needs besides.
+/// The additional settings of a distributed worker.
 pub const SHARED: &[(&str, &str)] = &[
     ("group.id", "workers"),
     ("config.storage.topic", "connect-configs"),

@@ -1,8 +1,9 @@
-//! Controllers by the commands that an operator types: they come and go while the cluster runs, and are asked directly.
+//! Dynamic controller quorums through an operator's commands: voters are added and removed in a running
+//! cluster, and tools connect to controllers directly.
 
 use std::path::Path;
 use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use protocol::api::ApiKey;
 use protocol::messages::create_topics_request::{CreatableTopic, CreateTopicsRequest};
@@ -11,6 +12,7 @@ use protocol::messages::delete_topics_request::DeleteTopicsRequest;
 use protocol::messages::delete_topics_response::DeleteTopicsResponse;
 use protocol::messages::metadata_request::MetadataRequest;
 use protocol::messages::metadata_response::MetadataResponse;
+use testkit::eventually;
 
 use crate::cluster_page::{said, shell};
 use crate::node::{Node, free_port, refusal};
@@ -18,7 +20,8 @@ use crate::wire::Connection;
 
 const CLUSTER_ID: &str = "AAAAAAAAAAAAAAAAAAAAAg";
 
-/// What starts the node of these properties, which is formatted with these flags unless it is already.
+/// Writes a node's properties, formats the node with `flags` unless it is formatted, and returns the command
+/// that starts it.
 fn formatted(dir: &Path, file: &str, properties: &str, flags: &str) -> Command {
     let all = format!("{properties}\ncontroller.listener.names=CONTROLLER\nottla.http.address=127.0.0.1:0\n");
     std::fs::write(dir.join(file), all).unwrap();
@@ -28,7 +31,7 @@ fn formatted(dir: &Path, file: &str, properties: &str, flags: &str) -> Command {
     command
 }
 
-/// Where nodes 1, 2 and 3 listen: as a broker, and as a controller.
+/// The broker and controller ports of nodes 1, 2 and 3.
 struct Hosts<'a> {
     dir: &'a Path,
     ports: [(u16, u16); 3],
@@ -44,24 +47,26 @@ impl Hosts<'_> {
         Node::run(formatted(self.dir, &format!("{id}.properties"), &properties, format), broker)
     }
 
-    /// Waits until these vote; the id of the directory of each.
+    /// Waits until exactly `ids` are voters, all without lag, and returns their directory ids.
     fn voters(&self, asked: &Node, ids: &[&str]) -> Vec<String> {
         let line = format!(
             "ottla kafka-metadata-quorum --bootstrap-server {} describe --replication",
             asked.address
         );
-        let begin = Instant::now();
-        loop {
+        let voters = || {
             let table = String::from_utf8(shell(self.dir, &line).stdout).unwrap();
-            let rows = table.lines().map(|row| row.split_whitespace().collect::<Vec<_>>());
-            let mut voters: Vec<_> =
-                rows.filter(|row| matches!(row.last(), Some(&("Leader" | "Follower")))).collect();
+            let rows = table.lines().map(|row| row.split_whitespace().map(str::to_owned).collect::<Vec<_>>());
+            let mut voters: Vec<_> = rows
+                .filter(|row| row.last().is_some_and(|role| role == "Leader" || role == "Follower"))
+                .collect();
             voters.sort();
-            if voters.iter().map(|row| &row[0]).eq(ids) && voters.iter().all(|row| row[3] == "0") {
-                return voters.iter().map(|row| row[1].to_owned()).collect();
-            }
-            assert!(begin.elapsed() < Duration::from_secs(60), "{ids:?} should vote:\n{table}");
-        }
+            voters
+        };
+        let what = format!("{ids:?} are the voters and have no lag");
+        let voters = eventually(&what, Duration::from_secs(60), voters, |rows| {
+            rows.iter().map(|row| &row[0]).eq(ids) && rows.iter().all(|row| row[3] == "0")
+        });
+        voters.iter().map(|row| row[1].clone()).collect()
     }
 }
 
@@ -86,14 +91,13 @@ fn a_static_quorum_becomes_dynamic_grows_and_loses_its_first_voter() {
     let third = hosts.start(3, &joins, "--no-initial-controllers");
     hosts.voters(&second, &["1", "2", "3"]);
 
-    // A voter that listens elsewhere says so by itself.
+    // A voter that restarts on another port updates its endpoint itself.
     assert!(third.stop());
     hosts.ports[2].1 = free_port();
     let third = hosts.start(3, &joins, "--no-initial-controllers");
-    let (moved, begin) = (format!(":{}", hosts.ports[2].1), Instant::now());
-    while !tool("kafka-metadata-quorum", &second, "describe --status").contains(&moved) {
-        assert!(begin.elapsed() < Duration::from_secs(60), "nobody knows where node 3 listens");
-    }
+    let moved = format!(":{}", hosts.ports[2].1);
+    let status = || tool("kafka-metadata-quorum", &second, "describe --status");
+    eventually("node 3's new endpoint is known", Duration::from_secs(60), status, |it| it.contains(&moved));
 
     let directory = &hosts.voters(&second, &["1", "2", "3"])[0];
     let remove = format!("remove-controller --controller-id 1 --controller-directory-id {directory}");
@@ -105,7 +109,7 @@ fn a_static_quorum_becomes_dynamic_grows_and_loses_its_first_voter() {
     tool("kafka-topics", &third, "--create --topic after --replication-factor 2");
 }
 
-/// A formatted node of one role whose only voter is node 1, listening there.
+/// Returns the command for a formatted single-role node. The only voter is node 1 at `controller`.
 fn command(dir: &Path, controller: &str, own: &str) -> Command {
     let quorum = format!("controller.quorum.voters=1@{controller}");
     formatted(dir, "server.properties", &format!("{own}\n{quorum}\nlog.dirs=data"), "")

@@ -1,10 +1,12 @@
-//! Sources that write records and offsets in transactions: whatever is killed, each line of a file is in its topic once.
+//! Exactly-once sources, which write records and offsets in one transaction: each line of a file is in the
+//! topic once, despite kills.
 
 use std::io::Write;
 use std::time::{Duration, Instant};
 
 use client::{AutoOffsetReset, Consumer, IsolationLevel};
 use serde_json::json;
+use testkit::eventually;
 
 use super::{PATIENCE, SHARED, Worker};
 use crate::node::{Node, free_port};
@@ -12,19 +14,15 @@ use crate::node::{Node, free_port};
 const KILLS: usize = 4;
 const LINES: usize = 2000;
 
-/// Which of them runs the task. After a kill the status names the dead one for a while.
+/// Returns the index of the worker that runs the task. After a kill, the status names the dead worker for a
+/// while.
 fn owner(workers: &[Worker]) -> usize {
-    let deadline = Instant::now() + PATIENCE;
-    loop {
-        let status = workers[0].wait_for_tasks("in", 1);
-        if let Some(place) =
-            workers.iter().position(|worker| status["tasks"][0]["worker_id"] == worker.address)
-        {
-            return place;
-        }
-        assert!(Instant::now() < deadline, "no worker takes the task: {status}");
-        std::thread::sleep(Duration::from_millis(50));
-    }
+    let position = |status: &serde_json::Value| {
+        workers.iter().position(|worker| status["tasks"][0]["worker_id"] == worker.address)
+    };
+    let status = || workers[0].wait_for_tasks("in", 1);
+    position(&eventually("a live worker runs the task", PATIENCE, status, |it| position(it).is_some()))
+        .unwrap()
 }
 
 #[tokio::test]
@@ -33,7 +31,7 @@ async fn each_line_arrives_once_whatever_is_killed() {
     let node = Node::start(&folder.path().join("data"), free_port(), &["group.min.session.timeout.ms=3000"]);
     let mut more = SHARED.to_vec();
     more.push(("exactly.once.source.support", "enabled"));
-    // A worker that dies before the other has met it is missed only when its session ends.
+    // If a worker dies before the other has connected to it, only the session timeout detects the failure.
     more.extend([("session.timeout.ms", "3000"), ("heartbeat.interval.ms", "200")]);
     let start = || Worker::start(folder.path(), "connect-distributed", &node.address, &more, &[]);
     let mut workers = vec![start(), start()];
@@ -44,14 +42,9 @@ async fn each_line_arrives_once_whatever_is_killed() {
         "batch.size": "50", "task.restart.delay.ms": "200"
     });
     let put = |worker: &Worker| worker.ask("PUT", "/connectors/in/config", &config.to_string());
-    let deadline = Instant::now() + PATIENCE;
-    loop {
-        match put(&workers[0]) {
-            (200 | 201, _) => break,
-            (status, answer) => assert!(status != 400 && Instant::now() < deadline, "{status} {answer}"),
-        }
-        std::thread::sleep(Duration::from_millis(50));
-    }
+    let is_final = |(status, _): &(u16, String)| matches!(status, 200 | 201 | 400);
+    let (status, body) = eventually("the connector is created", PATIENCE, || put(&workers[0]), is_final);
+    assert_ne!(status, 400, "{body}");
 
     let mut consumer = Consumer::builder(&node.address)
         .auto_offset_reset(AutoOffsetReset::Earliest)
@@ -65,7 +58,7 @@ async fn each_line_arrives_once_whatever_is_killed() {
         let place = owner(&workers);
         let lines = (LINES * round..LINES * (round + 1)).map(|number| format!("line {number}\n"));
         file.write_all(lines.collect::<String>().as_bytes()).unwrap();
-        // Some of them are under way by then, or all, or none.
+        // Vary the pause, so that none, some or all of the lines are in flight at the kill.
         tokio::time::sleep(Duration::from_millis(200 * round as u64)).await;
         if round < KILLS {
             workers.remove(place).kill();
@@ -91,5 +84,5 @@ async fn each_line_arrives_once_whatever_is_killed() {
         digits.parse().unwrap()
     };
     found.sort_by_key(number);
-    assert!(found.iter().map(number).eq(0..LINES * (KILLS + 1)), "some lines came twice");
+    assert!(found.iter().map(number).eq(0..LINES * (KILLS + 1)), "some lines are duplicated");
 }

@@ -1,4 +1,4 @@
-//! Lines of a file through a topic into another file, whatever dies on the way.
+//! File source and file sink: lines pass through a topic into another file, despite kills.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -6,34 +6,31 @@ use std::time::{Duration, Instant};
 
 use client::{Admin, ClientOptions, Producer, Record};
 use serde_json::json;
+use testkit::{eventually, eventually_async};
 
 use super::databases::put;
 use super::{PATIENCE, QUICK_HEARTBEATS, SHARED, Worker};
 use crate::node::{Node, free_port};
 
 pub fn wait_for_lines(file: &Path, count: usize) -> Vec<String> {
-    let deadline = Instant::now() + PATIENCE;
-    loop {
-        let text = std::fs::read_to_string(file).unwrap_or_default();
-        let lines: Vec<String> = text.lines().map(str::to_owned).collect();
-        let distinct: BTreeSet<&String> = lines.iter().collect();
-        if distinct.len() >= count {
-            return lines;
-        }
-        assert!(Instant::now() < deadline, "{} of {count} lines", distinct.len());
-        std::thread::sleep(Duration::from_millis(50));
-    }
+    let mut lines = Vec::new();
+    let count_distinct = || {
+        lines = std::fs::read_to_string(file).unwrap_or_default().lines().map(str::to_owned).collect();
+        lines.iter().collect::<BTreeSet<&String>>().len()
+    };
+    eventually(&format!("the file has {count} distinct lines"), PATIENCE, count_distinct, |it| *it >= count);
+    lines
 }
 
 #[test]
 fn a_worker_that_stands_alone_goes_on_where_it_was() {
     let folder = tempfile::tempdir().unwrap();
     let path = |name: &str| folder.path().join(name).display().to_string();
-    // A sink does not wait for the session of its earlier life to end.
+    // A restarted sink must not wait for the session of its previous process to expire.
     let long = ["group.consumer.session.timeout.ms=600000", "group.consumer.max.session.timeout.ms=600000"];
     let node = Node::start(&folder.path().join("data"), free_port(), &[&long, QUICK_HEARTBEATS].concat());
     std::fs::write(path("in.txt"), "one\ntwo\n").unwrap();
-    // As people keep them: one as JSON of the REST API, one as properties, one as YAML.
+    // Each supported config format: the REST API's JSON, properties and YAML.
     std::fs::write(
         path("source.json"),
         json!({"name": "in", "config": {"connector.class": "FileStreamSource", "file": path("in.txt"), "topic": "lines"}})
@@ -60,7 +57,7 @@ fn a_worker_that_stands_alone_goes_on_where_it_was() {
     assert_eq!(wait_for_lines(&folder.path().join("copy.txt"), 2), ["Struct{line=one}", "Struct{line=two}"]);
     worker.ask_until("GET", "/connectors/in/offsets", "", |body| body.contains("\"position\":8"));
     let committed = |body: &str| body.contains("\"kafka_offset\":2");
-    assert!(committed(&worker.ask_until("GET", "/connectors/out/offsets", "", committed).1));
+    worker.ask_until("GET", "/connectors/out/offsets", "", committed);
     worker.kill();
 
     std::fs::write(path("in.txt"), "one\ntwo\nthree\n").unwrap();
@@ -73,7 +70,8 @@ async fn sinks_of_both_protocols_find_a_topic_that_comes_later() {
     let folder = tempfile::tempdir().unwrap();
     let node = Node::start(&folder.path().join("data"), free_port(), QUICK_HEARTBEATS);
     let admin = Admin::connect(ClientOptions::new(&node.address)).await.unwrap();
-    // These are the worker's alone: a consumer of the newer protocol would refuse them.
+    // These settings must apply only to the worker: a consumer with `group.protocol=consumer` would reject
+    // them.
     let more = [SHARED, &[("session.timeout.ms", "20000"), ("heartbeat.interval.ms", "200")]].concat();
     let worker = Worker::start(folder.path(), "connect-distributed", &node.address, &more, &[]);
     let sinks = [("classic", "heartbeat.interval.ms", "50"), ("consumer", "group.protocol", "consumer")];
@@ -83,15 +81,14 @@ async fn sinks_of_both_protocols_find_a_topic_that_comes_later() {
             "value.converter": "org.apache.kafka.connect.storage.StringConverter", format!("consumer.override.{key}"): value
         });
         put(&worker, name, &config);
-        let (group, deadline) = (format!("connect-{name}"), Instant::now() + PATIENCE);
-        loop {
-            let described = admin.describe_consumer_groups(&[&group]).await.remove(group.as_str()).unwrap();
-            if described.as_ref().is_ok_and(|group| !group.members.is_empty()) {
-                break;
-            }
-            assert!(Instant::now() < deadline, "{described:?}");
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
+        let group = format!("connect-{name}");
+        let describe =
+            async || admin.describe_consumer_groups(&[&group]).await.remove(group.as_str()).unwrap();
+        eventually_async("the sink joins its group", PATIENCE, describe, |described| {
+            described.as_ref().is_ok_and(|group| !group.members.is_empty())
+        })
+        .await
+        .unwrap();
     }
     let producer = Producer::builder(&node.address).build().await.unwrap();
     producer.send(Record::new("late").value("one")).await.unwrap().await.unwrap();
@@ -112,40 +109,37 @@ fn no_task_is_without_an_owner_for_long() {
         std::fs::write(&file, "0\n").unwrap();
         let config =
             json!({"connector.class": "FileStreamSource", "file": file, "topic": format!("lines-{number}")});
-        // Any worker takes it, and passes it on to the leader.
+        // Any worker accepts the request and forwards it to the leader.
         let asked = &workers[number % 3];
-        let deadline = Instant::now() + PATIENCE;
-        while asked.ask("PUT", &format!("/connectors/c{number}/config"), &config.to_string()).0 != 201 {
-            assert!(Instant::now() < deadline, "nobody takes the connector {number}");
-            std::thread::sleep(Duration::from_millis(100));
-        }
+        let create = || asked.ask("PUT", &format!("/connectors/c{number}/config"), &config.to_string());
+        eventually(&format!("connector c{number} is created"), PATIENCE, create, |(status, _)| {
+            *status == 201
+        });
     }
     for round in 0..3 {
         for number in 0..6 {
             workers[0].wait_for_tasks(&format!("c{number}"), 1);
         }
-        // The first one leads, most likely; the others follow.
+        // The first worker is most likely the leader. Later rounds kill other positions.
         let dead = workers.remove(round % workers.len());
         let address = dead.address.clone();
         let begin = Instant::now();
         dead.kill();
         for number in 0..6 {
             let moved = |body: &str| !body.contains(&address) && body.matches("RUNNING").count() == 2;
-            let (_, body) = workers[0].ask_until("GET", &format!("/connectors/c{number}/status"), "", moved);
-            assert!(moved(&body), "c{number} has no owner: {body}");
+            workers[0].ask_until("GET", &format!("/connectors/c{number}/status"), "", moved);
         }
         let without_owner = begin.elapsed();
         eprintln!("round {round}: everything has an owner after {without_owner:?}");
         assert!(without_owner < Duration::from_secs(5), "{without_owner:?}");
         workers.push(start());
     }
-    // One that is told to end leaves the others its work, too.
+    // A worker that shuts down cleanly also hands its tasks to the others.
     let leaves = workers.remove(0);
     let address = leaves.address.clone();
     assert!(leaves.stop(), "SIGTERM is a clean stop");
     for number in 0..6 {
         let moved = |body: &str| !body.contains(&address) && body.matches("RUNNING").count() == 2;
-        let (_, body) = workers[0].ask_until("GET", &format!("/connectors/c{number}/status"), "", moved);
-        assert!(moved(&body), "c{number} has no owner: {body}");
+        workers[0].ask_until("GET", &format!("/connectors/c{number}/status"), "", moved);
     }
 }

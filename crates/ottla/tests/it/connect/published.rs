@@ -1,16 +1,16 @@
-//! Configurations as people publish them: each is valid as it is, and runs when it has the addresses and logins of servers that are
-//! here. Nothing else in them is changed.
+//! Published connector configurations: each validates unchanged, and runs once its addresses and credentials
+//! are replaced with those of local servers. Nothing else in them is changed.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::{Arc, Mutex};
-use std::time::Instant;
 
 use axum::Router;
 use axum::body::Bytes;
 use axum::http::{HeaderMap, Method, Uri};
 use client::{Producer, Record};
 use serde_json::{Value, json};
+use testkit::{eventually, eventually_async};
 
 use super::databases::servers::{self, PASSWORD};
 use super::databases::{capture_of, open, put, start};
@@ -18,7 +18,7 @@ use super::{PATIENCE, QUICK_HEARTBEATS, Worker};
 use crate::first_light::read_topic;
 use crate::node::{Node, free_port};
 
-/// The files, in the order of their numbers.
+/// Returns the configuration files, ordered by number.
 fn files() -> Vec<PathBuf> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/it/connect/published");
     let mut files: Vec<_> = std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()).collect();
@@ -29,7 +29,7 @@ fn files() -> Vec<PathBuf> {
     files
 }
 
-/// One of them, with other addresses and logins.
+/// Returns the configuration `number`, with its addresses and credentials replaced by those in `servers`.
 pub fn published(number: usize, servers: Value) -> Value {
     let text = std::fs::read_to_string(&files()[number - 1]).unwrap();
     let mut config = serde_json::from_str::<Value>(&text).unwrap()["config"].take();
@@ -47,7 +47,7 @@ fn published_configurations_are_valid_as_they_are() {
         .output()
         .unwrap();
     let said = String::from_utf8_lossy(&ran.stdout);
-    // What other programs read in them is no fault.
+    // Settings that only other implementations use are not errors.
     let wrong: Vec<_> =
         said.lines().filter(|line| !line.ends_with(": valid") && !line.contains(": nobody reads ")).collect();
     assert!(wrong.is_empty() && said.lines().count() >= files.len(), "{wrong:#?}");
@@ -70,14 +70,14 @@ impl Place {
         Self { node, worker, folder }
     }
 
-    /// The first record that a source brings, as JSON.
+    /// Creates a source connector and returns its first record as JSON.
     async fn first(&self, connector: &str, config: &Value, topic: &str) -> Value {
         put(&self.worker, connector, config);
         let path = format!("/connectors/{connector}/topics");
-        let (_, body) =
-            self.worker.ask_until("GET", &path, "", |body| body.contains(&format!("\"{topic}\"")));
-        let status = || self.worker.ask("GET", "/connectors?expand=status", "").1;
-        assert!(body.contains(topic), "{connector} brings nothing to {topic}: {body} {}", status());
+        let observe = || (self.worker.ask("GET", &path, "").1, self.worker.statuses());
+        eventually(&format!("{connector} writes to {topic}"), PATIENCE, observe, |(topics, _)| {
+            topics.contains(&format!("\"{topic}\""))
+        });
         serde_json::from_str(&read_topic(&self.node.address, topic, 1).await[0]).unwrap()
     }
 
@@ -118,7 +118,7 @@ async fn tables_and_changes_of_postgresql() {
 
 #[tokio::test]
 async fn tables_of_mysql() {
-    // Its own server cannot be had everywhere; this one speaks the same protocol.
+    // MySQL is not available everywhere, and MariaDB speaks the same protocol.
     let Some(server) = testkit::require(servers::start_mariadb()) else { return };
     let sql = "CREATE DATABASE logs_db; USE logs_db; \
                CREATE TABLE user_events (id int AUTO_INCREMENT PRIMARY KEY, updated_at timestamp NOT NULL, what text); \
@@ -144,10 +144,10 @@ async fn tables_of_mysql() {
     assert_eq!((&row["id"], &row["what"]), (&json!(1), &json!("login")));
 }
 
-/// What was asked, by whom, and what came with it.
+/// The received HTTP requests: method and path, `Authorization` header, and body.
 type Seen = Arc<Mutex<Vec<(String, String, Bytes)>>>;
 
-/// A server that takes whatever it is sent.
+/// Starts an HTTP server that accepts and records every request.
 async fn taker() -> (String, Seen) {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = format!("http://{}", listener.local_addr().unwrap());
@@ -184,26 +184,23 @@ async fn sinks_and_samples() {
     let sample = place.first("datagen_pageviews", &published(8, json!({})), "pageviews").await;
     assert!(sample["payload"]["pageid"].is_string(), "{sample}");
 
-    let deadline = Instant::now() + PATIENCE;
-    loop {
-        let seen = seen.lock().unwrap().clone();
-        let stored = seen.iter().find(|(what, ..)| what.starts_with("PUT "));
-        let told = seen.iter().find(|(what, ..)| what.starts_with("POST "));
-        if let (Some((object, signed, body)), Some((path, who, message))) = (stored, told)
-            && std::fs::read_to_string(&file).is_ok_and(|text| text == "one\ntwo\n")
-        {
-            assert!(object.starts_with("PUT /my-data-lake/topics/prod.orders.orders/year"), "{object}");
-            assert!(object.ends_with(".parquet") && body.starts_with(b"PAR1"), "{object}");
-            assert!(signed.starts_with("AWS4-HMAC-SHA256 Credential=tester/"), "{signed}");
-            assert_eq!((path.as_str(), &message[..]), ("POST /api/messages", &b"hello"[..]));
-            assert_eq!(who, "Basic dGVzdGVyOml0J3MgYSBzZSBjcmV0Jg==");
-            return;
-        }
-        let status = || place.worker.ask("GET", "/connectors?expand=status", "").1;
-        let paths: Vec<_> = seen.iter().map(|(what, ..)| what).collect();
-        assert!(Instant::now() < deadline, "{paths:?} {}", status());
-        tokio::time::sleep(std::time::Duration::from_millis(50)).await;
-    }
+    let request =
+        |method: &str| seen.lock().unwrap().iter().find(|(what, ..)| what.starts_with(method)).cloned();
+    let observe = async || {
+        let paths = ["PUT ", "POST "].map(|method| request(method).map(|(what, ..)| what));
+        (paths, std::fs::read_to_string(&file).unwrap_or_default(), place.worker.statuses())
+    };
+    eventually_async("all three sinks have written", PATIENCE, observe, |(paths, text, _)| {
+        paths.iter().all(Option::is_some) && text == "one\ntwo\n"
+    })
+    .await;
+    let (object, signed, body) = request("PUT ").unwrap();
+    assert!(object.starts_with("PUT /my-data-lake/topics/prod.orders.orders/year"), "{object}");
+    assert!(object.ends_with(".parquet") && body.starts_with(b"PAR1"), "{object}");
+    assert!(signed.starts_with("AWS4-HMAC-SHA256 Credential=tester/"), "{signed}");
+    let (path, authorization, message) = request("POST ").unwrap();
+    assert_eq!((path.as_str(), &message[..]), ("POST /api/messages", &b"hello"[..]));
+    assert_eq!(authorization, "Basic dGVzdGVyOml0J3MgYSBzZSBjcmV0Jg==");
 }
 
 #[tokio::test]
@@ -215,7 +212,7 @@ async fn topics_of_another_cluster() {
     let clusters = json!({
         "source.cluster.bootstrap.servers": there.address, "target.cluster.bootstrap.servers": place.node.address
     });
-    // The converter is the worker's, and what it reads is bytes.
+    // The worker's default converter applies, and it writes the mirrored bytes as Base64.
     let copied = place.first("mm2-a-to-b-source", &published(9, clusters), "A.orders").await;
     assert!(copied.to_string().contains("eyJpZCI6IDF9"), "{copied}");
 }
