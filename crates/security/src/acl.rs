@@ -294,6 +294,7 @@ impl Policy {
     }
 
     /// Whether a decision lets a user pass who is not a super user.
+    #[cfg(feature = "server")]
     pub fn allows(&self, decision: Decision<'_>) -> bool {
         match decision {
             Decision::ByAcl(acl) => acl.permission == PermissionType::Allow,
