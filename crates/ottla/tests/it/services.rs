@@ -4,6 +4,7 @@ mod formats;
 mod pipeline;
 mod plugins;
 mod recovery;
+mod releases;
 mod web;
 
 use std::io::Write;

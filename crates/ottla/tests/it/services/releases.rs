@@ -1,0 +1,168 @@
+//! Opens the data that each release stored, and continues its work. `tests/releases/record.py` wrote the archives.
+
+use std::process::Command;
+
+use serde_json::{Value, json};
+
+use super::{OTTLA, Platform, request, until};
+
+/// The archives get older, so nothing may expire while a test runs.
+const NO_EXPIRY: &str = "log.initial.task.delay.ms=86400000 log.retention.check.interval.ms=86400000 \
+    offsets.retention.minutes=2147483647 offsets.retention.check.interval.ms=86400000 \
+    transaction.remove.expired.transaction.cleanup.interval.ms=86400000";
+const TIERED: &str = "remote.log.storage.system.enable=true rsm.config.storage.root=./bucket";
+
+fn unpack(release: &str, settings: &str) -> Platform {
+    let platform = Platform::new(&Vec::from_iter(NO_EXPIRY.split(' ').chain(settings.split_whitespace())));
+    let archive = format!("{}/../../tests/releases/{release}.tar.gz", env!("CARGO_MANIFEST_DIR"));
+    let status = Command::new("tar").args(["-xzf", &archive]).current_dir(&platform.folder).status();
+    assert!(status.unwrap().success());
+    platform
+}
+
+async fn open(release: &str, settings: &str) -> Platform {
+    let mut platform = unpack(release, settings);
+    platform.restart(&[]).await;
+    platform
+}
+
+fn consume(platform: &Platform, topic: &str, count: usize) -> String {
+    let flags = "--from-beginning --isolation-level read_committed --timeout-ms 60000";
+    platform
+        .tool(&format!("kafka-console-consumer --topic {topic} --max-messages {count} {flags}"), "")
+        .unwrap()
+}
+
+fn continue_broker(platform: &Platform) {
+    assert!(
+        platform.tool("kafka-topics --describe --topic t", "").unwrap().contains("max.message.bytes=54321")
+    );
+    platform.tool("kafka-console-producer --topic t", "d\n").unwrap();
+    assert_eq!(consume(platform, "t", 4), "a\nb\nc\nd\n");
+    assert_eq!(consume(platform, "t --group g", 2), "c\nd\n");
+}
+
+/// A new producer with the id of the open transaction aborts it.
+fn continue_transactions(platform: &Platform) {
+    let produce = "kafka-producer-perf-test --topic tx --num-records 1 --record-size 9 --throughput -1";
+    platform.tool(&format!("{produce} --transactional-id open"), "").unwrap();
+    assert_eq!(Vec::from_iter(consume(platform, "tx", 4).lines().map(str::len)), [4, 4, 4, 9]);
+    assert!(platform.tool("kafka-transactions list", "").unwrap().contains("committed"));
+}
+
+async fn continue_registry(platform: &Platform) {
+    let schemas = format!("{}/schemas/ids/1", platform.registry);
+    until(true, async || request("GET", &schemas, &[], Value::Null).await.1.contains("Note")).await;
+    let versions = format!("{}/subjects/notes-value/versions", platform.registry);
+    let note =
+        |fields| json!({"schema": json!({"type": "record", "name": "Note", "fields": fields}).to_string()});
+    let same = request("POST", &versions, &[], note(json!([{"name": "n", "type": "int"}]))).await;
+    assert_eq!(serde_json::from_str::<Value>(&same.1).unwrap()["id"], 1);
+    let incompatible = request("POST", &versions, &[], note(json!([{"name": "m", "type": "int"}]))).await;
+    assert_eq!(incompatible.0, 409, "{}", incompatible.1);
+}
+
+/// The source continues after its stored position, and the sink after its committed offset.
+async fn continue_connect(platform: &Platform) {
+    std::fs::write(platform.path("in"), "a\nb\nc\n").unwrap();
+    until(true, async || platform.read("out").contains('c')).await;
+    assert_eq!(platform.read("out"), "a\nb\nc\n");
+    assert_eq!(consume(platform, "lines", 3), "a\nb\nc\n");
+}
+
+/// An aggregate, an open window and a join continue from their state stores.
+async fn continue_sql(platform: &Platform) {
+    until("[8]", async || platform.row("SELECT n FROM totals WHERE shop = 'a';").await).await;
+    platform
+        .execute("INSERT INTO sales (ROWTIME, id, shop, amount) VALUES (1767225600009, 9, 'a', 1.25);")
+        .await;
+    for (query, row) in [
+        ("SELECT n, total, mean FROM totals WHERE shop = 'a';", "[9,11.25,5.0]"),
+        ("SELECT n FROM days WHERE shop = 'a';", "[9]"),
+        ("SELECT city, n FROM places WHERE shop = 'a';", r#"["Kiel",9]"#),
+    ] {
+        until(row, async || platform.row(query).await).await;
+    }
+}
+
+#[tokio::test]
+async fn the_data_of_8238ec4_continues() {
+    continue_broker(&open("8238ec4", "").await);
+}
+
+#[tokio::test]
+async fn the_data_of_98a1f34_continues() {
+    let platform = open("98a1f34", "").await;
+    continue_broker(&platform);
+    continue_transactions(&platform);
+    continue_registry(&platform).await;
+    // This release kept only the offsets, and took the connectors from its command line.
+    for name in ["in", "out"] {
+        let file: Value = serde_json::from_str(&platform.read(&format!("{name}.json"))).unwrap();
+        platform.connector(name, file["config"].clone()).await;
+    }
+    continue_connect(&platform).await;
+    continue_sql(&platform).await;
+}
+
+#[tokio::test]
+async fn the_data_of_8c9d898_continues() {
+    let platform = open("8c9d898", TIERED).await;
+    continue_broker(&platform);
+    continue_transactions(&platform);
+    continue_registry(&platform).await;
+    continue_connect(&platform).await;
+    continue_sql(&platform).await;
+
+    let job = "kafka-console-share-consumer --group workers --topic jobs --max-messages 1 --timeout-ms 60000";
+    assert_eq!(platform.tool(job, "").unwrap(), "waiting\n");
+
+    assert!(!platform.path("ottla-data/events-0/00000000000000000000.log").exists());
+    platform.tool("kafka-console-producer --topic events", "3\n").unwrap();
+    assert_eq!(consume(&platform, "events", 4), "0\n1\n2\n3\n");
+
+    platform.tool("kafka-topics --create --topic copy --partitions 1", "").unwrap();
+    platform.tool("produce copy --file t.jsonl", "").unwrap();
+    assert_eq!(consume(&platform, "copy", 3), "a\nb\nc\n");
+
+    let mut profiles = Command::new(OTTLA);
+    profiles.args(["profile", "list"]).env("HOME", platform.folder.path()).env_remove("XDG_CONFIG_HOME");
+    let profiles = String::from_utf8(profiles.output().unwrap().stdout).unwrap();
+    assert!(profiles.contains("old") && profiles.contains("127.0.0.1:9092"), "{profiles}");
+}
+
+#[tokio::test]
+async fn the_backup_of_8c9d898_is_restored() {
+    let mut platform = unpack("8c9d898", TIERED);
+    for directory in ["ottla-data", "ottla-data-sql"] {
+        std::fs::remove_dir_all(platform.path(directory)).unwrap();
+    }
+    platform.restart(&[]).await;
+    std::fs::write(platform.path("server.properties"), TIERED.replace(' ', "\n")).unwrap();
+    platform.tool("restore server.properties --yes", "").unwrap();
+    assert_eq!(consume(&platform, "events", 3), "0\n1\n2\n");
+    continue_registry(&platform).await;
+}
+
+#[tokio::test]
+async fn the_credentials_acls_and_quotas_of_8c9d898_apply() {
+    let mut platform = unpack("8c9d898", TIERED);
+    let secured = format!("127.0.0.1:{}", testkit::free_port());
+    let settings = format!(
+        "listeners=PLAINTEXT://{},SASL_PLAINTEXT://{secured} sasl.enabled.mechanisms=SCRAM-SHA-256 \
+         listener.security.protocol.map=PLAINTEXT:PLAINTEXT,SASL_PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT \
+         authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer \
+         super.users=User:ANONYMOUS delegation.token.secret.key=secret",
+        platform.kafka
+    );
+    platform.arguments.extend(settings.split(' ').flat_map(|one| ["--override", one]).map(str::to_owned));
+    platform.restart(&[]).await;
+    let quotas =
+        platform.tool("kafka-configs --describe --entity-type users --entity-name alice", "").unwrap();
+    assert!(quotas.contains("producer_byte_rate=123456"), "{quotas}");
+    platform.kafka = secured;
+    for login in ["alice", "token"] {
+        let visible = platform.tool(&format!("kafka-topics --list --command-config {login}.properties"), "");
+        assert_eq!(visible.unwrap(), "t\n", "{login}");
+    }
+}
