@@ -156,6 +156,7 @@ async fn await_running(streams: &streams::Streams) {
 }
 
 /// Sends a GET request to an instance, and retries while it responds with 503 because tasks are moving.
+#[cfg(feature = "http")]
 async fn ask(server: &str, path: &str) -> (u16, serde_json::Value) {
     use std::io::{Read, Write};
     let get = async || {
@@ -171,6 +172,15 @@ async fn ask(server: &str, path: &str) -> (u16, serde_json::Value) {
     (status, serde_json::from_str(&body).unwrap())
 }
 
+#[cfg(not(feature = "http"))]
+#[tokio::test]
+async fn application_server_is_refused_without_its_feature() {
+    let options = streams::Streams::builder("words", "127.0.0.1:1").set("application.server", "127.0.0.1:0");
+    let error = options.unwrap().start(word_count()).await.err().unwrap().to_string();
+    assert!(error.contains("application.server needs the Cargo feature `http`"), "{error}");
+}
+
+#[cfg(feature = "http")]
 #[tokio::test(flavor = "multi_thread")]
 async fn any_instance_answers_for_all() {
     let Some(node) = Node::start() else { return };
