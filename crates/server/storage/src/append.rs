@@ -1,9 +1,9 @@
-//! What goes into a log, and what comes back.
+//! The append path and its result types.
 //!
 //! ```text
-//! stage:         batch → validated → producer state → offsets → [stamped header | the client's bytes] … in memory
-//! recall:        a batch that seems to go back → looked for in the log, if the state does not reach that far
-//! write_staged:  all of it with one system call → index entries → published to readers
+//! stage:           validate → check producer state → assign offsets → queue [stamped header | payload]
+//! duplicate_scan:  on a sequence error, look in the log for batches that the producer snapshot omitted
+//! write_staged:    one vectored write → index entries → publish the new log end offset to readers
 //! ```
 
 use base::error_code::ErrorCode;
@@ -24,73 +24,77 @@ mod write;
 
 pub(crate) use self::marker::marker_of;
 
-/// Who appends. Decides which checks apply: only a client's batch can be a duplicate, a replica's is taken as it is.
+/// The source of an append (Kafka's `AppendOrigin`), which selects the checks. Only client batches are
+/// deduplicated and sequence-checked; replicated batches skip producer validation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Origin {
     /// A producer.
     Client,
-    /// A coordinator of this node: records it made itself, and transaction markers.
+    /// A coordinator on this node, writing its own records or transaction markers.
     Coordinator,
-    /// A coordinator whose transactions each end with another epoch (KIP-890): an old marker ends no later one.
+    /// A marker of transaction version 2 (KIP-890), which bumps the producer epoch, so that a delayed marker
+    /// cannot end a later transaction.
     EpochMarker,
-    /// The metadata quorum's leader: records and control records it made itself.
+    /// The metadata quorum's leader, writing its own data and control records.
     RaftLeader,
-    /// A follower: offsets and epoch are the leader's.
+    /// A follower; the leader has already assigned the offsets and the leader epoch.
     Replication,
 }
 
-/// A batch that has its place in the log. It is readable after the next [`crate::log::Log::write_staged`].
+/// A staged batch with its assigned offsets. It is readable after the next [`crate::log::Log::write_staged`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Appended {
     /// The offset of its first record.
     pub first_offset: Offset,
-    /// The offset of its last record, inclusive. The ack waits until the deciding end is greater than this.
+    /// The offset of its last record, inclusive. The acknowledgement waits until the offset that `acks`
+    /// requires (log end, durable end or high watermark) exceeds it.
     pub last_offset: Offset,
-    /// The broker's time if the topic has `message.timestamp.type=LogAppendTime`; of a duplicate the original's timestamp.
+    /// The broker's time with `message.timestamp.type=LogAppendTime`. For a duplicate, the original's
+    /// timestamp.
     pub log_append_time: Option<WallTime>,
-    /// The log's first offset.
+    /// The log start offset.
     pub log_start_offset: Offset,
-    /// The producer sent this batch before: nothing was appended, and the offsets are those of the first time.
+    /// The batch is a producer's retry: nothing was appended, and the offsets are the original's.
     pub duplicate: bool,
 }
 
-/// A batch that the log does not take. Nothing has changed.
+/// The reason that an append was rejected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AppendRefusal {
-    /// What the client is told.
+    /// The error code for the response.
     pub code: ErrorCode,
-    /// The words that go along; `None` where Kafka sends none.
+    /// The error message for the response; `None` where Kafka sends none.
     pub message: Option<String>,
-    /// The records that are to blame, when single ones are.
+    /// Per-record errors (KIP-467), if individual records caused the rejection.
     pub record_errors: Vec<RecordError>,
-    /// Whether Kafka's answer tells the log start offset; otherwise it says -1.
+    /// Whether Kafka's response carries the log start offset for this error; otherwise it carries -1.
     pub tells_log_start_offset: bool,
-    /// What is wrong with all numbers, for this node's log.
+    /// A detailed reason, for the broker's own log.
     pub reason: String,
 }
 
-/// One record that is to blame for a refusal.
+/// A record that caused its batch to be rejected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecordError {
     /// Its index within the batch, from 0.
     pub batch_index: i32,
-    /// What is wrong with it.
+    /// The error message for this record.
     pub message: Option<String>,
 }
 
 impl AppendRefusal {
-    /// A code alone.
+    /// Returns a rejection with only an error code.
     pub fn of(code: ErrorCode) -> Self {
         Self::because(code, String::new())
     }
 
-    /// A code with words for the client.
+    /// Returns a rejection with an error code and a message for the client.
     pub fn new(code: ErrorCode, message: impl Into<String>) -> Self {
         let message = message.into();
         Self { message: Some(message.clone()), ..Self::because(code, message) }
     }
 
-    /// A code alone for the client, with the reason for this node's log.
+    /// Returns a rejection whose `reason` is only logged; the client gets just the error code.
     pub fn because(code: ErrorCode, reason: impl Into<String>) -> Self {
         Self {
             code,
@@ -114,18 +118,18 @@ impl From<Error> for AppendRefusal {
     }
 }
 
-/// Batches that have their offsets and wait for the next write.
+/// Batches that have been assigned offsets but not yet written.
 #[derive(Default)]
 pub(crate) struct Staged {
     batches: Vec<StagedBatch>,
     bytes: usize,
-    /// Transactions that markers among the batches abort.
+    /// Transaction index entries for the abort markers among the batches.
     aborted: Vec<AbortedTransaction>,
 }
 
 pub(crate) struct StagedBatch {
     header: BatchHeader,
-    /// The bytes after it.
+    /// The bytes after the batch header.
     payload: Bytes,
     base_offset: Offset,
     last_offset: Offset,
@@ -137,7 +141,7 @@ impl Staged {
         self.batches.is_empty()
     }
 
-    /// Bytes that the next write adds to the segment.
+    /// Returns the number of bytes that the next write adds to the segment.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
@@ -168,7 +172,8 @@ impl StagedBatch {
     }
 }
 
-/// The epoch of a leader that stamps it on what it appends, and whether that may be newer than all before.
+/// Returns whether `epoch` is valid and differs from the latest, so that the leader epoch cache needs an
+/// update.
 pub(crate) fn is_news(latest: Option<LeaderEpoch>, epoch: LeaderEpoch) -> bool {
     epoch.0 >= 0 && latest != Some(epoch)
 }

@@ -1,7 +1,8 @@
-//! `.ottla_ballast`: disk space that a log directory holds back for the moment another program fills its volume.
+//! `.ottla_ballast`: disk space that a log directory holds back for the moment another program fills its
+//! volume.
 //!
-//! Writes in flight, checkpoints and the metadata log then take their space from this file. It is released in small steps,
-//! because the other program may take whatever is free.
+//! Writes in flight, checkpoints and the metadata log then take their space from this file. It is released in
+//! small steps, because the other program may take whatever is free.
 
 use std::io;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! Kafka's checkpoint files: small text files that are replaced as a whole.
+//! Kafka's offset checkpoint files: small text files that are replaced atomically.
 //!
 //! ```text
 //! 0                  version
@@ -6,7 +6,8 @@
 //! orders 0 17        entries: topic, partition, offset
 //! orders 1 42
 //! ```
-//! Invariant: a file that does not hold exactly what its second line promises is damaged as a whole; nothing of it is used.
+//! A file with a malformed entry or the wrong entry count is rejected as a whole; only `repair` salvages
+//! entries. Checked by `offsets_are_read_as_kafka_writes_them`.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -18,16 +19,16 @@ use crate::directory::TopicPartition;
 use crate::disk::{Disk, read_file, replace_file};
 use crate::error::{Error, IoContext};
 
-/// Everything below was synced, by partition.
+/// Recovery points: everything below is fsynced.
 pub const RECOVERY_POINTS: &str = "recovery-point-offset-checkpoint";
-/// First readable offsets, of partitions where it is not the first segment's.
+/// Log start offsets, for logs that are tiered or start above their first segment's base offset.
 pub const LOG_STARTS: &str = "log-start-offset-checkpoint";
 /// High watermarks.
 pub const HIGH_WATERMARKS: &str = "replication-offset-checkpoint";
-/// First offsets that were not compacted yet, of partitions that were compacted.
+/// First dirty offsets of compacted partitions.
 pub const FIRST_DIRTY: &str = "cleaner-offset-checkpoint";
 
-/// All of them.
+/// All checkpoint files of a log directory.
 pub(crate) const ALL: [&str; 4] = [RECOVERY_POINTS, HIGH_WATERMARKS, LOG_STARTS, FIRST_DIRTY];
 
 /// Offsets by partition.
@@ -35,10 +36,10 @@ pub type Offsets = BTreeMap<TopicPartition, Offset>;
 
 const VERSION: &str = "0";
 
-/// Reads offsets by partition; empty if there is no such file.
+/// Reads a checkpoint file. Returns no offsets if it does not exist.
 ///
 /// # Errors
-/// The disk failed, or the file is damaged.
+/// An I/O operation failed, or the file is corrupt.
 pub fn read_offsets(disk: &dyn Disk, path: &Path) -> Result<Offsets, Error> {
     let mut offsets = Offsets::new();
     read_lines(disk, path, |line| {
@@ -49,10 +50,10 @@ pub fn read_offsets(disk: &dyn Disk, path: &Path) -> Result<Offsets, Error> {
     Ok(offsets)
 }
 
-/// The entries that can be read, of a file that may be damaged.
+/// Returns the well-formed entries of a possibly corrupt file.
 ///
 /// # Errors
-/// The disk failed.
+/// An I/O operation failed.
 pub(crate) fn salvage_offsets(disk: &dyn Disk, path: &Path) -> Result<Offsets, Error> {
     let bytes = read_file(disk, path).context("read", path)?.unwrap_or_default();
     Ok(String::from_utf8_lossy(&bytes).lines().skip(2).filter_map(entry).collect())
@@ -66,10 +67,10 @@ fn entry(line: &str) -> Option<(TopicPartition, Offset)> {
     words.next().is_none().then_some((TopicPartition { topic, partition }, offset))
 }
 
-/// Replaces the file by these offsets.
+/// Atomically replaces the file with these offsets.
 ///
 /// # Errors
-/// The disk failed; the old file is still there.
+/// An I/O operation failed; the file has either its old or its new content.
 pub fn write_offsets(disk: &dyn Disk, path: &Path, offsets: &Offsets) -> Result<(), Error> {
     let mut text = head(offsets.len());
     for (at, offset) in offsets {
@@ -78,12 +79,12 @@ pub fn write_offsets(disk: &dyn Disk, path: &Path, offsets: &Offsets) -> Result<
     replace_file(disk, path, text.as_bytes()).context("write", path)
 }
 
-/// The two lines before `count` entries.
+/// Returns the version and count lines.
 pub(crate) fn head(count: usize) -> String {
     format!("{VERSION}\n{count}\n")
 }
 
-/// Gives each entry to `take`, which answers `None` when it is malformed. No file is no entry.
+/// Passes each entry line to `take`, which returns `None` if it is malformed. A missing file has no entries.
 pub(crate) fn read_lines(
     disk: &dyn Disk,
     path: &Path,

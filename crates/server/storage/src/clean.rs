@@ -1,16 +1,21 @@
-//! Compaction: of each key only the newest record stays (`cleanup.policy=compact`).
+//! The log cleaner: compaction keeps only the latest record of each key (`cleanup.policy=compact`).
 //!
 //! ```text
 //! reader.cleanable ─► dirtiest ─► log.clean_job ─► job.map ─► round.next_segment ─► segment.sync ─► log.swap
-//!   (any thread)                   (owner)         (a thread of its own) ▲ │         (another one)   (owner) │ until
-//!                                                                        └─┴──────── the next one meanwhile ─┘ there is
-//!                                                            round.finish ─► log.cleaned ─► the checkpoint     none
+//!   (any thread)                  (log's owner)    (cleaner thread)  ▲ │           (sync thread)   (owner) │
+//!                                                                    └─┴── once per group, pipelined ──────┘
+//!                                                        round.finish ─► log.cleaned ─► cleaner checkpoint
 //! ```
-//! A job works on the segments as they were when it was given out: they are closed, synced and never change. Each group of
-//! them becomes one new segment, complete and synced before the owner hears of it; the owner puts it in their place by
-//! renames alone. Invariants: offsets never change; what a crash leaves is the old segments or the new one, for each group;
-//! a log that was cut, emptied or closed meanwhile takes no result; a first dirty offset is written down only after the
-//! renames below it are durable.
+//! A job works on a snapshot of the segment list; these segments are closed, fsynced and immutable. Each
+//! group of them is rewritten into one `.cleaned` segment, which is fsynced before the log's owner swaps it
+//! in by renames.
+//!
+//! Invariants:
+//! - Records keep their offsets (`compaction_changes_no_keys_last_value`).
+//! - For each group, a crash leaves either the old segments or the new one, and the first dirty offset is
+//!   checkpointed only after the renames below it are durable (`every_crash_state_keeps_the_last_values`).
+//! - A log that was truncated or closed during the job rejects its output
+//!   (`a_log_that_has_changed_takes_no_result`, `a_closed_log_ends_its_compaction`).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -27,16 +32,16 @@ pub use self::job::{CleanError, CleanJob, CleanMemory, CleanRound, CleanStats, P
 pub use self::output::{CleanedSegment, UnsyncedSegment};
 pub use self::plan::{Cleanable, dirtiest};
 
-/// The owner's end of a compaction under way. Whoever cancels it, or lets go of the log, ends it.
+/// The log's handle on the compaction in progress. Cancelling or dropping it aborts the job.
 #[derive(Default)]
 pub(crate) struct Cleaning(Arc<AtomicBool>);
 
-/// The other end.
+/// The job's side of a [`Cleaning`].
 #[derive(Clone)]
 pub(crate) struct Cancelled(Arc<AtomicBool>);
 
 impl Cleaning {
-    /// A new compaction; one before it is cancelled.
+    /// Cancels the compaction in progress and returns the token for a new one.
     pub(crate) fn begin(&mut self) -> Cancelled {
         self.cancel();
         Cancelled(self.0.clone())
@@ -47,7 +52,7 @@ impl Cleaning {
         self.0 = Arc::default();
     }
 
-    /// Whether `cancelled` belongs to the compaction under way.
+    /// Returns whether the token belongs to the compaction in progress.
     pub(crate) fn is(&self, cancelled: &Cancelled) -> bool {
         Arc::ptr_eq(&self.0, &cancelled.0)
     }

@@ -1,8 +1,8 @@
-//! `.kafka_cleanshutdown`: the mark of a clean stop. Written last and removed first.
+//! `.kafka_cleanshutdown`: the clean shutdown marker. Written last at shutdown and removed first at startup.
 //!
-//! Its presence alone says that indexes and producer snapshots may be trusted. Since 4.0 it also holds the broker epoch,
-//! `{"version":0,"brokerEpoch":17}`, by which the controller tells a clean restart from a lost disk (KIP-966); older
-//! versions left it empty.
+//! Its presence means that indexes and producer snapshots need no recovery. Kafka 4.0 also stores the broker
+//! epoch in it, `{"version":0,"brokerEpoch":17}`, from which the controller detects an unclean restart
+//! (KIP-966); older versions may leave it empty.
 
 use std::path::{Path, PathBuf};
 
@@ -14,17 +14,17 @@ use crate::error::{Error, IoContext};
 /// The file's name in a log directory.
 pub const FILE_NAME: &str = ".kafka_cleanshutdown";
 
-/// What the mark says.
+/// The content of the clean shutdown marker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CleanShutdown {
-    /// The broker's epoch when it stopped, if the mark has it.
+    /// The broker epoch at shutdown, if the marker has one.
     pub broker_epoch: Option<BrokerEpoch>,
 }
 
-/// Reads the mark; `None` after a crash.
+/// Reads the marker. Returns `None` after an unclean shutdown.
 ///
 /// # Errors
-/// The disk failed.
+/// An I/O operation failed.
 pub fn read(disk: &dyn Disk, dir: &Path) -> Result<Option<CleanShutdown>, Error> {
     let path = path(dir);
     let Some(bytes) = read_file(disk, &path).context("read", &path)? else { return Ok(None) };
@@ -32,20 +32,20 @@ pub fn read(disk: &dyn Disk, dir: &Path) -> Result<Option<CleanShutdown>, Error>
     Ok(Some(CleanShutdown { broker_epoch: broker_epoch(&text).map(BrokerEpoch) }))
 }
 
-/// Writes the mark.
+/// Writes the marker durably.
 ///
 /// # Errors
-/// The disk failed.
+/// An I/O operation failed.
 pub fn write(disk: &dyn Disk, dir: &Path, broker_epoch: BrokerEpoch) -> Result<(), Error> {
     let path = path(dir);
     let text = format!("{{\"version\":0,\"brokerEpoch\":{broker_epoch}}}");
     replace_file(disk, &path, text.as_bytes()).context("write", &path)
 }
 
-/// Removes the mark and makes sure that it does not come back.
+/// Removes the marker and fsyncs the directory, so that a crash cannot restore it.
 ///
 /// # Errors
-/// The disk failed: nothing may be written to the directory's logs.
+/// An I/O operation failed: nothing may be written to the directory's logs.
 pub fn remove(disk: &dyn Disk, dir: &Path) -> Result<(), Error> {
     let path = path(dir);
     remove_if_there(disk, &path).context("remove", &path)?;
@@ -56,7 +56,7 @@ fn path(dir: &Path) -> PathBuf {
     dir.join(FILE_NAME)
 }
 
-/// The number after `"brokerEpoch":`; a mark that cannot be read still marks.
+/// Parses the number after `"brokerEpoch":`. An unparsable marker still indicates a clean shutdown.
 fn broker_epoch(text: &str) -> Option<i64> {
     let (_, after) = text.split_once("\"brokerEpoch\"")?;
     let value = after.trim_start().strip_prefix(':')?.trim_start();

@@ -1,30 +1,30 @@
-//! What governs one log, as plain numbers: the topic's configs after all their defaults are resolved.
+//! A log's configuration: the topic configs with all defaults resolved.
 //!
-//! Names are Kafka's topic configs; a time limit of -1 and a size limit of -1 mean "none", as there.
+//! The names follow Kafka's topic configs. As in Kafka, a time or size limit of -1 means unlimited.
 
 use wire::batch::TimestampType;
 use wire::compress::Compression;
 
-/// The configuration of one log. Shared: a change makes a new one.
+/// The configuration of one log. It is shared and immutable; an update replaces it.
 #[derive(Clone, Debug, PartialEq)]
 pub struct LogConfig {
-    /// `segment.bytes`: a segment that would grow beyond this is closed and a new one begun.
+    /// `segment.bytes`: the log rolls before a segment would exceed this size.
     pub segment_bytes: u32,
-    /// `segment.ms`: the age at which a segment is closed even if it is not full.
+    /// `segment.ms`: the age at which a segment rolls even if it is not full.
     pub segment_ms: i64,
-    /// `segment.jitter.ms`: at most so much is subtracted from `segment_ms`, differing by log.
+    /// `segment.jitter.ms`: the most that is subtracted from `segment_ms`, varying by log and segment.
     pub segment_jitter_ms: i64,
-    /// `segment.index.bytes`: the size at which an index is full, so that the segment is closed.
+    /// `segment.index.bytes`: the index size at which a segment rolls.
     pub segment_index_bytes: u32,
-    /// `index.interval.bytes`: at least so many bytes of batches lie between two index entries.
+    /// `index.interval.bytes`: the minimum number of batch bytes between two index entries.
     pub index_interval_bytes: u32,
     /// `retention.ms`: segments whose newest record is older are deleted; -1 keeps them.
     pub retention_ms: i64,
-    /// `retention.bytes`: the oldest segments go while the rest is at least this large; -1 keeps them.
+    /// `retention.bytes`: the oldest segments are deleted while at least this much remains; -1 keeps them.
     pub retention_bytes: i64,
-    /// `flush.messages`: after so many records the log is synced before they are acknowledged.
+    /// `flush.messages`: the number of unflushed records that forces an fsync before the acknowledgement.
     pub flush_messages: i64,
-    /// `flush.ms`: after so long, records not synced yet are synced.
+    /// `flush.ms`: the longest that a record stays unflushed.
     pub flush_ms: i64,
     /// `max.message.bytes`: the largest batch, header included.
     pub max_message_bytes: u32,
@@ -36,23 +36,23 @@ pub struct LogConfig {
     pub timestamp_after_max_ms: i64,
     /// `cleanup.policy`.
     pub cleanup_policy: CleanupPolicy,
-    /// `min.cleanable.dirty.ratio`: a larger share of the log must be uncompacted before it is compacted.
+    /// `min.cleanable.dirty.ratio`: the log is compacted once its dirty ratio exceeds this.
     pub min_cleanable_dirty_ratio: f64,
-    /// `min.compaction.lag.ms`: segments with a younger record are not compacted.
+    /// `min.compaction.lag.ms`: segments with a more recent record are not compacted.
     pub min_compaction_lag_ms: i64,
     /// `max.compaction.lag.ms`: a log with an older uncompacted record is compacted whatever its ratio.
     pub max_compaction_lag_ms: i64,
-    /// `delete.retention.ms`: how long a deleted key's last record stays once the log was compacted over it.
+    /// `delete.retention.ms`: how long a tombstone or marker is retained after its first compaction.
     pub delete_retention_ms: i64,
-    /// `compression.type` with its level; `None` is `producer`: batches stay as they were sent.
+    /// `compression.type` with its level; `None` is `producer`, which keeps each batch's codec.
     pub compression: Option<Compression>,
     /// `file.delete.delay.ms`: how long a deleted segment's file stays, so that readers can finish.
     pub file_delete_delay_ms: i64,
-    /// `producer.id.expiration.ms` of the broker: idle producers are forgotten after this.
+    /// The broker's `producer.id.expiration.ms`: how long an idle producer's state is kept.
     pub producer_id_expiration_ms: i64,
 }
 
-/// What happens to old records. Both, or neither (since 4.2: records are kept for ever), are legal.
+/// The value of `cleanup.policy`. Both may be set, or neither (since Kafka 4.2: unlimited retention).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CleanupPolicy {
     /// Segments are deleted by age and size.
@@ -69,8 +69,8 @@ impl CleanupPolicy {
 }
 
 impl LogConfig {
-    /// The age at which a segment is closed: no later than `max.compaction.lag.ms` where that counts, because what is
-    /// appended to is never compacted.
+    /// Returns the age at which a segment rolls. `max.compaction.lag.ms` caps it for a compacted log, because
+    /// the active segment is never compacted.
     pub(crate) fn segment_ms_max(&self) -> i64 {
         match self.cleanup_policy.compact && self.max_compaction_lag_ms > 0 {
             true => self.segment_ms.min(self.max_compaction_lag_ms),

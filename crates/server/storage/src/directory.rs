@@ -4,7 +4,7 @@
 //! <log dir>/orders-3/                          a partition
 //!           orders-3.<32 hex>-delete/          deleted, its files go after file.delete.delay.ms
 //!           orders-3.<32 hex>-future/          being moved here from another log directory
-//!           orders-3.<32 hex>-stray/           belongs to no topic of the cluster
+//!           orders-3.<32 hex>-stray/           not assigned to this broker, or quarantined
 //!           orders-3/00000000000000000042.log  a segment whose first offset is 42
 //! ```
 
@@ -14,35 +14,35 @@ use std::path::{Path, PathBuf};
 use base::ids::{Offset, PartitionIndex};
 use base::uuid::Uuid;
 
-/// The partition of the metadata log, which is kept beside the others but is not one of them.
+/// The topic of the metadata log, which lives in a log directory but is not loaded as a partition.
 pub const METADATA_TOPIC: &str = "__cluster_metadata";
 
 /// Kafka's limit for the name of a directory.
 const NAME_LENGTH_MAX: usize = 255;
 
-/// A partition by its topic's name, as directories and checkpoints know it.
+/// A partition identified by topic name, as in directory names and checkpoints.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TopicPartition {
     /// The topic.
     pub topic: String,
-    /// The index within it.
+    /// The partition index.
     pub partition: PartitionIndex,
 }
 
-/// Why a directory is there.
+/// The kind of a partition directory, by its suffix.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DirKind {
-    /// It holds the partition.
+    /// The current replica; no suffix.
     Current,
-    /// It waits to be removed.
+    /// `-delete`: scheduled for deletion.
     Deleted,
-    /// A copy on its way from another log directory.
+    /// `-future`: a future replica that is being copied from another log directory.
     Future,
-    /// Set aside because no topic of the cluster owns it.
+    /// `-stray`: not assigned to this broker.
     Stray,
 }
 
-/// What a file in a partition's directory is, by the end of its name.
+/// The kind of a file in a partition directory, by its suffix.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum FileKind {
     /// `.log`: record batches.
@@ -63,12 +63,12 @@ impl TopicPartition {
         Self { topic: topic.into(), partition: PartitionIndex(partition) }
     }
 
-    /// The name of its directory.
+    /// Returns the directory name, `topic-partition`.
     pub fn dir_name(&self) -> String {
         format!("{}-{}", self.topic, self.partition)
     }
 
-    /// The name of its directory while it waits to be removed or is moved; `unique` tells several apart.
+    /// Returns the directory name for `kind`. `unique` distinguishes several directories of one partition.
     pub fn renamed_dir(&self, kind: DirKind, unique: Uuid) -> String {
         let suffix = match kind {
             DirKind::Current => return self.dir_name(),
@@ -77,7 +77,7 @@ impl TopicPartition {
             DirKind::Stray => "stray",
         };
         let tail = format!("-{}.{:032x}-{suffix}", self.partition, unique.as_u128());
-        // Only what can no longer be opened under its name may lose a part of it.
+        // The topic name may be shortened only for a directory that is never opened as that partition again.
         let topic = match kind {
             DirKind::Future => &self.topic,
             _ => &self.topic[..self.topic.len().min(NAME_LENGTH_MAX - tail.len())],
@@ -85,7 +85,7 @@ impl TopicPartition {
         format!("{topic}{tail}")
     }
 
-    /// Reads a directory's name; `None` if Kafka would not take it for a partition's.
+    /// Parses a directory name. Returns `None` if Kafka would not accept it as a partition's.
     pub fn parse_dir(name: &str) -> Option<(Self, DirKind)> {
         let (name, kind) = match name.rsplit_once('-') {
             Some((before, suffix @ ("delete" | "future" | "stray"))) if has_unique_part(before) => {
@@ -124,7 +124,7 @@ impl FileKind {
     pub const ALL: [Self; 5] =
         [Self::Log, Self::OffsetIndex, Self::TimeIndex, Self::TransactionIndex, Self::ProducerSnapshot];
 
-    /// The end of the name, with its dot.
+    /// Returns the file extension, including the dot.
     pub fn suffix(self) -> &'static str {
         match self {
             Self::Log => ".log",
@@ -135,17 +135,17 @@ impl FileKind {
         }
     }
 
-    /// The file of this kind that starts at `base`.
+    /// Returns the path of the file of this kind with base offset `base`.
     pub fn path(self, dir: &Path, base: Offset) -> PathBuf {
         dir.join(self.name(base))
     }
 
-    /// Its name: 20 digits and the suffix.
+    /// Returns the file name: 20 digits and the extension.
     pub fn name(self, base: Offset) -> String {
         format!("{:020}{}", base.0, self.suffix())
     }
 
-    /// Reads a file's name; other files, and those with a further suffix such as `.deleted`, are `None`.
+    /// Parses a file name. Returns `None` for other files, including those with a suffix such as `.deleted`.
     pub fn parse(name: &str) -> Option<(Offset, Self)> {
         let (digits, _) = name.split_once('.')?;
         let kind = Self::ALL.into_iter().find(|kind| &name[digits.len()..] == kind.suffix())?;
@@ -156,17 +156,17 @@ impl FileKind {
     }
 }
 
-/// The further suffixes that a file may carry after its own.
+/// The temporary suffixes that may follow a file's extension.
 pub mod suffix {
-    /// Waits to be removed.
+    /// Scheduled for deletion.
     pub const DELETED: &str = ".deleted";
-    /// Compaction's result, not complete.
+    /// The cleaner's output, possibly incomplete.
     pub const CLEANED: &str = ".cleaned";
-    /// Compaction's result, complete: it replaces the segments it was made from.
+    /// The cleaner's complete output, which is replacing its source segments.
     pub const SWAP: &str = ".swap";
 }
 
-/// `path` with `suffix` after its name.
+/// Returns `path` with `suffix` appended to its file name.
 pub fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
     name.push(suffix);

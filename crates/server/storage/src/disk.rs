@@ -1,11 +1,11 @@
-//! The disk as the log sees it: files and directories behind two small synchronous traits.
+//! The file system abstraction: two small synchronous traits, [`Disk`] and [`File`].
 //!
-//! Three forms: [`os`] is the operating system; [`memory`] is deterministic, injects faults and knows what a crash may
-//! leave behind; [`recorder`] keeps the order of writes, syncs and renames so that every crash state can be enumerated.
-//! A fourth, [`keeping`], stands before another one and copies what is changed.
+//! [`os`] is the real file system. [`memory`] is deterministic, injects faults and simulates crashes. Three
+//! wrappers add behaviour: [`budgeted`] survives descriptor and space exhaustion, [`recorder`] records
+//! operations to enumerate crash states, and [`keeping`] backs up whatever is modified.
 //!
-//! What a crash may leave: everything up to the last [`File::sync_data`] (a file's bytes and length) and the last
-//! [`Disk::sync_dir`] (a directory's names); of what came after, any part.
+//! The crash model: a file's data and length survive up to its last [`File::sync_data`], and a directory's
+//! entries up to its last [`Disk::sync_dir`]. Of later changes, any part may survive.
 
 pub mod budgeted;
 pub(crate) mod file_cache;
@@ -25,21 +25,21 @@ use wire::piece::RangeFile;
 pub use self::file_cache::FileCache;
 use crate::error::{Error, IoContext};
 
-/// An open file. Reads and writes name their position; there is no cursor, so one handle serves many threads.
+/// An open file. Reads and writes are positional, so threads can share one handle.
 pub trait File: RangeFile {
-    /// Writes all of `buffers`, one after the other, from `position`; one system call when the system takes them whole.
+    /// Writes all of `buffers` contiguously at `position`, with one system call unless the write is short.
     fn write_at(&self, buffers: &mut [IoSlice<'_>], position: u64) -> io::Result<()>;
 
-    /// Returns once the file's bytes and length would survive a loss of power.
+    /// Makes the file's data and length durable (`fdatasync`).
     fn sync_data(&self) -> io::Result<()>;
 
-    /// Has the system begin to write these bytes to the disk, which makes nothing durable and may be left out.
+    /// Starts asynchronous write-back of `range`. This is only a hint and guarantees no durability.
     fn begin_write_back(&self, range: Range<u64>) -> io::Result<()> {
         let _ = range;
         Ok(())
     }
 
-    /// Cuts the file, or extends it with zeros.
+    /// Truncates the file, or extends it with zeros.
     fn set_len(&self, length: u64) -> io::Result<()>;
 
     /// Extends the file to at least `length` bytes and reserves their disk space.
@@ -48,13 +48,13 @@ pub trait File: RangeFile {
         self.write_at(&mut [IoSlice::new(&vec![0; length.saturating_sub(start) as usize])], start)
     }
 
-    /// Sets when it was last written.
+    /// Sets the modification time.
     fn set_modified(&self, modified: WallTime) -> io::Result<()>;
 
-    /// Its length in bytes.
+    /// Returns the length in bytes.
     fn len(&self) -> io::Result<u64>;
 
-    /// Whether it has no bytes.
+    /// Returns whether the length is zero.
     fn is_empty(&self) -> io::Result<bool> {
         Ok(self.len()? == 0)
     }
@@ -63,33 +63,33 @@ pub trait File: RangeFile {
 /// How a file is opened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OpenMode {
-    /// It must be there; reading only.
+    /// Read-only; the file must exist.
     Read,
-    /// It must be there; reading and writing.
+    /// Read-write; the file must exist.
     Write,
-    /// Created if it is not there; reading and writing.
+    /// Read-write; the file is created if missing.
     Create,
-    /// Created, or emptied if it is there; reading and writing.
+    /// Read-write; the file is created if missing, and truncated otherwise.
     Truncate,
 }
 
-/// One name in a directory.
+/// A directory entry.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct DirEntry {
-    /// The last part of its path. Names that are not UTF-8 are not listed: Kafka makes none.
+    /// The file name. Names that are not UTF-8 are not listed; Kafka creates none.
     pub name: String,
     /// Whether it is a directory, or a link to one.
     pub is_dir: bool,
-    /// Whether it is a link, which may lead to another disk.
+    /// Whether it is a symbolic link, which may point to another volume.
     pub is_link: bool,
 }
 
-/// What is known of a path without opening it.
+/// The metadata of a file or directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Metadata {
     /// Length in bytes; meaningless for directories.
     pub length: u64,
-    /// When it was last written.
+    /// The modification time.
     pub modified: WallTime,
     /// Whether it is a directory.
     pub is_dir: bool,
@@ -105,7 +105,7 @@ pub struct Space {
     pub usable_bytes: u64,
 }
 
-/// Held as long as the value lives: nobody else can take the same lock.
+/// An exclusive file lock, released on drop.
 pub trait Lock: Send + Sync {}
 
 /// A file system.
@@ -113,7 +113,7 @@ pub trait Disk: Send + Sync {
     /// Opens a file.
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn File>>;
 
-    /// Gives a file or directory another name, replacing a file of that name in one step.
+    /// Renames a file or directory, atomically replacing a file at `to`.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
 
     /// Removes a file.
@@ -122,31 +122,32 @@ pub trait Disk: Send + Sync {
     /// Removes an empty directory.
     fn remove_dir(&self, path: &Path) -> io::Result<()>;
 
-    /// The names in a directory, sorted.
+    /// Returns a directory's entries, sorted by name.
     fn list(&self, dir: &Path) -> io::Result<Vec<DirEntry>>;
 
-    /// What is known of a path.
+    /// Returns the metadata of a path.
     fn metadata(&self, path: &Path) -> io::Result<Metadata>;
 
-    /// Creates a directory and those above it; no error if it is there.
+    /// Creates a directory and its missing ancestors. An existing directory is no error.
     fn create_dir_all(&self, dir: &Path) -> io::Result<()>;
 
-    /// Returns once the names in `dir` would survive a loss of power.
+    /// Makes the entries of `dir` durable (`fsync` on the directory).
     fn sync_dir(&self, dir: &Path) -> io::Result<()>;
 
-    /// Names the time during which nothing that was written below `dir` is lost, other than by a failure of the disk: as
-    /// long as the answer is the same, the system has not stopped and `dir` was not mounted anew, so that files hold what
-    /// was written to them, synced or not. `None` where that cannot be known. Links in `dir` are not spoken of.
+    /// Returns an identifier of the current boot and of the mount of `dir`; `None` if that is unavailable.
+    /// While it is unchanged the page cache has survived, so files below `dir` hold all that was written,
+    /// fsynced or not, barring a disk failure. Targets of symbolic links in `dir` are not covered.
     fn incarnation(&self, dir: &Path) -> io::Result<Option<String>> {
         let _ = dir;
         Ok(None)
     }
 
-    /// Takes the lock that Kafka takes on its `.lock` file: a POSIX record lock over the whole file. `WouldBlock` when
-    /// another process holds it.
+    /// Takes the lock that Kafka takes on its `.lock` file: a POSIX record lock over the whole file.
+    /// `WouldBlock` when another process holds it.
     fn lock(&self, path: &Path) -> io::Result<Box<dyn Lock>>;
 
-    /// Identifies a file until the machine restarts, across mounts and containers. A copy has another identity.
+    /// Identifies a file until the machine restarts, across mounts and containers. A copy has another
+    /// identity.
     fn identity(&self, _path: &Path) -> io::Result<Option<String>> {
         Ok(None)
     }
@@ -170,7 +171,7 @@ pub trait Disk: Send + Sync {
     fn back_off(&self) {}
 }
 
-/// The whole content of a file; `None` if there is no such file.
+/// Returns a file's content; `None` if it does not exist.
 pub fn read_file(disk: &dyn Disk, path: &Path) -> io::Result<Option<Vec<u8>>> {
     let file = match disk.open(path, OpenMode::Read) {
         Ok(file) => file,
@@ -183,7 +184,7 @@ pub fn read_file(disk: &dyn Disk, path: &Path) -> io::Result<Option<Vec<u8>>> {
     Ok(Some(bytes))
 }
 
-/// Reads until `buffer` is full or the file ends; how many bytes were read.
+/// Reads until `buffer` is full or the file ends. Returns the number of bytes read.
 pub fn read_full(file: &dyn File, buffer: &mut [u8], position: u64) -> io::Result<usize> {
     let mut filled = 0;
     while filled < buffer.len() {
@@ -195,8 +196,8 @@ pub fn read_full(file: &dyn File, buffer: &mut [u8], position: u64) -> io::Resul
     Ok(filled)
 }
 
-/// Replaces a small file so that a crash leaves the old or the new content: temporary file, sync, rename, sync of the
-/// directory.
+/// Atomically and durably replaces a small file: writes a temporary file, fsyncs it, renames it and fsyncs
+/// the directory. A crash leaves the old or the new content (`a_replaced_file_is_old_or_new_in_every_state`).
 pub fn replace_file(disk: &dyn Disk, path: &Path, content: &[u8]) -> io::Result<()> {
     let mut temporary = path.as_os_str().to_owned();
     temporary.push(".tmp");
@@ -212,16 +213,16 @@ pub fn replace_file(disk: &dyn Disk, path: &Path, content: &[u8]) -> io::Result<
     }
 }
 
-/// Gives a directory another name, which is there after a loss of power.
+/// Renames a directory durably.
 ///
 /// # Errors
-/// The disk failed.
+/// An I/O operation failed.
 pub fn rename_dir(disk: &dyn Disk, from: &Path, to: &Path) -> Result<(), Error> {
     disk.rename(from, to).context("rename", from)?;
     sync_parent(disk, to)
 }
 
-/// Syncs the directory that holds `path`, so that its name, or that it has gone, survives a loss of power.
+/// Fsyncs the parent directory, which makes the creation or removal of `path` durable.
 pub(crate) fn sync_parent(disk: &dyn Disk, path: &Path) -> Result<(), Error> {
     match path.parent() {
         Some(parent) => disk.sync_dir(parent).context("sync", parent),
@@ -232,7 +233,7 @@ pub(crate) fn sync_parent(disk: &dyn Disk, path: &Path) -> Result<(), Error> {
 /// Removes a directory with the files in it.
 ///
 /// # Errors
-/// The disk failed.
+/// An I/O operation failed.
 pub fn remove_dir_with_files(disk: &dyn Disk, dir: &Path) -> Result<(), Error> {
     for entry in disk.list(dir).context("list", dir)? {
         let path = dir.join(&entry.name);

@@ -1,4 +1,4 @@
-//! Where each leader epoch of a log begins (KIP-101, KIP-279): `leader-epoch-checkpoint`.
+//! The leader epoch cache (KIP-101, KIP-279) and its file, `leader-epoch-checkpoint`.
 //!
 //! ```text
 //! epoch      3            5                 6
@@ -18,7 +18,7 @@ use crate::error::{Error, IoContext};
 /// The file's name in a partition's directory.
 pub const FILE_NAME: &str = "leader-epoch-checkpoint";
 
-/// The epochs of one log.
+/// The start offset of each leader epoch in a log (Kafka's `LeaderEpochFileCache`).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Epochs {
     entries: Vec<EpochStart>,
@@ -34,10 +34,10 @@ pub struct EpochStart {
 }
 
 impl Epochs {
-    /// Reads the checkpoint; empty if there is none.
+    /// Reads the checkpoint. A missing file yields an empty cache.
     ///
     /// # Errors
-    /// The disk failed, or the file is damaged.
+    /// An I/O operation failed, or the file is corrupt.
     pub fn read(disk: &dyn Disk, path: &Path) -> Result<Self, Error> {
         let mut epochs = Self::default();
         for entry in read_entries(disk, path)? {
@@ -49,12 +49,12 @@ impl Epochs {
     /// Replaces the checkpoint.
     ///
     /// # Errors
-    /// The disk failed; the old file is still there.
+    /// An I/O operation failed; the file has either its old or its new content.
     pub fn write(&self, disk: &dyn Disk, path: &Path) -> Result<(), Error> {
         replace_file(disk, path, self.to_text().as_bytes()).context("write", path)
     }
 
-    /// The content of the checkpoint.
+    /// Returns the checkpoint's content.
     pub(crate) fn to_text(&self) -> String {
         let mut text = head(self.entries.len());
         for entry in &self.entries {
@@ -73,18 +73,18 @@ impl Epochs {
         (entries.len() == count).then_some(epochs)
     }
 
-    /// The entries, oldest first.
+    /// Returns the entries, oldest first.
     pub fn entries(&self) -> &[EpochStart] {
         &self.entries
     }
 
-    /// The newest epoch.
+    /// Returns the latest epoch.
     pub fn latest(&self) -> Option<LeaderEpoch> {
         self.entries.last().map(|entry| entry.epoch)
     }
 
-    /// Notes that `epoch` has a record at `start`; whether that was news. Entries that it contradicts go, as happens
-    /// after an unclean election.
+    /// Records that `epoch` has a record at `start`, and removes conflicting entries, which an unclean leader
+    /// election can cause. Returns whether the cache changed.
     pub fn assign(&mut self, epoch: LeaderEpoch, start: Offset) -> bool {
         if epoch.0 < 0 || start.0 < 0 {
             return false;
@@ -100,8 +100,8 @@ impl Epochs {
         true
     }
 
-    /// The largest epoch not above `epoch`, and the first offset after it; `log_end` ends the newest. `None` if the log
-    /// cannot tell.
+    /// Answers OffsetForLeaderEpoch: returns the largest epoch at or below `epoch` and its end offset, which
+    /// is `log_end` for the latest. Returns `None` if `epoch` is undefined or above the latest.
     pub fn end_offset_for(&self, epoch: LeaderEpoch, log_end: Offset) -> Option<(LeaderEpoch, Offset)> {
         if epoch == LeaderEpoch::NONE {
             return None;
@@ -110,31 +110,32 @@ impl Epochs {
             return Some((epoch, log_end));
         }
         let higher = self.entries.partition_point(|entry| entry.epoch <= epoch);
-        // An epoch that the log has not seen yet: it cannot know where that ends.
+        // The end offset of an epoch above the latest is unknown.
         let end = self.entries.get(higher)?.start;
-        // Older than everything here: its records, if there were any, ended where the first entry begins.
+        // An epoch below the first entry ends where that entry starts.
         let floor = if higher == 0 { epoch } else { self.entries[higher - 1].epoch };
         Some((floor, end))
     }
 
-    /// Where `epoch` or the first one after it begins; `None` if the log has neither.
+    /// Returns the start offset of the first epoch at or above `epoch`, if there is one.
     pub fn start_of(&self, epoch: LeaderEpoch) -> Option<Offset> {
         self.entries.iter().find(|entry| entry.epoch >= epoch).map(|entry| entry.start)
     }
 
-    /// The epoch of the record at `offset`.
+    /// Returns the epoch of the record at `offset`.
     pub fn epoch_of(&self, offset: Offset) -> Option<LeaderEpoch> {
         epoch_of(&self.entries, offset)
     }
 
-    /// Forgets what begins at `end` or later; whether anything did.
+    /// Removes the entries that start at or after `end`. Returns whether there were any.
     pub fn truncate_from_end(&mut self, end: Offset) -> bool {
         let before = self.entries.len();
         self.entries.retain(|entry| entry.start < end);
         self.entries.len() != before
     }
 
-    /// Forgets what ended before `start`; the epoch that goes on there begins there. Whether anything changed.
+    /// Removes the epochs that end at or before `start`, and moves the start of the epoch that spans it up to
+    /// `start`. Returns whether the cache changed.
     pub fn truncate_from_start(&mut self, start: Offset) -> bool {
         let begun = self.entries.partition_point(|entry| entry.start <= start);
         if begun == 0 || (begun == 1 && self.entries[0].start == start) {
@@ -145,7 +146,7 @@ impl Epochs {
         true
     }
 
-    /// Puts the entries of `earlier` before the first of these; those that begin after it go.
+    /// Prepends the entries of `earlier` that start before this cache's first entry.
     pub(crate) fn prepend(&mut self, mut earlier: Self) {
         if let Some(first) = self.entries.first() {
             earlier.truncate_from_end(first.start);
@@ -156,13 +157,13 @@ impl Epochs {
         *self = earlier;
     }
 
-    /// Forgets everything.
+    /// Removes all entries.
     pub fn clear(&mut self) {
         self.entries.clear();
     }
 }
 
-/// The entries of a checkpoint as they stand, contradictions included; none if there is no file.
+/// Returns a checkpoint's entries without checking their order; none if the file is missing.
 pub(crate) fn read_entries(disk: &dyn Disk, path: &Path) -> Result<Vec<EpochStart>, Error> {
     let mut entries = Vec::new();
     read_lines(disk, path, |line| parse_entry(line).map(|entry| entries.push(entry)))?;
@@ -174,7 +175,7 @@ fn parse_entry(line: &str) -> Option<EpochStart> {
     Some(EpochStart { epoch: LeaderEpoch(epoch.parse().ok()?), start: Offset(start.parse().ok()?) })
 }
 
-/// The epoch of the record at `offset`, by entries that rise.
+/// Returns the epoch of the record at `offset`. `entries` must be sorted.
 pub(crate) fn epoch_of(entries: &[EpochStart], offset: Offset) -> Option<LeaderEpoch> {
     let after = entries.partition_point(|entry| entry.start <= offset);
     after.checked_sub(1).map(|at| entries[at].epoch)

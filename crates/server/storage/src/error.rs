@@ -1,6 +1,6 @@
-//! What can go wrong with files, sorted by what the caller does about it.
+//! Storage errors, classified by how the caller handles them.
 //!
-//! A refused batch is not an error here but an [`crate::append::AppendRefusal`]: the log is well.
+//! A rejected batch is an [`crate::append::AppendRefusal`] instead.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -10,22 +10,22 @@ use base::error_code::ErrorCode;
 /// Why an operation on a log or a log directory failed.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The operating system refused. After a failed write or sync the log is offline for good.
+    /// An I/O error. After a failed write or fsync the log is permanently offline.
     #[error("{action} {}: {source}", path.display())]
     Io {
-        /// What was tried: "write", "sync", "rename".
+        /// The operation, such as "write", "sync" or "rename".
         action: &'static str,
         /// The file or directory.
         path: PathBuf,
-        /// The answer of the operating system.
+        /// The underlying error.
         source: io::Error,
     },
-    /// A file does not hold what its name promises.
+    /// A file's content is invalid.
     #[error("{} is damaged at byte {position}: {reason}", path.display())]
     Corrupt {
         /// The file.
         path: PathBuf,
-        /// Where, in bytes from its begin (for text files: of the line).
+        /// The byte position; for checkpoint files, the line number.
         position: u64,
         /// What is wrong.
         reason: String,
@@ -36,7 +36,8 @@ pub enum Error {
         .0.display()
     )]
     Locked(PathBuf),
-    /// The directory is not one that this node may use: another cluster's, another node's, or not a log directory.
+    /// The node must not use the directory: it belongs to another cluster, node or topic, or is no log
+    /// directory.
     #[error("{}: {reason}", path.display())]
     Refused {
         /// The directory or file.
@@ -44,36 +45,36 @@ pub enum Error {
         /// What is wrong and what to do.
         reason: String,
     },
-    /// An earlier write or sync of this log failed; it takes nothing more.
+    /// An earlier write or fsync failed, so the log accepts no more writes.
     #[error("the log in {} is offline because an earlier write failed", .0.display())]
     Offline(PathBuf),
-    /// The caller asked for something outside the log.
+    /// The requested offset is outside the log.
     #[error("offset {offset} is outside of the log in {} [{start}, {end}]", path.display())]
     OutOfRange {
         /// The partition's directory.
         path: PathBuf,
-        /// What was asked for.
+        /// The requested offset.
         offset: i64,
-        /// The log's first offset.
+        /// The log start offset.
         start: i64,
-        /// The log's end, exclusive.
+        /// The upper bound of the valid range.
         end: i64,
     },
 }
 
-/// What the caller does about an [`Error`].
+/// How the caller handles an [`Error`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ErrorKind {
-    /// Take the log directory offline; never try again.
+    /// Take the log directory offline, and do not retry.
     Storage,
     /// Report the file; the partition cannot be served.
     Corrupt,
-    /// Tell the operator; nothing is broken.
+    /// Report it to the operator; no data is corrupt.
     Refused,
 }
 
 impl Error {
-    /// What to do about it.
+    /// Returns how to handle the error.
     pub fn kind(&self) -> ErrorKind {
         match self {
             Self::Io { .. } | Self::Offline(_) => ErrorKind::Storage,
@@ -82,7 +83,7 @@ impl Error {
         }
     }
 
-    /// What a client is told.
+    /// Returns the error code for a response.
     pub fn code(&self) -> ErrorCode {
         match self {
             Self::OutOfRange { .. } => ErrorCode::OFFSET_OUT_OF_RANGE,
@@ -90,7 +91,7 @@ impl Error {
         }
     }
 
-    /// Whether a file or directory is not there.
+    /// Returns whether a file or directory was not found.
     pub fn is_gone(&self) -> bool {
         matches!(self, Self::Io { source, .. } if source.kind() == io::ErrorKind::NotFound)
     }
@@ -105,7 +106,7 @@ impl Error {
     }
 }
 
-/// Adds what was tried, and on which file, to an answer of the operating system.
+/// Adds the operation and the path to an I/O error.
 pub(crate) trait IoContext<T> {
     fn context(self, action: &'static str, path: &Path) -> Result<T, Error>;
 }

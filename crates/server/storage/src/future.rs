@@ -1,13 +1,16 @@
-//! Moving a log to another directory of its node while it is written (`AlterReplicaLogDirs`).
+//! Future replicas: moving a live log to another log directory of its broker (`AlterReplicaLogDirs`).
 //!
 //! ```text
-//!  /a/orders-3                     written and read all the while
-//!  /b/orders-3.<32 hex>-future     create_future ─► copy_from … copy_from ─┐ until little is missing
-//!                                                                          ▼
-//!  owner of /a/orders-3:  replace_by: the rest is copied ─► all is synced ─► /b/…-future → /b/orders-3 ─► /a/orders-3 → /a/…-delete
+//! /a/orders-3                   keeps serving appends and reads
+//! /b/orders-3.<32 hex>-future   create_future ─► copy_from … copy_from, until nearly caught up
+//! replace_by, on the owner:     copy the rest ─► fsync ─► rename /b/…-future to /b/orders-3
+//!                               ─► rename /a/orders-3 to /a/…-delete
 //! ```
-//! Invariants: readers and producers notice nothing, for offsets, ends and the state of producers stay; a directory without
-//! a suffix holds all that was ever acknowledged; a crash leaves the old one, both with the same content, or the new one.
+//! Invariants:
+//! - Offsets, the high watermark, the producer state and existing readers carry over
+//!   (`nobody_notices_a_move`).
+//! - A directory without a suffix holds all durable records. A crash leaves the old one, the new one, or both
+//!   (`every_crash_state_has_the_replica_with_all_that_was_durable`).
 
 use std::path::Path;
 
@@ -20,35 +23,37 @@ use crate::error::Error;
 use crate::log::{Log, LogSpec};
 use crate::read::{LogReader, ReadError};
 
-/// Every epoch: what is copied was taken by the log that it is copied from.
+/// Disables the leader epoch check: the source log has already accepted these batches.
 const ANY_EPOCH: LeaderEpoch = LeaderEpoch(i32::MAX);
-/// How much is copied at a time by the owner of the log that is replaced.
+/// The bytes per step in the final catch-up, which runs on the log's owner.
 const REST_BYTES: usize = 1 << 20;
 
-/// Why a log could not be moved. It goes on where it is.
+/// Why a log could not be moved. It stays in its current directory.
 #[derive(Debug, thiserror::Error)]
 pub enum MoveError {
-    /// The log that is moved cannot be read.
+    /// The source log cannot be read.
     #[error("the replica that is moved: {0}")]
     Source(Error),
-    /// The directory that it is moved to failed.
+    /// The destination directory failed.
     #[error("the directory it is moved to: {0}")]
     Target(Error),
 }
 
 impl Log {
-    /// Makes the log that is to replace the one of `source`; `spec.dir` ends in `-future`.
+    /// Creates the future replica of `source`. `spec.dir` ends in `-future`.
     ///
     /// # Errors
-    /// The disk failed, or the directory is there already.
+    /// An I/O operation failed, or the directory already exists.
     pub fn create_future(spec: LogSpec, source: &LogReader, now: Now) -> Result<Self, Error> {
         let mut future = Self::create(spec, now)?;
-        // What is compacted later is copied as it was: it is dirty here.
+        // Records that the source compacts after this point may be copied uncompacted, so they stay dirty
+        // here.
         future.first_dirty = source.first_dirty();
         Ok(future)
     }
 
-    /// Appends what follows in `source`, at most `max_bytes` but always one batch if there is any; how many bytes.
+    /// Copies the next batches from `source`: at most `max_bytes`, but at least one batch unless `max_bytes`
+    /// is 0. Returns the number of bytes read.
     ///
     /// # Errors
     /// One of the two disks failed, or what was read cannot be appended.
@@ -74,12 +79,12 @@ impl Log {
         Ok(bytes.map_or(0, |bytes| bytes.len()))
     }
 
-    /// Puts `future` in the place of this log: what is still missing is copied, all of it is made durable, the directories
-    /// get their names, that of this log becoming `set_aside`. The shared side stays the same one.
+    /// Replaces this log with `future`: copies the remaining batches, fsyncs them, and renames both
+    /// directories, this log's to `set_aside`. Existing [`LogReader`]s stay valid.
     ///
     /// # Errors
-    /// It was not replaced, and goes on where it is. An error of [`MoveError::Source`] that comes of the last renaming is
-    /// only told by the returned value, because then it was.
+    /// The outer error means that the log was not replaced. The inner error means that it was, but that
+    /// renaming the old directory failed.
     pub fn replace_by(
         &mut self,
         mut future: Self,
@@ -99,7 +104,7 @@ impl Log {
         future.take_state_of(self, now).map_err(MoveError::Target)?;
         let dir = future.home.dir().with_file_name(self.topic_partition.dir_name());
         future.home.rename(&dir).map_err(MoveError::Target)?;
-        // From here on the new directory counts, also after a crash.
+        // The new directory is now the current replica, also after a crash.
         let old = self.become_log(future);
         Ok(old.home.rename(set_aside))
     }
@@ -108,7 +113,8 @@ impl Log {
         self.segments().iter().map(|segment| segment.size()).sum()
     }
 
-    /// The source may have been cut and written anew since it was copied.
+    /// Truncates this replica to where it diverges from the source, which may have been truncated since the
+    /// last copy.
     fn follow_cut(&mut self, source: &LogReader, now: Now) -> Result<(), MoveError> {
         let common = self.reader.latest_epoch().and_then(|epoch| source.end_offset_for_epoch(epoch));
         let end = common.map_or(self.ends.log_end, |(_, end)| end).min(source.ends().log_end);
@@ -118,7 +124,7 @@ impl Log {
         Ok(())
     }
 
-    /// The batches that follow in the source; `None` if there are none.
+    /// Reads the source's next batches; `None` if there are none.
     fn next_of(&self, source: &LogReader, max_bytes: usize) -> Result<Option<Bytes>, MoveError> {
         let (from, ends) = (self.ends.log_end.max(source.ends().log_start), source.ends());
         if from >= ends.log_end || max_bytes == 0 {
@@ -146,7 +152,7 @@ impl Log {
         self.write_staged(now).map_err(MoveError::Target)
     }
 
-    /// Takes over what the records alone do not tell, and makes everything durable.
+    /// Copies the state that the batches do not carry, and makes this log durable.
     fn take_state_of(&mut self, source: &Self, now: Now) -> Result<(), Error> {
         debug_assert_eq!(self.ends.log_end, source.ends.log_end);
         self.config = source.config.clone();
@@ -164,7 +170,7 @@ impl Log {
         Ok(())
     }
 
-    /// Goes on as `future`, for the same readers; what this log was.
+    /// Replaces this log with `future`, keeping the reader and the producer state. Returns the old log.
     fn become_log(&mut self, future: Self) -> Self {
         let segments = future.segments().to_vec();
         let reader = self.reader.clone();

@@ -1,4 +1,4 @@
-//! Where a log's files are: shared by the log, its segments and its readers.
+//! A log's location on disk, and its lazily opened files.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -11,7 +11,8 @@ use crate::disk::file_cache::Slot;
 use crate::disk::{Disk, File, FileCache, OpenMode, sync_parent};
 use crate::error::{Error, IoContext};
 
-/// The disk and the partition's directory, which is renamed when the partition is deleted.
+/// The disk and the partition directory, shared by a log, its segments and its readers. The directory is
+/// renamed when the partition is deleted or moved.
 pub(crate) struct Home {
     disk: Arc<dyn Disk>,
     dir: Mutex<Arc<Path>>,
@@ -30,7 +31,7 @@ impl Home {
         self.dir.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Gives the directory another name. Whoever asks for a path meanwhile waits for the new one.
+    /// Renames the directory durably. Concurrent path lookups block until the rename is complete.
     pub(crate) fn rename(&self, to: &Path) -> Result<(), Error> {
         let mut dir = self.dir.lock().unwrap_or_else(PoisonError::into_inner);
         self.disk.rename(&dir, to).context("rename", &dir)?;
@@ -63,7 +64,8 @@ impl LazyFile {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).is_pinned = true;
     }
 
-    /// The file, opened if it is not. Opened for writing even to read, because the same handle serves the writer.
+    /// Returns the file, opening it if necessary. Readers and the writer share the handle, so `mode` must
+    /// allow writes.
     pub(crate) fn get(
         &self,
         home: &Home,
@@ -86,12 +88,12 @@ impl LazyFile {
         Ok(file)
     }
 
-    /// Closes the file. Those who still hold it keep it open.
+    /// Drops the cached handle. The file closes when its last user drops it.
     pub(crate) fn release(&self) {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).file = None;
     }
 
-    /// Closes the file if nobody asked for it since the last call. Those who still hold it keep it open.
+    /// Drops the cached handle if it was not used since the last call.
     pub(crate) fn release_idle(&self) {
         let mut slot = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if !std::mem::take(&mut slot.used) {

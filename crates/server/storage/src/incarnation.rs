@@ -1,9 +1,9 @@
-//! `.ottla_incarnation`: the time (see [`Disk::incarnation`]) in which all logs of the directory were opened last.
+//! `.ottla_incarnation`: the boot and mount ([`Disk::incarnation`]) under which the logs were last recovered.
 //!
-//! If it still is that time, a crash was one of the process alone: everything that was written is there, in the order in
-//! which it was written, and only the last write of each file may be a part of what it should have been. If it is another
-//! time, or there is no such file, nothing is known and what was not synced is suspect. The file is Ottla's own; Apache
-//! Kafka leaves files that it does not know alone. It need not be synced: a loss of power ends the time that it names.
+//! If they are unchanged, only the process crashed: the page cache holds every write in order, and only each
+//! file's last write can be partial. If they differ or the file is missing, unsynced data needs full
+//! recovery. The file needs no fsync, because a power loss changes the boot id anyway. Apache Kafka ignores
+//! it.
 
 use std::io::IoSlice;
 use std::path::Path;
@@ -17,21 +17,21 @@ use crate::error::{Error, IoContext};
 /// The file's name in a log directory.
 pub(crate) const FILE_NAME: &str = ".ottla_incarnation";
 
-/// Incarnations that are remembered at most: a cluster without a majority of controllers registers none of them.
+/// The limit on stored incarnation ids. They accumulate while the controller quorum is unavailable.
 const IDS_MAX: usize = 1000;
 
-/// The processes of a broker that wrote into a log directory last, and lost nothing since.
+/// The broker processes that last wrote to a log directory, with no data loss since.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Incarnation {
-    /// The last epoch that was heard of.
+    /// The last broker epoch that the controller's response confirmed.
     pub epoch: Option<BrokerEpoch>,
-    /// What they wanted to register as since, newest first. If the cluster knows one of them, what the cluster knows is its
-    /// epoch: the process ended before it heard that.
+    /// The incarnation ids used in registrations since, newest first. If the controller has one of them, its
+    /// epoch for the broker is current: the process died before it received the response.
     pub ids: Vec<Uuid>,
 }
 
 impl Incarnation {
-    /// The same with another process, which wants to register as `id`.
+    /// Returns a copy with `id` added as the newest incarnation id.
     #[must_use]
     pub fn followed_by(&self, id: Uuid) -> Self {
         let ids = [id].into_iter().chain(self.ids.iter().copied()).take(IDS_MAX);
@@ -39,10 +39,10 @@ impl Incarnation {
     }
 }
 
-/// Reads who wrote last; `None` when another time has begun.
+/// Reads the file. Returns `None` if it is missing, or if the boot or mount has changed.
 ///
 /// # Errors
-/// The disk failed.
+/// An I/O operation failed.
 pub(crate) fn read(disk: &dyn Disk, dir: &Path) -> Result<Option<Incarnation>, Error> {
     let path = dir.join(FILE_NAME);
     let Some(found) = read_file(disk, &path).context("read", &path)? else { return Ok(None) };
@@ -55,10 +55,10 @@ pub(crate) fn read(disk: &dyn Disk, dir: &Path) -> Result<Option<Incarnation>, E
     Ok(now.filter(|now| now == time).map(|_| Incarnation { epoch, ids }))
 }
 
-/// Writes down what time it is, and the broker that writes from now on. Only when nothing in the directory is suspect.
+/// Records the current boot and mount, and the broker's registration. Call only after all logs are recovered.
 ///
 /// # Errors
-/// The disk failed.
+/// An I/O operation failed.
 pub(crate) fn write(disk: &dyn Disk, dir: &Path, broker: &Incarnation) -> Result<(), Error> {
     let Some(now) = disk.incarnation(dir).context("look at", dir)? else { return Ok(()) };
     let epoch = broker.epoch.map(|epoch| epoch.to_string()).unwrap_or_default();

@@ -1,12 +1,13 @@
-//! A sorted list of fixed-size entries: its older part in a file, its newest in memory.
+//! The offset and time indexes: sorted fixed-size entries, with the newest buffered in memory.
 //!
 //! ```text
 //! 00000000000000000000.index   | e0 | e1 | e2 | … | e511 |     memory  e512 … e530
 //!                              <---- in_file entries ---->             <-- tail -->
 //! ```
-//! The newest entries are the ones asked for most, and an index is trusted only after a clean stop or once its closed
-//! segment was synced; so entries reach the file in blocks. Invariant: keys strictly increase through file and tail.
-//! A lookup takes the lock only to look at the tail; it searches the file without it.
+//! Most lookups hit the newest entries, and recovery rebuilds or completes the index of an unflushed segment,
+//! so entries are written in blocks. A lookup holds the lock only to search the tail, not the file.
+//!
+//! Invariant: keys strictly increase across the file and the tail.
 
 use std::io::{self, IoSlice};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -26,15 +27,15 @@ mod offset;
 mod time;
 mod transaction;
 
-/// Entries that gather in memory before they are written to the file together.
+/// The number of buffered entries that triggers a write.
 const TAIL_ENTRIES_MAX: usize = 512;
 
-/// Entries that a search reads together in the end.
+/// The number of entries that the last step of a binary search reads at once.
 const BLOCK_ENTRIES: usize = 128;
-/// Bytes of the largest kind of entry.
+/// The size of the largest entry type in bytes.
 const ENTRY_SIZE_MAX: usize = 12;
 
-/// How an entry stands in its file.
+/// The file format of an index entry.
 pub(crate) trait Entry: Copy {
     const KIND: FileKind;
     const SIZE: usize;
@@ -55,15 +56,15 @@ pub(crate) struct Index<E> {
 }
 
 struct State<E> {
-    /// Whole entries in the file; `None` until somebody asked.
+    /// The number of entries in the file; `None` until they are first counted.
     in_file: Option<usize>,
-    /// The file is there.
+    /// The file exists.
     exists: bool,
-    /// It was made, and nobody was told of its name yet.
+    /// The file was created since the last flush, so its directory needs an fsync.
     is_new: bool,
-    /// The file goes on after its entries, with Kafka's preallocated zeros.
+    /// The entries are followed by zeros, which Kafka preallocated.
     padded: bool,
-    /// Nobody has looked at the file, because there can be nothing of use in it: it is emptied before the first entry.
+    /// The file belongs to an empty segment and was never read. It is truncated before the first write.
     unseen: bool,
     tail: Vec<E>,
     /// The newest entry, if it is known.
@@ -85,24 +86,24 @@ impl<E> State<E> {
 }
 
 impl<E: Entry> Index<E> {
-    /// The index of a new segment. The file need not be there until entries are written.
+    /// Returns the index of a new segment. Its file is created by the first write.
     pub(crate) fn empty() -> Self {
         Self { file: LazyFile::default(), state: Mutex::new(State::new(Some(0))) }
     }
 
-    /// The index of a new segment whose file is there and empty, under whatever name.
+    /// Returns the index of a new segment, backed by an open, empty file with any name.
     pub(crate) fn new_in(file: Arc<dyn File>) -> Self {
         let state = State { exists: true, ..State::new(Some(0)) };
         Self { file: LazyFile::of(file), state: Mutex::new(state) }
     }
 
-    /// The index of a segment without batches. Whatever the file holds, if it `exists`, is none of its entries.
+    /// Returns the index of an empty segment. If the file `exists`, its content is ignored.
     pub(crate) fn of_empty_segment(exists: bool) -> Self {
         let state = State { exists, unseen: exists, ..State::new(Some(0)) };
         Self { file: LazyFile::default(), state: Mutex::new(state) }
     }
 
-    /// The index whose entries are all in its file.
+    /// Returns an index whose entries are loaded lazily from its file.
     pub(crate) fn in_file() -> Self {
         Self { file: LazyFile::default(), state: Mutex::new(State::new(None)) }
     }
@@ -119,30 +120,30 @@ impl<E: Entry> Index<E> {
         Ok(())
     }
 
-    /// Whether the next entry takes those in memory along to the file.
+    /// Returns whether the next append writes the tail to the file.
     pub(crate) fn writes_with_next(&self) -> bool {
         self.lock().tail.len() + 1 >= TAIL_ENTRIES_MAX
     }
 
-    /// Writes what is only in memory to the file, which is there afterwards even if the index is empty. Whether it was made
-    /// since the last call, so that its name is to be synced.
+    /// Writes the tail, and creates the file even for an empty index. Returns whether the file was created
+    /// since the last call, so that the directory needs an fsync.
     pub(crate) fn flush(&self, home: &Home, base: Offset) -> io::Result<bool> {
         self.write(home, base)?;
         Ok(std::mem::take(&mut self.lock().is_new))
     }
 
-    /// Writes what is only in memory to the file.
+    /// Writes the tail to the file.
     pub(crate) fn write(&self, home: &Home, base: Offset) -> io::Result<()> {
         let mut state = self.counted(home, base)?;
         self.write_tail(&mut state, home, base)
     }
 
-    /// The file, for a sync.
+    /// Returns the file handle, for an fsync.
     pub(crate) fn handle(&self, home: &Home, base: Offset) -> io::Result<Arc<dyn File>> {
         self.open(home, base, OpenMode::Create)
     }
 
-    /// The entry with the greatest key that is not above `key`.
+    /// Returns the entry with the greatest key at or below `key`.
     pub(crate) fn floor(&self, home: &Home, base: Offset, key: E::Key) -> io::Result<Option<E>> {
         let count = {
             let state = self.counted(home, base)?;
@@ -156,7 +157,7 @@ impl<E: Entry> Index<E> {
             return Ok(None);
         }
         let file = self.open(home, base, OpenMode::Read)?;
-        // Everything below `low` is not above the key, everything from `high` on is.
+        // Entries below `low` are at or below the key; entries from `high` on are above it.
         let (mut low, mut high) = (0, count);
         let mut floor = None;
         while high - low > BLOCK_ENTRIES {
@@ -166,7 +167,7 @@ impl<E: Entry> Index<E> {
                     floor = Some(entry);
                     low = middle + 1;
                 }
-                // An entry that is gone was cut off since the count was taken.
+                // A missing entry was truncated after the count was taken.
                 _ => high = middle,
             }
         }
@@ -176,12 +177,12 @@ impl<E: Entry> Index<E> {
         Ok(entries.take_while(|entry| entry.key() <= key).last().or(floor))
     }
 
-    /// The newest entry.
+    /// Returns the last entry.
     pub(crate) fn last(&self, home: &Home, base: Offset) -> io::Result<Option<E>> {
         Ok(self.counted(home, base)?.last)
     }
 
-    /// Bytes of all entries.
+    /// Returns the size of all entries in bytes.
     pub(crate) fn size_bytes(&self, home: &Home, base: Offset) -> io::Result<usize> {
         let state = self.counted(home, base)?;
         Ok((state.in_file.unwrap_or(0) + state.tail.len()) * E::SIZE)
@@ -220,7 +221,7 @@ impl<E: Entry> Index<E> {
         Ok(())
     }
 
-    /// Forgets all entries, without looking at what the file holds. One that is empty is not even opened.
+    /// Removes all entries without reading the file. An empty file is not opened.
     pub(crate) fn reset(&self, home: &Home, base: Offset) -> io::Result<()> {
         let mut state = self.lock();
         if !home.disk().metadata(&home.path(E::KIND, base)).is_ok_and(|found| found.length == 0) {
@@ -230,8 +231,8 @@ impl<E: Entry> Index<E> {
         Ok(())
     }
 
-    /// Cuts off what nobody has looked at yet: Kafka preallocates the index of an empty segment too, and does not cut it when
-    /// it is killed.
+    /// Truncates the unread file of an empty segment. Kafka preallocates it, and does not trim it when
+    /// killed.
     pub(crate) fn empty_unseen(&self, home: &Home, base: Offset) -> io::Result<()> {
         let mut state = self.lock();
         if state.unseen && home.disk().metadata(&home.path(E::KIND, base))?.length > 0 {
@@ -241,8 +242,9 @@ impl<E: Entry> Index<E> {
         Ok(())
     }
 
-    /// Whether the file can be what it should be: of whole entries, the last not below the first. One that is not there
-    /// can only be that of a segment whose first entries were not written yet, if `may_be_missing`.
+    /// Sanity-checks the file: its length is a multiple of the entry size, and its last key is above its
+    /// first. A missing file passes only with `may_be_missing`, for a segment whose entries were all still in
+    /// memory.
     pub(crate) fn is_sane(&self, home: &Home, base: Offset, may_be_missing: bool) -> io::Result<bool> {
         let path = home.path(E::KIND, base);
         let length = match home.disk().metadata(&path) {
@@ -259,12 +261,12 @@ impl<E: Entry> Index<E> {
             return Ok(false);
         }
         if length == 0 {
-            // Most partitions of a large node are idle: their indexes are not even opened.
+            // Most partitions of a large broker are idle, so avoid opening their indexes.
             *self.lock() = State { exists: true, ..State::new(Some(0)) };
             return Ok(true);
         }
         if length == E::SIZE as u64 {
-            // Nothing to compare it with.
+            // A single entry cannot be out of order.
             return Ok(true);
         }
         let mut state = self.lock();
@@ -294,14 +296,14 @@ impl<E: Entry> Index<E> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The state, with the entries of the file counted and the newest known.
+    /// Locks the state, loading the entry count and the last entry if necessary.
     fn counted(&self, home: &Home, base: Offset) -> io::Result<MutexGuard<'_, State<E>>> {
         let mut state = self.lock();
         self.count(&mut state, home, base, None)?;
         Ok(state)
     }
 
-    /// Counts the entries of the file, `length` bytes long if somebody knows, unless that was done.
+    /// Counts the file's entries unless that is done. `length` is the file's length, if the caller knows it.
     fn count(&self, state: &mut State<E>, home: &Home, base: Offset, length: Option<u64>) -> io::Result<()> {
         if state.in_file.is_none() {
             let file = self.open(home, base, OpenMode::Read)?;
@@ -315,7 +317,7 @@ impl<E: Entry> Index<E> {
     }
 
     fn open(&self, home: &Home, base: Offset, mode: OpenMode) -> io::Result<Arc<dyn File>> {
-        // One handle serves reading and writing, whichever comes first.
+        // The handle is cached and later used for writes too.
         let mode = if mode == OpenMode::Read { OpenMode::Write } else { mode };
         self.file.get(home, E::KIND, base, mode)
     }
@@ -341,9 +343,9 @@ impl<E: Entry> Index<E> {
     }
 }
 
-/// How many entries a file has, the newest of them, and whether more follows them. Kafka preallocates the index of the
-/// active segment and cuts it when it is closed; after a crash of Kafka the rest is zeros, which no real entry but the first
-/// can be.
+/// Returns a file's entry count, its last entry, and whether padding follows. Kafka preallocates the active
+/// segment's index and trims it on close, so its crash leaves trailing zeros. Only the first real entry can
+/// be all zeros, and ignoring that one is harmless.
 fn entries_of<E: Entry>(file: &dyn File, base: Offset, length: u64) -> io::Result<(usize, Option<E>, bool)> {
     let whole = usize::try_from(length).unwrap_or(usize::MAX) / E::SIZE;
     let entry = |at: usize| -> io::Result<Option<E>> {

@@ -1,13 +1,14 @@
-//! `.ottla_inventory`: what each replicated log of a broker holds, so that the next start can prove that no file was removed or
-//! shortened.
+//! `.ottla_inventory`: what each replicated log of a broker holds, so that the next start can prove that no
+//! file was removed or shortened.
 //!
 //! ```text
-//! header   "1\n<broker epoch>\n<identity of the directory's lock>\n"                     288 bytes, padded with zeros
-//! entry    log end, closed bytes, high watermark (i64, big-endian), "topic-partition"   288 bytes; no name: unused
+//! header  "1\n<broker epoch>\n<identity of the directory's lock>\n"; 288 bytes, padded with zeros
+//! entry   log end, closed bytes, high watermark (big-endian i64), "topic-partition"; 288 bytes;
+//!         unused if the name is empty
 //! ```
-//! An entry is updated in place before an append is acknowledged, and synced only at a clean shutdown. It proves something only
-//! when the logs themselves are trusted: after a clean shutdown, or when only the process died. The epoch shows whether a
-//! program that does not maintain this file has run since.
+//! An entry is updated in place before an append is acknowledged, and synced only at a clean shutdown. It
+//! proves something only when the logs themselves are trusted: after a clean shutdown, or when only the
+//! process died. The epoch shows whether a program that does not maintain this file has run since.
 
 use std::collections::BTreeMap;
 use std::io::IoSlice;
@@ -79,7 +80,7 @@ struct Slots {
 }
 
 impl Extent {
-    /// Holds for every log.
+    /// The lower bound that every log satisfies.
     pub const EMPTY: Self = Self::new(Offset::ZERO, 0, Offset::ZERO);
 
     /// A log with these ends and at least this size.
@@ -96,7 +97,7 @@ impl Recorded {
     /// Reads the inventory in `dir`. Returns `None` if it is missing or malformed.
     ///
     /// # Errors
-    /// The disk failed.
+    /// An I/O operation failed.
     pub fn read(disk: &dyn Disk, dir: &Path) -> Result<Option<Self>, Error> {
         let path = dir.join(FILE_NAME);
         let Some(bytes) = read_file(disk, &path).context("read", &path)? else { return Ok(None) };
@@ -126,7 +127,7 @@ impl Inventory {
     /// Replaces the inventory in `dir`.
     ///
     /// # Errors
-    /// The disk failed.
+    /// An I/O operation failed.
     pub fn create(disk: &dyn Disk, dir: &Path, content: Recorded) -> Result<Self, Error> {
         let Recorded { epoch, lock, logs, .. } = content;
         let path = dir.join(FILE_NAME);
@@ -148,7 +149,7 @@ impl Inventory {
     /// Records the epoch of this process.
     ///
     /// # Errors
-    /// The disk failed.
+    /// An I/O operation failed.
     pub fn set_epoch(&self, epoch: BrokerEpoch) -> Result<(), Error> {
         self.writer.write(0, &encode_header(epoch, &self.lock))
     }
@@ -156,7 +157,7 @@ impl Inventory {
     /// Returns a log's entry, adding an empty one if it has none.
     ///
     /// # Errors
-    /// The disk failed.
+    /// An I/O operation failed.
     pub fn entry(&self, name: &TopicPartition) -> Result<Arc<Entry>, Error> {
         let mut entries = locked(&self.entries);
         if let Some(entry) = entries.get(name) {
@@ -177,7 +178,7 @@ impl Inventory {
     /// Removes the entry of a log that is about to be deleted.
     ///
     /// # Errors
-    /// The disk failed.
+    /// An I/O operation failed.
     pub fn remove(&self, name: &TopicPartition) -> Result<(), Error> {
         locked(&self.entries)
             .remove(name)
@@ -187,7 +188,7 @@ impl Inventory {
     /// Makes the inventory durable, before a clean shutdown is marked.
     ///
     /// # Errors
-    /// The disk failed.
+    /// An I/O operation failed.
     pub fn sync(&self) -> Result<(), Error> {
         self.writer.file.sync_data().context("sync", &self.writer.path)
     }
@@ -197,7 +198,7 @@ impl Entry {
     /// Records what the log holds, with one write.
     ///
     /// # Errors
-    /// The disk failed.
+    /// An I/O operation failed.
     pub fn record(&self, extent: Extent) -> Result<(), Error> {
         self.writer.write(self.index, extent.encode().as_flattened())
     }

@@ -1,8 +1,9 @@
 //! Logs on disk in Kafka's own formats: segments, indexes, checkpoints, producer state and recovery.
 //!
-//! Plain synchronous code over [`disk::Disk`]. A [`log::Log`] is owned by one thread; the [`read::LogReader`] it publishes is
-//! shared. Nothing here reads a clock, draws random numbers or starts a thread; only `disk::os` touches the operating
-//! system. What a file contains is input: it yields a value or an error, never a panic.
+//! The code is synchronous and runs on a [`disk::Disk`]. One thread owns each [`log::Log`]; any thread may
+//! use its [`read::LogReader`]. The crate reads no clock, uses no randomness and starts no threads, and only
+//! `disk::os` calls the operating system. File contents are untrusted input: they may cause an error, but
+//! must not cause a panic.
 
 pub mod append;
 pub mod ballast;

@@ -3,11 +3,15 @@
 //! ```text
 //! log start        recovery point ≤ durable end    high watermark        log end      staged
 //!    |.................|..............................|.....................|............|
-//!    segments: [closed][closed] ......... [active, appended to]               in memory
+//!    segments: [closed][closed] ......... [active]                            in memory
 //! ```
-//! Staging decides and assigns offsets without I/O; [`Log::write_staged`] writes with one system call and publishes.
-//! Invariants: what readers see was written; `durable_end` was synced; after the first failed write or sync nothing is
-//! appended any more, because what the kernel dropped no second try brings back.
+//! [`Log::stage`] validates batches and assigns offsets; [`Log::write_staged`] writes and publishes them.
+//!
+//! Invariants:
+//! - Readers see only written batches (`staged_batches_are_written_and_become_visible_together`).
+//! - Everything below `durable_end` is fsynced (`crashes_leave_a_prefix_and_all_that_was_durable`).
+//! - After a failed write or fsync the log accepts no appends, because the kernel may have dropped the dirty
+//!   pages and a retry would hide that (`a_failed_write_or_sync_is_final`).
 
 use std::path::Path;
 use std::path::PathBuf;
@@ -31,36 +35,36 @@ use crate::segment::Segment;
 use crate::sync::Durability;
 use crate::view::{Ends, View};
 
-/// What is known of a log before it is opened, from the checkpoints of its directory.
+/// The inputs to a log's recovery, from its log directory's checkpoints and markers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Recovery {
-    /// The node stopped cleanly: indexes and snapshots are trusted, nothing is scanned.
+    /// The shutdown was clean: indexes and snapshots are trusted, and segments are not scanned.
     pub clean: bool,
-    /// The machine went on since the log was opened last: only the process that had it crashed, or not even that. All that
-    /// it wrote is there, in the order in which it was written; of the last write to each file, perhaps only a part.
+    /// The page cache has survived since the log was last opened: at most the process crashed. Every write is
+    /// present in order, and only each file's last write can be partial.
     pub kept: bool,
-    /// Everything below was synced.
+    /// The recovery point: everything below was fsynced.
     pub recovery_point: Offset,
-    /// The first offset that may be read.
+    /// The checkpointed log start offset.
     pub log_start: Offset,
-    /// The high watermark last written down; clamped to what the log holds.
+    /// The checkpointed high watermark. It is clamped to the recovered log.
     pub high_watermark: Offset,
-    /// Everything below was compacted; `None` if the log never was.
+    /// The cleaner's first dirty offset; `None` if the log was never compacted.
     pub first_dirty: Option<Offset>,
 }
 
-/// What a log is and where.
+/// A log's identity, location and configuration.
 #[derive(Clone)]
 pub struct LogSpec {
     /// The disk.
     pub disk: Arc<dyn Disk>,
     /// The partition's directory, such as `/data/orders-3`.
     pub dir: PathBuf,
-    /// Its name.
+    /// The topic and partition.
     pub topic_partition: TopicPartition,
-    /// Its topic's id; `None` takes what `partition.metadata` says.
+    /// The topic id; `None` accepts the one in `partition.metadata`.
     pub topic_id: Option<TopicId>,
-    /// What governs it.
+    /// The log's configuration.
     pub config: Arc<LogConfig>,
 }
 
@@ -72,14 +76,14 @@ pub struct Log {
     pub(crate) config: Arc<LogConfig>,
     pub(crate) reader: Arc<LogReader>,
     pub(crate) producers: Producers,
-    /// The ends as they are published.
+    /// The offsets as published to readers.
     pub(crate) ends: Ends,
-    /// The log end with what is staged.
+    /// The log end offset including staged batches.
     pub(crate) next_offset: Offset,
     pub(crate) recovery_point: Offset,
-    /// The newest epoch, with what is staged.
+    /// The latest leader epoch, including staged batches.
     pub(crate) latest_epoch: Option<LeaderEpoch>,
-    /// The epochs differ from their checkpoint.
+    /// The leader epoch cache differs from its checkpoint file.
     pub(crate) epochs_changed: bool,
     pub(crate) active: Active,
     pub(crate) staged: Staged,
@@ -88,17 +92,18 @@ pub struct Log {
     pub(crate) snapshots: Vec<Offset>,
     pub(crate) deleted: Vec<Deleted>,
     pub(crate) offline: bool,
-    /// Everything below was compacted; `None` if the log never was.
+    /// The cleaner's first dirty offset; `None` if the log was never compacted.
     pub(crate) first_dirty: Option<Offset>,
-    /// The compaction under way.
+    /// The compaction in progress.
     pub(crate) cleaning: Cleaning,
-    /// The checkpointed log start and the epochs from there on, until it is known whether the log is tiered.
+    /// The checkpointed log start offset and its leader epochs, if it is below the first segment. They apply
+    /// only if the log turns out to be tiered.
     pub(crate) earlier: Option<(Offset, Epochs)>,
-    /// What the file of a tiered log says; zero without one.
+    /// The offset in the `tiered-log-start` file; zero if there is none.
     pub(crate) stored_log_start: Offset,
 }
 
-/// What only the owner knows of the segment that is appended to.
+/// The writer's private state for the active segment.
 pub(crate) struct Active {
     pub(crate) segment: Arc<Segment>,
     pub(crate) bytes_since_index_entry: u64,
@@ -106,15 +111,15 @@ pub(crate) struct Active {
     pub(crate) max_timestamp: (i64, Offset),
     /// The timestamp of the first batch, from which the segment's age counts.
     pub(crate) first_timestamp: Option<i64>,
-    /// From when the age counts as long as there is none.
+    /// The time from which the age counts if the first batch has no timestamp.
     pub(crate) created: WallTime,
-    /// Bytes of the larger index.
+    /// The size of the larger index in bytes.
     pub(crate) index_bytes: usize,
-    /// The segment's size when a producer snapshot was due last.
+    /// The segment's size at the last periodic producer snapshot.
     pub(crate) snapshot_at: u64,
-    /// Batches that were written since then.
+    /// The number of batches written since then.
     pub(crate) batches_since_snapshot: u64,
-    /// Up to here somebody was asked to write the file back.
+    /// The position up to which write-back was requested.
     pub(crate) written_back: u64,
 }
 
@@ -136,7 +141,7 @@ impl Active {
 }
 
 impl Recovery {
-    /// A log that was not there before.
+    /// The recovery inputs for a new log.
     pub const NEW: Self = Self {
         clean: true,
         kept: false,
@@ -148,54 +153,54 @@ impl Recovery {
 }
 
 impl Log {
-    /// The shared side.
+    /// Returns the reader, which any thread may use.
     pub fn reader(&self) -> Arc<LogReader> {
         self.reader.clone()
     }
 
-    /// The partition.
+    /// Returns the topic and partition.
     pub fn topic_partition(&self) -> &TopicPartition {
         &self.topic_partition
     }
 
-    /// Its topic's id, if any is known.
+    /// Returns the topic id, if it is known.
     pub fn topic_id(&self) -> Option<TopicId> {
         self.topic_id
     }
 
-    /// Its directory.
+    /// Returns the partition directory.
     pub fn dir(&self) -> Arc<Path> {
         self.home.dir()
     }
 
-    /// What governs it.
+    /// Returns the configuration.
     pub fn config(&self) -> &Arc<LogConfig> {
         &self.config
     }
 
-    /// Takes another configuration.
+    /// Replaces the configuration.
     pub fn update_config(&mut self, config: Arc<LogConfig>) {
         self.reader.view().config = config.clone();
         self.config = config;
     }
 
-    /// The ends that readers see.
+    /// Returns the offsets as published to readers.
     pub fn ends(&self) -> Ends {
         self.ends
     }
 
-    /// The log end as it will be after the next [`Log::write_staged`].
+    /// Returns the log end offset that the next [`Log::write_staged`] will publish.
     pub fn staged_end(&self) -> Offset {
         self.next_offset
     }
 
-    /// What `recovery-point-offset-checkpoint` says of this log: after a crash, segments before the one that holds this
-    /// offset are trusted with their indexes.
+    /// Returns the offset for `recovery-point-offset-checkpoint`. After a crash, the segments before the one
+    /// that contains it are trusted, including their indexes.
     pub fn recovery_point(&self) -> Offset {
         let closed = self.durability.closed.first().map_or(Offset(i64::MAX), |segment| segment.base());
         let point = self.recovery_point.min(closed);
-        // The records of the active segment may be synced, its indexes are not: the point stays inside of it, so that
-        // it is still the one to be recovered when the next one has begun.
+        // The active segment's records may be fsynced, but its indexes are not. Keep the recovery point
+        // inside it, so that it is still recovered if a crash follows the next roll.
         if point > self.active.segment.base() && !self.durability.is_closed {
             point.min(Offset(self.ends.log_end.0 - 1))
         } else {
@@ -203,49 +208,50 @@ impl Log {
         }
     }
 
-    /// Whether an earlier write or sync failed.
+    /// Returns whether an I/O failure has taken the log offline.
     pub fn is_offline(&self) -> bool {
         self.offline
     }
 
-    /// Its directory failed elsewhere: nothing is read or written any more, and its files are let go of.
+    /// Takes the log offline after its log directory failed: rejects further writes, cancels compaction and
+    /// closes its files. The caller must stop the reads, which would reopen them.
     pub fn take_offline(&mut self) {
         self.offline = true;
         self.cleaning.cancel();
         self.segments().iter().for_each(|segment| segment.release());
     }
 
-    /// The state of its producers.
+    /// Returns the producer state.
     pub fn producers(&self) -> &Producers {
         &self.producers
     }
 
-    /// Forgets producers that have been idle for longer than `producer.id.expiration.ms`.
+    /// Expires producers that have been idle for `producer.id.expiration.ms`.
     pub fn expire_producers(&mut self, now: Now) {
         self.producers.expire(now.wall.0, self.config.producer_id_expiration_ms);
     }
 
-    /// Moves the high watermark; clamped to the log.
+    /// Sets the high watermark, clamped to the log start and log end offsets.
     pub fn set_high_watermark(&mut self, offset: Offset) {
         self.ends.high_watermark = offset.clamp(self.ends.log_start, self.ends.log_end);
         self.producers.on_high_watermark(self.ends.high_watermark);
         self.publish();
     }
 
-    /// Closes file handles that nobody used since the last call, and gives back memory that only a busy log needs.
+    /// Closes the files that were unused since the last call, and frees the staging buffer.
     pub fn release_idle(&mut self) {
         self.segments().iter().for_each(|segment| segment.release_idle());
         self.staged.shrink();
     }
 
-    /// Writes and syncs everything, indexes and the producer snapshot included, so that the directory may be marked as
-    /// cleanly stopped. The final ends, for the checkpoints.
+    /// Writes and fsyncs everything, including the indexes and a producer snapshot, as the clean shutdown
+    /// marker requires. Returns the final offsets for the checkpoints.
     ///
     /// # Errors
-    /// The disk failed: the directory must not be marked.
+    /// An I/O operation failed: the caller must not write the clean shutdown marker.
     pub fn close(mut self, now: Now) -> Result<Checkpoint, Error> {
         self.cleaning.cancel();
-        // A part of what could not be written may be there.
+        // A failed write may have left a partial batch, which needs recovery.
         self.check_online()?;
         self.write_staged(now)?;
         self.finish_segment_indexes()?;
@@ -259,12 +265,12 @@ impl Log {
         Ok(self.checkpoint())
     }
 
-    /// What its directory's checkpoints say of this log.
+    /// Returns this log's entries for the checkpoint files.
     pub fn checkpoint(&self) -> Checkpoint {
         self.reader.checkpoint(self.topic_partition.clone())
     }
 
-    /// Makes the present ends visible to readers.
+    /// Publishes the current offsets to readers.
     pub(crate) fn publish(&mut self) {
         self.ends.last_stable = self.producers.last_stable(self.ends.high_watermark);
         let mut view = self.reader.view();
@@ -272,7 +278,7 @@ impl Log {
         view.recovery_point = self.recovery_point();
     }
 
-    /// Makes a changed list of segments visible, with nothing remembered of recent batches.
+    /// Publishes a new segment list and the current offsets, and clears the cache of recent batches.
     pub(crate) fn publish_segments(&mut self, segments: Vec<Arc<Segment>>) {
         self.ends.last_stable = self.producers.last_stable(self.ends.high_watermark);
         let mut view = self.reader.view();
@@ -288,7 +294,7 @@ impl Log {
         self.reader.view().segments.clone()
     }
 
-    /// Remembers that the disk failed.
+    /// Takes the log offline and returns `error`.
     pub(crate) fn fail(&mut self, error: Error) -> Error {
         self.offline = true;
         error
@@ -298,7 +304,7 @@ impl Log {
         if self.offline { Err(Error::Offline(self.home.dir().to_path_buf())) } else { Ok(()) }
     }
 
-    /// Replaces the checkpoint of epochs if it is out of date.
+    /// Persists the leader epoch cache if it has changed.
     pub(crate) fn write_epochs(&mut self) -> Result<(), Error> {
         if self.epochs_changed {
             let epochs = self.reader.epochs().clone();
@@ -309,22 +315,22 @@ impl Log {
     }
 }
 
-/// What the checkpoints of a log's directory say of it.
+/// A log's entries in its log directory's checkpoint files.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Checkpoint {
     /// The partition.
     pub topic_partition: TopicPartition,
-    /// Everything below was synced.
+    /// The recovery point: everything below was fsynced.
     pub recovery_point: Offset,
-    /// The first offset that may be read, if it is not the first segment's.
+    /// The log start offset, if the log is tiered or starts above its first segment's base offset.
     pub log_start: Option<Offset>,
     /// The high watermark.
     pub high_watermark: Offset,
-    /// Everything below was compacted; `None` if the log never was.
+    /// The cleaner's first dirty offset; `None` if the log was never compacted.
     pub first_dirty: Option<Offset>,
 }
 
-/// The parts of a log that opening puts together.
+/// The recovered state from which a [`Log`] is built.
 pub(crate) struct Parts {
     pub(crate) spec: LogSpec,
     pub(crate) home: Arc<Home>,

@@ -1,14 +1,16 @@
-//! One log directory: its lock, whose it is, what it holds and how it was left.
+//! One entry of `log.dirs`: its lock, identity, checkpoints and clean shutdown marker.
 //!
 //! ```text
-//! open     take .lock ─► read meta.properties, the clean mark, the checkpoints
-//! begin    remove the clean mark: from here on a crash is a crash
-//! open_log for each partition found, on as many threads as one likes
-//! opened   all are: if only the process crashes now, what it wrote is still there
-//! run      now and then: write_checkpoints
-//! stop     close every log ─► write_checkpoints ─► the clean mark, last
+//! open               take .lock ─► read meta.properties, the clean shutdown marker and the checkpoints
+//! begin              remove the marker: any exit from here on is unclean
+//! open_log           recover each partition, on any number of threads
+//! opened             record the boot and mount, for fast recovery after a process crash
+//! write_checkpoints  periodically
+//! stop               after closing every log: write the checkpoints ─► write the marker
 //! ```
-//! Invariant: the mark is there only while no log may be written and all of them were closed with their snapshots.
+//! Invariant: the marker exists only while every log is closed and has its producer snapshot. `open_log`
+//! asserts that it was removed, and `every_crash_state_opens_with_all_that_was_durable` checks the shutdown
+//! order.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -33,17 +35,17 @@ pub const LOCK_FILE: &str = ".lock";
 /// Where Kafka's tiered storage keeps indexes; not a partition.
 pub(crate) const REMOTE_INDEX_CACHE: &str = "remote-log-index-cache";
 
-/// What a file system puts into its root.
+/// The directory that some file systems create in their root.
 pub(crate) const LOST_AND_FOUND: &str = "lost+found";
 
-/// A log directory that this process holds.
+/// A log directory that this process has locked.
 pub struct LogDir {
     disk: Arc<dyn Disk>,
     path: PathBuf,
     _lock: Box<dyn Lock>,
     meta: Option<MetaProperties>,
     clean: Option<CleanShutdown>,
-    /// The machine went on since all logs were opened last.
+    /// Set if the page cache has survived since all logs were last opened.
     kept: Option<Incarnation>,
     begun: bool,
     recovery_points: Offsets,
@@ -52,24 +54,24 @@ pub struct LogDir {
     first_dirty: Offsets,
 }
 
-/// A directory that may hold a partition.
+/// A partition directory found in a log directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartitionDir {
     /// The partition.
     pub topic_partition: TopicPartition,
-    /// Where it is.
+    /// The directory's path.
     pub path: PathBuf,
-    /// Why.
+    /// The directory's kind.
     pub kind: DirKind,
-    /// Whether it is a link, which may lead to another disk.
+    /// Whether it is a symbolic link, which may point to another volume.
     pub is_link: bool,
 }
 
 impl LogDir {
-    /// Takes the directory, making it if it is not there, and reads what is known of it. Nothing in it is changed.
+    /// Creates the directory if necessary, locks it, and reads its identity, markers and checkpoints.
     ///
     /// # Errors
-    /// Another process holds it, or the disk failed.
+    /// Another process holds the lock, an I/O operation failed, or `meta.properties` is corrupt.
     pub fn open(disk: Arc<dyn Disk>, path: impl Into<PathBuf>) -> Result<Self, Error> {
         let path = path.into();
         create_durably(&*disk, &path)?;
@@ -94,49 +96,49 @@ impl LogDir {
         })
     }
 
-    /// Where it is.
+    /// Returns the directory's path.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Its disk.
+    /// Returns the directory's disk.
     pub fn disk(&self) -> &Arc<dyn Disk> {
         &self.disk
     }
 
-    /// Whose it is; `None` if it was never formatted.
+    /// Returns the content of `meta.properties`; `None` if the directory is not formatted.
     pub fn meta(&self) -> Option<&MetaProperties> {
         self.meta.as_ref()
     }
 
-    /// How the last process that held it left it; `None` if that crashed.
+    /// Returns the clean shutdown marker found at startup; `None` after an unclean shutdown.
     pub fn clean_shutdown(&self) -> Option<CleanShutdown> {
         self.clean
     }
 
-    /// Whether nothing but the lock is in it.
+    /// Returns whether the directory holds nothing but `.lock` and `lost+found`.
     ///
     /// # Errors
-    /// The disk failed.
+    /// An I/O operation failed.
     pub fn is_empty(&self) -> Result<bool, Error> {
         let entries = self.disk.list(&self.path).context("list", &self.path)?;
         Ok(entries.iter().all(|entry| entry.name == LOCK_FILE || entry.name == LOST_AND_FOUND))
     }
 
-    /// Makes it this node's.
+    /// Formats the directory by writing `meta.properties`.
     ///
     /// # Errors
-    /// The disk failed.
+    /// An I/O operation failed.
     pub fn format(&mut self, meta: MetaProperties) -> Result<(), Error> {
         meta.write(&*self.disk, &self.path)?;
         self.meta = Some(meta);
         Ok(())
     }
 
-    /// Removes the clean mark: logs may be opened and written from here on.
+    /// Durably removes the clean shutdown marker. Logs may be opened and written only afterwards.
     ///
     /// # Errors
-    /// The disk failed; no log may be opened.
+    /// An I/O operation failed; no log may be opened.
     pub fn begin(&mut self) -> Result<(), Error> {
         if self.clean.is_some() {
             clean_shutdown::remove(&*self.disk, &self.path)?;
@@ -145,11 +147,10 @@ impl LogDir {
         Ok(())
     }
 
-    /// All logs are open, and what a crash left of them is repaired: should this process crash, the next one finds what
-    /// it wrote, as long as the machine goes on.
+    /// Records that all logs are recovered. If only this process crashes, the next can skip full recovery.
     ///
     /// # Errors
-    /// The disk failed.
+    /// An I/O operation failed.
     pub fn opened(&self) -> Result<(), Error> {
         match self.kept {
             Some(_) => Ok(()),
@@ -157,18 +158,18 @@ impl LogDir {
         }
     }
 
-    /// The broker that writes from now on. All logs are open.
+    /// Records the registration of the broker that writes from now on. All logs must be open.
     ///
     /// # Errors
-    /// The disk failed.
+    /// An I/O operation failed.
     pub fn note_broker(&self, broker: &Incarnation) -> Result<(), Error> {
         incarnation::write(&*self.disk, &self.path, broker)
     }
 
-    /// The last process that wrote here, if all that it wrote is there: it stopped cleanly, or the machine has gone on since it
-    /// crashed.
+    /// Returns the previous broker's registration if none of its writes was lost: it shut down cleanly, or
+    /// only its process crashed.
     pub fn previous_broker(&self) -> Option<Incarnation> {
-        // One that stopped before it was registered has no epoch; those before it may have.
+        // A broker that shut down before it registered has no epoch, but its predecessors may have one.
         let stopped =
             self.clean.and_then(|clean| clean.broker_epoch).filter(|epoch| *epoch != BrokerEpoch::NONE);
         match stopped {
@@ -177,10 +178,10 @@ impl LogDir {
         }
     }
 
-    /// The partitions' directories, of every kind. The metadata log's is not among them.
+    /// Lists the partition directories of every kind, except the metadata log's.
     ///
     /// # Errors
-    /// The disk failed, or there is a directory that is no partition's: then this is not a log directory.
+    /// An I/O operation failed, or a subdirectory is not named like a partition.
     pub fn partitions(&self) -> Result<Vec<PartitionDir>, Error> {
         let mut found = Vec::new();
         for entry in self.disk.list(&self.path).context("list", &self.path)? {
@@ -206,15 +207,15 @@ impl LogDir {
         Ok(found)
     }
 
-    /// The topic's id that a partition's directory holds.
+    /// Reads the topic id from a partition's `partition.metadata`.
     ///
     /// # Errors
-    /// The disk failed, or the file is damaged.
+    /// An I/O operation failed, or the file is corrupt.
     pub fn topic_id(&self, partition: &PartitionDir) -> Result<Option<TopicId>, Error> {
         partition_metadata::read(&*self.disk, &partition.path.join(partition_metadata::FILE_NAME))
     }
 
-    /// What the checkpoints say of a partition.
+    /// Returns a partition's recovery inputs from the checkpoints.
     pub fn recovery(&self, partition: &TopicPartition) -> Recovery {
         let of = |offsets: &Offsets| offsets.get(partition).copied().unwrap_or_default().max(Offset::ZERO);
         Recovery {
@@ -237,7 +238,7 @@ impl LogDir {
         ends
     }
 
-    /// Opens the log of a partition that was found.
+    /// Opens and recovers the log of a listed partition.
     ///
     /// # Errors
     /// Those of [`Log::open`].
@@ -260,15 +261,16 @@ impl LogDir {
             config,
         };
         let mut recovery = self.recovery(&partition.topic_partition);
-        // Those of another disk, and those that no start opens, may not have been looked at since the machine went down.
+        // Linked directories may be on another mount, and startup does not open the other kinds. Either may
+        // not have been recovered since the last reboot.
         recovery.kept &= !partition.is_link && partition.kind == DirKind::Current;
         Log::open(spec, recovery, now)
     }
 
-    /// Replaces the checkpoints by what all logs of the directory say now.
+    /// Replaces all checkpoint files. `logs` must cover every log in the directory.
     ///
     /// # Errors
-    /// The disk failed; each file is the old or the new one.
+    /// An I/O operation failed; each file is the old or the new one.
     pub fn write_checkpoints(&self, logs: &[Checkpoint]) -> Result<(), Error> {
         self.write_checkpoint(checkpoint::LOG_STARTS, logs, |log| log.log_start)?;
         self.write_checkpoint(checkpoint::RECOVERY_POINTS, logs, |log| Some(log.recovery_point))?;
@@ -276,10 +278,10 @@ impl LogDir {
         self.write_first_dirty(logs)
     }
 
-    /// Replaces the checkpoint of compaction alone. A directory in which nothing was ever compacted has none.
+    /// Replaces only the cleaner checkpoint. It is not created until a log is compacted.
     ///
     /// # Errors
-    /// The disk failed; the file is the old or the new one.
+    /// An I/O operation failed; the file is the old or the new one.
     pub fn write_first_dirty(&self, logs: &[Checkpoint]) -> Result<(), Error> {
         if self.first_dirty.is_empty() && logs.iter().all(|log| log.first_dirty.is_none()) {
             return Ok(());
@@ -298,10 +300,11 @@ impl LogDir {
         checkpoint::write_offsets(&*self.disk, &self.path.join(name), &offsets)
     }
 
-    /// Marks the directory as cleanly left: `logs` are all of its logs, closed.
+    /// Writes the checkpoints and the clean shutdown marker. `logs` must cover every log, and all must be
+    /// closed.
     ///
     /// # Errors
-    /// The disk failed: the next start recovers.
+    /// An I/O operation failed: the next start recovers.
     pub fn stop(self, logs: &[Checkpoint], broker_epoch: BrokerEpoch) -> Result<(), Error> {
         self.write_checkpoints(logs)?;
         clean_shutdown::write(&*self.disk, &self.path, broker_epoch)
@@ -310,19 +313,19 @@ impl LogDir {
     /// Removes a partition's directory with its files.
     ///
     /// # Errors
-    /// The disk failed.
+    /// An I/O operation failed.
     pub fn remove(&self, dir: &Path) -> Result<(), Error> {
         remove_dir_with_files(&*self.disk, dir)
     }
 }
 
-/// Makes the directory and those above it; none of their names is lost by a crash.
+/// Creates a directory and its ancestors durably.
 ///
-/// One that was formatted went through this before. Of any other nobody knows how far an earlier start came with it, so
-/// that all names above it are synced, the old ones too.
+/// A formatted directory is already durable. For any other, an earlier attempt may have failed before its
+/// fsyncs, so all ancestors are fsynced, including existing ones.
 ///
 /// # Errors
-/// The disk failed.
+/// An I/O operation failed.
 pub fn create_durably(disk: &dyn Disk, path: &Path) -> Result<(), Error> {
     let meta = path.join(meta_properties::FILE_NAME);
     match disk.metadata(&meta) {
@@ -335,7 +338,7 @@ pub fn create_durably(disk: &dyn Disk, path: &Path) -> Result<(), Error> {
         // A relative path of one part is in the working directory.
         let parent = if parent.as_os_str().is_empty() { Path::new(".") } else { parent };
         match disk.sync_dir(parent) {
-            // Where this node may not read, or where nothing is ever written, it made no directory.
+            // This process cannot have created an entry in an unreadable or read-only directory.
             Err(error) if is_not_ours(&error) => break,
             result => result.context("sync", parent)?,
         }
@@ -348,7 +351,7 @@ fn is_not_ours(error: &io::Error) -> bool {
     matches!(error.kind(), PermissionDenied | InvalidInput | ReadOnlyFilesystem)
 }
 
-/// A checkpoint that cannot be read is as good as none: logs are then recovered from their begin.
+/// Reads a checkpoint, treating a corrupt one as empty. Without recovery points, logs are recovered in full.
 fn read_or_reset(disk: &dyn Disk, path: &Path) -> Result<Offsets, Error> {
     match checkpoint::read_offsets(disk, path) {
         Err(Error::Corrupt { reason, .. }) => {

@@ -6,7 +6,8 @@
 //! node.id=1
 //! directory.id=Xh0WCzZ7QaqFPLh3yl_v2g
 //! ```
-//! A Java properties file. Version 0 is that of ZooKeeper's times: `broker.id` and perhaps `cluster.id`, no directory id.
+//! A Java properties file. Version 0 is from ZooKeeper mode: `broker.id`, optionally `cluster.id`, no
+//! directory id.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -20,7 +21,7 @@ use crate::error::{Error, IoContext};
 /// The file's name in a log directory.
 pub const FILE_NAME: &str = "meta.properties";
 
-/// What the file says.
+/// The content of `meta.properties`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MetaProperties {
     /// 0 or 1.
@@ -29,12 +30,12 @@ pub struct MetaProperties {
     pub cluster_id: Option<String>,
     /// The node; may be absent in version 0.
     pub node_id: Option<NodeId>,
-    /// The directory itself (KIP-858); absent until a version that knows it has written the file.
+    /// The directory id (KIP-858); absent in files written by older versions.
     pub directory_id: Option<DirectoryId>,
 }
 
 impl MetaProperties {
-    /// Those of a directory of this node.
+    /// Returns version 1 properties.
     pub fn new(cluster_id: impl Into<String>, node_id: NodeId, directory_id: DirectoryId) -> Self {
         Self {
             version: 1,
@@ -47,11 +48,11 @@ impl MetaProperties {
     /// Reads the file of a log directory; `None` if there is none: the directory is not formatted.
     ///
     /// # Errors
-    /// The disk failed, or the file is damaged.
+    /// An I/O operation failed, or the file is corrupt.
     pub fn read(disk: &dyn Disk, dir: &Path) -> Result<Option<Self>, Error> {
         let path = dir.join(FILE_NAME);
         let Some(bytes) = read_file(disk, &path).context("read", &path)? else { return Ok(None) };
-        // People correct it by hand.
+        // Operators edit this file by hand, so accept other encodings and a byte-order mark.
         let text = decode(&bytes);
         Self::parse(&text).map(Some).map_err(|reason| Error::corrupt(&path, 0, reason))
     }
@@ -59,7 +60,7 @@ impl MetaProperties {
     /// Replaces the file of a log directory.
     ///
     /// # Errors
-    /// The disk failed.
+    /// An I/O operation failed.
     pub fn write(&self, disk: &dyn Disk, dir: &Path) -> Result<(), Error> {
         let path = dir.join(FILE_NAME);
         replace_file(disk, &path, self.to_text().as_bytes()).context("write", &path)
@@ -118,8 +119,8 @@ impl MetaProperties {
     }
 }
 
-/// The pairs of a Java properties file: `#` and `!` begin comments; `=`, `:` or blanks end the key; a backslash makes the
-/// next character plain, and at the end of a line joins the next.
+/// Parses a Java properties file: `#` and `!` start comments; `=`, `:` or whitespace ends the key; a
+/// backslash escapes the next character or continues the line.
 pub(crate) fn parse_properties(text: &str) -> BTreeMap<String, String> {
     let mut pairs = BTreeMap::new();
     let mut lines = text.lines();

@@ -1,4 +1,5 @@
-//! `partition.metadata`: the topic's id, kept beside its records so that a topic made anew under an old name is noticed.
+//! `partition.metadata`: the topic id, which detects a topic that was deleted and re-created with the same
+//! name.
 //!
 //! ```text
 //! version: 0
@@ -18,7 +19,7 @@ pub const FILE_NAME: &str = "partition.metadata";
 /// Reads the topic's id; `None` if there is no such file.
 ///
 /// # Errors
-/// The disk failed, or the file is damaged.
+/// An I/O operation failed, or the file is corrupt.
 pub fn read(disk: &dyn Disk, path: &Path) -> Result<Option<TopicId>, Error> {
     let Some(bytes) = read_file(disk, path).context("read", path)? else { return Ok(None) };
     let text = String::from_utf8_lossy(&bytes);
@@ -44,7 +45,7 @@ pub fn read(disk: &dyn Disk, path: &Path) -> Result<Option<TopicId>, Error> {
 /// Replaces the file.
 ///
 /// # Errors
-/// The disk failed.
+/// An I/O operation failed.
 pub fn write(disk: &dyn Disk, path: &Path, id: TopicId) -> Result<(), Error> {
     replace_file(disk, path, format!("version: 0\ntopic_id: {}", id.0).as_bytes()).context("write", path)
 }

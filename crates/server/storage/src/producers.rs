@@ -1,11 +1,15 @@
-//! What a log knows of its idempotent and transactional producers (KIP-98).
+//! The idempotent and transactional producer state of a log (KIP-98; Kafka's `ProducerStateManager`).
 //!
 //! ```text
-//! producer 4711, epoch 3    last five batches: [20..29] [30..34] [35..35] [36..49] [50..59]   next must be 60
+//! producer 4711, epoch 3    last five batches: [20..29] [30..34] [35..35] [36..49] [50..59]   next: 60
 //! ```
-//! A batch that is one of the five is a duplicate: it is answered with its first offsets and not appended. Any other batch
-//! must go on where the last one ended, or begin at 0 with a greater epoch. Invariant: the state is that which the log's
-//! batches below `end` make, whether it was built by appending, from a snapshot or by a scan.
+//! A batch that matches one of the last five is a duplicate: it gets its original offsets and is not
+//! appended. Any other batch of a known producer must have the next sequence number, or 0 with a higher
+//! producer epoch.
+//!
+//! Invariant: the state reflects the batches below `end`, whether it was built by appends, from a snapshot or
+//! by replay. Checked by `index_entries_that_were_only_in_memory_are_made_again` and
+//! `snapshots_inside_of_a_segment_bound_what_is_walked`.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -28,27 +32,27 @@ pub struct Producers {
     entries: BTreeMap<ProducerId, ProducerEntry>,
     /// First offsets of transactions that are open.
     ongoing: BTreeMap<Offset, ProducerId>,
-    /// Transactions that are decided, by first offset, with the offset of their marker: readers of committed records wait
-    /// until that is below the high watermark.
+    /// The first offset and marker offset of each completed transaction whose marker is not yet below the
+    /// high watermark. These still hold back the last stable offset.
     unreplicated: BTreeMap<Offset, Offset>,
-    /// The state includes every batch below.
+    /// The state reflects every batch below this offset.
     end: Offset,
 }
 
-/// What the checks need of a batch; its offsets are those that it gets or has.
+/// The header fields of a batch that affect the producer state, with its assigned offsets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ProducerBatch {
-    /// Who wrote it.
+    /// The producer id.
     pub producer_id: ProducerId,
-    /// With which epoch.
+    /// The producer epoch.
     pub producer_epoch: ProducerEpoch,
     /// The sequence of its first record.
     pub base_sequence: Sequence,
-    /// And of its last.
+    /// The sequence of its last record.
     pub last_sequence: Sequence,
     /// The offset of its first record.
     pub base_offset: Offset,
-    /// And of its last.
+    /// The offset of its last record.
     pub last_offset: Offset,
     /// Its greatest timestamp.
     pub timestamp: i64,
@@ -59,9 +63,9 @@ pub struct ProducerBatch {
 /// A marker that ends a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Marker {
-    /// Whose transaction.
+    /// The producer id.
     pub producer_id: ProducerId,
-    /// With which epoch it was ended.
+    /// The producer epoch in the marker.
     pub producer_epoch: ProducerEpoch,
     /// The epoch of the coordinator that ended it.
     pub coordinator_epoch: i32,
@@ -76,30 +80,30 @@ pub struct Marker {
 /// A transaction that a marker ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CompletedTransaction {
-    /// What the transaction index says of it, if it was aborted.
+    /// The transaction's range, in the form of a transaction index entry.
     pub transaction: AbortedTransaction,
-    /// Whether it was not.
+    /// Whether it was committed.
     pub committed: bool,
 }
 
 impl CompletedTransaction {
-    /// What the transaction index says of it.
+    /// Returns the transaction index entry if the transaction was aborted.
     pub fn aborted(&self) -> Option<AbortedTransaction> {
         (!self.committed).then_some(self.transaction)
     }
 }
 
-/// Why a producer's batch is refused.
+/// Why a producer's batch or marker is rejected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ProducerRefusal {
-    /// What the client is told.
+    /// The error code for the response.
     pub code: ErrorCode,
-    /// The numbers that do not fit, for this node's log.
+    /// A detailed reason, for the broker's own log.
     pub reason: String,
 }
 
 impl ProducerBatch {
-    /// What a header says; `None` if no idempotent producer wrote it.
+    /// Extracts the fields from a batch header. Returns `None` if it has no producer id.
     pub fn of(batch: &Batch<'_>) -> Option<Self> {
         batch.has_producer_id().then(|| Self {
             producer_id: batch.producer_id(),
@@ -113,7 +117,7 @@ impl ProducerBatch {
         })
     }
 
-    /// What is remembered of it.
+    /// Returns the metadata that is cached for duplicate detection.
     pub(crate) fn entry(&self) -> BatchEntry {
         let delta = self.last_offset.0.saturating_sub(self.base_offset.0).clamp(0, i32::MAX.into());
         BatchEntry {
@@ -126,42 +130,42 @@ impl ProducerBatch {
 }
 
 impl Producers {
-    /// The state of an empty log that begins at `end`.
+    /// Returns the state of an empty log that starts at `end`.
     pub fn starting_at(end: Offset) -> Self {
         Self { end, ..Self::default() }
     }
 
-    /// The state includes every batch below.
+    /// Returns the offset below which the state reflects every batch.
     pub fn end(&self) -> Offset {
         self.end
     }
 
-    /// Notes that the log goes on to `end` without a producer's batch.
+    /// Advances the state's end offset over batches without a producer id.
     pub fn advance(&mut self, end: Offset) {
         self.end = self.end.max(end);
     }
 
-    /// All producers, by id.
+    /// Returns all producers, ordered by id.
     pub fn entries(&self) -> impl Iterator<Item = (ProducerId, &ProducerEntry)> {
         self.entries.iter().map(|(id, entry)| (*id, entry))
     }
 
-    /// How many there are.
+    /// Returns the number of producers.
     pub fn len(&self) -> usize {
         self.entries.len()
     }
 
-    /// Whether there are none.
+    /// Returns whether there are no producers.
     pub fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }
 
-    /// What is known of one producer.
+    /// Returns one producer's state.
     pub fn entry(&self, id: ProducerId) -> Option<&ProducerEntry> {
         self.entries.get(&id)
     }
 
-    /// The batch of the last five that has just these sequences.
+    /// Returns the cached batch with the same producer epoch and sequence range, if there is one.
     pub fn duplicate(&self, batch: &ProducerBatch) -> Option<BatchEntry> {
         let entry = self.entries.get(&batch.producer_id)?;
         if entry.epoch() != batch.producer_epoch {
@@ -172,22 +176,23 @@ impl Producers {
         })
     }
 
-    /// The offsets among which a batch may stand that was sent before, but is older than what a snapshot knew.
+    /// Returns the offsets to scan if `batch` may duplicate one that the producer snapshot omitted.
     pub(crate) fn may_stand_in(&self, batch: &ProducerBatch) -> Option<Range<Offset>> {
         self.entries.get(&batch.producer_id)?.may_stand_in(batch)
     }
 
-    /// Takes over the batches of a producer that stand before those that are known, oldest first.
+    /// Adds batches that precede a producer's cached ones. `found` is ordered oldest first.
     pub(crate) fn recall(&mut self, id: ProducerId, found: &[BatchEntry]) {
         if let Some(entry) = self.entries.get_mut(&id) {
             entry.recall(found);
         }
     }
 
-    /// Whether the batch may be appended.
+    /// Checks that a data batch may be appended.
     ///
     /// # Errors
-    /// Its epoch is old, its sequence does not go on, or it breaks a transaction.
+    /// The producer epoch is fenced, the sequence is out of order, or the batch is not transactional while
+    /// its producer has an open transaction.
     pub fn check(&self, batch: &ProducerBatch, origin: Origin) -> Result<(), ProducerRefusal> {
         let Some(entry) = self.entries.get(&batch.producer_id) else { return Ok(()) };
         if origin == Origin::Replication {
@@ -206,7 +211,7 @@ impl Producers {
         Ok(())
     }
 
-    /// Takes over a batch that is in the log, or will be.
+    /// Applies a data batch that is staged or already in the log.
     pub fn apply(&mut self, batch: &ProducerBatch) {
         let entry = self.entries.entry(batch.producer_id).or_default();
         entry.set_epoch(batch.producer_epoch);
@@ -218,10 +223,10 @@ impl Producers {
         self.advance(batch.last_offset.next());
     }
 
-    /// Whether a transaction marker may be appended.
+    /// Checks that a transaction marker may be appended.
     ///
     /// # Errors
-    /// Its epoch, or its coordinator's, is old.
+    /// Its producer epoch or coordinator epoch is fenced.
     pub fn check_marker(&self, marker: &Marker, origin: Origin) -> Result<(), ProducerRefusal> {
         let Some(entry) = self.entries.get(&marker.producer_id) else { return Ok(()) };
         entry.check_epoch(marker.producer_id, marker.producer_epoch, marker.offset)?;
@@ -249,7 +254,8 @@ impl Producers {
         Ok(())
     }
 
-    /// Takes over a marker that is in the log, or will be: the transaction that it ends, if one was open.
+    /// Applies a marker that is staged or already in the log. Returns the transaction that it completes, if
+    /// one was open.
     pub fn apply_marker(&mut self, marker: &Marker) -> Option<CompletedTransaction> {
         let entry = self.entries.entry(marker.producer_id).or_default();
         entry.set_epoch(marker.producer_epoch);
@@ -272,14 +278,15 @@ impl Producers {
         })
     }
 
-    /// The first offset of a transaction that is open, or whose marker is not below the high watermark yet.
+    /// Returns the first offset of the earliest transaction that is open or whose marker is not yet below the
+    /// high watermark.
     pub fn first_unstable_offset(&self) -> Option<Offset> {
         let open = self.ongoing.keys().next();
         let decided = self.unreplicated.keys().next();
         open.into_iter().chain(decided).min().copied()
     }
 
-    /// Forgets decided transactions whose marker is below the high watermark.
+    /// Removes completed transactions whose marker is below the high watermark.
     pub fn on_high_watermark(&mut self, high_watermark: Offset) {
         while let Some(first) = self.unreplicated.first_entry() {
             if *first.get() >= high_watermark {
@@ -289,17 +296,17 @@ impl Producers {
         }
     }
 
-    /// The last stable offset under this high watermark, if a transaction holds it back.
+    /// Returns the last stable offset: the first unstable offset, capped at the high watermark.
     pub fn last_stable(&self, high_watermark: Offset) -> Offset {
         self.first_unstable_offset().map_or(high_watermark, |offset| offset.min(high_watermark))
     }
 
-    /// Forgets producers that have written nothing for `expiration_ms` and have no open transaction.
+    /// Expires producers that have been idle for `expiration_ms` and have no open transaction.
     pub fn expire(&mut self, now_ms: i64, expiration_ms: i64) {
         self.entries.retain(|_, entry| !entry.is_expired(now_ms, expiration_ms));
     }
 
-    /// Forgets transactions that ended before the log's start.
+    /// Removes completed transactions whose marker is below the new log start offset.
     pub fn truncate_from_start(&mut self, start: Offset) {
         self.unreplicated.retain(|_, marker| *marker >= start);
     }

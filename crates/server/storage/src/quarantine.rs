@@ -3,7 +3,8 @@
 //! ```text
 //! orders-3.00000000dead0000<time in ms><offset>-stray/00000000000000000042.log
 //! ```
-//! The folder holds ordinary segment files. Its name is that of a stray partition, which every Kafka version leaves alone.
+//! The folder holds ordinary segment files. Its name is that of a stray partition, which every Kafka version
+//! leaves alone.
 
 use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
@@ -45,7 +46,7 @@ impl Log {
     /// Like [`Log::truncate_to`], but keeps the truncated records. Returns the quarantine folder.
     ///
     /// # Errors
-    /// The disk failed: the log is offline for good.
+    /// An I/O operation failed: the log is permanently offline.
     pub fn quarantine_and_truncate(&mut self, offset: Offset, now: Now) -> Result<PathBuf, Error> {
         self.check_online()?;
         self.write_staged(now)?;

@@ -1,8 +1,8 @@
 //! Reading a log from any thread.
 //!
-//! A read is a range of a segment's file: the bytes themselves are not touched. At the log's end the range follows from
-//! the view alone; further back an index is searched and a few headers are read, and one read in [`SAMPLE`] compares the
-//! checksum of its first batch, so that a file that rots is named long before a consumer stumbles over it.
+//! A read returns a range of a segment file without copying it. Near the log end offset, the range comes from
+//! the in-memory view. Older reads search the offset index and read a few headers, and one in [`SAMPLE`] of
+//! them verifies its first batch's CRC, so that the broker reports on-disk corruption itself.
 
 use std::path::Path;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -25,58 +25,60 @@ pub(crate) mod time;
 pub use self::time::TimestampOffset;
 pub use crate::index::AbortedTransaction;
 
-/// Of so many reads that go back behind the newest batches, one looks at a checksum.
+/// One in this many reads that miss the cache of recent batches verifies a CRC.
 const SAMPLE: u32 = 64;
 
-/// The shared side of a log. Never holds up the thread that owns the log for longer than the copy of a few numbers.
+/// The thread-safe read side of a log. A read holds the view's lock only to copy it, never during I/O.
 pub struct LogReader {
     home: Mutex<Arc<Home>>,
     view: Mutex<View>,
     epochs: Mutex<Epochs>,
-    /// Reads that went back behind the newest batches.
+    /// The number of reads that missed the cache of recent batches.
     far_reads: AtomicU32,
 }
 
-/// What a read found.
+/// The result of a read.
 #[derive(Clone, Debug)]
 pub struct ReadAt {
-    /// Whole batches from the one that contains the offset asked for; the last one may be cut. `None`: nothing to read.
+    /// The batches from the one that contains the fetch offset; the last may be partial. `None` if there are
+    /// none.
     pub records: Option<Piece>,
     /// Nothing was returned because the first batch alone is larger than `max_bytes`.
     pub first_batch_incomplete: bool,
-    /// The records are of a segment that others follow: more cannot be had by waiting.
+    /// The records come from a segment that further readable ones follow, so waiting would not enlarge this
+    /// read.
     pub next_segment_follows: bool,
-    /// The ends at the moment of the read.
+    /// The log's offsets at the time of the read.
     pub ends: Ends,
 }
 
 /// Why a read failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ReadError {
-    /// The offset is before the log's local start or after its end.
+    /// The offset is below the local log start offset or above the log end offset.
     #[error("offset {offset} is outside of [{}, {}]", ends.log_start, ends.log_end)]
     OffsetOutOfRange {
-        /// What was asked for.
+        /// The requested offset.
         offset: Offset,
-        /// The ends at that moment.
+        /// The log's offsets at the time of the read.
         ends: Ends,
     },
-    /// The disk failed, or a batch is damaged.
+    /// An I/O operation failed, or a batch is corrupt.
     #[error(transparent)]
     Storage(#[from] Error),
 }
 
-/// Where a read starts: what could be copied out of the view.
+/// The part of the view that a read needs, copied under the lock.
 struct Start {
     ends: Ends,
     segments: Arc<[Arc<Segment>]>,
     index: usize,
     active_size: u64,
-    /// Begin and end of the first batch, when the newest batches include it.
+    /// The start and end positions of the first batch, if it is among the recent batches.
     first: Option<(u64, u64)>,
-    /// Where the read must end in the active segment, when that is known.
+    /// The position in the active segment at which the read must end, if known.
     limit: Option<u64>,
-    /// The first batch's checksum is to be compared.
+    /// Whether to verify the first batch's CRC.
     sampled: bool,
 }
 
@@ -86,26 +88,26 @@ impl LogReader {
         Arc::new(Self { home: Mutex::new(home), view, epochs, far_reads: AtomicU32::new(0) })
     }
 
-    /// The log's directory.
+    /// Returns the partition directory.
     pub fn dir(&self) -> Arc<Path> {
         self.home().dir()
     }
 
-    /// Gives the log's directory another name under its owner's hands, as when its topic is deleted: files are found there
-    /// from now on, and those that are open stay open.
+    /// Renames the partition directory while the log is in use, as on topic deletion. Open files stay open,
+    /// and others are opened at the new path.
     ///
     /// # Errors
-    /// The disk failed; the directory is where [`LogReader::dir`] says.
+    /// An I/O operation failed; [`LogReader::dir`] returns the directory's current path.
     pub fn rename_dir(&self, to: &Path) -> Result<(), Error> {
         self.home().rename(to)
     }
 
-    /// All ends at one moment.
+    /// Returns a consistent snapshot of the log's offsets.
     pub fn ends(&self) -> Ends {
         self.view().ends
     }
 
-    /// What its directory's checkpoints say of the log, which is called `topic_partition`.
+    /// Returns the log's entries for the checkpoint files, under the name `topic_partition`.
     pub fn checkpoint(&self, topic_partition: TopicPartition) -> Checkpoint {
         let view = self.view();
         let log_start = view.ends.log_start;
@@ -118,11 +120,11 @@ impl LogReader {
         }
     }
 
-    /// Reads whole batches from the one that contains `from`, none of which reaches `up_to` (exclusive), at most
-    /// `max_bytes`; with `min_one_batch` the first batch is returned even if it is larger. Only the last batch may be cut.
+    /// Reads up to `max_bytes`, from the batch that contains `from` to the last that ends below `up_to`. With
+    /// `min_one_batch`, the first batch is returned even if it is larger. Only the last batch may be partial.
     ///
     /// # Errors
-    /// The offset is outside of the log, or the disk failed.
+    /// The offset is outside of the log, or an I/O operation failed.
     pub fn read(
         &self,
         from: Offset,
@@ -135,57 +137,57 @@ impl LogReader {
             let start = self.start(from, up_to)?;
             match start.read(from, up_to.min(start.ends.log_end), max_bytes, min_one_batch) {
                 Ok(found) => return Ok(found),
-                // The segment was deleted after the view was copied: the next view does not have it.
+                // The segment was deleted after the view was copied; retry with a fresh view.
                 Err(error) if !retried && error.is_gone() => retried = true,
                 Err(error) => return Err(error.into()),
             }
         }
     }
 
-    /// Where `epoch` ended: the largest epoch not above it and the first offset after that epoch (KIP-101, KIP-279).
-    /// `None` if the log cannot tell.
+    /// Answers OffsetForLeaderEpoch (KIP-101, KIP-279): returns the largest epoch at or below `epoch` and its
+    /// end offset. Returns `None` if `epoch` is undefined or above the latest.
     pub fn end_offset_for_epoch(&self, epoch: LeaderEpoch) -> Option<(LeaderEpoch, Offset)> {
         let log_end = self.ends().log_end;
         self.epochs().end_offset_for(epoch, log_end)
     }
 
-    /// Where `epoch` or the first one after it begins; `None` if the log has neither.
+    /// Returns the start offset of the first leader epoch at or above `epoch`, if there is one.
     pub fn start_of_epoch(&self, epoch: LeaderEpoch) -> Option<Offset> {
         self.epochs().start_of(epoch)
     }
 
-    /// The newest epoch in the log.
+    /// Returns the latest leader epoch.
     pub fn latest_epoch(&self) -> Option<LeaderEpoch> {
         self.epochs().latest()
     }
 
-    /// The epoch of the record at `offset`.
+    /// Returns the leader epoch of the record at `offset`.
     pub fn epoch_of(&self, offset: Offset) -> Option<LeaderEpoch> {
         self.epochs().epoch_of(offset)
     }
 
-    /// Bytes of all segments.
+    /// Returns the total size of the local segments.
     pub fn size_bytes(&self) -> u64 {
         let view = self.view();
         (0..view.segments.len()).map(|index| view.size_of(index)).sum()
     }
 
-    /// Bytes of all segments but the active one.
+    /// Returns the total size of the local segments except the active one.
     pub fn closed_bytes(&self) -> u64 {
         self.view().segments.iter().rev().skip(1).map(|segment| segment.size()).sum()
     }
 
-    /// How many segments there are.
+    /// Returns the number of local segments.
     pub fn segment_count(&self) -> usize {
         self.view().segments.len()
     }
 
-    /// About how many bytes lie between two offsets, without touching the disk; exact near the log's end.
+    /// Estimates the bytes between two offsets without I/O. The result is exact near the log end offset.
     pub fn bytes_between(&self, from: Offset, up_to: Offset) -> u64 {
         self.view().bytes_between(from, up_to)
     }
 
-    /// The log is in another directory from now on.
+    /// Points the reader at another directory, after a move between log directories.
     pub(crate) fn move_home(&self, home: Arc<Home>) {
         *self.home.lock().unwrap_or_else(PoisonError::into_inner) = home;
     }
@@ -237,7 +239,7 @@ impl Start {
         if from >= up_to {
             return Ok(nothing);
         }
-        // What is asked for may have been compacted away to the end of a segment: the next one goes on.
+        // Compaction may have removed the rest of a segment; then continue in the next one.
         for index in self.index..self.segments.len() {
             let segment = &self.segments[index];
             let is_active = index + 1 == self.segments.len();
@@ -267,7 +269,7 @@ impl Start {
         Ok(nothing)
     }
 
-    /// Where batches that reach `up_to` start in this segment.
+    /// Returns the position of the segment's first batch that contains or follows `up_to`, or else its size.
     fn end_in(&self, index: usize, size: u64, up_to: Offset) -> Result<u64, Error> {
         match self.segments.get(index + 1) {
             Some(next) if next.base() <= up_to => return Ok(size),
@@ -309,7 +311,7 @@ impl View {
         (between + self.place_in(last, up_to)).saturating_sub(self.place_in(first, from))
     }
 
-    /// About how many bytes of a segment come before `offset`.
+    /// Estimates the position of `offset` in a segment.
     fn place_in(&self, index: usize, offset: Offset) -> u64 {
         let size = self.size_of(index);
         if offset >= self.ends.log_end {
@@ -321,7 +323,7 @@ impl View {
         {
             return position;
         }
-        // Records of one segment are taken to be of one size.
+        // Interpolate, assuming records of equal size.
         let base = self.segments[index].base();
         let end = next.map_or(self.ends.log_end, |next| next.base());
         let records = (end.0 - base.0).max(1) as u128;

@@ -1,17 +1,21 @@
-//! Opening a log, and repairing what a crash left of it.
+//! Log loading and recovery (Kafka's `LogLoader`).
 //!
 //! ```text
-//! 1  leftovers      .deleted and .cleaned go; a complete .swap replaces the segments it was made from
-//! 2  segments       .log files in order; an index without its .log goes
-//! 3  clean stop     indexes are believed after a look at them; the log end follows from the last few headers
-//!    crash          from the segment of the recovery point on, every batch is checked and both indexes are made anew;
-//!                   at the first damage the log is cut, and all later segments go
-//!    killed         the machine went on, so only the end of the last segment may be torn: its headers are walked from the
-//!                   last index entry on, and the last batch is checked; if anything is odd, as after a crash
-//! 4  the rest       epochs and snapshots beyond the new end go; producer state from the newest snapshot and a replay
+//! 1  temporary files  delete .deleted and .cleaned files; complete interrupted .swap renames
+//! 2  segments         list the .log files; delete orphaned indexes
+//! 3  clean shutdown   sanity-check the indexes; find the log end offset from the last batch headers
+//!    power loss       from the recovery point's segment on, verify every batch and rebuild the indexes;
+//!                     truncate at the first invalid batch and remove all later segments
+//!    process crash    only the last segment's tail can be torn: scan its headers from the last index entry
+//!                     and verify the last batch; on any inconsistency, recover as after a power loss
+//! 4  derived state    truncate leader epochs and snapshots to the log end offset; load the latest
+//!                     producer snapshot and replay the batches after it
 //! ```
-//! Invariant: the log that comes out holds whole batches with ascending offsets, and nothing below the recovery point was
-//! looked at in vain: it was synced before that point was written down.
+//! Invariants:
+//! - Recovered segments hold only complete batches with increasing offsets
+//!   (`a_torn_tail_is_cut_at_every_byte`, `a_damaged_segment_ends_the_log`).
+//! - Segments below the recovery point were fsynced before it was checkpointed, and are verified only if
+//!   their indexes fail the sanity check (`only_what_is_after_the_recovery_point_is_read`).
 
 use std::io;
 use std::sync::Arc;
@@ -44,10 +48,10 @@ pub(crate) use self::segment::resume;
 use self::segment::{Recovered, recover_segment, take_over_tail};
 
 impl Log {
-    /// Makes a log that was not there before.
+    /// Creates a new, empty log.
     ///
     /// # Errors
-    /// The disk failed, or the directory is there already.
+    /// An I/O operation failed, or the directory already exists.
     pub fn create(spec: LogSpec, now: Now) -> Result<Self, Error> {
         match spec.disk.metadata(&spec.dir) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
@@ -62,19 +66,19 @@ impl Log {
         Ok(log)
     }
 
-    /// Opens a log, repairing what a crash left.
+    /// Opens a log, and recovers it if the shutdown was unclean.
     ///
     /// # Errors
-    /// The disk failed, or the directory is that of another topic of the same name.
+    /// An I/O operation failed, or `partition.metadata` has another topic id.
     pub fn open(spec: LogSpec, recovery: Recovery, now: Now) -> Result<Self, Error> {
         let names = leftovers::list(&*spec.disk, &spec.dir)?;
         Self::load(spec, names, recovery, now)
     }
 
-    /// Notes in `partition.metadata` whose log it is, if that was not known.
+    /// Persists the topic id in `partition.metadata`, unless the log already has one.
     ///
     /// # Errors
-    /// The disk failed: the log is offline for good.
+    /// An I/O operation failed: the log is permanently offline.
     pub fn assign_topic_id(&mut self, id: TopicId) -> Result<(), Error> {
         if self.topic_id.is_none() {
             let path = self.home.dir().join(partition_metadata::FILE_NAME);
@@ -84,7 +88,7 @@ impl Log {
         Ok(())
     }
 
-    /// Opens a log with these files.
+    /// Loads a log whose directory contains the files `names`.
     fn load(mut spec: LogSpec, names: Vec<String>, recovery: Recovery, now: Now) -> Result<Self, Error> {
         let home = Home::new(spec.disk.clone(), spec.dir.clone());
         let has_topic_id = names.iter().any(|name| name == partition_metadata::FILE_NAME);
@@ -110,7 +114,7 @@ impl Log {
         }
         loading.load_segments(&found.segments)?;
         let mut log = loading.finish(spec)?;
-        // The recovery point may pass what they were found in before anything is appended.
+        // Persist rebuilt epochs now: the recovery point may pass their segments before the next append.
         log.write_epochs()?;
         if has_log_start {
             log.load_log_start()?;
@@ -120,7 +124,7 @@ impl Log {
     }
 }
 
-/// A log while it is being opened.
+/// The state of a log during loading.
 struct Loading {
     home: Arc<Home>,
     name: TopicPartition,
@@ -131,13 +135,13 @@ struct Loading {
     snapshots: Vec<Offset>,
     epochs: Epochs,
     epochs_changed: bool,
-    /// The state after the last recovered segment, once one was recovered.
+    /// The producer state at the end of the previous segment, if that was recovered.
     producers: Option<Producers>,
     durability: Durability,
 }
 
 impl Loading {
-    /// A checkpoint that cannot be read is made anew from the batches.
+    /// Reads the leader epoch checkpoint. A corrupt one forces full recovery, which rebuilds it.
     fn read_epochs(&mut self) -> Result<(), Error> {
         let path = self.home.dir().join(epochs::FILE_NAME);
         match Epochs::read(self.home.disk(), &path) {
@@ -156,7 +160,7 @@ impl Loading {
     fn load_segments(&mut self, found: &[FoundSegment]) -> Result<(), Error> {
         let suspect = match self.recovery.clean {
             true => found.len(),
-            // The recovery point is in the last segment that does not begin after it.
+            // Recovery starts at the segment that contains the recovery point.
             false => found
                 .partition_point(|segment| segment.base <= self.recovery.recovery_point)
                 .saturating_sub(1),
@@ -171,7 +175,7 @@ impl Loading {
             let limit = found.get(index + 1).map(|next| next.base);
             if index < suspect && segment.indexes_are_sane(false)? {
                 self.segments.push(segment);
-                // What a recovered segment before this one left goes on here: it is replayed once all are there.
+                // Skipping this segment makes the recovered producer state stale; it is replayed at the end.
                 self.producers = None;
                 continue;
             }
@@ -188,7 +192,7 @@ impl Loading {
             if is_last {
                 let later: Vec<Offset> = found[index + 1..].iter().map(|segment| segment.base).collect();
                 self.quarantine_committed(&segment, &recovered, &later)?;
-                // First for good what comes later: a crash in between must not leave it behind a hole.
+                // Durably remove the later segments first, so that a crash in between cannot leave a gap.
                 self.drop_segments(later.into_iter())?;
                 cut(&segment, &recovered)?;
                 self.segments.push(segment);
@@ -199,8 +203,8 @@ impl Loading {
         Ok(())
     }
 
-    /// Takes a segment as it is that was written before the process crashed, but for what the crash may have torn at the
-    /// end of the last one. False if it is not as it should be: then it is read as a whole.
+    /// Recovers a segment after a process crash: trusts its batches, and repairs only the last segment's
+    /// tail. Returns false if it is inconsistent and needs full recovery.
     fn take_over(&mut self, segment: &Arc<Segment>, is_last: bool) -> Result<bool, Error> {
         let is_sane = segment.indexes_are_sane(is_last)?;
         if !is_sane || (is_last && !take_over_tail(&self.config, segment, self.now)?) {
@@ -213,8 +217,8 @@ impl Loading {
         Ok(true)
     }
 
-    /// Whether batches between this segment and the next are missing: the disk kept the next one's name and lost the end
-    /// of this one at the border of a batch. In a compacted log such gaps are the rule and say nothing.
+    /// Returns whether offsets are missing before the next segment: a crash kept that file but lost this
+    /// one's tail at a batch boundary. A compacted log has such gaps normally, so they prove nothing there.
     fn has_lost_end(&self, recovered: &Recovered, limit: Option<Offset>) -> bool {
         !self.recovery.clean
             && !self.config.cleanup_policy.compact
@@ -248,7 +252,7 @@ impl Loading {
         Ok(recovered)
     }
 
-    /// Keeps what follows a corrupt batch, unless it is an uncommitted tail that a power loss tore.
+    /// Quarantines the data from a corrupt batch on, unless it is an uncommitted tail torn by a power loss.
     fn quarantine_committed(
         &self,
         segment: &Segment,
@@ -265,7 +269,7 @@ impl Loading {
         Ok(())
     }
 
-    /// Removes segments after a damaged one, newest first, so that a crash meanwhile leaves no hole.
+    /// Removes segments newest first, so that a crash in between leaves no gap.
     fn drop_segments(&mut self, bases: impl DoubleEndedIterator<Item = Offset>) -> Result<(), Error> {
         let mut dropped = false;
         for base in bases.rev() {
@@ -316,9 +320,9 @@ impl Loading {
                 Active::new(segment, self.now.wall)
             }
         };
-        // The active segment is synced as such.
+        // The active segment is fsynced separately.
         self.durability.closed.retain(|segment| segment.base() != active.segment.base());
-        // First: the only entry may stand at the end of the log.
+        // Rebuild before truncating: the only entry may start at the log end offset.
         self.find_first_epochs(log_start)?;
         self.epochs_changed |= self.epochs.truncate_from_end(log_end);
         self.epochs_changed |= self.epochs.truncate_from_start(self.recovery.log_start);
@@ -327,7 +331,8 @@ impl Loading {
         Ok(self.assemble(spec, active, producers, log_start, log_end))
     }
 
-    /// Rebuilds epochs from batch headers: the checkpoint is missing, or a crash brought back records below the log start.
+    /// Rebuilds epochs from batch headers: the checkpoint is missing, or a crash brought back records below
+    /// the log start.
     fn find_first_epochs(&mut self, log_start: Offset) -> Result<(), Error> {
         let first = self.epochs.entries().first().map(|entry| entry.start);
         let first = match first {
@@ -348,7 +353,8 @@ impl Loading {
         Ok(())
     }
 
-    /// The state to go on with in the last segment. A clean stop leaves none that is damaged, but somebody else may.
+    /// Restores the append state of the active segment. If it was corrupted after a clean shutdown, recovers
+    /// it first.
     fn resume(&mut self, last: &Arc<Segment>) -> Result<(Active, Offset), Error> {
         match resume(last, self.now) {
             Err(error @ Error::Corrupt { .. }) if self.producers.is_none() => {
@@ -373,7 +379,7 @@ impl Loading {
             return Ok(producers);
         }
         if self.recovery.clean && self.snapshots.is_empty() {
-            // Kafka stops with a snapshot: without one there were no producers.
+            // A clean shutdown writes a snapshot, so without one there were no producers.
             return Ok(Producers::starting_at(log_end));
         }
         let last = self.segments.last().expect("a log has a segment").clone();
@@ -394,7 +400,7 @@ impl Loading {
         Ok(producers)
     }
 
-    /// A process that ended while it took its newest snapshot may have made the file and not written it.
+    /// Deletes the latest snapshot if it is empty: the process died between creating and writing it.
     fn drop_unwritten_snapshot(&mut self) -> Result<(), Error> {
         let Some(newest) = self.snapshots.last().copied() else { return Ok(()) };
         let path = self.home.path(FileKind::ProducerSnapshot, newest);
@@ -406,7 +412,7 @@ impl Loading {
         self.sync_names()
     }
 
-    /// Snapshots beyond the log end were made of what is gone.
+    /// Deletes the snapshots above the log end offset, which reflect truncated batches.
     fn drop_snapshots(&mut self, log_end: Offset) -> Result<(), Error> {
         if self.snapshots.last().is_none_or(|newest| *newest <= log_end) {
             return Ok(());
@@ -418,7 +424,8 @@ impl Loading {
         self.sync_names()
     }
 
-    /// If another crash brought back what was removed, it would go on after what is appended meanwhile.
+    /// Fsyncs the directory. Otherwise another crash could restore removed files after newly appended
+    /// records.
     fn sync_names(&self) -> Result<(), Error> {
         let dir = self.home.dir();
         self.home.disk().sync_dir(&dir).context("sync", &dir)
@@ -437,7 +444,7 @@ impl Loading {
         log_start: Offset,
         log_end: Offset,
     ) -> Log {
-        // A node opens all its logs and then uses few of them.
+        // A broker opens all its logs at startup, but uses few of them at a time.
         self.segments.iter().for_each(|segment| segment.release());
         let durable_end =
             if self.recovery.clean { log_end } else { self.recovery.recovery_point.min(log_end) };
@@ -468,7 +475,7 @@ impl Loading {
     }
 }
 
-/// Cuts off what is damaged.
+/// Truncates the segment to its valid bytes.
 fn cut(segment: &Segment, recovered: &Recovered) -> Result<(), Error> {
     if recovered.valid_bytes < segment.size() {
         segment.truncate(recovered.valid_bytes, recovered.end)?;
@@ -476,7 +483,8 @@ fn cut(segment: &Segment, recovered: &Recovered) -> Result<(), Error> {
     Ok(())
 }
 
-/// The id in `partition.metadata`, if the file is there; written down if it was not known.
+/// Checks the topic id against `partition.metadata`, writing the file if it is missing. Returns the log's
+/// topic id.
 fn check_topic_id(spec: &LogSpec, is_there: bool) -> Result<Option<TopicId>, Error> {
     let path = spec.dir.join(partition_metadata::FILE_NAME);
     let found = if is_there { partition_metadata::read(&*spec.disk, &path)? } else { None };

@@ -1,11 +1,16 @@
-//! Tiered storage (KIP-405) without I/O to the store: object formats, which remote segments belong to a log, reads and retention.
+//! Tiered storage (KIP-405) without I/O to the store: object formats, which remote segments belong to a log,
+//! reads and retention.
 //!
 //! ```text
 //!  log start            local log start      uploaded end     last stable       log end
 //!     |───── remote only ─────|──── both tiers ────|───────── local only ───────────|
 //! ```
-//! Invariants: only committed records of decided transactions are uploaded; a local segment at or above the log start is deleted only
-//! when remote segments of this log's own history cover it.
+//! Invariants:
+//! - Only records below the last stable offset are uploaded
+//!   (`an_abort_is_found_in_a_later_segment_of_either_tier`).
+//! - A local segment at or above the log start offset is deleted only when remote segments of this log's
+//!   leader epoch lineage cover it (`records_and_timestamps_are_found_in_both_tiers`,
+//!   `records_that_an_unclean_election_removed_are_not_read`).
 
 mod indexes;
 mod lineage;

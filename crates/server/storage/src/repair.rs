@@ -1,19 +1,22 @@
-//! Puts right what [`verify`](crate::verify) found: says what it would do, or does it and keeps what it changes.
+//! Plans and performs the repair of what [`verify`](crate::verify) found, with a backup of every change.
 //!
 //! | fault | remedy |
 //! |---|---|
-//! | identity | `meta.properties` is written anew of what can be read of it and what the operator knows |
-//! | checkpoint, entry of one | it is written anew without what cannot be |
-//! | batch | its log is cut there: later segments go, what follows from the batches is made anew |
-//! | epoch of a batch | it is set to that of its neighbours |
-//! | index, snapshot, epochs | made anew of the batches |
-//! | no segment | the log begins anew, empty |
-//! | topic's id | written, if another partition or the operator knows it |
-//! | id of another topic, foreign directory, metadata snapshot | set aside |
-//! | what a crash left | nothing: the next start deals with it |
+//! | invalid `meta.properties` | rewrite it from its readable keys and the operator's options |
+//! | invalid checkpoint or entry | rewrite the checkpoint without the invalid entries |
+//! | corrupt batch | truncate the log there, remove later segments and rebuild the derived files |
+//! | wrong leader epoch in a batch | set it to that of the neighbouring batches |
+//! | invalid index, producer snapshot or epoch checkpoint | rebuild it from the batches |
+//! | no segment | create an empty log |
+//! | missing topic id | write it, if another partition or the operator supplies it |
+//! | wrong topic id, foreign directory, corrupt metadata snapshot | move it to the backup directory |
+//! | normal crash residue | none: the next startup recovers it |
 //!
-//! Invariants: nothing that is sound and stands before a damage is lost; every byte that goes is copied before; whoever crashes
-//! in the middle leaves a directory without the clean mark, which the next start recovers and another repair goes on with.
+//! Invariants:
+//! - No valid data before a corruption is lost, and all removed data is backed up first
+//!   (`every_planted_corruption_is_repaired`).
+//! - An interrupted repair leaves no clean shutdown marker, so the next startup recovers the directory and
+//!   another repair can finish (`a_repair_that_fails_half_way_is_gone_on_with`).
 
 mod identity;
 mod run;
@@ -31,62 +34,62 @@ use crate::error::Error;
 use crate::meta_properties::MetaProperties;
 use crate::verify::{Fault, Finding, Report, Severity};
 
-/// What the operator knows that the directory may have lost.
+/// The identities that the operator supplies, in case the directory has lost them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Known {
     /// The cluster.
     pub cluster_id: Option<String>,
     /// The node.
     pub node_id: Option<NodeId>,
-    /// The directory's own id.
+    /// The directory id.
     pub directory_id: Option<DirectoryId>,
-    /// An id that no directory has: for one whose id nobody needs.
+    /// A fresh directory id, used if the old one is lost and the directory holds no metadata log.
     pub unused_directory_id: Option<DirectoryId>,
-    /// Topics by name.
+    /// Topic ids by topic name.
     pub topic_ids: BTreeMap<String, TopicId>,
 }
 
-/// What is done about a finding.
+/// The repair action for a finding.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Remedy {
-    /// Nothing: the next start does what is to be done.
+    /// None: recovery at the next startup handles it.
     Wait,
-    /// Nothing can be done before the operator has.
+    /// The repair needs the operator's input, which the text describes.
     Ask(String),
-    /// `meta.properties` is written anew.
+    /// Rewrite `meta.properties`.
     Identify(MetaProperties),
-    /// The checkpoint is written anew without what cannot be.
+    /// Rewrite the checkpoint without its invalid entries.
     Checkpoint,
-    /// The log is cut in this segment at this byte; the offset is its end from then on.
+    /// Truncate the log.
     Cut {
-        /// The segment.
+        /// The base offset of the segment to truncate.
         base: Offset,
-        /// Bytes of it that stay.
+        /// The segment's new size in bytes.
         position: u64,
-        /// The log's end.
+        /// The new log end offset.
         end: Offset,
     },
-    /// The epoch of the batch at this byte is set.
+    /// Overwrite a batch's leader epoch.
     SetEpoch {
-        /// Where the batch begins.
+        /// The batch's position in the segment file.
         position: u64,
-        /// Its epoch from then on.
+        /// The correct leader epoch.
         epoch: LeaderEpoch,
     },
-    /// The file goes and is made anew of the batches.
+    /// Delete the file and rebuild it from the batches.
     MakeAnew,
-    /// The log is opened as after a crash.
+    /// Run log recovery.
     Recover,
-    /// `partition.metadata` is written anew.
+    /// Rewrite `partition.metadata`.
     WriteTopicId(TopicId),
-    /// The file or directory is moved to what is kept.
+    /// Move the file or directory to the backup directory.
     SetAside,
 }
 
-/// What is to be done about a directory.
+/// The repair plan for a log directory.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Plan {
-    /// Each finding with its remedy, in the order of the walk.
+    /// Each finding with its remedy, in the order found.
     pub steps: Vec<(Finding, Remedy)>,
 }
 
@@ -108,10 +111,10 @@ impl fmt::Display for Remedy {
 }
 
 impl Plan {
-    /// What is to be done about what `verify` found in `dir`.
+    /// Plans the repair of the findings that `verify` reported for `dir`.
     ///
     /// # Errors
-    /// The disk failed.
+    /// An I/O operation failed.
     pub fn of(disk: &dyn Disk, dir: &Path, report: &Report, known: &Known) -> Result<Self, Error> {
         let mut steps = Vec::new();
         for finding in &report.findings {
@@ -124,7 +127,7 @@ impl Plan {
         Ok(Self { steps })
     }
 
-    /// How many findings are repaired when it is carried out.
+    /// Returns the number of findings that the plan repairs.
     pub fn to_repair(&self) -> usize {
         self.steps.iter().filter(|(_, remedy)| !matches!(remedy, Remedy::Wait | Remedy::Ask(_))).count()
     }
@@ -133,7 +136,7 @@ impl Plan {
         self.steps.iter().filter(|(it, _)| it.path == path).map(|(finding, _)| &finding.fault).collect()
     }
 
-    /// How many are not.
+    /// Returns the number of findings that need the operator's input.
     pub fn to_ask(&self) -> usize {
         self.steps.iter().filter(|(_, remedy)| matches!(remedy, Remedy::Ask(_))).count()
     }
@@ -175,7 +178,7 @@ fn remedy(
     })
 }
 
-/// The partition whose directory this is.
+/// Parses the partition from a directory's name.
 fn partition_of(dir: &Path) -> Option<TopicPartition> {
     let name = dir.file_name()?.to_str()?;
     TopicPartition::parse_dir(name).map(|(partition, _)| partition)
@@ -186,7 +189,7 @@ fn id_of(partition: &TopicPartition, report: &Report, known: &Known) -> Option<T
     known.topic_ids.get(&partition.topic).or_else(found).copied()
 }
 
-/// Bases of the segments of a directory, in order.
+/// Returns the sorted base offsets of a directory's segments.
 fn bases(disk: &dyn Disk, dir: &Path) -> std::io::Result<Vec<Offset>> {
     let mut bases: Vec<Offset> = disk
         .list(dir)?
@@ -199,8 +202,8 @@ fn bases(disk: &dyn Disk, dir: &Path) -> std::io::Result<Vec<Offset>> {
     Ok(bases)
 }
 
-/// Where a plan of this directory keeps what it changes, unless it is told otherwise: beside it, because whatever is in it
-/// must be a partition.
+/// Returns the default backup directory. It is a sibling of `dir`, because a log directory may contain only
+/// partition directories.
 pub fn default_kept(dir: &Path, now_ms: i64) -> PathBuf {
     crate::directory::with_suffix(dir, &format!(".repaired-{now_ms}"))
 }

@@ -1,8 +1,10 @@
-//! Deleting old segments: by age, by size, and below the log start.
+//! Retention: deleting segments by time, by size and below the log start offset.
 //!
-//! A segment goes in three steps: readers lose sight of it, its files get the suffix `.deleted`, and after
-//! `file.delete.delay.ms` they are removed, so that who still reads them can finish. Only what is below the high watermark
-//! goes, oldest first, and the log always keeps a segment to append to.
+//! A segment is removed from the readers' view, then renamed with `.deleted`, and unlinked after
+//! `file.delete.delay.ms`, so that in-flight reads can finish.
+//!
+//! Invariants: only segments below the high watermark are deleted, oldest first, and the log always keeps an
+//! active segment.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -16,17 +18,17 @@ use crate::error::{Error, IoContext};
 use crate::log::Log;
 use crate::segment::{SEGMENT_FILES, Segment};
 
-/// A renamed file that waits to be removed.
+/// A `.deleted` file that is scheduled for removal.
 pub(crate) struct Deleted {
     due: MonoTime,
     path: PathBuf,
 }
 
 impl Log {
-    /// Deletes segments by the retention rules; how many.
+    /// Applies retention. Returns the number of segments deleted.
     ///
     /// # Errors
-    /// The disk failed: the log is offline for good.
+    /// An I/O operation failed: the log is permanently offline.
     pub fn delete_old_segments(&mut self, now: Now) -> Result<usize, Error> {
         self.check_online()?;
         self.write_staged(now)?;
@@ -37,7 +39,8 @@ impl Log {
         }
         let policy = self.config.cleanup_policy;
         if policy.delete {
-            // Each rule sees what the one before leaves; all take a run of the oldest.
+            // Each rule selects a prefix of the segments. The size rule excludes those below the log start
+            // offset.
             count = count.max(self.count_beyond_size(count)).max(self.count_beyond_age(now)?);
         }
         if count == 0 {
@@ -47,7 +50,7 @@ impl Log {
         Ok(count)
     }
 
-    /// Moves the log start (DeleteRecords, or what the leader says); nothing happens if it is there already.
+    /// Advances the log start offset, for DeleteRecords or to follow the leader. A lower offset is ignored.
     ///
     /// # Errors
     /// The offset is above the high watermark.
@@ -63,10 +66,10 @@ impl Log {
         self.move_log_start(offset)
     }
 
-    /// Removes files whose delay is over.
+    /// Unlinks the `.deleted` files whose delay has passed.
     ///
     /// # Errors
-    /// The disk failed.
+    /// An I/O operation failed.
     pub fn remove_deleted_files(&mut self, now: Now) -> Result<(), Error> {
         let disk = self.home.disk();
         let due = self.deleted.iter().filter(|file| file.due <= now.mono);
@@ -77,12 +80,12 @@ impl Log {
         Ok(())
     }
 
-    /// When the next file's delay is over.
+    /// Returns when the next `.deleted` file is due for removal.
     pub fn next_removal_at(&self) -> Option<MonoTime> {
         self.deleted.iter().map(|file| file.due).min()
     }
 
-    /// Removes all files that wait for it.
+    /// Unlinks all `.deleted` files, ignoring their delay.
     pub(crate) fn remove_deleted_files_now(&mut self) -> Result<(), Error> {
         let always = Now { mono: MonoTime(u64::MAX), ..Now::default() };
         self.remove_deleted_files(always)
@@ -130,7 +133,7 @@ impl Log {
         Ok(count)
     }
 
-    /// Whether everything in the segment is committed, and it is not the empty one that waits for records.
+    /// Returns whether the segment is entirely below the high watermark, and is not an empty active segment.
     fn may_go(&self, segments: &[Arc<Segment>], index: usize) -> bool {
         match segments.get(index + 1) {
             Some(next) => next.base() <= self.ends.high_watermark,
@@ -138,7 +141,7 @@ impl Log {
         }
     }
 
-    /// The largest timestamp of a segment's records; of one without timestamps, when its file was last written.
+    /// Returns a segment's largest timestamp, or its modification time if its records have none.
     fn largest_timestamp(&self, segment: &Arc<Segment>) -> Result<i64, Error> {
         if !Arc::ptr_eq(segment, &self.active.segment) {
             return segment.largest_timestamp();
@@ -178,10 +181,11 @@ impl Log {
         self.write_epochs()
     }
 
-    /// Renames a segment's files; they are removed later.
+    /// Renames a segment's files with `.deleted` and schedules their removal.
     pub(crate) fn retire(&mut self, segment: &Segment, now: Now) -> Result<(), Error> {
         self.durability.closed.retain(|closed| closed.base() != segment.base());
-        // A segment that a crash brings back must not follow what is appended after a cut.
+        // The rename must become durable: after a truncation, a restored segment would follow the new
+        // records.
         self.durability.names_changed = true;
         SEGMENT_FILES.into_iter().try_for_each(|kind| self.retire_file(kind, segment, now))
     }
@@ -198,7 +202,7 @@ impl Log {
         Ok(())
     }
 
-    /// Removes the files of a segment that nobody ever read.
+    /// Unlinks the files of an empty segment immediately; no reader can need them.
     pub(crate) fn remove_segment_files(&self, segment: &Segment) -> Result<(), Error> {
         segment.remove_files("")
     }

@@ -1,4 +1,4 @@
-//! Closing the active segment and beginning a new one.
+//! Rolling the active segment, and indexing its batches.
 
 use std::sync::Arc;
 
@@ -12,8 +12,8 @@ use crate::log::{Active, Log};
 use crate::segment::Segment;
 
 impl Active {
-    /// Notes a batch that was written at `position`: every `index_interval` bytes, or a little later, the indexes get an
-    /// entry.
+    /// Tracks a batch written at `position`, and adds index entries if more than `index_interval` bytes
+    /// precede it since the last ones.
     pub(crate) fn note(
         &mut self,
         timestamp: i64,
@@ -39,7 +39,8 @@ impl Active {
         Ok(())
     }
 
-    /// How old the segment is: by the records' own time if they have one, else by the wall clock.
+    /// Returns the segment's age: by record timestamps if its first batch has one, otherwise by the wall
+    /// clock.
     fn age_ms(&self, now: Now, timestamp: i64) -> i64 {
         match self.first_timestamp {
             Some(first) if first >= 0 => timestamp.saturating_sub(first),
@@ -49,10 +50,10 @@ impl Active {
 }
 
 impl Log {
-    /// Closes the active segment and begins a new one at the log end; nothing happens if it is empty.
+    /// Rolls a new segment at the log end offset, unless the active segment is empty.
     ///
     /// # Errors
-    /// The disk failed: the log is offline for good.
+    /// An I/O operation failed: the log is permanently offline.
     pub fn roll(&mut self, now: Now) -> Result<(), Error> {
         self.write_staged(now)?;
         if self.active.segment.size() == 0 {
@@ -61,7 +62,7 @@ impl Log {
         self.roll_at(self.next_offset, now)
     }
 
-    /// Whether a batch of `size` bytes that ends with `last_offset` needs a new segment.
+    /// Returns whether the log must roll before a batch of `size` bytes that ends at `last_offset`.
     pub(crate) fn must_roll(&self, now: Now, size: usize, timestamp: i64, last_offset: Offset) -> bool {
         let used = self.active.segment.size() + self.staged.bytes() as u64;
         if used == 0 {
@@ -78,7 +79,7 @@ impl Log {
             || last_offset.0 - self.active.segment.base().0 > i64::from(i32::MAX)
     }
 
-    /// Begins a new segment at `base`. Everything staged was written.
+    /// Rolls a new segment with base offset `base`. No batch may be staged.
     pub(crate) fn roll_at(&mut self, base: Offset, now: Now) -> Result<(), Error> {
         self.check_online()?;
         self.try_roll_at(base, now).map_err(|error| self.fail(error))
@@ -95,7 +96,7 @@ impl Log {
         self.durability.names_changed = true;
         let mut segments = self.segments().to_vec();
         if closed.size() == 0 {
-            // An empty segment that cannot take the batch's offsets leaves nothing behind.
+            // An empty segment rolls only if the batch's relative offset would overflow; delete it.
             segments.pop();
             self.remove_segment_files(&closed)?;
         } else {
@@ -107,7 +108,8 @@ impl Log {
         Ok(())
     }
 
-    /// Gives the active segment's time index its last entry and writes what is only in memory of both indexes.
+    /// Appends the largest timestamp to the active segment's time index, and writes both indexes to their
+    /// files.
     pub(crate) fn finish_segment_indexes(&mut self) -> Result<(), Error> {
         let (timestamp, offset) = self.active.max_timestamp;
         self.active.segment.index_time(timestamp, offset)?;
@@ -116,7 +118,8 @@ impl Log {
     }
 }
 
-/// Between 0 and `segment.jitter.ms`, differing by log and segment, so that many logs do not roll in the same moment.
+/// Returns a jitter below `segment.jitter.ms`, hashed from the partition and base offset, so that logs do not
+/// all roll at once.
 fn jitter_ms(config: &LogConfig, log: &TopicPartition, base: Offset) -> i64 {
     let limit = config.segment_jitter_ms.min(config.segment_ms);
     if limit <= 0 {

@@ -1,7 +1,7 @@
-//! Walking over the batches of a segment file, from any position.
+//! Iterates over the batches of a segment file from any position.
 //!
-//! Two walks: over headers alone, which reads little and trusts lengths, and over whole batches with their checksums,
-//! which is what recovery trusts. Both end at the first byte that cannot belong to a batch, and say why.
+//! A header scan reads little and trusts the length fields. A full scan, which recovery uses, also verifies
+//! CRCs. Both stop at the first invalid batch and report the reason.
 
 use std::io;
 use std::sync::Arc;
@@ -11,21 +11,21 @@ use wire::batch::{BATCH_HEADER_SIZE, Batch, BatchError, LogEntry, NO_TIMESTAMP};
 
 use crate::disk::{File, read_full};
 
-/// Bytes that a walk over headers reads at once: what usually lies between two entries of the offset index.
+/// The initial read size of a header scan: the default `index.interval.bytes`.
 const HEADER_CHUNK: usize = 4096;
-/// And at most, when batches are so small that it reads everything.
+/// The largest read size of a header scan, reached when small batches make it sequential.
 const HEADER_CHUNK_MAX: usize = 64 * 1024;
-/// Bytes that a walk over whole batches reads at once, unless it is told otherwise.
+/// The default read size of a full scan.
 const BATCH_CHUNK: usize = 512 * 1024;
 
-/// Where a batch stands, and what its header says.
+/// A batch's position and header fields.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct BatchAt {
-    /// Its first byte, from the begin of the file.
+    /// The position of its first byte in the file.
     pub(crate) position: u64,
-    /// All its bytes.
+    /// Its size in bytes, including the header.
     pub(crate) size: usize,
-    /// Of formats 0 and 1, whose wrapper has only the last offset: that one.
+    /// For magic 0 and 1 this is the last offset, the only one that a wrapper stores.
     pub(crate) base_offset: Offset,
     pub(crate) last_offset: Offset,
     pub(crate) max_timestamp: i64,
@@ -42,7 +42,7 @@ impl BatchAt {
         self.position + self.size as u64
     }
 
-    /// Reads what stands at the begin of `bytes`, of which only the header must be there.
+    /// Parses the batch header at the start of `bytes`.
     pub(crate) fn parse(bytes: &[u8], position: u64) -> Result<Self, BatchError> {
         let entry = LogEntry::peek(bytes)?;
         if entry.magic < 2 {
@@ -69,7 +69,7 @@ impl BatchAt {
     }
 }
 
-/// Format 1 has a timestamp after magic and attributes, format 0 has none.
+/// Returns the timestamp of a legacy message. Magic 1 has one after the attributes; magic 0 has none.
 fn legacy_timestamp(bytes: &[u8], magic: i8) -> i64 {
     const TIMESTAMP: usize = 18;
     match bytes.get(TIMESTAMP..TIMESTAMP + 8) {
@@ -78,35 +78,35 @@ fn legacy_timestamp(bytes: &[u8], magic: i8) -> i64 {
     }
 }
 
-/// Why a walk ended before the end of the bytes.
+/// The invalid batch at which a scan stopped.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct BadBatch {
-    /// Everything before is whole batches.
+    /// Its position in the file.
     pub(crate) position: u64,
     pub(crate) reason: String,
-    /// The bytes end inside of it, as where a write was interrupted.
+    /// The data ends inside the batch, as after an interrupted write.
     pub(crate) is_torn: bool,
 }
 
-/// What a step of a walk found.
+/// The result of one step of a scan.
 pub(crate) enum Step<T> {
     Batch(T),
     Bad(BadBatch),
     End,
 }
 
-/// A walk over the batches in `[position, end)` of a file.
+/// A scan over the batches in `[position, end)` of a file.
 pub(crate) struct Scan {
     file: Arc<dyn File>,
     position: u64,
     end: u64,
-    /// Bytes of the file from `buffer_at`, as many as are `filled`.
+    /// Holds `filled` bytes of the file, starting at position `buffer_at`.
     buffer: Vec<u8>,
     buffer_at: u64,
     filled: usize,
-    /// Bytes that a walk over headers reads next.
+    /// The next read size of a header scan.
     header_chunk: usize,
-    /// Bytes that a walk over whole batches reads at once.
+    /// The read size of a full scan.
     batch_chunk: usize,
 }
 
@@ -124,23 +124,24 @@ impl Scan {
         }
     }
 
-    /// Reads `chunk` bytes at once when it walks over whole batches; a larger batch is read as a whole.
+    /// Sets the read size of a full scan. A larger batch is still read whole.
     pub(crate) fn reading(mut self, chunk: usize) -> Self {
         self.batch_chunk = chunk;
         self
     }
 
-    /// Goes on at `position`, the begin of a batch that the walk has passed.
+    /// Rewinds to `position`, the start of an earlier batch.
     pub(crate) fn go_back(&mut self, position: u64) {
         self.position = position;
     }
 
-    /// The next batch's header; only its length and magic were checked.
+    /// Returns the next batch's header, without verifying its CRC.
     pub(crate) fn next_header(&mut self) -> io::Result<Step<BatchAt>> {
         self.header(self.header_chunk)
     }
 
-    /// The next batch's header, for a control batch with all its bytes; checksums are not looked at.
+    /// Returns what producer state replay needs of the next batch: its header, or all of a control batch.
+    /// Does not verify the CRC.
     pub(crate) fn next_producer(&mut self) -> io::Result<Step<(BatchAt, &[u8])>> {
         let batch = match self.header(self.header_chunk)? {
             Step::End => return Ok(Step::End),
@@ -159,7 +160,7 @@ impl Scan {
         Ok(Step::Batch((batch, &self.buffer[start..end])))
     }
 
-    /// The next batch with all its bytes; its checksum was compared.
+    /// Returns the next batch with all its bytes, after verifying its CRC.
     pub(crate) fn next_whole(&mut self) -> io::Result<Step<(BatchAt, &[u8])>> {
         let at = self.position;
         match self.header(self.batch_chunk)? {
@@ -220,8 +221,8 @@ impl Scan {
         usize::try_from(self.end - self.position).unwrap_or(usize::MAX)
     }
 
-    /// The next `needed` bytes (or fewer, if the file is shorter than it was), reading at least a chunk when they are not
-    /// in the buffer.
+    /// Returns the next `needed` bytes, or fewer if the file was truncated. Reads at least `chunk` bytes on a
+    /// buffer miss.
     fn bytes(&mut self, needed: usize, chunk: usize) -> io::Result<&[u8]> {
         let buffer_end = self.buffer_at + self.filled as u64;
         if self.position < self.buffer_at || self.position + needed as u64 > buffer_end {
@@ -250,7 +251,7 @@ pub(crate) fn is_crc_valid(bytes: &[u8], magic: i8) -> bool {
     }
 }
 
-/// Formats 0 and 1: CRC-32 of what follows the checksum.
+/// Verifies the CRC-32 of a message of magic 0 or 1, which covers everything after the CRC field.
 fn legacy_crc_is_valid(bytes: &[u8]) -> bool {
     const CRC: usize = 12;
     let Some((head, body)) = bytes.split_at_checked(CRC + 4) else { return false };

@@ -1,6 +1,7 @@
 //! Verifies the batches of an open log, and overwrites corrupt ones with another replica's.
 //!
-//! A batch's CRC does not cover its offset, length or leader epoch. These are checked against its neighbours and the log's epochs.
+//! A batch's CRC does not cover its offset, length or leader epoch. These are checked against its neighbours
+//! and the log's epochs.
 
 use std::io::{self, IoSlice};
 use std::path::PathBuf;
@@ -46,13 +47,14 @@ pub struct Corruption {
 pub enum Patched {
     /// The log is intact at that offset now.
     Repaired,
-    /// The other replica has intact records there, but they do not fit: the logs were compacted differently, or the damage is larger.
+    /// The other replica has intact records there, but they do not fit: the logs were compacted differently,
+    /// or the damage is larger.
     DoesNotFit,
     /// The other replica has no intact copy.
     NoCopy,
 }
 
-/// A segment as the view shows it.
+/// A segment with its size and end offset, copied from the view.
 struct Bounded {
     segment: Arc<Segment>,
     size: u64,
@@ -66,7 +68,7 @@ impl LogReader {
     /// A concurrent truncation can look like corruption: the log's owner confirms a finding.
     ///
     /// # Errors
-    /// The disk failed, or the segment was deleted meanwhile.
+    /// An I/O operation failed, or the segment was deleted meanwhile.
     pub fn scrub(&self, from: Offset, max_bytes: usize) -> Result<Scrubbed, Error> {
         let ends = self.ends();
         let from = from.max(ends.local_log_start);
@@ -89,7 +91,8 @@ impl LogReader {
         Ok(scrubbed)
     }
 
-    /// Returns the newest segment with records whose file is gone from `disk`, and whether it is the active one.
+    /// Returns the newest segment with records whose file is gone from `disk`, and whether it is the active
+    /// one.
     ///
     /// A concurrent deletion or compaction looks the same for a moment: the caller confirms a finding later.
     pub fn removed_segment(&self, disk: &dyn Disk) -> Option<(PathBuf, bool)> {
@@ -157,12 +160,13 @@ impl LogReader {
 }
 
 impl Log {
-    /// Where a follower truncates in place of `offset`: before a gap that precedes it, unless the log is compacted.
+    /// Returns the offset to which a follower truncates instead of `offset`: the start of an offset gap that
+    /// precedes it, unless the log is compacted.
     ///
     /// A corrupt base offset leaves such a gap, and the records that belong there must be fetched again.
     ///
     /// # Errors
-    /// The disk failed.
+    /// An I/O operation failed.
     pub fn before_gap(&self, offset: Offset) -> Result<Offset, Error> {
         let ends = self.reader.ends();
         if self.config.cleanup_policy.compact || offset <= ends.local_log_start || offset >= ends.log_end {
@@ -178,13 +182,14 @@ impl Log {
         }
         Ok(offset)
     }
-    /// Overwrites the corrupt batches at `offset` with `copy`, which another replica returned for that offset.
+    /// Overwrites the corrupt batches at `offset` with `copy`, which another replica returned for that
+    /// offset.
     ///
-    /// Equal offsets and leader epochs prove that the records are the same. The bytes are written only if they end exactly where
-    /// the following batch or the segment's end is.
+    /// Equal offsets and leader epochs prove that the records are the same. The bytes are written only if
+    /// they end exactly where the following batch or the segment's end is.
     ///
     /// # Errors
-    /// The disk failed.
+    /// An I/O operation failed.
     pub fn patch(&mut self, offset: Offset, copy: &[u8]) -> Result<Patched, Error> {
         self.check_online()?;
         let found = self.reader.scrub(offset, 0)?.corruption.filter(|found| found.offset == offset);

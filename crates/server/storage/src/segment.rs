@@ -1,8 +1,10 @@
-//! One segment: a file of batches with its two indexes.
+//! A log segment: a `.log` file with its offset, time and transaction indexes.
 //!
-//! The thread that owns the log appends to the last segment; readers share all of them. What a reader may see of the last
-//! one is bounded by the size in its view, never by the file's length. Invariant: `size` is the number of bytes that
-//! belong to the log; the file may be longer only after a failed write, and then the log is offline.
+//! The log's owner appends to the active segment, and readers share all segments. Reads of the active segment
+//! are bounded by the size in the view, never by the file's length.
+//!
+//! Invariant: `size` counts only completely written batches. The file stays longer only after a failed write,
+//! which takes the log offline (`a_failed_write_or_sync_is_final`).
 
 use std::io;
 use std::path::PathBuf;
@@ -38,7 +40,7 @@ pub(crate) struct Segment {
 }
 
 impl Segment {
-    /// A new, empty segment; a file left over under its name is emptied.
+    /// Creates an empty segment, truncating any existing `.log` file of that name.
     pub(crate) fn create(home: Arc<Home>, base: Offset) -> Result<Self, Error> {
         let path = home.path(FileKind::Log, base);
         let log = LazyFile::default();
@@ -54,7 +56,7 @@ impl Segment {
         })
     }
 
-    /// A segment that is there, `size` bytes long, with these of its other files.
+    /// Returns an existing segment of `size` bytes, without opening it. `kinds` lists its index files.
     pub(crate) fn existing(home: Arc<Home>, base: Offset, size: u64, kinds: &[FileKind]) -> Self {
         let has = |kind| kinds.contains(&kind);
         let (offsets, times) = match size {
@@ -91,12 +93,12 @@ impl Segment {
         self.log.get(&self.home, FileKind::Log, self.base, OpenMode::Write)
     }
 
-    /// The file, with its name in the error.
+    /// Returns the `.log` file, adding its path to any error.
     pub(crate) fn opened(&self) -> Result<Arc<dyn File>, Error> {
         self.file().map_err(|source| self.failed("open", FileKind::Log, source))
     }
 
-    /// The first batch before `end` (a position) whose last offset is at least `offset`.
+    /// Returns the first batch before position `end` whose last offset is at least `offset`.
     pub(crate) fn find(&self, offset: Offset, end: u64) -> Result<Option<BatchAt>, Error> {
         let mut scan = self.scan_near(offset, end)?;
         while let Some(batch) = self.step(scan.next_header())? {
@@ -113,7 +115,8 @@ impl Segment {
         self.scan_from(floor, end)
     }
 
-    /// A range of the file. It is copied when descriptors are short: one response may span thousands of segments.
+    /// A range of the file. It is copied when descriptors are short: one response may span thousands of
+    /// segments.
     pub(crate) fn range(&self, position: u64, length: usize) -> Result<Piece, Error> {
         let range = FileRange { file: self.opened()?, position, length };
         match self.home.is_short_of_descriptors() {
@@ -125,19 +128,19 @@ impl Segment {
         }
     }
 
-    /// The newest entry of the offset index.
+    /// Returns the last entry of the offset index.
     pub(crate) fn last_indexed(&self) -> Result<Option<OffsetEntry>, Error> {
         self.on_offsets("read", |index| index.last(&self.home, self.base))
     }
 
-    /// A walk over the batches from the one of the last index entry to `end`.
+    /// Returns a scan from the last indexed batch to position `end`.
     pub(crate) fn scan_tail(&self, end: u64) -> Result<Scan, Error> {
         let newest = self.on_offsets("read", |index| index.last(&self.home, self.base))?;
         self.scan_from(newest, end)
     }
 
-    /// A walk from the batch of an index entry. From an entry that does not point at the begin of its batch, as in a
-    /// damaged index, it is one from the begin of the file, where everything is found.
+    /// Returns a scan from an index entry's batch. If the entry does not point at that batch, the index is
+    /// corrupt, and the scan starts at position 0.
     fn scan_from(&self, entry: Option<OffsetEntry>, end: u64) -> Result<Scan, Error> {
         let Some(entry) = entry else { return self.scan(0, end) };
         let position = u64::from(entry.position);
@@ -154,12 +157,12 @@ impl Segment {
         self.scan(0, end)
     }
 
-    /// The header of the first batch.
+    /// Returns the header of the first batch.
     pub(crate) fn first_batch(&self) -> Result<Option<BatchAt>, Error> {
         self.step(Scan::new(self.opened()?, 0, self.size()).next_header())
     }
 
-    /// A walk over the batches in `[position, end)`.
+    /// Returns a scan over the batches in `[position, end)`.
     pub(crate) fn scan(&self, position: u64, end: u64) -> Result<Scan, Error> {
         Ok(Scan::new(self.opened()?, position, end))
     }
@@ -185,8 +188,8 @@ impl Segment {
         self.home.path(FileKind::Log, self.base)
     }
 
-    /// Notes that the batch at `position` ends with `offset`. What the time index has of it and of the batches before
-    /// must be noted: an entry is in the file only if those are.
+    /// Adds an offset index entry. Call [`Self::index_time`] first: the time index is written before the
+    /// offset index, because tail recovery rebuilds both only from the last offset index entry on.
     pub(crate) fn index_offset(&self, offset: Offset, position: u64) -> Result<(), Error> {
         let entry =
             OffsetEntry { offset, position: u32::try_from(position).expect("segments end below 2 GiB") };
@@ -196,24 +199,24 @@ impl Segment {
         self.on_offsets("write", |index| index.append(&self.home, self.base, entry))
     }
 
-    /// Notes the largest timestamp so far, unless that is known.
+    /// Adds a time index entry if `timestamp` is greater than the last one's.
     pub(crate) fn index_time(&self, timestamp: i64, offset: Offset) -> Result<(), Error> {
         self.on_times("write", |index| {
             match index.last(&self.home, self.base)? {
                 Some(last) if last.timestamp >= timestamp => Ok(()),
-                // Kafka starts from -1 and so never writes that: no timestamp is no news.
+                // As in Kafka, the timestamp -1 is never indexed.
                 None if timestamp < 0 => Ok(()),
                 _ => index.append(&self.home, self.base, TimeEntry { timestamp, offset }),
             }
         })
     }
 
-    /// The newest entry of the time index: of a closed segment, its largest timestamp.
+    /// Returns the last entry of the time index, which for a closed segment has its largest timestamp.
     pub(crate) fn last_time(&self) -> Result<Option<TimeEntry>, Error> {
         self.on_times("read", |index| index.last(&self.home, self.base))
     }
 
-    /// The largest timestamp of a closed segment's records; without timestamps, when its file was last written.
+    /// Returns a closed segment's largest timestamp, or its modification time if its records have none.
     pub(crate) fn largest_timestamp(&self) -> Result<i64, Error> {
         match self.last_time()? {
             Some(entry) if entry.timestamp >= 0 => Ok(entry.timestamp),
@@ -221,38 +224,39 @@ impl Segment {
         }
     }
 
-    /// When its file was last written.
+    /// Returns the modification time of the `.log` file.
     pub(crate) fn modified(&self) -> Result<WallTime, Error> {
         let path = self.path();
         Ok(self.home.disk().metadata(&path).context("look at", &path)?.modified)
     }
 
-    /// The last offset up to which no record is younger than `timestamp`.
+    /// Returns the last time index entry at or below `timestamp`.
     pub(crate) fn time_floor(&self, timestamp: i64) -> Result<Option<TimeEntry>, Error> {
         self.on_times("search", |index| index.floor(&self.home, self.base, timestamp))
     }
 
-    /// Bytes of the larger index.
+    /// Returns the size of the larger index in bytes.
     pub(crate) fn index_bytes(&self) -> Result<usize, Error> {
         let (offsets, times) = self.indexes_bytes()?;
         Ok(offsets.max(times))
     }
 
-    /// Bytes of the offset index and of the time index.
+    /// Returns the sizes of the offset index and the time index in bytes.
     pub(crate) fn indexes_bytes(&self) -> Result<(usize, usize), Error> {
         let offsets = self.on_offsets("read", |index| index.size_bytes(&self.home, self.base))?;
         let times = self.on_times("read", |index| index.size_bytes(&self.home, self.base))?;
         Ok((offsets, times))
     }
 
-    /// Writes index entries that are only in memory. Whether a file was made, whose name is to be synced.
+    /// Writes the buffered index entries. Returns whether a file was created, so that the directory needs an
+    /// fsync.
     pub(crate) fn flush_indexes(&self) -> Result<bool, Error> {
         let offsets = self.on_offsets("write", |index| index.flush(&self.home, self.base))?;
         let times = self.on_times("write", |index| index.flush(&self.home, self.base))?;
         Ok(offsets | times)
     }
 
-    /// The files of the indexes, for a sync.
+    /// Returns the index files, for a sync job.
     pub(crate) fn index_files(&self) -> Result<Vec<ToSync>, Error> {
         let offsets = self.on_offsets("open", |index| index.handle(&self.home, self.base))?;
         let times = self.on_times("open", |index| index.handle(&self.home, self.base))?;
@@ -267,8 +271,8 @@ impl Segment {
         Ok(files)
     }
 
-    /// Whether both indexes can be what they should be; see [`crate::index::Index::is_sane`]. Those of an empty segment
-    /// are empty, and not even looked at.
+    /// Sanity-checks both indexes with [`crate::index::Index::is_sane`]. An empty segment's indexes are not
+    /// read.
     pub(crate) fn indexes_are_sane(&self, may_be_missing: bool) -> Result<bool, Error> {
         if self.size() == 0 {
             return Ok(true);
@@ -277,7 +281,7 @@ impl Segment {
             && self.on_times("read", |index| index.is_sane(&self.home, self.base, may_be_missing))?)
     }
 
-    /// Empties the indexes of a segment without batches, whatever they hold.
+    /// Truncates the index files of an empty segment.
     pub(crate) fn empty_unseen_indexes(&self) -> Result<(), Error> {
         self.on_offsets("empty", |index| index.empty_unseen(&self.home, self.base))?;
         self.on_times("empty", |index| index.empty_unseen(&self.home, self.base))
@@ -290,8 +294,8 @@ impl Segment {
         self.on_times("empty", |index| index.reset(&self.home, self.base))
     }
 
-    /// Cuts file and indexes so that the segment ends with the batch before `position`, whose offsets are below `end`. The
-    /// cut is durable: if a crash brought the old end back, it might go on after what is appended now.
+    /// Truncates the `.log` file to `position` and the indexes to offsets below `end`. The file is fsynced,
+    /// because a crash could otherwise restore the old tail after newly appended records.
     pub(crate) fn truncate(&self, position: u64, end: Offset) -> Result<(), Error> {
         self.on_offsets("cut", |index| index.truncate(&self.home, self.base, |entry| entry.offset < end))?;
         self.on_times("cut", |index| index.truncate(&self.home, self.base, |entry| entry.offset < end))?;

@@ -1,5 +1,5 @@
-//! The producer snapshots of a log: written at each roll and stop, and now and then in a large segment, so that a restart
-//! replays little; deleted with the segments they belong to.
+//! The lifecycle of producer snapshots. They are written at each roll, at shutdown and periodically within a
+//! large segment, to bound the replay at startup, and are deleted with their segments.
 
 use std::io::IoSlice;
 
@@ -10,23 +10,23 @@ use crate::disk::{OpenMode, remove_if_there};
 use crate::error::{Error, IoContext};
 use crate::log::Log;
 
-/// Bytes and batches of a segment after which its next snapshot is due: a start after a crash of the process walks over the
-/// headers of so many. While batches are large there are few, and a file that is made may hold up the appends behind it for as
-/// long as the disk is busy. A snapshot knows but the newest batch of each producer, and what producers send again is older; so
-/// the last two are kept and the older one counts.
+/// A periodic snapshot is due after both this many bytes and [`BATCHES_BETWEEN`] batches, which bounds the
+/// header scan after a process crash. Large batches are cheap to scan, and creating a file can stall appends
+/// on a busy disk, so both are required. The last two snapshots are kept; recovery loads the latest valid
+/// one.
 const BYTES_BETWEEN: u64 = 16 << 20;
 const BATCHES_BETWEEN: u64 = 4096;
 
 impl Log {
-    /// Writes the producers' state at the log end, unless the newest snapshot is of there.
+    /// Writes a producer snapshot at the log end offset, unless one exists.
     ///
     /// # Errors
-    /// The disk failed.
+    /// An I/O operation failed.
     pub fn take_producer_snapshot(&mut self) -> Result<(), Error> {
         self.take_producer_snapshot_at(self.next_offset)
     }
 
-    /// Writes the producers' state at the log end when the active segment has grown enough since the last time.
+    /// Writes a producer snapshot if the active segment has grown enough since the last.
     pub(crate) fn take_producer_snapshot_now_and_then(&mut self) -> Result<(), Error> {
         let size = self.active.segment.size();
         let is_due = size >= self.active.snapshot_at + BYTES_BETWEEN
@@ -45,7 +45,7 @@ impl Log {
         if self.snapshots.last() >= Some(&end) || (end == Offset::ZERO && self.producers.is_empty()) {
             return Ok(());
         }
-        // Not synced here: a torn snapshot is seen by its checksum, and one more is replayed from.
+        // No fsync here: a torn snapshot fails its CRC, and recovery replays from the previous one.
         let path = self.home.path(FileKind::ProducerSnapshot, end);
         let file = self.home.disk().open(&path, OpenMode::Truncate).context("create", &path)?;
         file.write_at(&mut [IoSlice::new(&self.producers.to_snapshot())], 0).context("write", &path)?;
@@ -62,12 +62,12 @@ impl Log {
         self.remove_snapshots(|snapshot| snapshot < start && Some(snapshot) != newest)
     }
 
-    /// Removes the snapshots that `goes` names.
+    /// Removes the snapshots that match the predicate.
     pub(crate) fn remove_snapshots(&mut self, goes: impl Fn(Offset) -> bool) -> Result<(), Error> {
         for snapshot in self.snapshots.iter().filter(|snapshot| goes(**snapshot)) {
             let path = self.home.path(FileKind::ProducerSnapshot, *snapshot);
             remove_if_there(self.home.disk(), &path).context("remove", &path)?;
-            // One that a crash brings back would speak of batches that were cut off.
+            // The removal must become durable: a restored snapshot could reflect truncated batches.
             self.durability.names_changed = true;
         }
         self.snapshots.retain(|snapshot| !goes(*snapshot));

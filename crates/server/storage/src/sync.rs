@@ -1,9 +1,12 @@
-//! Making a log durable off the thread that owns it.
+//! Flushing: fsyncs a log on another thread than its owner's.
 //!
-//! The owner asks for a [`SyncJob`], some other thread runs it, and its end comes back by [`Log::synced`]. One job is under
-//! way at a time; what is appended meanwhile waits for the next, so that a busy log shares each sync among many batches
-//! and an idle one never waits. Invariant: `durable_end` only covers bytes whose sync was asked for after they were
-//! written, and names that their directory has.
+//! The owner creates a [`SyncJob`], another thread runs it, and [`Log::synced`] applies the result. At most
+//! one job is in flight. Later appends wait for the next job, so a busy log gets group commit and an idle one
+//! no delay.
+//!
+//! Invariant: `durable_end` covers only bytes that were written before their job was created, in files whose
+//! directory entries are durable. Checked by `crashes_leave_a_prefix_and_all_that_was_durable` and
+//! `the_name_of_a_new_segment_is_durable_with_its_first_batch`.
 
 use std::io;
 use std::path::PathBuf;
@@ -19,21 +22,22 @@ use crate::home::Home;
 use crate::log::Log;
 use crate::segment::Segment;
 
-/// What must be synced so that everything below `up_to` survives a loss of power. May run on any thread.
+/// The fsyncs that make everything below `up_to` durable. It may run on any thread.
 #[must_use = "what is not run is not durable, and no other job is given out"]
 pub struct SyncJob {
     home: Arc<Home>,
     files: Vec<ToSync>,
     dirs: Vec<PathBuf>,
     up_to: Offset,
-    /// Closed segments that start below are covered.
+    /// The job covers the closed segments with a base offset below this.
     closed_below: Offset,
     is_awaited: bool,
 }
 
 /// A file that a job syncs.
 pub(crate) struct ToSync {
-    /// `None` when descriptors are short: thousands of jobs may be queued, so the file is reopened when the job runs.
+    /// `None` when descriptors are short: thousands of jobs may be queued, so the file is reopened when the
+    /// job runs.
     file: Option<Arc<dyn File>>,
     kind: FileKind,
     base: Offset,
@@ -58,7 +62,7 @@ impl ToSync {
     }
 }
 
-/// How a [`SyncJob`] ended; goes back to its log by [`Log::synced`].
+/// The result of a [`SyncJob`], to be passed to [`Log::synced`].
 #[must_use = "the log must hear of it"]
 pub struct Synced {
     home: Arc<Home>,
@@ -68,38 +72,38 @@ pub struct Synced {
     result: Result<(), Error>,
 }
 
-/// What is not durable yet.
+/// A log's unflushed state.
 #[derive(Default)]
 pub(crate) struct Durability {
     in_flight: bool,
-    /// The log was cut here since the job under way was given out.
+    /// The lowest offset to which the log was truncated since the job in flight was created.
     cut_at: Option<Offset>,
     /// Closed segments that were not synced, oldest first.
     pub(crate) closed: Vec<Arc<Segment>>,
     /// Producer snapshots that were not synced, by offset.
     pub(crate) snapshots: Vec<Offset>,
-    /// The directory has names that were not synced.
+    /// The partition directory has entries that are not fsynced.
     pub(crate) names_changed: bool,
-    /// The directory's own name was not synced.
+    /// The partition directory's own entry in the log directory is not fsynced.
     pub(crate) is_new: bool,
-    /// Everything is, indexes included, and nothing is written any more.
+    /// The log is closed and fully fsynced, including its indexes.
     pub(crate) is_closed: bool,
     /// When the oldest record that is not durable was written.
     pub(crate) waiting_since: Option<MonoTime>,
 }
 
 impl SyncJob {
-    /// What will be durable, exclusive.
+    /// Returns the exclusive offset up to which the job makes the log durable.
     pub fn up_to(&self) -> Offset {
         self.up_to
     }
 
-    /// Whether somebody waits for it, or asked for it by a config. What is left is done when there is time.
+    /// Returns whether a caller or a flush config requires the job. Other jobs may run at low priority.
     pub fn is_awaited(&self) -> bool {
         self.is_awaited
     }
 
-    /// Does it. The log must hear of the answer.
+    /// Runs the fsyncs. The result must be passed to [`Log::synced`].
     pub fn run(self) -> Synced {
         let result = self.sync();
         let names = !self.dirs.is_empty();
@@ -107,7 +111,8 @@ impl SyncJob {
         Synced { home, up_to: self.up_to, closed_below: self.closed_below, names, result }
     }
 
-    /// Contents first: a name must not become durable before what it stands for.
+    /// Fsyncs files before directories, so that this job does not make an entry durable before its file's
+    /// content.
     fn sync(&self) -> Result<(), Error> {
         let home = &self.home;
         for file in &self.files {
@@ -119,12 +124,12 @@ impl SyncJob {
 }
 
 impl Synced {
-    /// What is durable if the job succeeded, exclusive.
+    /// Returns the exclusive offset up to which the log is durable if the job succeeded.
     pub fn up_to(&self) -> Offset {
         self.up_to
     }
 
-    /// Whether it did.
+    /// Returns whether the job succeeded.
     pub fn is_ok(&self) -> bool {
         self.result.is_ok()
     }
@@ -139,7 +144,8 @@ impl Durability {
 }
 
 impl Log {
-    /// What must be synced to make the log end durable; `None` if it is, or while a job is under way.
+    /// Returns a job that flushes up to the log end offset; `None` if nothing is unflushed, a job is in
+    /// flight, or the log is offline.
     pub fn sync_job(&mut self) -> Option<SyncJob> {
         let nothing = self.ends.durable_end >= self.ends.log_end && self.durability.closed.is_empty();
         if self.durability.in_flight || self.offline || nothing {
@@ -148,7 +154,7 @@ impl Log {
         self.job(true)
     }
 
-    /// What must be synced of closed segments, as after a roll; the active segment is left alone.
+    /// Like [`Log::sync_job`], but flushes only the closed segments, as after a roll.
     pub fn background_sync_job(&mut self) -> Option<SyncJob> {
         if self.durability.in_flight || self.offline || self.durability.closed.is_empty() {
             return None;
@@ -157,13 +163,13 @@ impl Log {
         Some(SyncJob { is_awaited, ..self.job(false)? })
     }
 
-    /// Takes the end of a job: moves the durable end and the recovery point.
+    /// Applies a job's result: advances the durable end offset and the recovery point.
     ///
     /// # Errors
-    /// The sync failed: the log is offline for good.
+    /// The fsync failed: the log is permanently offline.
     pub fn synced(&mut self, synced: Synced, now: Now) -> Result<(), Error> {
         if !Arc::ptr_eq(&synced.home, &self.home) {
-            // The log has moved to another directory since, where everything was durable from the first moment.
+            // The log has since moved to another log directory, and the move fsynced everything.
             return Ok(());
         }
         self.durability.in_flight = false;
@@ -172,7 +178,7 @@ impl Log {
         }
         let cut_at = self.durability.cut_at.take();
         let up_to = synced.up_to.min(cut_at.unwrap_or(synced.up_to));
-        // After a cut, what was closed below there may have been appended to and closed again.
+        // After a truncation, a segment that the job covered may have been appended to and rolled again.
         if cut_at.is_none() {
             self.durability.closed.retain(|segment| segment.base() >= synced.closed_below);
             self.durability.snapshots.retain(|snapshot| *snapshot > synced.closed_below);
@@ -190,7 +196,7 @@ impl Log {
         Ok(())
     }
 
-    /// Whether `flush.messages` or `flush.ms` asks for a sync now.
+    /// Returns whether `flush.messages` or `flush.ms` requires a flush now.
     pub fn flush_due(&self, now: Now) -> bool {
         let waiting = self.ends.log_end.0 - self.ends.durable_end.0;
         waiting > 0
@@ -198,7 +204,7 @@ impl Log {
                 || self.next_flush_at().is_some_and(|at| at <= now.mono))
     }
 
-    /// When `flush.ms` asks for the next sync; `None` if it never does or everything is durable.
+    /// Returns the deadline that `flush.ms` sets; `None` if it is unlimited or nothing is unflushed.
     pub fn next_flush_at(&self) -> Option<MonoTime> {
         if self.config.flush_ms == i64::MAX {
             return None;
@@ -213,7 +219,7 @@ impl Log {
                 Some(job)
             }
             Err(error) => {
-                // Without its files the log cannot be made durable: the next write says so.
+                // The log cannot be made durable without its files. The next write reports it as offline.
                 tracing::error!(log = %self.topic_partition, %error, "cannot be synced");
                 self.offline = true;
                 None
@@ -242,7 +248,8 @@ impl Log {
         Ok(self.job_of(files, dirs, up_to))
     }
 
-    /// The job that syncs these files and directories, and the name of the log's own directory if that is new.
+    /// Builds a job for these files and directories, adding the log directory if the partition directory is
+    /// new.
     fn job_of(&mut self, files: Vec<ToSync>, mut dirs: Vec<PathBuf>, up_to: Offset) -> SyncJob {
         let dir = self.home.dir();
         if self.durability.is_new
@@ -267,8 +274,9 @@ impl Log {
         Ok(ToSync::new(&self.home, file, FileKind::ProducerSnapshot, snapshot))
     }
 
-    /// What is left to sync of a log that closes: all of it, the active segment's indexes and its snapshot too. Of a log
-    /// that nothing was ever written to, its directory's name: the files in it are made again as they were.
+    /// Returns the job for closing the log, which includes the active segment's indexes and snapshots. For a
+    /// log that was never written, it covers only the partition directory's entry, because loading re-creates
+    /// the files.
     pub(crate) fn closing_sync_job(&mut self) -> Result<Option<SyncJob>, Error> {
         let waiting = &self.durability;
         let is_durable = self.ends.durable_end >= self.ends.log_end

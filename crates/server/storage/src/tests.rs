@@ -1,4 +1,4 @@
-//! Tests of whole logs, and what they share: a disk in memory, a clock that a test sets, and batches.
+//! Whole-log tests and their fixtures: an in-memory disk, a manual clock and batch builders.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -40,14 +40,14 @@ mod script;
 pub(crate) const DATA: &str = "/data";
 pub(crate) const EPOCH: LeaderEpoch = LeaderEpoch(0);
 
-/// How much of a test that can be made longer runs: a number in the environment, or `default`.
+/// Returns a test's size from an environment variable, or `default`.
 #[expect(clippy::disallowed_methods, reason = "the length of a run is no setting of the node")]
 pub(crate) fn scale(variable: &str, default: u64) -> u64 {
     std::env::var(variable).ok().and_then(|it| it.parse().ok()).unwrap_or(default)
 }
 
-/// How many of the seeded mixtures of what was synced and what was not are made for each moment of a recorded run.
-/// `STORAGE_TORN=60` makes more than 10,000 crash states of all runs together.
+/// Returns the number of torn crash states per recorded change. `STORAGE_TORN=60` yields more than 10,000
+/// states across all tests.
 pub(crate) fn torn() -> u64 {
     scale("STORAGE_TORN", 2)
 }
@@ -83,7 +83,7 @@ pub(crate) fn batch(records: &[(i64, &str)]) -> Bytes {
     filled(BatchBuilder::new(Compression::None), records)
 }
 
-/// The same from an idempotent producer.
+/// Like [`batch`], from an idempotent producer.
 pub(crate) fn idempotent(id: i64, epoch: i16, sequence: i32, records: &[(i64, &str)]) -> Bytes {
     let builder = BatchBuilder::new(Compression::None);
     filled(builder.producer(ProducerId(id), ProducerEpoch(epoch), Sequence(sequence)), records)
@@ -96,18 +96,18 @@ pub(crate) fn filled(mut builder: BatchBuilder, records: &[(i64, &str)]) -> Byte
     builder.finish()
 }
 
-/// Every one of `expect` is among the operations that failed at some time.
+/// Asserts that every operation in `expect` is among the failed ones.
 pub(crate) fn check_failed(all: &BTreeSet<String>, expect: &[&str]) {
     let missing: Vec<_> = expect.iter().filter(|expect| !all.contains(**expect)).collect();
     assert_eq!(missing, Vec::<&&str>::new(), "{all:?}");
 }
 
-/// For scripts that end with the first failure: the disk's, in the words of the refusal.
+/// Converts an append rejection to an error, for scripts that stop at the first I/O failure.
 pub(crate) fn refused(refusal: AppendRefusal) -> Error {
     Error::Refused { path: DATA.into(), reason: refusal.reason }
 }
 
-/// Appends and writes one batch; everything is committed at once.
+/// Appends and writes one batch, and advances the high watermark over it.
 pub(crate) fn append(log: &mut Log, at: Now, bytes: Bytes) -> Result<Appended, AppendRefusal> {
     let appended = log.stage(at, EPOCH, bytes, Origin::Client)?;
     log.write_staged(at).unwrap();
@@ -119,13 +119,13 @@ pub(crate) fn open(disk: &MemoryDisk, config: LogConfig, recovery: Recovery, at:
     Log::open(spec(disk.shared(), config), recovery, at).unwrap()
 }
 
-/// What is known of a log after a crash, if no checkpoint was ever written.
+/// The recovery inputs after a power loss, with no checkpoints.
 pub(crate) const CRASHED: Recovery = Recovery { clean: false, ..Recovery::NEW };
 
-/// The same if only the process crashed, and nothing else since the log was opened.
+/// The recovery inputs after a process crash, with no checkpoints.
 pub(crate) const KILLED: Recovery = Recovery { kept: true, ..CRASHED };
 
-/// Everything that can be read from the log's start to its end, in reads of `max_bytes`.
+/// Returns all records from the log start offset on, fetching `max_bytes` at a time.
 pub(crate) fn read_all(reader: &LogReader, max_bytes: usize) -> Vec<(i64, String)> {
     let mut records = Vec::new();
     let mut from = reader.ends().log_start;
@@ -147,7 +147,7 @@ pub(crate) fn read_all(reader: &LogReader, max_bytes: usize) -> Vec<(i64, String
     records
 }
 
-/// Offsets and values of the whole batches at the begin of `bytes`.
+/// Returns the offsets and values in the complete batches at the start of `bytes`.
 pub(crate) fn records_of(bytes: &Bytes) -> Vec<(i64, String)> {
     let mut found = Vec::new();
     let mut position = 0;

@@ -1,4 +1,4 @@
-//! Cutting a log's end, as a follower does where it differs from its leader.
+//! Log truncation, as when a follower diverges from its leader.
 
 use base::ids::Offset;
 use base::time::Now;
@@ -14,17 +14,19 @@ use crate::segment::Segment;
 use std::sync::Arc;
 
 impl Log {
-    /// Cuts the log so that it ends at `offset`, or where the batch that holds it begins; nothing happens if it ends
-    /// before. What was staged and not written is forgotten. The caller writes the checkpoints before it appends: an older
-    /// recovery point would vouch for what is written anew below it.
+    /// Truncates the log to `offset`, or to the base offset of the batch that contains it. Staged batches are
+    /// written first. At or above the log end offset, only leader epochs without records are removed.
+    ///
+    /// The caller must write the checkpoints before the next append: a stale recovery point would mark the
+    /// new records below it as fsynced.
     ///
     /// # Errors
-    /// The disk failed: the log is offline for good.
+    /// An I/O operation failed: the log is permanently offline.
     pub fn truncate_to(&mut self, offset: Offset, now: Now) -> Result<(), Error> {
         self.check_online()?;
         self.write_staged(now)?;
         if offset >= self.ends.log_end {
-            // A leader that lost its epoch before it wrote anything takes back that it began.
+            // Remove an epoch that this replica began as leader but never appended to.
             let end = self.ends.log_end;
             return self
                 .change_epochs(|epochs| epochs.truncate_from_end(end))
@@ -36,21 +38,22 @@ impl Log {
         self.try_truncate_to(offset, now).map_err(|error| self.fail(error))
     }
 
-    /// Empties the log; it goes on at `offset`.
+    /// Deletes all records and restarts the log at `offset`.
     ///
     /// # Errors
-    /// The disk failed: the log is offline for good.
+    /// An I/O operation failed: the log is permanently offline.
     pub fn truncate_fully_and_start_at(&mut self, offset: Offset, now: Now) -> Result<(), Error> {
         self.check_online()?;
         self.write_staged(now)?;
         self.try_start_at(offset, now).map_err(|error| self.fail(error))
     }
 
-    /// An empty log goes on at its leader's log start, which may stand in the middle of a batch after records were deleted: then
-    /// the log begins where that batch does. Whether it was moved; the caller writes the checkpoints as after a cut.
+    /// Moves an empty log back to the base offset of the first of `batches`. After DeleteRecords, the
+    /// leader's log start offset may be in the middle of that batch. Returns whether the log moved; then the
+    /// caller writes the checkpoints, as after [`Log::truncate_to`].
     ///
     /// # Errors
-    /// The disk failed: the log is offline for good.
+    /// An I/O operation failed: the log is permanently offline.
     pub fn begin_with(&mut self, batches: &[u8], now: Now) -> Result<bool, Error> {
         let first = first_offset(batches).filter(|first| *first < self.next_offset);
         match first {
@@ -67,18 +70,19 @@ impl Log {
         let gone = segments.split_off(kept);
         let last = segments.last().expect("the first segment begins at or before the offset").clone();
         let (position, end) = last.truncation_point(offset)?;
-        // Readers lose sight of what goes before it goes.
+        // Hide the records from readers before removing them.
         self.cut_ends(end);
         self.durability.on_cut(end);
         last.set_size(position);
         self.active = Active::new(last.clone(), now.wall);
         self.publish_segments(segments);
-        // From the end, so that whatever a crash leaves is a log without a hole.
+        // Newest first, so that a crash leaves no gap.
         for segment in gone.iter().rev() {
             self.retire(segment, now)?;
         }
         if !gone.is_empty() {
-            // The cut below is durable at once; what came later must not be back behind it.
+            // The truncation below is durable at once, so a crash must not restore the later segments after
+            // it.
             self.sync_names()?;
         }
         last.truncate(position, end)?;
@@ -109,7 +113,8 @@ impl Log {
         self.begin_at(offset, offset, offset, now)
     }
 
-    /// Truncates all local records. A tiered log goes back to its start, because it would forget its remote records at any later offset.
+    /// Truncates all local records. A tiered log goes back to its start, because it would forget its remote
+    /// records at any later offset.
     pub(crate) fn truncate_all(&mut self, offset: Offset, now: Now) -> Result<(), Error> {
         let is_tiered = self.reader.tiering().is_some();
         self.truncate_fully_and_start_at(
@@ -147,7 +152,8 @@ impl Log {
         self.sync_names()
     }
 
-    /// What was removed must not come back after a crash and go on where the log then ends.
+    /// Fsyncs the partition directory, so that a crash cannot restore removed files after the new log end
+    /// offset.
     pub(crate) fn sync_names(&self) -> Result<(), Error> {
         let dir = self.home.dir();
         self.home.disk().sync_dir(&dir).context("sync", &dir)
@@ -177,7 +183,8 @@ impl Log {
 }
 
 impl Segment {
-    /// The position and offset at which the segment ends when it is truncated to `offset`. The batch at `offset` may be corrupt.
+    /// The position and offset at which the segment ends when it is truncated to `offset`. The batch at
+    /// `offset` may be corrupt.
     pub(crate) fn truncation_point(&self, offset: Offset) -> Result<(u64, Offset), Error> {
         let mut scan = self.scan_near(offset.plus(-1), self.size())?;
         let (mut position, mut next) = (0, self.base());

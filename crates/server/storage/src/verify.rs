@@ -1,12 +1,13 @@
-//! Walks a log directory and says what is wrong with it, whether Kafka or Ottla wrote it. Nothing is changed.
+//! A read-only consistency check of a log directory, written by Apache Kafka or by Ottla.
 //!
 //! ```text
-//! verify::root       whose directory it is, the clean mark, the checkpoints, every name
-//! verify::partition  a partition's files against each other: names, epochs, producer snapshots
-//! verify::segment    every batch with its checksum and records
-//! verify::indexes    in step with that walk: what the indexes say of the batches
+//! verify::log_dir    meta.properties, the clean shutdown marker, the checkpoints and all entry names
+//! verify::partition  consistency among a partition's files: names, leader epochs, producer snapshots
+//! verify::segment    every batch's CRC, offsets and records
+//! verify::indexes    the index entries, compared with the batches during the same scan
 //! ```
-//! Invariant: what a crash may leave and the next start puts right without loss is told apart from what is wrong.
+//! Invariant: crash residue that recovery handles without loss is distinguished from corruption. Checked by
+//! `what_a_crash_leaves_is_not_wrong` and `every_planted_corruption_is_found`.
 
 mod indexes;
 mod partition;
@@ -23,12 +24,12 @@ use crate::directory::TopicPartition;
 use crate::disk::Disk;
 use crate::error::Error;
 
-/// How bad a finding is.
+/// The severity of a finding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Severity {
-    /// A crash leaves this, or a task that goes on later: the next start deals with it and nothing is lost.
+    /// Harmless: residue of a crash or of a pending task, which the next startup handles without loss.
     Left,
-    /// Something was changed, lost or swapped.
+    /// Corruption: data was modified, lost or misplaced.
     Wrong,
 }
 
@@ -38,60 +39,61 @@ impl Severity {
     }
 }
 
-/// What a finding is to whoever repairs it: see [`crate::repair`].
+/// The kind of a finding, which determines its remedy in [`crate::repair`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Fault {
-    /// `meta.properties` does not say whose the directory is.
+    /// `meta.properties` is missing, corrupt or incomplete.
     Identity,
     /// A checkpoint of the directory cannot be read.
     Checkpoint,
-    /// A checkpoint says of this partition what cannot be.
+    /// This partition's checkpoint entry is negative or above its log end offset.
     CheckpointEntry(TopicPartition),
-    /// A directory that is no partition.
+    /// A directory that is not named like a partition.
     ForeignDir,
-    /// A file that nobody here knows.
+    /// An unknown file.
     ForeignFile,
-    /// Waits to be removed, or is left of what a crash interrupted.
+    /// A file or directory that is stray, scheduled for deletion, or left by an interrupted operation.
     Leftover,
     /// A partition's directory holds no segment.
     NoSegment,
-    /// A batch cannot be read, is not what it says or not where it should be. What comes before is sound.
+    /// A batch is unreadable, corrupt or out of order. The preceding batches are valid.
     Batch {
-        /// The segment.
+        /// The segment's base offset.
         base: Offset,
-        /// Everything below this offset is sound.
+        /// The offset after the last valid batch.
         end: Offset,
     },
-    /// The epoch of a batch, which no checksum covers, is not that of its neighbours.
+    /// A batch's leader epoch, which the CRC does not cover, contradicts its neighbours.
     BatchEpoch {
-        /// What it must be.
+        /// The correct leader epoch.
         epoch: LeaderEpoch,
     },
-    /// An index, a producer snapshot or the checkpoint of epochs: all of it follows from the batches.
+    /// An index, producer snapshot or leader epoch checkpoint is invalid. These can be rebuilt from the
+    /// batches.
     Derived,
-    /// The topic's id is not known.
+    /// `partition.metadata` is missing or corrupt.
     TopicId,
-    /// The topic's id is not that of the other partitions of the topic.
+    /// The topic id differs from that of the topic's other partitions.
     OtherTopic {
-        /// What this one says.
+        /// This partition's topic id.
         found: TopicId,
     },
-    /// A snapshot of the metadata.
+    /// A metadata snapshot is corrupt.
     MetadataSnapshot,
 }
 
-/// One thing found.
+/// One problem in a log directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finding {
-    /// What it is.
+    /// The kind of problem.
     pub fault: Fault,
     /// The file or directory.
     pub path: PathBuf,
-    /// The byte where it begins, if it is in a file.
+    /// The byte position in the file, if there is one.
     pub position: Option<u64>,
-    /// What it is, as the end of a sentence that begins with the path.
+    /// A description that completes a sentence starting with the path.
     pub what: String,
-    /// How bad it is.
+    /// The severity.
     pub severity: Severity,
 }
 
@@ -105,27 +107,27 @@ impl fmt::Display for Finding {
     }
 }
 
-/// What a walk saw.
+/// The result of verifying a log directory.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Report {
-    /// Everything found, in the order of the walk.
+    /// All findings, in the order found.
     pub findings: Vec<Finding>,
-    /// Topics by name, as the first partition of each says.
+    /// Topic ids by topic name, from the first partition of each topic.
     pub topic_ids: BTreeMap<String, TopicId>,
-    /// Partitions walked, the metadata log's among them.
+    /// The number of partitions, including the metadata log.
     pub partitions: u64,
-    /// Their segments.
+    /// The number of segments.
     pub segments: u64,
-    /// Batches with the right checksum.
+    /// The number of batches with a valid CRC.
     pub batches: u64,
-    /// Records in them; a wrapper of the formats 0 and 1 counts as one.
+    /// The number of records. A wrapper of magic 0 or 1 counts as one.
     pub records: u64,
-    /// Bytes of all segments.
+    /// The total size of the segments.
     pub bytes: u64,
 }
 
 impl Report {
-    /// Findings that are wrong.
+    /// Returns the findings that indicate corruption.
     pub fn wrong(&self) -> impl Iterator<Item = &Finding> {
         self.findings.iter().filter(|finding| finding.severity == Severity::Wrong)
     }
@@ -141,7 +143,7 @@ impl Report {
         self.findings.push(Finding { fault, path: path.to_owned(), position, what: what.into(), severity });
     }
 
-    /// A file that cannot be taken for what it should be.
+    /// Reports a file that cannot be parsed.
     fn add_damaged(&mut self, fault: Fault, path: &Path, error: &Error) {
         match error {
             Error::Corrupt { reason, .. } => self.add(fault, Severity::Wrong, path, None, reason.clone()),
@@ -150,10 +152,10 @@ impl Report {
     }
 }
 
-/// Walks the log directory `dir`, which no process may be writing to.
+/// Verifies the log directory `dir`, which no process may be writing to.
 ///
 /// # Errors
-/// The disk failed: the report would not be whole.
+/// An I/O operation failed, so the report would be incomplete.
 pub fn verify(disk: &dyn Disk, dir: &Path) -> Result<Report, Error> {
     let mut report = Report::default();
     root::verify(disk, dir, &mut report)?;

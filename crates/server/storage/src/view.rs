@@ -1,7 +1,7 @@
-//! What a log publishes to its readers: its ends, its segments and where its newest batches stand.
+//! The state that a log publishes to its readers: offsets, segments and the positions of recent batches.
 //!
-//! The owner changes it in one short critical section after each write; readers copy out of it in one. A consumer at the
-//! end of the log finds its position in `recent` and never touches an index or a header.
+//! The owner updates it in one short critical section after each write, and a reader copies from it in one. A
+//! caught-up consumer finds its position in `recent`, without reading an index or a batch header.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -12,42 +12,45 @@ use crate::config::LogConfig;
 use crate::remote::Tiering;
 use crate::segment::Segment;
 
-/// How many of the newest batches are remembered with their positions.
+/// The number of recent batches whose positions are cached.
 const RECENT_MAX: usize = 64;
 
-/// The ends of a log, all taken at one moment. `log_start <= high_watermark <= log_end` and `last_stable <= high_watermark`.
+/// A consistent snapshot of a log's offsets. `last_stable <= high_watermark <= log_end` always holds.
+/// `log_start <= high_watermark` holds except directly after tiering is disabled on a replica that is
+/// catching up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ends {
-    /// The first offset that can be read.
+    /// The log start offset.
     pub log_start: Offset,
-    /// The first offset that is on this disk; greater than `log_start` when older segments are in a remote store.
+    /// The local log start offset. It is above `log_start` if older segments are only in remote storage.
     pub local_log_start: Offset,
-    /// One past the last record.
+    /// The log end offset: one past the last written record.
     pub log_end: Offset,
-    /// One past the last record that survives a loss of power here.
+    /// The offset below which this replica's records are fsynced.
     pub durable_end: Offset,
-    /// One past the last record that is committed: consumers read below it.
+    /// The high watermark: records below it are committed and visible to consumers.
     pub high_watermark: Offset,
-    /// One past the last record below which every transaction is decided.
+    /// The last stable offset: every transaction below it is committed or aborted.
     pub last_stable: Offset,
 }
 
-/// The published state. The last segment is the active one, and `active_size` the part of it that may be read.
+/// The published state. The last segment is the active one, and `active_size` the part of it that may be
+/// read.
 pub(crate) struct View {
     pub(crate) ends: Ends,
     pub(crate) segments: Arc<[Arc<Segment>]>,
     pub(crate) active_size: u64,
     pub(crate) recent: Recent,
-    /// What governs the log.
+    /// The log's configuration.
     pub(crate) config: Arc<LogConfig>,
     /// See [`crate::log::Log::recovery_point`].
     pub(crate) recovery_point: Offset,
-    /// Everything below was compacted; `None` if the log never was.
+    /// The cleaner's first dirty offset; `None` if the log was never compacted.
     pub(crate) first_dirty: Option<Offset>,
     pub(crate) tiering: Option<Tiering>,
 }
 
-/// The newest batches of the active segment, oldest first, without a gap to its end.
+/// The positions of the active segment's last batches, oldest first and contiguous up to its end.
 #[derive(Default)]
 pub(crate) struct Recent(VecDeque<RecentBatch>);
 
@@ -66,12 +69,13 @@ impl Recent {
         self.0.push_back(RecentBatch { base, next, position });
     }
 
-    /// Forgets all, after a roll or a truncation.
+    /// Empties the cache, after the segment list has changed.
     pub(crate) fn clear(&mut self) {
         self.0 = VecDeque::new();
     }
 
-    /// Where the first batch that ends after `offset` starts and ends. `None` if it may be older than what is remembered.
+    /// Returns the start and end positions of the first batch that contains or follows `offset`; `None` on a
+    /// cache miss.
     pub(crate) fn find(&self, offset: Offset, active_size: u64) -> Option<(u64, u64)> {
         if self.0.front().is_none_or(|oldest| offset < oldest.base) {
             return None;
@@ -84,12 +88,12 @@ impl Recent {
 }
 
 impl View {
-    /// The segment that holds `offset`, or the one before the gap that it is in.
+    /// Returns the index of the last segment whose base offset is at most `offset`, or 0.
     pub(crate) fn segment_of(&self, offset: Offset) -> usize {
         self.segments.partition_point(|segment| segment.base() <= offset).saturating_sub(1)
     }
 
-    /// How many bytes of the segment may be read.
+    /// Returns the segment's readable size in bytes.
     pub(crate) fn size_of(&self, index: usize) -> u64 {
         if index + 1 == self.segments.len() { self.active_size } else { self.segments[index].size() }
     }

@@ -1,8 +1,8 @@
-//! Written bytes go to the disk piece by piece while a log is appended to, long before anybody asks for them to be durable.
+//! Incremental write-back of the active segment, ahead of any fsync.
 //!
-//! Left to itself the system waits until much has come together, and then holds up whoever writes or syncs next. The owner of
-//! a log asks for a [`WriteBack`] after each write; another thread runs it. Nothing is durable for it: that takes a sync, which
-//! then finds little left to do.
+//! By default the kernel accumulates many dirty pages and then stalls the next write or fsync. The log's
+//! owner requests a [`WriteBack`] after each write, and another thread runs it. This guarantees no
+//! durability, but leaves little work for the next fsync.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -10,30 +10,31 @@ use std::sync::Arc;
 use crate::disk::File;
 use crate::log::Log;
 
-/// So much is written back at a time. What is appended to next is left alone: whoever writes to a page that is on its way waits.
+/// The write-back granularity. The partial last chunk is excluded, because a write to a page under write-back
+/// blocks.
 const PIECE: u64 = 1 << 20;
 
-/// Bytes of a segment that may go to the disk. May run on any thread, or not at all.
+/// A range of a segment to write back. It may run on any thread, or be dropped.
 pub struct WriteBack {
     file: Arc<dyn File>,
     range: Range<u64>,
 }
 
 impl WriteBack {
-    /// Has the system begin; it may wait while the disk has much to do.
+    /// Starts the write-back. This may block while the disk's queue is full.
     pub fn run(&self) {
-        // A failure is told by the sync that follows: the system remembers it until then.
+        // The kernel keeps a write error pending, and the next fsync reports it.
         let _ = self.file.begin_write_back(self.range.clone());
     }
 
-    /// How many bytes.
+    /// Returns the size of the range in bytes.
     pub fn size_bytes(&self) -> u64 {
         self.range.end - self.range.start
     }
 }
 
 impl Log {
-    /// What of the active segment may go to the disk since the last call; `None` while it is too little.
+    /// Returns the active segment's chunks that were completed since the last call; `None` if there are none.
     pub fn write_back(&mut self) -> Option<WriteBack> {
         let (begin, size) = (self.active.written_back, self.active.segment.size());
         let end = size - size % PIECE;
@@ -41,7 +42,7 @@ impl Log {
             return None;
         }
         self.active.written_back = end;
-        // Without its file the next write fails, and says so.
+        // If the file cannot be opened, the next write reports the error.
         let file = self.active.segment.file().ok()?;
         Some(WriteBack { file, range: begin..end })
     }

@@ -11,12 +11,13 @@ use wire::record::Records;
 
 use crate::producers::Marker;
 
-/// Control batches are tiny; one that claims to be larger is none.
+/// The size limit for a control batch's records. Real ones are tiny, so a larger one is corrupt.
 const RECORD_BYTES_MAX: usize = 64 * 1024;
 const ABORT: i16 = 0;
 const COMMIT: i16 = 1;
 
-/// Reads the marker of a control batch at the begin of `bytes`; `None` if it is another control record.
+/// Parses the transaction marker in the control batch at the start of `bytes`. Returns `None` for an empty
+/// batch or another type of control record.
 pub(crate) fn marker_of(bytes: &[u8]) -> Result<Option<Marker>, String> {
     let batch = Batch::parse(bytes).map_err(|error| error.to_string())?;
     let whole = Bytes::copy_from_slice(&bytes[..batch.size()]);

@@ -1,5 +1,7 @@
-//! A producer sends again what was not acknowledged when the node ended, and the snapshot from which its state was loaded
-//! knows only its newest batch. The log has the others: it is asked when a batch seems to go back, once for each producer.
+//! Duplicate detection for batches that are older than the producer snapshot's entry.
+//!
+//! After a restart a producer retries its unacknowledged batches, but a snapshot stores only its last batch.
+//! When a sequence number goes backwards, the log is scanned for the earlier batches, once per producer.
 
 use wire::batch::Batch;
 
@@ -8,7 +10,8 @@ use crate::log::Log;
 use crate::producers::{BatchEntry, ProducerBatch};
 
 impl Log {
-    /// The batch as it stands in the log, if it was written before all that is known of its producer.
+    /// Reloads the producer's batches that precede its cached ones, and returns the one that `sent`
+    /// duplicates.
     pub(super) fn recall(&mut self, sent: &ProducerBatch) -> Result<Option<BatchEntry>, Error> {
         let Some(among) = self.producers.may_stand_in(sent) else { return Ok(None) };
         let mut found = Vec::new();

@@ -1,4 +1,4 @@
-//! The two doors: a leader's, which gives offsets, and a follower's, which takes them.
+//! Staging appends: a leader assigns offsets, and a follower keeps the leader's.
 
 use base::error_code::ErrorCode;
 use base::ids::LeaderEpoch;
@@ -12,11 +12,11 @@ use crate::log::Log;
 use crate::producers::{BatchEntry, Marker, ProducerBatch};
 
 impl Log {
-    /// Validates one batch, gives it its offsets and queues it for the next [`Log::write_staged`]. No I/O, unless the
-    /// segment is full and a new one must begin.
+    /// Validates one batch, assigns its offsets and queues it for the next [`Log::write_staged`]. Does no
+    /// I/O, except to roll the segment or to scan for a duplicate that the producer snapshot omitted.
     ///
     /// # Errors
-    /// The batch is not taken; nothing has changed.
+    /// The batch was rejected and is not staged.
     pub fn stage(
         &mut self,
         now: Now,
@@ -51,7 +51,8 @@ impl Log {
             Some(Producer::Marker(marker)) => self.producers.check_marker(marker, origin)?,
             None => {}
         }
-        // Not checked for replicated batches: the leader may have accepted one before `segment.bytes` was lowered.
+        // Not checked for replicated batches: the leader may have accepted one before `segment.bytes` was
+        // lowered.
         let size = header.view().size();
         if size > self.config.segment_bytes as usize {
             let reason = format!("batch of {size} bytes in segments of {}", self.config.segment_bytes);
@@ -71,11 +72,13 @@ impl Log {
         }
     }
 
-    /// The follower's door: batches whose offsets and epochs are set. Those of an epoch above `leader_epoch`, and all that
-    /// follow, are left out: they come from a leader that this replica does not know yet. `None` if nothing was left.
+    /// Stages batches fetched from the leader, keeping their offsets and leader epochs. Stops at the first
+    /// batch with an epoch above `leader_epoch`, which this replica has not yet learned from the metadata.
+    /// Returns `None` if nothing was staged.
     ///
     /// # Errors
-    /// The batches are damaged or do not go on where the log ends; nothing has changed.
+    /// A batch fails its CRC or starts below the log end offset: nothing is staged. If a transaction marker
+    /// is malformed or a roll fails, the preceding batches stay staged.
     pub fn stage_replicated(
         &mut self,
         now: Now,
@@ -99,8 +102,8 @@ impl Log {
         Ok(appended)
     }
 
-    /// A leader's epoch begins where the log ends: followers are told so before it has written anything. It is written down
-    /// with the next append.
+    /// Starts a leader epoch at the log end offset, so that followers can query it before the leader's first
+    /// append. The leader epoch checkpoint is persisted with the next write.
     pub fn begin_epoch(&mut self, epoch: LeaderEpoch) {
         if is_news(self.latest_epoch, epoch) && self.reader.epochs().assign(epoch, self.next_offset) {
             self.latest_epoch = Some(epoch);
@@ -108,7 +111,8 @@ impl Log {
         }
     }
 
-    /// The sizes of the batches that may be taken. A last batch that was cut by the fetch's size limit is left out.
+    /// Validates replicated batches and returns the sizes of those to append. A trailing partial batch,
+    /// truncated by the fetch size limit, is ignored.
     fn check_replicated(
         &self,
         leader_epoch: LeaderEpoch,
@@ -143,7 +147,7 @@ impl Log {
         Ok(sizes)
     }
 
-    /// Begins a new segment if the batch does not fit into this one.
+    /// Rolls the active segment if the batch requires it.
     fn make_room(&mut self, now: Now, header: &BatchHeader) -> Result<(), AppendRefusal> {
         let view = header.view();
         let (base, last, size) = (view.base_offset(), view.last_offset(), view.size());
@@ -154,7 +158,7 @@ impl Log {
         Ok(())
     }
 
-    /// Takes the batch: from here on the next one follows it.
+    /// Queues a validated batch, and updates the leader epoch cache, the producer state and the next offset.
     fn take(
         &mut self,
         now: Now,
@@ -191,13 +195,13 @@ impl Log {
     }
 }
 
-/// What a batch is to its producer.
+/// A batch's effect on the producer state.
 enum Producer {
     Data(ProducerBatch),
     Marker(Marker),
 }
 
-/// What the batch means to its producer's state.
+/// Returns the batch's effect on the producer state; `None` if it has none.
 fn producer_of(header: &BatchHeader, bytes: &Bytes) -> Result<Option<Producer>, AppendRefusal> {
     let view = header.view();
     if !view.has_producer_id() {
@@ -208,6 +212,6 @@ fn producer_of(header: &BatchHeader, bytes: &Bytes) -> Result<Option<Producer>, 
     }
     let marker =
         marker_of(bytes).map_err(|reason| AppendRefusal::because(ErrorCode::CORRUPT_MESSAGE, reason))?;
-    // The bytes still have the offset that their writer gave; the header has the right one.
+    // `bytes` still has the writer's base offset; only `header` has the assigned one.
     Ok(marker.map(|marker| Producer::Marker(Marker { offset: view.base_offset(), ..marker })))
 }

@@ -1,4 +1,4 @@
-//! What a batch must be to be appended by a leader.
+//! Batch validation on the leader.
 
 use std::cell::RefCell;
 
@@ -12,7 +12,7 @@ use super::{AppendRefusal, Origin, RecordError};
 use crate::config::LogConfig;
 use crate::directory::TopicPartition;
 
-/// A batch as it will be written, but for its offset and epoch.
+/// A batch in its final form, except for its base offset and leader epoch.
 pub(super) struct Validated {
     pub(super) header: BatchHeader,
     /// The bytes after the header.
@@ -20,12 +20,11 @@ pub(super) struct Validated {
 }
 
 thread_local! {
-    /// Codecs' contexts and buffers. They hold nothing from one batch to the next, and a thread that owns thousands of
-    /// logs needs them once.
+    /// Codec contexts and buffers. They keep no state between batches, so all logs of a thread share them.
     static SCRATCH: RefCell<Scratch> = RefCell::default();
 }
 
-/// A client's batch is validated as Kafka does; one that this node made itself needs to be whole and not too large.
+/// Applies Kafka's full validation to a client's batch. Internal batches get only the size and CRC checks.
 pub(super) fn validate(
     log: &TopicPartition,
     config: &LogConfig,

@@ -1,4 +1,4 @@
-//! Writing what was staged.
+//! Writes staged batches to the active segment.
 
 use std::io::IoSlice;
 
@@ -8,14 +8,15 @@ use super::{Staged, StagedBatch};
 use crate::error::Error;
 use crate::log::Log;
 
-/// Batches whose buffers fit on the stack; more take an allocation.
+/// The number of batches whose I/O slices fit on the stack; more need an allocation.
 const FEW: usize = 8;
 
 impl Log {
-    /// Writes everything staged with one system call, then publishes the new log end.
+    /// Writes all staged batches with one vectored write, then publishes the new log end offset.
     ///
     /// # Errors
-    /// The disk failed: the log is offline for good, and what was staged is not acknowledged.
+    /// An I/O operation failed: the log is permanently offline, and the staged batches must not be
+    /// acknowledged.
     pub fn write_staged(&mut self, now: Now) -> Result<(), Error> {
         if self.staged.is_empty() {
             return Ok(());
@@ -31,7 +32,8 @@ impl Log {
     }
 
     fn write(&mut self, staged: &Staged, now: Now) -> Result<(), Error> {
-        // An epoch is known before its first record is: a follower may ask for it at once.
+        // Persist a leader epoch before its first record: a follower may query it as soon as the record is
+        // visible.
         self.write_epochs()?;
         let start = self.active.segment.size();
         let file = self.active.segment.opened()?;
@@ -57,7 +59,7 @@ impl Log {
         self.take_producer_snapshot_now_and_then()
     }
 
-    /// Index entries and the largest timestamp, batch by batch as Kafka makes them.
+    /// Updates the indexes and the largest timestamp batch by batch, as Kafka does.
     fn index(&mut self, staged: &Staged, start: u64) -> Result<(), Error> {
         let mut position = start;
         for batch in &staged.batches {
@@ -86,7 +88,7 @@ impl Log {
     }
 }
 
-/// Two buffers for each batch: its stamped header, and what follows it.
+/// Fills in two slices per batch: the stamped header and the payload.
 fn fill<'a>(slices: &mut [IoSlice<'a>], batches: &'a [StagedBatch]) {
     for (pair, batch) in slices.chunks_exact_mut(2).zip(batches) {
         pair[0] = IoSlice::new(batch.header.as_bytes());

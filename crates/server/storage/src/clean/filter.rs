@@ -1,10 +1,11 @@
-//! What compaction keeps of one batch. Pure: bytes of a batch in, what stands in its place out.
+//! The cleaner's record filter: decides what is retained of one batch. Does no I/O.
 //!
-//! A record stays if it is newer than what the map covers, or the newest of its key and no expired tombstone (a record
-//! without value). A batch of which everything stays is copied as it is. A batch of which nothing stays goes, unless it
-//! is the last of a live producer or ends what is compacted: then its header stays, with the sequences and the last
-//! offset. The first pass over a tombstone or over a marker without a transaction gives its batch a delete horizon
-//! (KIP-534): from then on it stays for `delete.retention.ms`.
+//! A record is retained if it is beyond the offset map's range, or if it is the latest of its key and not an
+//! expired tombstone. A fully retained batch is copied unchanged. A batch with no retained records is
+//! deleted, unless it is an active producer's last batch or the last of the cleaned range: then its header is
+//! kept, to preserve the sequence numbers and the last offset. The first pass over a tombstone, or over a
+//! marker whose transaction has no data left, sets the batch's delete horizon (KIP-534) to
+//! `delete.retention.ms` from now.
 
 use std::collections::HashMap;
 
@@ -23,66 +24,66 @@ mod legacy;
 
 pub(crate) use self::legacy::messages_of;
 
-/// Uncompressed bytes of one batch beyond which it is damaged: Kafka's sums of them are 31 bits wide.
+/// The limit on a batch's uncompressed size. Kafka counts it in an `int`, so a larger batch is corrupt.
 pub(crate) const RECORDS_BYTES_MAX: usize = i32::MAX as usize;
 
-/// What of a producer must be found again after a restart.
+/// An active producer's last batch, which must be retained so that its state can be rebuilt from the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum LastRecord {
-    /// The last offset of its newest batch.
+    /// The last offset of its last data batch.
     Data(Offset),
-    /// The epoch of the marker that is all that is known of it.
+    /// Its producer epoch, if it has no data batch in that epoch and only a marker records it.
     Marker(ProducerEpoch),
 }
 
-/// What stands in a batch's place.
+/// The result of filtering a batch.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Kept {
-    /// Nothing.
+    /// The batch is deleted.
     Nothing,
-    /// The batch itself.
+    /// The batch is retained unchanged.
     Whole,
-    /// Another one, which was appended to what is written.
+    /// A rewritten batch was appended to the output buffer.
     Changed,
 }
 
-/// The filter on its way through a log.
+/// The filter's state during one pass over a log.
 pub(crate) struct Filter<'a> {
-    /// Newest offsets of the keys up to `map_end`.
+    /// The latest offset of each key below `map_end`.
     pub(crate) map: &'a OffsetMap,
-    /// The same as far as records were read for the map: most of them need no look into it.
+    /// The map's offsets as a bitmap, which saves most dirty records a hash lookup.
     pub(crate) newest: &'a NewestOffsets,
-    /// The map covers everything below.
+    /// The exclusive end of the offset map's range.
     pub(crate) map_end: Offset,
-    /// Everything below is compacted; the batch that ends there stays, if only with its header.
+    /// The first uncleanable offset. The batch that ends there keeps at least its header.
     pub(crate) limit: Offset,
     pub(crate) last_records: &'a HashMap<ProducerId, LastRecord>,
     pub(crate) transactions: CleanedTransactions,
     pub(crate) now_ms: i64,
     pub(crate) delete_retention_ms: i64,
-    /// Whether tombstones of formats 0 and 1, which have no horizon, stay in the present segment.
+    /// Whether the current segment retains tombstones of magic 0 and 1, which have no delete horizon.
     pub(crate) legacy_tombstones_stay: bool,
-    /// What the transaction index of the present result must say.
+    /// The entries for the transaction index of the current output segment.
     pub(crate) retained_aborts: Vec<AbortedTransaction>,
     pub(crate) decompressors: Decompressors,
     pub(crate) compressors: Compressors,
 }
 
-/// What happens to a batch as such.
+/// The batch-level decision (Kafka's `BatchRetention`).
 struct Verdict {
-    /// No record stays.
+    /// All records are deleted.
     discard: bool,
-    /// The header stays even without records.
+    /// The header is retained even if the batch becomes empty.
     keep_header: bool,
-    /// It is the marker of a transaction of which nothing is left.
+    /// The batch is a marker whose transaction has no data left.
     lone_marker: bool,
 }
 
 impl Filter<'_> {
-    /// Decides about the batch that `bytes` are; another one in its place is appended to `out`.
+    /// Filters the batch in `bytes`. If it is rewritten, the new batch is appended to `out`.
     ///
     /// # Errors
-    /// What is wrong with it.
+    /// The batch is corrupt.
     pub(crate) fn keep(&mut self, bytes: &[u8], magic: i8, out: &mut Vec<u8>) -> Result<Kept, String> {
         if magic < 2 {
             return self.keep_legacy(bytes, out);
@@ -130,12 +131,12 @@ impl Filter<'_> {
         Ok(Kept::Changed)
     }
 
-    /// Whether a record stays; one without value only counts as `has_value` as long as tombstones stay.
+    /// Returns whether a record is retained. The caller sets `has_value` for an unexpired tombstone too.
     fn stays(&self, offset: Offset, key: Option<&[u8]>, has_value: bool) -> bool {
         if offset >= self.map_end {
             return true;
         }
-        // Kafka lets no record without key into a compacted log, but a log may become a compacted one.
+        // Compacted topics reject null keys, but the topic may have had another cleanup policy before.
         let Some(key) = key else { return false };
         let is_newest = || self.map.get(key).is_none_or(|newest| offset >= newest);
         has_value && self.newest.contains(offset).unwrap_or_else(is_newest)
@@ -163,7 +164,7 @@ impl Filter<'_> {
     }
 }
 
-/// A header that stands alone already is not written anew.
+/// Appends the batch's header without records to `out`, unless the batch is already in that form.
 fn empty(batch: &Batch<'_>, out: &mut Vec<u8>) -> Kept {
     let bytes = emptied(batch);
     if batch.record_count() == 0 && bytes[..] == batch.header().as_bytes()[..] {

@@ -1,4 +1,4 @@
-//! The work of one compaction: the map of newest offsets first, then group by group the segments without the rest.
+//! One compaction: builds the offset map, then rewrites each group of segments without its obsolete records.
 
 use std::collections::HashMap;
 use std::ops::Range;
@@ -24,62 +24,62 @@ use crate::index::AbortedTransaction;
 use crate::scan::Scan;
 use crate::segment::Segment;
 
-/// Bytes between two questions whether to go on.
+/// The bytes of I/O between two checks for throttling and cancellation.
 const STRIDE: usize = 64 * 1024;
-/// The least that is read or written at once.
+/// The minimum size of an I/O buffer.
 const BUFFER_MIN: usize = 4 * 1024;
 
-/// Says whether to go on, and may take its time over the answer.
+/// Throttles and cancels a compaction.
 pub trait Pace {
-    /// So many bytes were read or written since the last call.
+    /// Reports the bytes read and written since the last call, and may block. Returns false to abort.
     fn go_on(&mut self, bytes: usize) -> bool;
 }
 
-/// How much memory one compaction may take.
+/// The memory limits of one compaction.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct CleanMemory {
-    /// For the map of keys: `log.cleaner.dedupe.buffer.size` ÷ `log.cleaner.threads`. What is derived from it takes a 64th
-    /// more.
+    /// The offset map's size: `log.cleaner.dedupe.buffer.size` ÷ `log.cleaner.threads`. The bitmap of latest
+    /// offsets takes up to a 64th more.
     pub map_bytes: usize,
     /// `log.cleaner.io.buffer.load.factor`.
     pub load_factor: f64,
-    /// For what is read and what is written, half each: `log.cleaner.io.buffer.size` ÷ `log.cleaner.threads`. A larger
-    /// batch takes what it needs.
+    /// The read and write buffers, half each: `log.cleaner.io.buffer.size` ÷ `log.cleaner.threads`. They grow
+    /// to fit a larger batch.
     pub io_bytes: usize,
 }
 
-/// Why a compaction ended early. Its segments are removed; those that were swapped already are fine as they are.
+/// Why a compaction ended early. Its `.cleaned` files are removed; segments already swapped in remain valid.
 #[derive(Debug, thiserror::Error)]
 pub enum CleanError {
-    /// The log changed, or the node stops.
+    /// The log was truncated, closed or partly deleted, or the node is shutting down.
     #[error("the compaction was given up")]
     Aborted,
-    /// Nothing can be compacted in this memory.
+    /// The offset map cannot hold the keys of the first dirty batch.
     #[error("log.cleaner.dedupe.buffer.size is too small for the keys of one batch")]
     NoRoom,
-    /// The disk failed, or a batch is damaged.
+    /// An I/O operation failed, or a batch is corrupt.
     #[error(transparent)]
     Failed(#[from] Error),
 }
 
-/// What a compaction did so far.
+/// A compaction's statistics so far.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct CleanStats {
     /// Bytes of the segments that were filtered.
     pub bytes_read: u64,
-    /// Bytes of the segments that were made of them.
+    /// Bytes written to the cleaned segments.
     pub bytes_written: u64,
-    /// Bytes read for the map.
+    /// Bytes read to build the offset map.
     pub map_bytes_read: u64,
     /// How full the map was, from 0 to 1.
     pub map_utilization: f64,
 }
 
-/// A compaction that nobody has begun: what [`crate::log::Log::clean_job`] gives out.
+/// A compaction that has not started, as returned by [`crate::log::Log::clean_job`].
 pub struct CleanJob {
     pub(super) home: Arc<Home>,
     pub(super) config: Arc<LogConfig>,
-    /// All segments of the log; those from `end` on are only asked for aborted transactions.
+    /// All segments of the log. Of those from `end` on, only the transaction indexes are read.
     pub(super) segments: Arc<[Arc<Segment>]>,
     pub(super) end: usize,
     pub(super) plan: Cleanable,
@@ -88,7 +88,7 @@ pub struct CleanJob {
     pub(super) now: WallTime,
 }
 
-/// A compaction with its map: makes one segment after the other.
+/// A compaction whose offset map is built. It produces the cleaned segments one at a time.
 pub struct CleanRound {
     job: CleanJob,
     memory: CleanMemory,
@@ -96,22 +96,22 @@ pub struct CleanRound {
     newest: NewestOffsets,
     map_end: Offset,
     groups: std::vec::IntoIter<Range<usize>>,
-    /// State that goes on from one segment to the next.
+    /// Transaction state, carried from one group to the next.
     transactions: CleanedTransactions,
     codecs: (Decompressors, Compressors),
-    /// Segments of formats 0 and 1 whose file is not younger lose their tombstones.
+    /// Tombstones of magic 0 and 1 are deleted from segments last modified at or before this time.
     legacy_horizon_ms: i64,
     stats: CleanStats,
 }
 
-/// The proof that a compaction came to its end: goes to [`crate::log::Log::cleaned`].
+/// A completed compaction, to be passed to [`crate::log::Log::cleaned`].
 pub struct CleanDone {
     pub(super) up_to: Offset,
     pub(super) cancelled: Cancelled,
 }
 
 impl CleanJob {
-    /// Reads the keys of the dirty part.
+    /// Builds the offset map from the dirty section of the log.
     ///
     /// # Errors
     /// See [`CleanError`].
@@ -163,7 +163,7 @@ impl CleanJob {
         })
     }
 
-    /// The aborted transactions that have records from `from` on and begin below what is uncleanable.
+    /// Returns the aborted transactions that overlap the range from `from` to the first uncleanable offset.
     fn aborted(&self, from: Offset) -> Result<Vec<AbortedTransaction>, CleanError> {
         let mut found = Vec::new();
         let first = self.segments.partition_point(|segment| segment.base() <= from).saturating_sub(1);
@@ -182,7 +182,7 @@ impl CleanJob {
 }
 
 impl CleanRound {
-    /// Makes the next segment; `None` when there is none left. They are to be swapped in this order.
+    /// Cleans the next group of segments; returns `None` after the last. Swap the results in this order.
     ///
     /// # Errors
     /// See [`CleanError`].
@@ -223,13 +223,14 @@ impl CleanRound {
         Ok(Some(output.finish(&retained)?))
     }
 
-    /// Ends it when every segment was swapped: makes their names durable, so that [`crate::log::Log::cleaned`] may be told.
+    /// Fsyncs the directory, after every segment was swapped in. Pass the result to
+    /// [`crate::log::Log::cleaned`].
     ///
     /// # Errors
-    /// The disk failed.
+    /// An I/O operation failed.
     ///
     /// # Panics
-    /// When there are segments left.
+    /// If a group has not been cleaned yet.
     pub fn finish(self) -> Result<CleanDone, CleanError> {
         assert!(self.groups.len() == 0, "what was not compacted is not clean");
         let dir = self.job.home.dir();
@@ -237,13 +238,13 @@ impl CleanRound {
         Ok(CleanDone { up_to: self.map_end, cancelled: self.job.cancelled })
     }
 
-    /// What was done so far.
+    /// Returns the statistics so far.
     pub fn stats(&self) -> CleanStats {
         self.stats
     }
 }
 
-/// Copies what stays of a segment; how many bytes that is.
+/// Copies a segment's retained batches to `output`. Returns the number of bytes written.
 fn copy(
     source: &Segment,
     filter: &mut Filter<'_>,
@@ -278,14 +279,14 @@ fn copy(
     Ok(written)
 }
 
-/// The map while it is filled.
+/// Builds the offset map.
 struct Mapping {
     map: OffsetMap,
-    /// It covers everything below.
+    /// The exclusive end of the mapped range.
     end: Offset,
     transactions: CleanedTransactions,
     decompressors: Decompressors,
-    /// Of the present batch's keys.
+    /// The key digests of the current batch.
     digests: Vec<(Digest, Offset)>,
     bytes_read: u64,
 }
@@ -304,13 +305,13 @@ impl Mapping {
             if !self.fill_from(segment, scan.reading(io_bytes.max(BUFFER_MIN)), start, stride)? {
                 return Ok(());
             }
-            // The end of a segment may have been compacted away.
+            // An earlier compaction may have removed the segment's last offsets.
             self.end = self.end.max(job.segments[index + 1].base());
         }
         Ok(())
     }
 
-    /// False when the map is full.
+    /// Adds a segment's keys to the map. Returns false if the map is full.
     fn fill_from(
         &mut self,
         segment: &Segment,
@@ -368,7 +369,7 @@ impl Mapping {
     }
 }
 
-/// Asks after every so many bytes whether to go on.
+/// Checks for throttling and cancellation every [`STRIDE`] bytes.
 struct Stride<'a> {
     pace: &'a mut dyn Pace,
     cancelled: &'a Cancelled,
@@ -390,7 +391,7 @@ impl<'a> Stride<'a> {
     }
 }
 
-/// A segment whose files are gone was deleted by retention.
+/// Treats a missing file as an abort: retention has deleted the segment.
 fn given_up(error: Error) -> CleanError {
     if error.is_gone() { CleanError::Aborted } else { CleanError::Failed(error) }
 }

@@ -1,23 +1,24 @@
-//! From a key to the offset of its newest record, in memory that is bounded before the first key.
+//! The cleaner's offset map: from a key to its latest offset, in a fixed amount of memory.
 //!
 //! ```text
 //! slot   | 128 bits of the key's SHA-256 | offset + 1 |     0: free
 //! ```
-//! Keys themselves are not kept, as in Kafka, which takes MD5: whoever finds two keys of one digest could make compaction
-//! drop one's record for the other's, so the digest is one for which nobody can. Open addressing, no removal.
-//! Invariant: at most `limit` slots are taken, so that every search ends at a free one.
+//! As in Kafka, only key digests are stored. A collision would let one key's record delete another's, so this
+//! uses SHA-256 where Kafka uses MD5. The table uses open addressing and never removes entries.
+//!
+//! Invariant: at least one slot is free, so that every probe terminates.
 
 use std::hint::black_box;
 
 use base::ids::Offset;
 use sha2::{Digest as _, Sha256};
 
-/// Bytes of a slot.
+/// The size of a slot in bytes.
 pub(crate) const SLOT_SIZE: usize = 24;
 
 type Slot = [u64; 3];
 
-/// The table.
+/// A hash table from key digests to offsets.
 pub(crate) struct OffsetMap {
     slots: Vec<Slot>,
     taken: usize,
@@ -25,7 +26,7 @@ pub(crate) struct OffsetMap {
 }
 
 impl OffsetMap {
-    /// A table for `keys` keys, unless that is more than `memory_bytes` allow when it is filled to `load_factor`.
+    /// Returns a table sized for `keys` keys at `load_factor`, but no larger than `memory_bytes`.
     pub(crate) fn new(memory_bytes: usize, load_factor: f64, keys: u64) -> Self {
         let affordable = memory_bytes / SLOT_SIZE;
         let wanted = keys as f64 / load_factor.clamp(0.01, 1.0);
@@ -35,12 +36,13 @@ impl OffsetMap {
         Self { slots: vec![[0; 3]; count], taken: 0, limit: limit.min(count.saturating_sub(1)) }
     }
 
-    /// Notes of each key that its newest record so far is at the offset; false when there is no room for another key.
+    /// Records the latest offset of each key. Returns false if a new key does not fit.
     pub(crate) fn put_all(&mut self, records: &[(Digest, Offset)]) -> bool {
         if self.slots.is_empty() {
             return records.is_empty();
         }
-        // Hardly any of these slots is in a cache: the processor waits for many of them at a time here, for each alone below.
+        // Prefetch: these slots are rarely cached. Here the cache misses overlap; in `put` they would be
+        // serial.
         black_box(records.iter().fold(0, |sum, (digest, _)| sum ^ self.slots[self.home(*digest)][2]));
         records.iter().all(|(digest, offset)| self.put(*digest, *offset))
     }
@@ -57,7 +59,7 @@ impl OffsetMap {
         true
     }
 
-    /// The offset of the newest record of `key`, if it has one here.
+    /// Returns the latest offset of `key`, if it is in the map.
     pub(crate) fn get(&self, key: &[u8]) -> Option<Offset> {
         if self.slots.is_empty() {
             return None;
@@ -66,7 +68,7 @@ impl OffsetMap {
         (offset > 0).then(|| Offset(offset as i64 - 1))
     }
 
-    /// The offsets below `end` of those that it holds, from `start` on; none of an offset that is `bits` or more behind it.
+    /// Returns a bitmap of the map's offsets in `start..end`, limited to the first `bits` offsets.
     pub(crate) fn newest(&self, start: Offset, end: Offset, bits: usize) -> NewestOffsets {
         let span = usize::try_from(end.0 - start.0).unwrap_or(0).min(bits);
         let mut newest = NewestOffsets { start, span, bits: vec![0; span.div_ceil(64)] };
@@ -78,12 +80,12 @@ impl OffsetMap {
         newest
     }
 
-    /// How full it is, from 0 to 1.
+    /// Returns the fraction of slots in use.
     pub(crate) fn utilization(&self) -> f64 {
         if self.slots.is_empty() { 0.0 } else { self.taken as f64 / self.slots.len() as f64 }
     }
 
-    /// The slot of the digest, or the free one where it belongs.
+    /// Returns the digest's slot, or the free slot where it would be inserted.
     fn find(&self, digest: Digest) -> usize {
         let mut at = self.home(digest);
         while self.slots[at][2] != 0 && (self.slots[at][0], self.slots[at][1]) != (digest.0, digest.1) {
@@ -95,27 +97,27 @@ impl OffsetMap {
         at
     }
 
-    /// Where the search for the digest begins.
+    /// Returns the first slot to probe for the digest.
     #[inline]
     fn home(&self, digest: Digest) -> usize {
         ((u128::from(digest.0) * self.slots.len() as u128) >> 64) as usize
     }
 }
 
-/// What stands for a key.
+/// The first 128 bits of a key's SHA-256.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Digest(u64, u64);
 
-/// Which offsets of a range are the newest of their keys: asked without the key.
+/// A bitmap of the offsets in a range that are the latest of their keys.
 pub(crate) struct NewestOffsets {
     start: Offset,
-    /// So many offsets are in the range.
+    /// The number of offsets in the range.
     span: usize,
     bits: Vec<u64>,
 }
 
 impl NewestOffsets {
-    /// `None` if the offset is not in the range.
+    /// Returns whether `offset` is the latest of its key; `None` if it is outside the range.
     #[inline]
     pub(crate) fn contains(&self, offset: Offset) -> Option<bool> {
         self.place(offset).map(|at| self.bits[at / 64] >> (at % 64) & 1 == 1)

@@ -1,4 +1,4 @@
-//! Writing the segment that takes the place of a group.
+//! Writes the `.cleaned` segment that replaces a group of segments.
 
 use std::io::IoSlice;
 use std::path::PathBuf;
@@ -25,34 +25,34 @@ pub(super) struct Output {
     index_interval_bytes: u32,
     buffer: Vec<u8>,
     buffer_bytes: usize,
-    /// Bytes with those that are still in the buffer.
+    /// The segment's size, including buffered bytes.
     size: u64,
 }
 
-/// A segment that is complete.
+/// A cleaned segment that is fully written but not yet fsynced.
 pub struct UnsyncedSegment {
     home: Arc<Home>,
     file: Arc<dyn File>,
     result: CleanedSegment,
 }
 
-/// A segment that is complete and durable under a name of its own. [`crate::log::Log::swap`] puts it in the place of
-/// those that it was made from; dropped before, it is gone.
+/// A fsynced segment with the `.cleaned` suffix, which [`crate::log::Log::swap`] substitutes for its source
+/// segments. Dropping it before the swap deletes its files.
 pub struct CleanedSegment {
     pub(super) segment: Arc<Segment>,
     pub(super) sources: Vec<Arc<Segment>>,
     pub(super) cancelled: Cancelled,
-    /// Its files have other names by now.
+    /// The swap has begun to rename its files, so dropping it must not delete them.
     pub(super) is_swapped: bool,
 }
 
 impl CleanedSegment {
-    /// Where it begins.
+    /// Returns the segment's base offset.
     pub fn base(&self) -> Offset {
         self.segment.base()
     }
 
-    /// Its bytes.
+    /// Returns the segment's size in bytes.
     pub fn bytes(&self) -> u64 {
         self.segment.size()
     }
@@ -89,12 +89,12 @@ impl Output {
         })
     }
 
-    /// What is not written yet. A batch that is appended to it is to be [noted](Self::note) before the next.
+    /// Returns the write buffer. Call [`Self::commit_batch`] after each batch appended to it.
     pub(super) fn buffer(&mut self) -> &mut Vec<u8> {
         &mut self.buffer
     }
 
-    /// Takes the batch of so many bytes with which the buffer ends.
+    /// Indexes the batch of `size` bytes at the end of the buffer, and flushes the buffer if it is full.
     pub(super) fn note(&mut self, size: usize, max_timestamp: i64, last_offset: Offset) -> Result<(), Error> {
         let bytes = size as u64;
         self.active.note(max_timestamp, last_offset, self.size, bytes, self.index_interval_bytes)?;
@@ -102,7 +102,7 @@ impl Output {
         if self.buffer.len() >= self.buffer_bytes { self.flush() } else { Ok(()) }
     }
 
-    /// Completes it.
+    /// Writes the remaining batches and the indexes.
     pub(super) fn finish(mut self, aborted: &[AbortedTransaction]) -> Result<UnsyncedSegment, Error> {
         self.flush()?;
         let segment = &self.active.segment;
@@ -111,7 +111,7 @@ impl Output {
         segment.index_time(timestamp, offset)?;
         segment.flush_indexes()?;
         segment.write_cleaned_aborts(aborted)?;
-        // What is judged by the time of writing must not grow younger.
+        // Keep the last source's modification time: retention and legacy tombstone expiry depend on it.
         let youngest = self.result.sources.last().expect("a group has a segment").modified()?;
         self.file.set_modified(youngest).context("set the time of", &self.path())?;
         Ok(UnsyncedSegment { home: self.home, file: self.file, result: self.result })
@@ -133,10 +133,10 @@ impl Output {
 }
 
 impl UnsyncedSegment {
-    /// Waits until it is durable. The job need not wait with its next one.
+    /// Fsyncs the segment, its indexes and the directory. The job may clean the next group meanwhile.
     ///
     /// # Errors
-    /// The disk failed.
+    /// An I/O operation failed.
     pub fn sync(self) -> Result<CleanedSegment, CleanError> {
         self.file.sync_data().context("sync", &path(&self.home, self.result.base()))?;
         self.result.segment.sync_cleaned_indexes()?;

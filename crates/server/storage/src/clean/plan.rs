@@ -1,8 +1,8 @@
-//! What of a log can be compacted, which log comes first, and which segments become one. Pure but for looks at indexes.
+//! Compaction planning: a log's cleanable range, the log to clean next, and the grouping of segments.
 //!
 //! ```text
 //! log start           first dirty              first uncleanable          active
-//!    |[clean][clean][clean]|[dirty][dirty][dirty]|[too young, or undecided]|[…
+//!    |[clean][clean][clean]|[dirty][dirty][dirty]|[in min lag, or ≥ LSO   ]|[…
 //!                          dirty ratio = dirty ÷ (clean + dirty)
 //! ```
 
@@ -17,12 +17,12 @@ use crate::read::LogReader;
 use crate::segment::Segment;
 use crate::view::Ends;
 
-/// What of a compacted log can be compacted now.
+/// The range of a log that can be compacted now.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Cleanable {
-    /// Everything below was compacted.
+    /// The first offset that has not been compacted.
     pub first_dirty: Offset,
-    /// Begin of the first segment that may not be compacted yet.
+    /// The base offset of the first segment that must not be compacted yet.
     pub first_uncleanable: Offset,
     /// Bytes of segments that begin below `first_dirty`.
     pub clean_bytes: u64,
@@ -32,12 +32,12 @@ pub struct Cleanable {
     pub delay_ms: i64,
     /// `min.cleanable.dirty.ratio`.
     pub min_ratio: f64,
-    /// No compaction was ever written down for the log.
+    /// The log has no entry in the cleaner checkpoint yet.
     pub is_first: bool,
 }
 
 impl Cleanable {
-    /// The share of the bytes that is dirty.
+    /// Returns the dirty fraction of the bytes below the first uncleanable offset.
     pub fn dirty_ratio(&self) -> f64 {
         match self.clean_bytes + self.cleanable_bytes {
             0 => 0.0,
@@ -45,37 +45,37 @@ impl Cleanable {
         }
     }
 
-    /// Whether it is to be compacted now.
+    /// Returns whether the log exceeds its dirty ratio or `max.compaction.lag.ms`.
     pub fn is_due(&self) -> bool {
         (self.delay_ms > 0 && self.cleanable_bytes > 0) || self.dirty_ratio() > self.min_ratio
     }
 }
 
-/// The log to compact: of those that are due, the one with the greatest share of dirty bytes.
+/// Returns the log with the highest dirty ratio among those that are due.
 pub fn dirtiest<L>(logs: impl IntoIterator<Item = (L, Cleanable)>) -> Option<(L, Cleanable)> {
     let due = logs.into_iter().filter(|(_, cleanable)| cleanable.is_due());
     due.max_by(|(_, one), (_, other)| one.dirty_ratio().total_cmp(&other.dirty_ratio()))
 }
 
 impl LogReader {
-    /// What of the log can be compacted; `None` if its `cleanup.policy` is without `compact`.
+    /// Returns the log's cleanable range; `None` if `cleanup.policy` does not include `compact`.
     ///
     /// # Errors
-    /// The disk failed.
+    /// An I/O operation failed.
     pub fn cleanable(&self, now: WallTime) -> Result<Option<Cleanable>, Error> {
         match self.try_cleanable(now) {
-            // A segment was deleted after the look at the view.
+            // A segment was deleted after the view was copied.
             Err(error) if error.is_gone() => self.try_cleanable(now),
             other => other,
         }
     }
 
-    /// The first offset that was not compacted; `None` if the log never was.
+    /// Returns the first dirty offset; `None` if the log was never compacted.
     pub fn first_dirty(&self) -> Option<Offset> {
         self.view().first_dirty
     }
 
-    /// Whether its `cleanup.policy` has `compact`.
+    /// Returns whether `cleanup.policy` includes `compact`.
     pub fn is_compacted(&self) -> bool {
         self.view().config.cleanup_policy.compact
     }
@@ -118,17 +118,18 @@ impl LogReader {
     }
 }
 
-/// Where compaction goes on. What was written down may be of a log that was cut or began anew: then at the start.
+/// Returns the checkpointed first dirty offset, or the log start offset if it is missing or out of range, as
+/// after a truncation.
 pub(super) fn first_dirty(checkpoint: Option<Offset>, ends: Ends) -> Offset {
     checkpoint.filter(|at| (ends.log_start..=ends.log_end).contains(at)).unwrap_or(ends.log_start)
 }
 
-/// The segment that holds `offset`, or the one before the gap that it is in.
+/// Returns the index of the last segment whose base offset is at most `offset`, or 0.
 fn segment_of(segments: &[Arc<Segment>], offset: Offset) -> usize {
     segments.partition_point(|segment| segment.base() <= offset).saturating_sub(1)
 }
 
-/// The begin of the first segment with a record younger than `time`.
+/// Returns the base offset of the first segment with a timestamp after `time`.
 fn first_younger(dirty: &[Arc<Segment>], time: i64) -> Result<Option<Offset>, Error> {
     for segment in dirty {
         if segment.largest_timestamp()? > time {
@@ -138,7 +139,7 @@ fn first_younger(dirty: &[Arc<Segment>], time: i64) -> Result<Option<Offset>, Er
     Ok(None)
 }
 
-/// By how much the oldest of the segments' first batches is older than `time`.
+/// Returns how far the earliest first-batch timestamp of the segments lies before `time`, or 0.
 fn delay_ms(dirty: &[Arc<Segment>], time: i64) -> Result<i64, Error> {
     let mut oldest = i64::MAX;
     for segment in dirty {
@@ -149,7 +150,7 @@ fn delay_ms(dirty: &[Arc<Segment>], time: i64) -> Result<i64, Error> {
     Ok(time.saturating_sub(oldest).max(0))
 }
 
-/// What counts of a segment when some are put together.
+/// The sizes of a segment that limit its grouping.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Measures {
     pub(crate) base: Offset,
@@ -165,8 +166,8 @@ impl Measures {
     }
 }
 
-/// Runs of neighbours that fit into one segment of `segment_bytes`, with indexes of `index_bytes`, and whose offsets
-/// span what an index can tell apart. The last segment's offsets end below `end`.
+/// Groups adjacent segments so that each group fits `segment_bytes`, its indexes fit `index_bytes`, and its
+/// relative offsets fit an `i32`. `end` is the offset after the last segment.
 pub(crate) fn groups(
     segments: &[Measures],
     segment_bytes: u64,
@@ -225,7 +226,7 @@ mod tests {
         check(&[(0, 1, 0, 12), (10, 1, 0, 12), (20, 1, 0, 12)], 30, &[(0, 2), (2, 3)]);
         check(&[(0, 1, 0, 0), (10, 1, 0, 0)], far + 1, &[(0, 2)]);
         check(&[(0, 1, 0, 0), (10, 1, 0, 0)], far + 2, &[(0, 1), (1, 2)]);
-        // An empty one spans nothing.
+        // An empty segment does not extend the offset range.
         check(&[(0, 1, 0, 0), (10, 0, 0, 0)], far + 2, &[(0, 2)]);
     }
 

@@ -1,4 +1,4 @@
-//! The owner's part in a compaction: giving out the job, taking its results. Renames and no sync.
+//! The log owner's side of a compaction: creates the job and swaps in its output. Renames, but never fsyncs.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -16,28 +16,30 @@ use crate::log::Log;
 use crate::producers::ProducerEntry;
 
 impl Log {
-    /// A job that does what `plan` says, or as much of it as is synced; one given out before is over. `None` if there is
-    /// nothing to do any more.
+    /// Returns a job for the part of `plan` that is fsynced and below the last stable offset, and cancels any
+    /// earlier job. Returns `None` if that part is empty.
     pub fn clean_job(&mut self, plan: &Cleanable, now: Now) -> Option<CleanJob> {
         if self.offline || !self.config.cleanup_policy.compact {
             return None;
         }
         let segments = self.segments();
         let active = segments.len() - 1;
-        // A result is durable when it replaces its sources, so that the recovery point may pass them: they must be, too.
+        // The swap removes the sources from the unflushed list, which lets the recovery point pass them. So
+        // only fsynced segments are cleaned.
         let unsynced = self.durability.closed.iter().map(|segment| segment.base()).min();
         let limit = plan.first_uncleanable.min(unsynced.unwrap_or(plan.first_uncleanable));
         let limit = limit.min(self.ends.last_stable);
         let end = segments[..active].iter().take_while(|segment| segment.base() < limit).count();
-        // One that begins below the limit and goes on behind it is left out.
+        // Exclude a segment that straddles the limit.
         let end = if segments[end].base() > limit { end.saturating_sub(1) } else { end };
-        // The log may have been cut since the plan was made.
+        // The log may have been truncated since the plan was made.
         let first_dirty = first_dirty(self.first_dirty, self.ends);
         let plan = Cleanable { first_dirty, first_uncleanable: segments[end].base(), ..*plan };
         if plan.first_uncleanable <= plan.first_dirty {
             return None;
         }
-        // Written down before the first swap: from then on gaps between segments are no loss.
+        // The caller checkpoints this before the first swap, so that recovery does not take offset gaps for
+        // data loss.
         self.first_dirty = Some(first_dirty);
         self.reader.view().first_dirty = self.first_dirty;
         let last_records: HashMap<_, _> =
@@ -54,10 +56,11 @@ impl Log {
         })
     }
 
-    /// Puts a result in the place of the segments it was made from; false, and it is gone, if the log has changed.
+    /// Replaces the source segments with the cleaned one. Returns false and deletes it if the job was
+    /// cancelled or a source is no longer in the log.
     ///
     /// # Errors
-    /// The disk failed: the log is offline for good.
+    /// An I/O operation failed: the log is permanently offline.
     pub fn swap(&mut self, cleaned: CleanedSegment, now: Now) -> Result<bool, Error> {
         self.check_online()?;
         let segments = self.segments();
@@ -79,7 +82,7 @@ impl Log {
         Ok(true)
     }
 
-    /// Everything that a job set out to do was swapped.
+    /// Advances the first dirty offset after a job's last swap. Returns false if the job was cancelled.
     pub fn cleaned(&mut self, done: CleanDone) -> bool {
         if !self.cleaning.is(&done.cancelled) {
             return false;
@@ -103,7 +106,7 @@ impl Log {
         }
         cleaned.is_swapped = true;
         cleaned.segment.rename_files(suffix::CLEANED, suffix::SWAP)?;
-        // Oldest first: whatever a crash leaves of them follows what is in their place.
+        // Oldest first, so that the sources left by a crash all follow the `.swap` segment's base offset.
         for source in &cleaned.sources {
             self.retire(source, now)?;
         }

@@ -1,13 +1,13 @@
-//! What compaction knows of transactions on its way through a log.
+//! The cleaner's transaction tracking (Kafka's `CleanedTransactionMetadata`).
 //!
 //! ```text
 //! [p1 data] [p2 data] [p1 abort] [p2 commit]
-//!     |         |          |          └ kept while there is data of p2's transaction
-//!     |         |          └ its entry in the transaction index is kept while there was data on this way
-//!     |         └ kept record by record, as any other
-//!     └ dropped: the transaction index names it
+//!     |         |          |          └ retained while p2's transaction has data
+//!     |         |          └ retained, with its transaction index entry, if this pass saw p1's data
+//!     |         └ filtered record by record, like any other batch
+//!     └ deleted: the transaction index lists it as aborted
 //! ```
-//! A marker without data gets a delete horizon and goes when that is over.
+//! A marker whose transaction has no data left gets a delete horizon, and is deleted once that has passed.
 
 use std::collections::{HashMap, HashSet, VecDeque};
 
@@ -16,33 +16,33 @@ use wire::batch::Batch;
 
 use crate::index::AbortedTransaction;
 
-/// The transactions that are open at a place of the log.
+/// The transactions that are open at the cleaner's position in the log.
 #[derive(Default)]
 pub(crate) struct CleanedTransactions {
     /// Aborted ones that begin later, by first offset.
     upcoming: VecDeque<AbortedTransaction>,
-    /// Aborted ones that are open here, with whether data of them was seen.
+    /// Aborted transactions that are open here, and whether this pass has seen their data.
     aborted: HashMap<ProducerId, (AbortedTransaction, bool)>,
     /// Producers with data of a transaction that will be committed.
     committed: HashSet<ProducerId>,
 }
 
-/// What may happen to a control batch.
+/// The cleaner's decision about a control batch.
 pub(crate) struct MarkerFate {
-    /// There is nothing left of its transaction.
+    /// Its transaction has no data left.
     pub(crate) discardable: bool,
-    /// What the transaction index must go on saying.
+    /// The transaction index entry to retain.
     pub(crate) retained: Option<AbortedTransaction>,
 }
 
 impl CleanedTransactions {
-    /// Before the first batch; `aborted` are all aborted transactions that have records from there on.
+    /// Starts a pass. `aborted` lists all aborted transactions that overlap its range.
     pub(crate) fn new(mut aborted: Vec<AbortedTransaction>) -> Self {
         aborted.sort_by_key(|transaction| transaction.first_offset);
         Self { upcoming: aborted.into(), ..Self::default() }
     }
 
-    /// Notes a batch of records; whether they are of an aborted transaction.
+    /// Tracks a data batch. Returns whether it belongs to an aborted transaction.
     pub(crate) fn on_data(&mut self, batch: &Batch<'_>) -> bool {
         self.open_up_to(batch.last_offset());
         if !batch.attributes().is_transactional() {
@@ -60,12 +60,12 @@ impl CleanedTransactions {
         }
     }
 
-    /// Notes a control batch; `committed` is what its marker says, `None` if it is no marker.
+    /// Tracks a control batch. `committed` is its marker's outcome, or `None` if it holds no marker.
     pub(crate) fn on_control(&mut self, batch: &Batch<'_>, committed: Option<bool>) -> MarkerFate {
         self.open_up_to(batch.last_offset());
         let producer = batch.producer_id();
         let (discardable, retained) = match committed {
-            // Emptied before.
+            // An earlier pass may have emptied the batch.
             None => (batch.record_count() == 0, None),
             Some(true) => (!self.committed.remove(&producer), None),
             Some(false) => match self.aborted.remove(&producer) {

@@ -1,7 +1,7 @@
 //! Bounds the segment and index files that a node keeps open.
 //!
-//! Eviction uses the clock algorithm: a file that was used since the last sweep gets a second chance. A cache hit takes only
-//! the file's own lock.
+//! Eviction uses the clock algorithm: a file that was used since the last sweep gets a second chance. A cache
+//! hit takes only the file's own lock.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -22,7 +22,7 @@ pub struct FileCache {
 pub(crate) struct Slot {
     pub(crate) file: Option<Arc<dyn File>>,
     pub(crate) used: bool,
-    /// The file's name will lead to another file, so it must stay open.
+    /// The path will be reused by another file, so this one cannot be reopened and must not be evicted.
     pub(crate) is_pinned: bool,
     /// The cache has an entry for this slot.
     pub(crate) is_cached: bool,

@@ -1,11 +1,12 @@
-//! A disk that keeps what is changed: before a file of another disk is overwritten, cut, replaced or removed, the bytes that
-//! go are copied into a directory of their own.
+//! A disk wrapper that makes backups: before a file is overwritten, truncated, replaced or removed, the
+//! affected bytes are copied to a backup directory.
 //!
 //! ```text
-//! /data/t-0/000.log      cut at byte 400    ->  <kept>/t-0/000.log.from-400     its end
-//! /data/t-0/000.index    overwritten        ->  <kept>/t-0/000.index            all of it
+//! /data/t-0/000.log      truncated to 400 bytes  ->  <kept>/t-0/000.log.from-400     the tail
+//! /data/t-0/000.index    overwritten             ->  <kept>/t-0/000.index            the whole file
 //! ```
-//! Invariant: a change is made only once what it takes away is synced there. What was made by way of this disk is not kept.
+//! Invariant: the backup is fsynced before the change is made. Files created through this wrapper are not
+//! backed up. `every_planted_corruption_is_repaired` checks the backups' content.
 
 use std::collections::BTreeSet;
 use std::io::{self, IoSlice};
@@ -19,14 +20,14 @@ use wire::piece::RangeFile;
 use super::{DirEntry, Disk, File, Lock, Metadata, OpenMode, read_full};
 use crate::directory::with_suffix;
 
-/// Bytes that are copied at once.
+/// The size of the copy buffer.
 const CHUNK: usize = 1024 * 1024;
 
-/// The disk.
+/// A disk that backs up data before modifying it.
 #[derive(Clone)]
 pub struct KeepingDisk {
     below: Arc<dyn Disk>,
-    /// Paths below are kept with what follows it.
+    /// A backup keeps its file's path relative to this directory.
     root: PathBuf,
     kept: PathBuf,
     state: Arc<Mutex<State>>,
@@ -34,27 +35,27 @@ pub struct KeepingDisk {
 
 #[derive(Default)]
 struct State {
-    /// Files that are no one else's: made here, or kept as a whole.
+    /// Files that need no further backup: created through this disk, or already copied whole.
     done: BTreeSet<PathBuf>,
     /// The copies, in the order of the changes.
     copies: Vec<PathBuf>,
 }
 
 impl KeepingDisk {
-    /// Keeps what is changed below `root` in the directory `kept`, which is made when it is needed.
+    /// Backs up changes below `root` in the directory `kept`, which is created on demand.
     pub fn new(below: Arc<dyn Disk>, root: &Path, kept: &Path) -> Self {
         Self { below, root: root.to_owned(), kept: kept.to_owned(), state: Arc::default() }
     }
 
-    /// The copies made so far, in the order of the changes.
+    /// Returns the paths of the backups so far, in the order of the changes.
     pub fn copies(&self) -> Vec<PathBuf> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner).copies.clone()
     }
 
-    /// Moves a directory of files, with those below, to what is kept.
+    /// Recursively moves a directory to the backup directory.
     ///
     /// # Errors
-    /// The disk's; some of the files may be on both sides.
+    /// An I/O operation failed; some files may exist in both places.
     pub fn set_aside(&self, dir: &Path) -> io::Result<()> {
         for entry in self.list(dir)? {
             let path = dir.join(&entry.name);
@@ -68,7 +69,7 @@ impl KeepingDisk {
         self.kept.join(path.strip_prefix(&self.root).unwrap_or(path))
     }
 
-    /// Copies what a file holds from `from` on, unless it is kept already or was made here.
+    /// Backs up a file from position `from` on, unless it needs no further backup.
     fn keep(&self, path: &Path, from: u64) -> io::Result<()> {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         if state.done.contains(path) {
@@ -114,7 +115,7 @@ impl Disk for KeepingDisk {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn File>> {
         match mode {
             OpenMode::Truncate => self.keep(path, 0)?,
-            // One that is made here has nothing to keep.
+            // Record a newly created file as needing no backup.
             OpenMode::Create => match self.below.metadata(path) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => self.keep(path, 0)?,
                 found => drop(found?),

@@ -1,8 +1,7 @@
-//! A disk in memory that is the same on every run, fails on demand and crashes as hardware does.
+//! A deterministic in-memory disk with fault injection and crash simulation.
 //!
-//! Each file and each directory has two contents: what a reader sees now, and what was last synced. A crash keeps the
-//! synced content and, as [`Crash`] says, nothing, everything or any part of what came after. Handles from before a crash
-//! are dead, as their process is.
+//! Each file and directory has a current state and a last fsynced state. A crash keeps the fsynced state and,
+//! depending on [`Crash`], none, all or some of the later changes. It invalidates all open handles.
 
 use std::collections::BTreeSet;
 use std::io::{self, IoSlice};
@@ -21,21 +20,22 @@ use super::{DirEntry, Disk, File, Lock, Metadata, OpenMode, Space};
 mod faults;
 mod tree;
 
-/// Bytes that reach the disk together or not at all.
+/// The unit of atomic writes, in bytes.
 pub const SECTOR_SIZE: usize = 512;
 
-/// What a crash leaves of that which was not synced.
+/// Which unsynced changes survive a crash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Crash {
-    /// Nothing: power lost before the cache was written back.
+    /// None: a power loss before any write-back.
     LoseUnsynced,
-    /// Everything: only the process died.
+    /// All: a process crash.
     KeepAll,
-    /// Any part, drawn from the seed: any sectors of any file, any length between, the first names of any directory.
+    /// A seeded random subset: any sectors and intermediate length of each file, and a prefix of each
+    /// directory's changes.
     Torn(u64),
 }
 
-/// The disk. Clones share it; [`MemoryDisk::copy`] does not.
+/// An in-memory disk. Clones share their state; [`MemoryDisk::copy`] does not.
 #[derive(Clone, Default)]
 pub struct MemoryDisk {
     state: Arc<Mutex<State>>,
@@ -45,9 +45,9 @@ pub struct MemoryDisk {
 struct State {
     tree: Tree,
     faults: Faults,
-    /// Counts crashes: handles of an older incarnation are dead.
+    /// The number of crashes. Handles opened before the last one are invalid.
     incarnation: u64,
-    /// Counts crashes in which the machine went down, not just the process.
+    /// The number of machine crashes, excluding process crashes.
     boots: u64,
     locks: BTreeSet<PathBuf>,
     wall: WallTime,
@@ -55,7 +55,7 @@ struct State {
     volume_bytes: Option<u64>,
     /// The bytes that its files may take while another program holds the rest.
     capacity: Option<u64>,
-    /// One in so many operations finds no free descriptor, if it needs one.
+    /// Every n-th operation fails with `EMFILE`, if it needs a descriptor.
     descriptor_shortage: Option<u64>,
 }
 
@@ -71,12 +71,12 @@ impl MemoryDisk {
         Self::default()
     }
 
-    /// The disk, ready to be given to a log.
+    /// Returns this disk as a shared trait object.
     pub fn shared(&self) -> Arc<dyn Disk> {
         Arc::new(self.clone())
     }
 
-    /// Another disk with the same content, both synced and not. Locks and planned faults do not come along.
+    /// Returns an independent copy, including unsynced state but excluding locks and planned faults.
     pub fn copy(&self) -> Self {
         let mut state = self.state().clone();
         state.faults = Faults::default();
@@ -84,7 +84,8 @@ impl MemoryDisk {
         Self { state: Arc::new(Mutex::new(state)) }
     }
 
-    /// Ends every open handle and lock, and forgets what was not synced as `crash` says. Planned faults end too.
+    /// Simulates a crash: drops unsynced changes according to `crash`, and all handles, locks and planned
+    /// faults.
     pub fn crash(&self, crash: Crash) {
         let mut state = self.state();
         state.tree.crash(crash);
@@ -94,12 +95,12 @@ impl MemoryDisk {
         state.locks.clear();
     }
 
-    /// Plans a fault; replaces one planned before.
+    /// Injects a fault, replacing any earlier one.
     pub fn plan(&self, fault: Fault) {
         self.plan_below(fault, Path::new(""));
     }
 
-    /// Plans a fault that hits only what lies below `dir`, as if that were a disk of its own; replaces one planned before.
+    /// Injects a fault that affects only paths below `dir`, replacing any earlier one.
     pub fn plan_below(&self, fault: Fault, dir: &Path) {
         self.state().faults.plan(fault, dir);
     }
@@ -116,31 +117,31 @@ impl MemoryDisk {
         self.state().descriptor_shortage = Some(every);
     }
 
-    /// How many operations were asked for since the disk was made or last crashed.
+    /// Returns the number of operations since the disk was created or last crashed.
     pub fn operations(&self) -> u64 {
         self.state().faults.count()
     }
 
-    /// Sets the time that files get when they are written.
+    /// Sets the modification time for subsequent writes.
     pub fn set_wall(&self, now: WallTime) {
         self.state().wall = now;
     }
 
-    /// Replaces a file's content, synced, as if somebody had damaged it while the node was down.
+    /// Durably replaces a file's content, to simulate corruption while the node was down.
     pub fn set_content(&self, path: &Path, content: &[u8]) {
         let mut state = self.state();
         let wall = state.wall;
         state.tree.set_content(path, content, wall);
     }
 
-    /// Equal for two disks that show the same names and contents, whatever of them is synced.
+    /// Returns a hash of the current names and contents, synced or not, and of the number of reboots.
     pub fn fingerprint(&self) -> u64 {
         let state = self.state();
-        // Whether the machine went down counts: what is left then is less to be trusted.
+        // Reboots count because recovery takes a different path after one.
         state.tree.fingerprint().wrapping_add(state.boots)
     }
 
-    /// The files below `dir`, with their paths.
+    /// Returns the sorted paths of all files below `dir`.
     pub fn files(&self, dir: &Path) -> Vec<PathBuf> {
         let mut found = Vec::new();
         let mut dirs = vec![dir.to_owned()];
@@ -256,7 +257,7 @@ impl Drop for MemoryLock {
 
 struct MemoryFile {
     disk: MemoryDisk,
-    /// Its name when it was opened.
+    /// The path at the time of opening.
     path: PathBuf,
     inode: InodeId,
     incarnation: u64,
@@ -292,7 +293,7 @@ impl File for MemoryFile {
         let mut state = match self.begin(Operation::Write) {
             Ok(state) => state,
             Err(error) => {
-                // A write that fails may have written a part of what it was given.
+                // A failed write may still have written a prefix.
                 let mut state = self.disk.state();
                 let part = state.faults.part_of_failed_write(bytes.len());
                 let wall = state.wall;

@@ -1,9 +1,12 @@
 //! The operating system's disk.
 //!
-//! The one place of floors 1 to 3 that calls the operating system. One `pwritev` per append; `fdatasync` for files,
-//! `fsync` for directories.
+//! This is the only module of the crate that does file I/O. An append is one `pwritev`; files are synced with
+//! `fdatasync` and directories with `fsync`.
 
-#![expect(clippy::disallowed_methods, reason = "this is the place the others are pointed to")]
+#![expect(
+    clippy::disallowed_methods,
+    reason = "this module implements `Disk` with the calls that others must avoid"
+)]
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -33,21 +36,22 @@ const BUFFERS_PER_WRITE: usize = 1024;
 pub struct OsDisk;
 
 impl OsDisk {
-    /// The disk, ready to be shared.
+    /// Returns the disk as a shared trait object.
     pub fn shared() -> Arc<dyn Disk> {
         Arc::new(Self)
     }
 }
 
-/// Runs a read that has to wait for the disk, having found somebody else for what its thread does otherwise.
+/// Runs a blocking read, after handing the calling thread's other work to another thread.
 pub type Aside = fn(&mut dyn FnMut());
 
-/// Has every read of this process that finds its data not in memory run by `aside`. The first call counts.
+/// Routes every read of this process that misses the page cache through `aside`. Only the first call has
+/// effect.
 pub fn read_aside(aside: Aside) {
     let _ = ASIDE.set(aside);
 }
 
-/// As threads do, it belongs to the process and not to a disk.
+/// Global, because the threads belong to the process rather than to a disk.
 static ASIDE: OnceLock<Aside> = OnceLock::new();
 
 struct OsFile(fs::File);
@@ -68,7 +72,7 @@ impl RangeFile for OsFile {
         let Some(aside) = ASIDE.get() else { return self.read_waiting(buffer, position) };
         let in_memory = &mut [IoSliceMut::new(buffer)];
         match rustix::io::preadv2(&self.0, in_memory, position, ReadWriteFlags::NOWAIT) {
-            // Some kernels say 0 where they would have to wait.
+            // Some kernels return 0 instead of `EAGAIN`.
             Ok(count) if count > 0 => Ok(count),
             _ => {
                 let mut found = Ok(0);
@@ -88,7 +92,7 @@ impl File for OsFile {
         while !buffers.is_empty() {
             let now = &buffers[..buffers.len().min(BUFFERS_PER_WRITE)];
             match rustix::io::pwritev(&self.0, now, position) {
-                // Nothing written although something was asked for: the disk takes no more.
+                // A non-empty write that makes no progress would loop forever.
                 Ok(0) if now.iter().any(|buffer| !buffer.is_empty()) => {
                     return Err(io::ErrorKind::WriteZero.into());
                 }
@@ -159,7 +163,8 @@ impl Disk for OsDisk {
 
     fn list(&self, dir: &Path) -> io::Result<Vec<DirEntry>> {
         let mut entries = Vec::new();
-        // Not with std's iterator: a start lists thousands of small directories, and this asks the system half as often.
+        // Startup lists thousands of small directories, and this needs half the system calls of
+        // `fs::read_dir`.
         for entry in rustix::fs::Dir::new(rustix::fs::open(dir, DIRECTORY, Mode::empty())?)? {
             let entry = entry?;
             let Ok(name) = entry.file_name().to_str() else { continue };
@@ -224,8 +229,8 @@ impl Disk for OsDisk {
 
     fn lock(&self, path: &Path) -> io::Result<Box<dyn Lock>> {
         let mut held = HELD.lock().unwrap_or_else(PoisonError::into_inner);
-        // Record locks belong to the process: a second one of our own would be granted, and closing its descriptor
-        // would release the first. So the file is not even opened.
+        // POSIX record locks are per process: a second lock would be granted, and closing its descriptor
+        // would release the first. So check before opening the file.
         if fs::metadata(path).is_ok_and(|found| held.contains(&(found.dev(), found.ino()))) {
             return Err(io::ErrorKind::WouldBlock.into());
         }
@@ -245,11 +250,11 @@ impl Disk for OsDisk {
     }
 }
 
-/// How a directory is opened to be listed.
+/// The flags for opening a directory to list it.
 const DIRECTORY: OFlags = OFlags::RDONLY.union(OFlags::DIRECTORY).union(OFlags::CLOEXEC);
 
-/// Whether the path is a link, and whether it is or leads to a directory. Operators link partitions to other disks; a link
-/// to nowhere is a file that cannot be opened.
+/// Returns whether the path is a symbolic link, and whether it resolves to a directory. Operators link
+/// partitions to other volumes; a dangling link counts as a file.
 fn look_at(path: &Path) -> io::Result<(bool, bool)> {
     let is_link = fs::symlink_metadata(path)?.is_symlink();
     match fs::metadata(path) {

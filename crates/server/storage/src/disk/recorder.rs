@@ -1,8 +1,7 @@
-//! A disk that keeps what was done to it, in order, so that every state that a crash may leave can be made again.
+//! A disk wrapper that records every change, so that tests can enumerate the states that a crash may leave.
 //!
-//! It passes everything on to another disk. [`Recording::states`] replays the first n changes, for every n, on a disk in
-//! memory and crashes that: without what was not synced, with all of it, torn in several ways, and with all of it and a
-//! part of the write that comes next.
+//! [`Recording::states`] replays each prefix of the changes on an in-memory disk and crashes it: losing all
+//! unsynced data, keeping all of it, tearing it with several seeds, and interrupting the next write.
 
 use std::collections::HashSet;
 use std::io::{self, IoSlice};
@@ -16,64 +15,63 @@ use wire::piece::RangeFile;
 use super::memory::{Crash, MemoryDisk};
 use super::{DirEntry, Disk, File, Lock, Metadata, OpenMode};
 
-/// One change of a disk. Files are named by their path when they were opened and the number of that opening, because a
-/// file may be renamed while it is open.
+/// One recorded change. It refers to a file by handle number, because an open file may be renamed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change {
     /// A file was opened; later changes name it by `handle`.
     Open {
-        /// The number of this opening, from 0.
+        /// The handle number, from 0.
         handle: usize,
         /// Its path.
         path: PathBuf,
-        /// How.
+        /// The open mode.
         mode: OpenMode,
     },
     /// Bytes were written.
     Write {
-        /// The opening.
+        /// The file's handle.
         handle: usize,
-        /// Where.
+        /// The position in the file.
         position: u64,
-        /// What.
+        /// The data.
         bytes: Vec<u8>,
     },
-    /// A file was cut or extended.
+    /// A file was truncated or extended.
     SetLen {
-        /// The opening.
+        /// The file's handle.
         handle: usize,
-        /// To how many bytes.
+        /// The new length in bytes.
         length: u64,
     },
     /// A file was synced.
     Sync {
-        /// The opening.
+        /// The file's handle.
         handle: usize,
     },
-    /// A name was changed.
+    /// A file or directory was renamed.
     Rename {
-        /// From.
+        /// The old path.
         from: PathBuf,
-        /// To.
+        /// The new path.
         to: PathBuf,
     },
     /// A file was removed.
     RemoveFile(PathBuf),
     /// A directory was removed.
     RemoveDir(PathBuf),
-    /// A directory was made.
+    /// A directory was created.
     CreateDir(PathBuf),
     /// A directory was synced.
     SyncDir(PathBuf),
-    /// The caller's own mark: "from here on, offset 17 is acknowledged".
+    /// A marker set by the test, such as "offset 17 is acknowledged from here on".
     Mark(u64),
 }
 
-/// What was recorded so far; shared with the disk that records.
+/// The changes recorded so far, shared with the [`RecorderDisk`].
 #[derive(Clone, Default)]
 pub struct Recording(Arc<Mutex<Vec<Change>>>);
 
-/// The disk that records.
+/// A disk that records its changes and forwards them to another.
 pub struct RecorderDisk {
     below: Arc<dyn Disk>,
     recording: Recording,
@@ -81,18 +79,18 @@ pub struct RecorderDisk {
 
 /// One state that a crash may have left.
 pub struct CrashState {
-    /// The disk, crashed, ready to be opened.
+    /// The disk after the crash.
     pub disk: MemoryDisk,
     /// How many changes were made before the crash.
     pub changes: usize,
-    /// What became of those that were not synced.
+    /// Which unsynced changes survived.
     pub crash: Crash,
     /// The last mark before the crash; 0 if there was none.
     pub mark: u64,
 }
 
 impl RecorderDisk {
-    /// Records what is done to `below`.
+    /// Wraps `below`, and returns the wrapper and its recording.
     pub fn new(below: Arc<dyn Disk>) -> (Self, Recording) {
         let recording = Recording::default();
         (Self { below, recording: recording.clone() }, recording)
@@ -100,19 +98,19 @@ impl RecorderDisk {
 }
 
 impl Recording {
-    /// The changes so far.
+    /// Returns the changes so far.
     pub fn changes(&self) -> Vec<Change> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Puts a mark between the changes.
+    /// Records a marker after the changes so far.
     pub fn mark(&self, mark: u64) {
         self.push(Change::Mark(mark));
     }
 
-    /// Calls `visit` with every crash state: for each number of changes, nothing unsynced kept, all kept, `torn` seeded
-    /// mixtures, and all kept with a part of the write that comes next. One that is as another before it, and after the
-    /// same mark, is left out. How many states there were.
+    /// Calls `visit` with every crash state. For each prefix of the changes these are: unsynced data lost,
+    /// all kept, `torn` seeded mixtures, and all kept with a partial next write. Duplicates with the same
+    /// marker are skipped. Returns the number of states visited.
     pub fn states(&self, torn: u64, mut visit: impl FnMut(CrashState)) -> usize {
         let disk = MemoryDisk::new();
         let mut handles = Vec::new();
@@ -133,7 +131,7 @@ impl Recording {
                 parts.retain(|part| (1..bytes.len()).contains(part));
                 parts.dedup();
                 for part in parts {
-                    // The whole write, which follows, covers it.
+                    // The full write, replayed below, overwrites this partial one.
                     let file: &Arc<dyn File> = &handles[*handle];
                     file.write_at(&mut [IoSlice::new(&bytes[..part])], *position).expect("worked before");
                     let copy = disk.copy();
@@ -275,7 +273,7 @@ impl File for RecorderFile {
     }
 
     fn set_modified(&self, modified: WallTime) -> io::Result<()> {
-        // What depends on it survives a crash that loses it.
+        // Not recorded: correctness does not depend on the modification time surviving a crash.
         self.below.set_modified(modified)
     }
 

@@ -16,7 +16,8 @@ fn entry(n: i64) -> OffsetEntry {
     OffsetEntry { offset: Offset(BASE.0 + 10 * n), position: 100 * n as u32 }
 }
 
-/// `count` entries with offsets 1010, 1020 …; the first `count / 512 * 512` of them in the file.
+/// Returns an index with `count` entries at offsets 1010, 1020 …, of which `count / 512 * 512` are in the
+/// file.
 fn filled(home: &Home, count: i64) -> OffsetIndex {
     let index = OffsetIndex::empty();
     (1..=count).for_each(|n| index.append(home, BASE, entry(n)).unwrap());

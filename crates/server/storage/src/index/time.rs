@@ -3,7 +3,7 @@
 //! ```text
 //!  0                               8               12
 //!  +-------------------------------+---------------+
-//!  | timestamp                     | offset - base |     no record up to the offset is younger than the timestamp
+//!  | timestamp                     | offset - base |     timestamp: the largest up to the offset
 //!  +-------------------------------+---------------+
 //! ```
 //! The last entry of a closed segment is its largest timestamp.
@@ -13,7 +13,7 @@ use base::ids::Offset;
 use super::Entry;
 use crate::directory::FileKind;
 
-/// The largest timestamp up to and with `offset`, which is the last offset of the batch that has it.
+/// The largest timestamp so far, and the last offset of the batch that has it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct TimeEntry {
     pub(crate) timestamp: i64,

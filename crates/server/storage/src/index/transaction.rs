@@ -1,4 +1,4 @@
-//! `.txnindex`: the aborted transactions whose marker is in the segment, for readers of committed records.
+//! `.txnindex`: the aborted transactions whose marker is in the segment, for `read_committed` consumers.
 //!
 //! ```text
 //!  0       2             10             18            26                   34
@@ -7,26 +7,26 @@
 //!  |i16 = 0|             |              |             | after the marker   |
 //!  +-------+-------------+--------------+-------------+--------------------+
 //! ```
-//! Most segments have none, and then there is no file. Entries stand in the order of their markers.
+//! Entries are ordered by marker offset. A segment without aborts has no file.
 
 use base::ids::{Offset, ProducerId};
 use bytes::Bytes;
 use wire::reader::Reader;
 
-/// Bytes of an entry.
+/// The size of an entry in bytes.
 pub(crate) const ENTRY_SIZE: usize = 34;
 const VERSION: i16 = 0;
 
-/// A transaction whose records a reader of committed records skips.
+/// An aborted transaction, whose records a `read_committed` consumer skips.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AbortedTransaction {
-    /// Whose.
+    /// The producer id.
     pub producer_id: ProducerId,
-    /// Its first record.
+    /// The offset of its first record.
     pub first_offset: Offset,
-    /// Its marker.
+    /// The offset of its abort marker.
     pub last_offset: Offset,
-    /// The last stable offset once it had ended.
+    /// The last stable offset after the abort.
     pub last_stable: Offset,
 }
 
@@ -38,7 +38,7 @@ impl AbortedTransaction {
         }
     }
 
-    /// The whole entries at the begin of a file; an entry of another version ends them.
+    /// Decodes the complete entries of a file, up to the first with an unknown version.
     pub(crate) fn decode_all(bytes: Vec<u8>) -> Vec<Self> {
         let count = bytes.len() / ENTRY_SIZE;
         let mut reader = Reader::new(Bytes::from(bytes));

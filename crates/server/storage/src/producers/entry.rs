@@ -1,4 +1,4 @@
-//! One producer.
+//! One producer's state: its epoch, last batches and open transaction.
 
 use std::ops::Range;
 
@@ -7,12 +7,12 @@ use base::ids::{Offset, ProducerEpoch, ProducerId, Sequence};
 
 use super::{ProducerBatch, ProducerRefusal};
 
-/// How many of a producer's batches are remembered; as many as it may have in flight.
+/// The number of batches cached per producer, which is the limit on its in-flight requests.
 const BATCHES_MAX: usize = 5;
-/// Records before the oldest batch that is known, among which the others are looked for.
+/// How many offsets before the oldest cached batch are scanned for a duplicate.
 const RECALLED: i32 = 1_000_000;
 
-/// A batch of a producer.
+/// The cached metadata of a producer's batch (Kafka's `BatchMetadata`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BatchEntry {
     /// The sequence of its last record.
@@ -25,17 +25,17 @@ pub struct BatchEntry {
     pub timestamp: i64,
 }
 
-/// What is known of one producer.
+/// One producer's state (Kafka's `ProducerStateEntry`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ProducerEntry {
     epoch: ProducerEpoch,
-    /// Oldest first; `count` of them are real.
+    /// Oldest first; only the first `count` are valid.
     batches: [BatchEntry; BATCHES_MAX],
     count: u8,
     coordinator_epoch: i32,
     last_timestamp: i64,
     transaction_start: Option<Offset>,
-    /// Batches before these may stand in the log: a snapshot holds only the newest.
+    /// The entry came from a snapshot, which stores only the last batch, so the log may have earlier ones.
     is_partial: bool,
 }
 
@@ -43,10 +43,10 @@ impl BatchEntry {
     const NONE: Self =
         Self { last_sequence: Sequence::NONE, last_offset: Offset::NONE, offset_delta: 0, timestamp: -1 };
 
-    /// The sequence of its first record, before the wrap if the batch wraps.
+    /// Returns the sequence of the batch's first record, allowing for wraparound.
     pub fn base_sequence(&self) -> Sequence {
         let (last, delta) = (self.last_sequence.0, self.offset_delta);
-        // Counted back over the wrap: 0 follows the maximum.
+        // Sequence numbers wrap from `i32::MAX` to 0.
         Sequence(if last >= delta {
             last - delta
         } else {
@@ -54,7 +54,7 @@ impl BatchEntry {
         })
     }
 
-    /// The offset of its first record.
+    /// Returns the offset of the batch's first record.
     pub fn base_offset(&self) -> Offset {
         self.last_offset.plus(-i64::from(self.offset_delta))
     }
@@ -75,32 +75,32 @@ impl Default for ProducerEntry {
 }
 
 impl ProducerEntry {
-    /// Its epoch, [`ProducerEpoch::NONE`] if only its id is known.
+    /// Returns the producer epoch; [`ProducerEpoch::NONE`] if it is unknown.
     pub fn epoch(&self) -> ProducerEpoch {
         self.epoch
     }
 
-    /// Its last batches, oldest first.
+    /// Returns the cached batches, oldest first.
     pub fn batches(&self) -> impl Iterator<Item = BatchEntry> {
         self.batches[..self.count.into()].iter().copied()
     }
 
-    /// Its newest batch.
+    /// Returns the last batch.
     pub fn last_batch(&self) -> Option<BatchEntry> {
         self.count.checked_sub(1).map(|at| self.batches[usize::from(at)])
     }
 
-    /// The epoch of the coordinator that ended its last transaction, -1 if there was none.
+    /// Returns the coordinator epoch of the last marker, or -1.
     pub fn coordinator_epoch(&self) -> i32 {
         self.coordinator_epoch
     }
 
-    /// The timestamp of its last batch or marker.
+    /// Returns the timestamp of the last batch or marker.
     pub fn last_timestamp(&self) -> i64 {
         self.last_timestamp
     }
 
-    /// The first offset of its open transaction.
+    /// Returns the first offset of the open transaction.
     pub fn transaction_start(&self) -> Option<Offset> {
         self.transaction_start
     }
@@ -113,22 +113,22 @@ impl ProducerEntry {
         }
     }
 
-    /// Only the newest batch is known, and others may be before it.
+    /// Marks the entry as loaded from a snapshot.
     pub(super) fn set_partial(&mut self) {
         self.is_partial = self.count > 0;
     }
 
-    /// The offsets among which the batch may stand, if it may be one from before those that are known.
+    /// Returns the offsets to scan if `batch` may duplicate one that precedes the cached batches.
     pub(super) fn may_stand_in(&self, batch: &ProducerBatch) -> Option<Range<Offset>> {
         let oldest =
             self.batches().next().filter(|_| self.is_partial && self.epoch == batch.producer_epoch)?;
-        // Counted back over the wrap: 0 follows the maximum.
+        // Sequence numbers wrap from `i32::MAX` to 0.
         let distance = oldest.base_sequence().0.wrapping_sub(batch.last_sequence.0) & i32::MAX;
         let end = oldest.base_offset();
         (1..=RECALLED).contains(&distance).then(|| end.plus(-i64::from(RECALLED))..end)
     }
 
-    /// Takes over what was found before the batches that are known, oldest first.
+    /// Adds batches that precede the cached ones, keeping the last five. `found` is ordered oldest first.
     pub(super) fn recall(&mut self, found: &[BatchEntry]) {
         let (known, last_timestamp) = (*self, self.last_timestamp);
         self.count = 0;
@@ -194,7 +194,7 @@ impl ProducerEntry {
             })
         };
         if self.epoch == ProducerEpoch::NONE {
-            // All that the producer wrote is deleted: where it stands is not known.
+            // Without a known epoch there is no sequence to check against.
             return Ok(());
         }
         if batch.producer_epoch != self.epoch {

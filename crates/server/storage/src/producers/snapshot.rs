@@ -2,14 +2,14 @@
 //!
 //! ```text
 //!  0       2         6          10
-//!  +-------+---------+----------+------------------------------------------------------------------------------
-//!  |version|crc-32c  |count     |entries of 46 bytes: producer id i64, epoch i16, last sequence i32, last offset i64,
-//!  |i16 = 1|of the   |i32       |offset delta i32, timestamp i64, coordinator epoch i32,
-//!  |       |rest     |          |first offset of the open transaction i64 (-1: none)
-//!  +-------+---------+----------+------------------------------------------------------------------------------
+//!  +-------+---------+----------+-------------------------------------------------------------------
+//!  |version|crc-32c  |count     |entries of 46 bytes: producer id i64, epoch i16, last sequence i32,
+//!  |i16 = 1|of the   |i32       |last offset i64, offset delta i32, timestamp i64, coordinator epoch
+//!  |       |rest     |          |i32, first offset of the open transaction i64 (-1: none)
+//!  +-------+---------+----------+-------------------------------------------------------------------
 //! ```
-//! Of the five batches only the newest is kept: the log itself has the others (see [`crate::append`]). A snapshot that is not
-//! whole is as good as none.
+//! Only each producer's last batch is stored; earlier ones are read from the log on demand (see
+//! [`crate::append`]). A torn or corrupt snapshot is ignored.
 
 use std::path::Path;
 
@@ -25,11 +25,11 @@ use crate::error::{Error, IoContext};
 const VERSION: i16 = 1;
 const HEADER_SIZE: usize = 10;
 const CRC_END: usize = 6;
-/// Bytes of one entry.
+/// The size of an entry in bytes.
 const ENTRY_SIZE: usize = 46;
 
 impl Producers {
-    /// The content of a snapshot of this state.
+    /// Serializes the state as a snapshot.
     pub fn to_snapshot(&self) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(HEADER_SIZE + ENTRY_SIZE * self.entries.len());
         bytes.extend_from_slice(&VERSION.to_be_bytes());
@@ -43,10 +43,10 @@ impl Producers {
         bytes
     }
 
-    /// The state just before `end` that a snapshot holds, without producers that have expired since.
+    /// Parses a snapshot taken at offset `end`, omitting producers that have expired since.
     ///
     /// # Errors
-    /// Why the bytes are no snapshot.
+    /// The version, CRC or length is invalid.
     pub fn from_snapshot(
         bytes: Bytes,
         end: Offset,
@@ -83,10 +83,10 @@ impl Producers {
     }
 }
 
-/// Reads a snapshot's file. `None` if it is no snapshot, torn or damaged.
+/// Reads a snapshot file. Returns `None` if it is missing, torn or corrupt.
 ///
 /// # Errors
-/// The disk failed.
+/// An I/O operation failed.
 pub(crate) fn read(
     disk: &dyn Disk,
     path: &Path,
@@ -124,7 +124,7 @@ fn entry(reader: &mut Reader) -> Result<(ProducerId, ProducerEntry), DecodeError
     let last_offset = Offset(reader.i64()?);
     let offset_delta = reader.i32()?.max(0);
     let timestamp = reader.i64()?;
-    // A producer of which only a marker is known has no batch.
+    // A producer whose epoch has only a marker has no batch.
     if last_offset.0 >= 0 {
         entry.push(BatchEntry { last_sequence, last_offset, offset_delta, timestamp });
         entry.set_partial();

@@ -42,7 +42,7 @@ fn sequences_go_on_and_wrap() {
     };
     let out_of_order = Some(ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER);
     check(&[], batch(0, 0, 3, 0), None);
-    // Nothing is known of the producer: its older records may have been deleted.
+    // An unknown producer may start at any sequence: its earlier records may have been deleted.
     check(&[], batch(3, 17, 3, 0), None);
     check(&[batch(0, 0, 3, 0)], batch(0, 3, 1, 3), None);
     check(&[batch(0, 0, 3, 0)], batch(0, 4, 1, 3), out_of_order);
@@ -53,7 +53,7 @@ fn sequences_go_on_and_wrap() {
     check(&[batch(0, 0, 3, 0)], batch(1, 0, 1, 3), None);
     check(&[batch(0, 0, 3, 0)], batch(1, 3, 1, 3), out_of_order);
     check(&[batch(1, 0, 3, 0)], batch(0, 3, 1, 3), Some(ErrorCode::INVALID_PRODUCER_EPOCH));
-    // A replica takes what its leader took.
+    // A follower accepts whatever its leader appended.
     let replicated = after(&[batch(1, 0, 3, 0)]).check(&batch(0, 9, 1, 3), Origin::Replication);
     assert_eq!(replicated, Ok(()));
 }
@@ -115,7 +115,7 @@ fn where_each_transaction_has_an_epoch_an_old_marker_ends_no_later_one() {
     check(1, Origin::EpochMarker, Err(ErrorCode::INVALID_PRODUCER_EPOCH));
     check(2, Origin::EpochMarker, Ok(()));
     producers.apply_marker(&marker(2, 3, 1, true));
-    // The same marker again ends nothing.
+    // A retried marker is accepted when no transaction is open.
     assert_eq!(producers.check_marker(&marker(2, 3, 2, true), Origin::EpochMarker), Ok(()));
 }
 

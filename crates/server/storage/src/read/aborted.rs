@@ -1,4 +1,4 @@
-//! The aborted transactions of a range, for readers of committed records.
+//! Collects the aborted transactions for a `read_committed` fetch.
 
 use base::ids::Offset;
 
@@ -7,27 +7,27 @@ use crate::error::Error;
 use crate::index::AbortedTransaction;
 
 impl LogReader {
-    /// The aborted transactions that have records in `[from, up_to)`.
+    /// Returns the aborted transactions that overlap `[from, up_to)`.
     ///
     /// # Errors
-    /// The disk failed.
+    /// An I/O operation failed.
     pub fn aborted_transactions(
         &self,
         from: Offset,
         up_to: Offset,
     ) -> Result<Vec<AbortedTransaction>, Error> {
         match self.try_aborted(from, up_to) {
-            // The segment was deleted after the look at the view: the next look does not have it.
+            // The segment was deleted after the view was copied; retry with a fresh view.
             Err(error) if error.is_gone() => self.try_aborted(from, up_to),
             other => other,
         }
     }
 
-    /// The aborted transactions that have records in the `bytes` bytes that a read from `from` gave, none of them at or after
-    /// `up_to`: what a consumer must be told together with those records.
+    /// Returns the aborted transactions for a fetch response: those that overlap the `bytes` bytes read from
+    /// `from`, bounded by `up_to`.
     ///
     /// # Errors
-    /// The disk failed.
+    /// An I/O operation failed.
     pub fn aborted_transactions_of(
         &self,
         from: Offset,
@@ -36,7 +36,7 @@ impl LogReader {
     ) -> Result<Vec<AbortedTransaction>, Error> {
         let mut found = self.aborted_transactions(from, up_to)?;
         if found.iter().any(|transaction| transaction.first_offset > from) {
-            // Those that begin after what was read would come again with each of the reads that follow.
+            // Omit transactions that start after the returned records; every later fetch would repeat them.
             let end = match self.end_of_read(from, bytes) {
                 Err(error) if error.is_gone() => None,
                 other => other?,
@@ -46,7 +46,7 @@ impl LogReader {
         Ok(found)
     }
 
-    /// One past the last offset of the batches that begin in the first `bytes` bytes from `from`, if it is in one segment.
+    /// Returns the offset after the last batch that starts within a read of `bytes` bytes from `from`.
     fn end_of_read(&self, from: Offset, bytes: usize) -> Result<Option<Offset>, Error> {
         let (segments, first) = {
             let view = self.view();
@@ -79,7 +79,7 @@ impl LogReader {
                 if transaction.last_offset >= from && transaction.first_offset < up_to {
                     found.push(transaction);
                 }
-                // Whatever ends later began at or after what was stable then.
+                // Every transaction that is aborted later starts at or above this last stable offset.
                 if transaction.last_stable >= up_to {
                     return Ok(found);
                 }

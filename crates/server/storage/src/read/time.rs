@@ -1,7 +1,7 @@
-//! Finding records by their time, for ListOffsets.
+//! Offset lookup by timestamp, for ListOffsets.
 //!
-//! The time index narrows the search to a part of one segment; there batches whose largest timestamp is too small are
-//! passed over by their headers, and the records of the first other one are walked.
+//! The time index narrows the search to part of a segment. There, batches with a smaller max timestamp are
+//! skipped by their headers, and the records of the first remaining batch are scanned.
 
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use crate::scan::BatchAt;
 use crate::segment::Segment;
 use crate::view::Ends;
 
-/// A record found by its time.
+/// The result of a lookup by timestamp.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TimestampOffset {
     /// Its timestamp in ms.
@@ -34,17 +34,18 @@ thread_local! {
     static DECOMPRESSORS: RefCell<Decompressors> = RefCell::default();
 }
 
-/// A part of the log as one look at the view gave it.
+/// A segment and its readable size, copied from the view.
 pub(crate) struct Part {
     pub(crate) segment: Arc<Segment>,
     pub(crate) size: u64,
 }
 
 impl LogReader {
-    /// The first record whose timestamp is at least `timestamp`. The caller decides whether it is committed.
+    /// Returns the first record whose timestamp is at least `timestamp`. The caller checks it against the
+    /// high watermark.
     ///
     /// # Errors
-    /// The disk failed, or a batch is damaged.
+    /// An I/O operation failed, or a batch is corrupt.
     pub fn offset_for_timestamp(&self, timestamp: i64) -> Result<Option<TimestampOffset>, Error> {
         self.search(|parts, log_start| {
             for part in parts {
@@ -56,11 +57,11 @@ impl LogReader {
         })
     }
 
-    /// The first record with the largest timestamp of the segments; `None` in a log without timestamps. As with Kafka it may
-    /// lie before the log's start, until its segment is removed.
+    /// Returns the first record with the largest timestamp; `None` if no record has one. As in Kafka, it may
+    /// be below the log start offset until its segment is deleted.
     ///
     /// # Errors
-    /// The disk failed, or a batch is damaged.
+    /// An I/O operation failed, or a batch is corrupt.
     pub fn offset_of_max_timestamp(&self) -> Result<Option<TimestampOffset>, Error> {
         self.search(|parts, _| {
             let mut largest: Option<(i64, &Part)> = None;
@@ -77,7 +78,7 @@ impl LogReader {
         })
     }
 
-    /// The segments and the ends at one moment.
+    /// Returns a consistent snapshot of the segments and the offsets.
     pub(crate) fn parts(&self) -> (Vec<Part>, Ends) {
         let view = self.view();
         let part = |(index, segment): (usize, &Arc<Segment>)| Part {
@@ -92,7 +93,7 @@ impl LogReader {
         loop {
             let (parts, ends) = self.parts();
             match run(&parts, ends.log_start) {
-                // Deleted since the look at the view: the next look does not have it.
+                // A segment was deleted after the view was copied; retry with a fresh view.
                 Err(error) if !retried && error.is_gone() => retried = true,
                 other => return other,
             }
@@ -101,7 +102,7 @@ impl LogReader {
 }
 
 impl Part {
-    /// The first record from `log_start` on that is not older than `timestamp`.
+    /// Returns the first record at or above `log_start` whose timestamp is at least `timestamp`.
     fn first_from(&self, timestamp: i64, log_start: Offset) -> Result<Option<TimestampOffset>, Error> {
         let Some(start) = self.start_of(timestamp, log_start)? else { return Ok(None) };
         let mut scan = self.segment.scan(start, self.size)?;
@@ -117,18 +118,18 @@ impl Part {
         Ok(None)
     }
 
-    /// Where a search for `timestamp` starts; `None` if no record can be that young.
+    /// Returns the position at which to start searching; `None` if no batch can match.
     fn start_of(&self, timestamp: i64, log_start: Offset) -> Result<Option<u64>, Error> {
-        // The last entry that is older: everything up to its offset is.
+        // All records up to the last entry below `timestamp` are too old.
         let Some(floor) = self.segment.time_floor(timestamp.saturating_sub(1))? else { return Ok(Some(0)) };
         let after = Offset(floor.offset.0.saturating_add(1)).max(log_start);
         Ok(self.segment.find(after, self.size)?.map(|batch| batch.position))
     }
 
-    /// The largest timestamp, -1 if there is none.
+    /// Returns the largest timestamp, or -1.
     pub(crate) fn largest_timestamp(&self) -> Result<i64, Error> {
         let mut largest = self.segment.last_time()?.map_or(-1, |entry| entry.timestamp);
-        // The segment that is appended to has batches that are not in its index yet.
+        // The active segment's last batches are not in its time index yet.
         let mut scan = self.segment.scan_tail(self.size)?;
         while let Some(batch) = self.segment.step(scan.next_header())? {
             largest = largest.max(batch.max_timestamp);
@@ -145,7 +146,7 @@ impl Part {
     }
 }
 
-/// The first record of a batch from `log_start` on whose timestamp is at least `timestamp`.
+/// Returns a batch's first record at or above `log_start` whose timestamp is at least `timestamp`.
 pub(crate) fn first_in_batch(
     at: &BatchAt,
     bytes: &Bytes,
@@ -154,11 +155,11 @@ pub(crate) fn first_in_batch(
 ) -> Result<Option<TimestampOffset>, String> {
     let found = |timestamp, offset| TimestampOffset { timestamp, offset, leader_epoch: at.leader_epoch };
     if at.magic < 2 {
-        // A wrapper of format 0 or 1: the batch is as near as one comes.
+        // Messages of magic 0 and 1 are not unwrapped; return the wrapper's offset.
         return Ok(Some(found(at.max_timestamp, at.last_offset)));
     }
     let batch = Batch::parse(bytes).map_err(|error| error.to_string())?;
-    // Where compaction took records away, only a walk tells which is the first.
+    // If compaction removed records, the base offset may no longer be the first record's.
     let is_whole = i64::from(batch.record_count()) == i64::from(batch.last_offset_delta()) + 1;
     if is_whole && batch.attributes().timestamp_type() == TimestampType::LogAppendTime {
         return Ok(Some(found(batch.max_timestamp(), batch.base_offset().max(log_start))));

@@ -1,4 +1,4 @@
-//! What an interrupted deletion or compaction left in a partition's directory.
+//! Cleans up the temporary files of an interrupted segment deletion or compaction.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -12,7 +12,7 @@ use crate::error::{Error, IoContext};
 use crate::home::Home;
 use crate::scan::{Scan, Step};
 
-/// The files that are left when the leftovers are gone.
+/// A partition directory's files after the cleanup.
 pub(super) struct Found {
     /// The segments, in order.
     pub(super) segments: Vec<FoundSegment>,
@@ -20,16 +20,16 @@ pub(super) struct Found {
     pub(super) snapshots: Vec<Offset>,
 }
 
-/// A segment by its file names.
+/// A segment found in the directory listing.
 pub(super) struct FoundSegment {
     pub(super) base: Offset,
     pub(super) size: u64,
-    /// Its files but the log.
+    /// The kinds of its index files.
     pub(super) kinds: Vec<FileKind>,
 }
 
-/// Removes leftovers among `names`, which is what [`list`] found, completes a compaction whose result is complete, and says
-/// what there is.
+/// Deletes temporary files and orphaned indexes, completes interrupted swaps, and returns the remaining
+/// files. `names` comes from [`list`].
 pub(super) fn clear(home: &Arc<Home>, mut names: Vec<String>) -> Result<Found, Error> {
     let is_left = |name: &String| {
         [suffix::DELETED, suffix::CLEANED, suffix::SWAP].iter().any(|suffix| name.ends_with(suffix))
@@ -63,8 +63,8 @@ pub(super) fn clear(home: &Arc<Home>, mut names: Vec<String>) -> Result<Found, E
     Ok(Found { segments, snapshots })
 }
 
-/// Removes what was being deleted, and unfinished results of a compaction. Complete results that were made together with
-/// an unfinished one are of no use without it.
+/// Deletes `.deleted` and `.cleaned` files, and the `.swap` files at or above the lowest `.cleaned` base
+/// offset, whose rename to `.swap` did not complete.
 fn remove_temporary(home: &Home, names: &[String]) -> Result<(), Error> {
     let unfinished = names.iter().filter_map(|name| base_of(name, suffix::CLEANED)).min();
     for name in names {
@@ -79,7 +79,7 @@ fn remove_temporary(home: &Home, names: &[String]) -> Result<(), Error> {
     Ok(())
 }
 
-/// Puts complete results in the place of the segments they were made from.
+/// Deletes the segments that `.swap` files cover, and removes the suffix from these.
 fn complete_swaps(home: &Home, names: &[String]) -> Result<(), Error> {
     let log_swap = format!("{}{}", FileKind::Log.suffix(), suffix::SWAP);
     let swaps: Vec<&String> = names.iter().filter(|name| name.ends_with(suffix::SWAP)).collect();
@@ -107,7 +107,7 @@ fn complete_swaps(home: &Home, names: &[String]) -> Result<(), Error> {
     Ok(())
 }
 
-/// The offset after the last batch of a file.
+/// Returns the offset after a file's last batch.
 fn end_of(home: &Home, name: &str, base: Offset) -> Result<Offset, Error> {
     let path = home.dir().join(name);
     let file = home.disk().open(&path, crate::disk::OpenMode::Read).context("open", &path)?;
@@ -124,7 +124,7 @@ fn base_of(name: &str, suffix: &str) -> Option<Offset> {
     FileKind::parse(name.strip_suffix(suffix)?).map(|(base, _)| base)
 }
 
-/// The names of the files in a log's directory.
+/// Returns the names of the files in a partition directory.
 pub(super) fn list(disk: &dyn Disk, dir: &Path) -> Result<Vec<String>, Error> {
     let entries: Vec<DirEntry> = disk.list(dir).context("list", dir)?;
     Ok(entries.into_iter().filter(|entry| !entry.is_dir).map(|entry| entry.name).collect())

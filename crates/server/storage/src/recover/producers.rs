@@ -16,10 +16,11 @@ use crate::index::AbortedTransaction;
 use crate::producers::{CompletedTransaction, Marker, ProducerBatch, Producers, snapshot};
 use crate::segment::Segment;
 
-/// The producers' state at the end of `range`: from the newest snapshot that is not beyond it and can be read, and the
-/// batches since; without one from the log's start. A snapshot from before the first segment is of no use: what came
-/// between is deleted, and a producer known to stand there would be refused where it really stands. `aborted` gets the
-/// transactions that those batches abort.
+/// Rebuilds the producer state at `range.end` from the latest valid snapshot at or below it, or else from
+/// `range.start`. Transactions that the replayed batches abort are added to `aborted`.
+///
+/// A snapshot below the first segment is ignored: the batches after it are deleted, so its stale sequence
+/// numbers would reject valid appends.
 pub(crate) fn load_producers(
     home: &Home,
     config: &LogConfig,
@@ -44,7 +45,7 @@ pub(crate) fn load_producers(
     Ok(producers)
 }
 
-/// Applies the batches from the state's end up to `end`.
+/// Applies the batches from the state's end offset up to `end`.
 fn replay(
     producers: &mut Producers,
     segments: &[Arc<Segment>],
@@ -71,9 +72,9 @@ fn replay(
     Ok(())
 }
 
-/// Applies one batch, of which the records need to be there only if it is a control batch.
+/// Applies one batch. `bytes` needs to hold only the header, except for a control batch.
 pub(super) fn apply(producers: &mut Producers, bytes: &[u8]) -> Result<Option<CompletedTransaction>, String> {
-    // Formats 0 and 1 know no producers.
+    // Messages of magic 0 and 1 have no producer id.
     let Ok(batch) = Batch::parse_header(bytes) else { return Ok(None) };
     let Some(data) = ProducerBatch::of(&batch) else { return Ok(None) };
     if !batch.attributes().is_control() {

@@ -1,5 +1,5 @@
-//! Recovering one segment by reading all of it, taking one over from a process that crashed, and resuming one that was
-//! closed well.
+//! Segment recovery: a full scan, a tail repair after a process crash, and reopening an intact active
+//! segment.
 
 use std::sync::Arc;
 
@@ -15,19 +15,20 @@ use crate::producers::Producers;
 use crate::scan::{BatchAt, Step};
 use crate::segment::Segment;
 
-/// What the recovery of a segment did.
+/// The result of recovering a segment.
 pub(super) struct Recovered {
-    /// Bytes that it should have: what follows is damaged.
+    /// The length of the valid prefix.
     pub(super) valid_bytes: u64,
     /// One past its last record.
     pub(super) end: Offset,
     pub(super) epochs_changed: bool,
-    /// The offset of the last accepted batch if it follows a gap and the next batch overlaps it: that offset is corrupt.
+    /// The offset of the last accepted batch if it follows a gap and the next batch overlaps it: that offset
+    /// is corrupt.
     pub(super) corrupt_offset: Option<Offset>,
 }
 
-/// Checks every batch of a segment and makes its indexes anew, up to the first that is damaged. Batches must end below
-/// `limit`, where the next segment begins.
+/// Verifies a segment's batches up to the first invalid one, and rebuilds its indexes. Batches must end below
+/// `limit`, the next segment's base offset.
 pub(super) fn recover_segment(
     config: &LogConfig,
     segment: &Arc<Segment>,
@@ -79,7 +80,8 @@ pub(super) fn recover_segment(
                     at.size as u64,
                     config.index_interval_bytes,
                 )?;
-                // The CRC does not cover the epoch. Epochs never fall, so a lower one shows that the last was corrupt.
+                // The CRC does not cover the leader epoch. Epochs never decrease, so a lower one shows that
+                // the previous batch's was corrupt.
                 if let Some(before) = before_last_epoch.take_if(|_| {
                     (0..epochs.latest().map_or(0, |latest| latest.0)).contains(&at.leader_epoch.0)
                 }) {
@@ -111,9 +113,9 @@ pub(super) fn recover_segment(
     Ok(Recovered { valid_bytes, end: next, epochs_changed, corrupt_offset })
 }
 
-/// Why a batch cannot stand where it does.
+/// Returns an error message if a batch's offsets are out of order or outside its segment's range.
 fn out_of_place(at: &BatchAt, next: Offset, base: Offset, limit: Option<Offset>) -> Option<String> {
-    // Wrappers of formats 0 and 1 only have their last offset.
+    // A wrapper of magic 0 or 1 has only its last offset, which serves as the base offset here.
     if at.base_offset < next {
         return Some(format!("batch at offset {} after offset {}", at.base_offset, next.0 - 1));
     }
@@ -125,7 +127,7 @@ fn out_of_place(at: &BatchAt, next: Offset, base: Offset, limit: Option<Offset>)
 }
 
 impl Active {
-    /// What the indexes say of a segment that has batches.
+    /// Returns the append state with the largest timestamp from the time index.
     fn taking_up(segment: &Arc<Segment>, now: Now) -> Result<Self, Error> {
         let mut active = Self::new(segment.clone(), now.wall);
         if let Some(entry) = segment.last_time()? {
@@ -134,7 +136,7 @@ impl Active {
         Ok(active)
     }
 
-    /// Counts a batch that the indexes have, or that does not get an entry.
+    /// Accounts for a batch without adding index entries.
     fn pass(&mut self, at: &BatchAt) {
         if at.max_timestamp > self.max_timestamp.0 {
             self.max_timestamp = (at.max_timestamp, at.last_offset);
@@ -143,14 +145,15 @@ impl Active {
     }
 }
 
-/// The state to append to a segment that is whole, and where it ends.
+/// Returns the append state and the end offset of an intact segment.
 pub(crate) fn resume(segment: &Arc<Segment>, now: Now) -> Result<(Active, Offset), Error> {
     if segment.size() == 0 {
         return Ok((Active::new(segment.clone(), now.wall), segment.base()));
     }
     let mut active = match segment.last_indexed()? {
         Some(_) => Active { index_bytes: segment.index_bytes()?, ..Active::taking_up(segment, now)? },
-        // All headers are read, and say what the time index does: most logs of a large node are that small.
+        // The scan below covers every batch, so the time index is not needed. Most logs of a large broker are
+        // this small.
         None => Active::new(segment.clone(), now.wall),
     };
     let mut end = segment.base();
@@ -168,9 +171,9 @@ pub(crate) fn resume(segment: &Arc<Segment>, now: Now) -> Result<(Active, Offset
     Ok((active, end))
 }
 
-/// Brings the end of the last segment in order after a crash of the process alone: index entries that were only in its
-/// memory are made again from the headers, and a batch of which only a part was written is cut off. False if something is
-/// there that no interrupted write leaves: the segment must be read.
+/// Repairs the active segment after a process crash: rebuilds the index entries that were only in memory, and
+/// truncates a partially written batch. Returns false on damage that an interrupted write cannot explain;
+/// then the segment needs full recovery.
 pub(super) fn take_over_tail(config: &LogConfig, segment: &Arc<Segment>, now: Now) -> Result<bool, Error> {
     let size = segment.size();
     if size == 0 {
@@ -193,7 +196,7 @@ pub(super) fn take_over_tail(config: &LogConfig, segment: &Arc<Segment>, now: No
             return Ok(false);
         }
         match indexed {
-            // Kafka's entry may stand for a few batches that were written together.
+            // An entry written by Kafka may cover several batches of one append.
             Some(entry) if at.last_offset <= entry.offset => active.pass(&at),
             Some(_) if last.is_none() => return Ok(false),
             _ => active.note(

@@ -3,10 +3,10 @@
 //! ```text
 //!  offset index | time index | producer snapshot | leader epochs | transaction index | checksums
 //!
-//!  checksums:  "OTC1" | CRC-32C of the manifest | of each chunk of the .log … | of everything before in this object
+//!  checksums:  "OTC1" | CRC-32C of the manifest | of each .log chunk … | of this object up to here
 //! ```
-//! The manifest does not mention the checksums, so Aiven's plugin never reads them. Its own objects have none: there each batch is
-//! verified when it is read.
+//! The manifest does not mention the checksums, so Aiven's plugin never reads them. Its own objects have
+//! none: there each batch is verified when it is read.
 
 use std::ops::Range;
 
@@ -126,7 +126,7 @@ impl SegmentIndexes {
         &self.segment
     }
 
-    /// About how much memory they take.
+    /// Returns their approximate size in memory.
     pub fn size_bytes(&self) -> usize {
         self.size
     }

@@ -1,7 +1,7 @@
 //! Which remote records belong to a replica's log.
 //!
-//! After an unclean election the store holds records that the log no longer has. A remote record belongs to the log if the log has the
-//! same leader epoch at its offset; then all records before it agree too.
+//! After an unclean election the store holds records that the log no longer has. A remote record belongs to
+//! the log if the log has the same leader epoch at its offset; then all records before it agree too.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ pub struct RemoteLog {
     by_end: BTreeMap<(Offset, Uuid), Arc<RemoteSegment>>,
 }
 
-/// The leader epochs of a log, and where it ends.
+/// A log's leader epoch lineage and log end offset.
 #[derive(Clone, Debug)]
 pub struct History {
     epochs: Epochs,
@@ -52,7 +52,7 @@ impl History {
         Self { epochs, log_end }
     }
 
-    /// The offset below which the segment's records are this log's.
+    /// Returns the offset at which the segment ends or diverges from this log.
     pub fn agrees_until(&self, segment: &RemoteSegment) -> Offset {
         let own = self.epochs.entries();
         let end_of = |entries: &[EpochStart], index: usize, end: Offset| {
@@ -69,7 +69,7 @@ impl History {
 }
 
 impl Span {
-    /// About how many bytes it has.
+    /// Returns the span's estimated size in bytes.
     pub fn size(&self) -> u64 {
         let records = |start: Offset, end: Offset| u128::from(end.0.abs_diff(start.0));
         (u128::from(self.segment.size) * records(self.start, self.end)
@@ -105,7 +105,8 @@ impl RemoteLog {
             .find_map(|segment| span(history, segment, offset))
     }
 
-    /// The log's remote records from `from` on. A span that begins after the end of the one before follows a hole.
+    /// The log's remote records from `from` on. A span that begins after the end of the one before follows a
+    /// hole.
     pub fn spans<'a>(&'a self, history: &'a History, mut from: Offset) -> impl Iterator<Item = Span> + 'a {
         std::iter::from_fn(move || {
             let later = || {

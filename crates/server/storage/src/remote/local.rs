@@ -1,7 +1,9 @@
-//! The local side of a tiered log: a log start below the first segment, and a start after the remote segments.
+//! The local side of a tiered log: a log start below the first segment, and a start after the remote
+//! segments.
 //!
-//! Invariant: a durable producer snapshot stands at the first local segment. Without it, a transaction that began in a remote segment
-//! and was aborted in a local one would be indexed from the wrong offset.
+//! Invariant: a durable producer snapshot exists at the first local segment's base offset. Without it, a
+//! transaction that began in a remote segment and was aborted in a local one would be indexed from the wrong
+//! offset. Checked by `the_start_and_an_open_transaction_survive_a_power_loss_and_a_move`.
 
 use std::io::IoSlice;
 
@@ -35,7 +37,7 @@ pub struct Tiering {
     pub copy_lag_bytes: i64,
     /// `remote.log.copy.disable`.
     pub is_copy_disabled: bool,
-    /// The topic is being restored, and takes no records.
+    /// The topic is being restored, and rejects appends.
     pub is_restoring: bool,
 }
 
@@ -53,7 +55,7 @@ pub struct LocalSegment {
     pub max_timestamp: i64,
     /// When its file was last written.
     pub modified: WallTime,
-    /// Whether it is still appended to.
+    /// Whether it is the active segment.
     pub is_active: bool,
 }
 
@@ -99,19 +101,20 @@ impl RemoteStart {
         Self { log_start: log_start.min(offset), offset, epochs, snapshot: indexes.snapshot.clone() }
     }
 
-    /// The history of a log that starts so.
+    /// Returns the lineage of a log that starts with this state.
     pub fn history(&self) -> History {
         History::new(self.epochs.clone(), self.offset)
     }
 }
 
 impl LogReader {
-    /// How the log is tiered, if it is.
+    /// Returns the tiering configs; `None` if the log is not tiered.
     pub fn tiering(&self) -> Option<Tiering> {
         self.view().tiering
     }
 
-    /// Sets how the log is tiered, and returns how it was. After `None`, its owner calls [`Log::forget_remote`].
+    /// Sets the tiering configs and returns the previous ones. After `None`, the owner calls
+    /// [`Log::forget_remote`].
     pub fn set_tiering(&self, tiering: Option<Tiering>) -> Option<Tiering> {
         std::mem::replace(&mut self.view().tiering, tiering)
     }
@@ -119,11 +122,12 @@ impl LogReader {
     /// The local segments that have records, oldest first.
     ///
     /// # Errors
-    /// The disk failed, or the log was truncated meanwhile.
+    /// An I/O operation failed, or the log was truncated meanwhile.
     pub fn local_segments(&self) -> Result<Vec<LocalSegment>, Error> {
         let (parts, ends) = self.parts();
         let mut segments = Vec::with_capacity(parts.len());
-        // Compaction can leave a closed segment empty. It is uploaded like the others, so that the remote log has no hole.
+        // Compaction can leave a closed segment empty. It is uploaded like the others, so that the remote log
+        // has no hole.
         for (index, part) in
             parts.iter().enumerate().filter(|(index, part)| part.size > 0 || index + 1 < parts.len())
         {
@@ -177,7 +181,8 @@ impl LogReader {
 }
 
 impl Log {
-    /// Says how a log that was just opened is tiered. A tiered log starts at its checkpoint, which may be below its first segment.
+    /// Sets the tiering configs of a newly opened log. A tiered log's start offset comes from its checkpoint,
+    /// and may be below its first segment.
     pub fn open_tiered(&mut self, tiering: Option<Tiering>) {
         self.reader.set_tiering(tiering);
         if let Some((log_start, epochs)) = self.earlier.take().filter(|_| tiering.is_some()) {
@@ -188,7 +193,7 @@ impl Log {
         }
     }
 
-    /// Sets aside what a log that was just opened knows of offsets before its first segment.
+    /// Saves the log start offset and leader epochs below the first segment for [`Log::open_tiered`].
     pub(crate) fn set_earlier_aside(&mut self, checkpointed_start: Offset) {
         let (mut epochs, log_start) = (self.reader.epochs(), self.ends.log_start);
         if checkpointed_start < log_start {
@@ -197,10 +202,10 @@ impl Log {
         }
     }
 
-    /// Makes the log start at its first local record, if it is not tiered.
+    /// Advances the log start offset to the local log start offset, unless the log is tiered.
     ///
     /// # Errors
-    /// The disk failed.
+    /// An I/O operation failed.
     pub fn forget_remote(&mut self) -> Result<(), Error> {
         match self.reader.tiering() {
             Some(_) => Ok(()),
@@ -208,10 +213,11 @@ impl Log {
         }
     }
 
-    /// Empties the log, which continues after remote segments. `is_committed` says whether the high watermark begins there too.
+    /// Truncates the log fully and continues it after the remote segments. With `is_committed` the high
+    /// watermark starts there too, and otherwise at the log start offset.
     ///
     /// # Errors
-    /// The disk failed: the log is offline for good.
+    /// An I/O operation failed: the log is permanently offline.
     pub fn start_after_remote(
         &mut self,
         start: &RemoteStart,
@@ -236,7 +242,8 @@ impl Log {
         })?;
         self.clear(now)?;
         self.sync_names()?;
-        // The segment comes last: after a crash without it the log is empty, and asks again.
+        // Create the segment last: after a crash without it the log is empty, and the follower fetches this
+        // state again.
         self.change_epochs(|epochs| {
             *epochs = start.epochs.clone();
             epochs.truncate_from_start(log_start);
@@ -248,7 +255,7 @@ impl Log {
         self.begin_at(log_start, offset, if is_committed { offset } else { log_start }, now)
     }
 
-    /// Makes the producer snapshot at the base offset of a segment, and the segment's name, durable.
+    /// Makes the producer snapshot at a segment's base offset, and the segment's directory entry, durable.
     pub(super) fn secure_snapshot(&mut self, offset: Offset, now: Now) -> Result<(), Error> {
         let path = self.home.path(FileKind::ProducerSnapshot, offset);
         if snapshot::read(self.home.disk(), &path, offset, 0, i64::MAX)?.is_none() {

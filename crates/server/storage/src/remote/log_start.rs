@@ -1,9 +1,10 @@
 //! The durable log start of a tiered log, in a file of the partition's directory.
 //!
-//! An untiered log never reopens below its first segment. A tiered one does, and the periodic checkpoint may be older than the
-//! deletion of records that were never uploaded: the log would start with a hole.
+//! An untiered log never reopens below its first segment. A tiered one does, and the periodic checkpoint may
+//! be older than the deletion of records that were never uploaded: the log would start with a hole.
 //!
-//! Invariant: the file is current before a local segment or a remote object is deleted.
+//! Invariant: the file is current before a local segment or a remote object is deleted. Checked by
+//! `a_crash_does_not_reopen_a_log_below_records_that_were_deleted_without_an_upload`.
 
 use base::ids::Offset;
 
@@ -14,7 +15,7 @@ use crate::log::Log;
 pub(crate) const FILE_NAME: &str = "tiered-log-start";
 
 impl Log {
-    /// Reads the file. One that is damaged leaves the start to the checkpoint.
+    /// Reads the file. If it is corrupt, the checkpointed log start offset applies.
     pub(crate) fn load_log_start(&mut self) -> Result<(), Error> {
         let path = self.home.dir().join(FILE_NAME);
         let bytes = read_file(self.home.disk(), &path).context("read", &path)?.unwrap_or_default();

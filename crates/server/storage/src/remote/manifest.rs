@@ -1,4 +1,5 @@
-//! `.rsm-manifest`: version 1 of the JSON that Aiven's plugin writes. It rejects unknown fields, so none are added.
+//! `.rsm-manifest`: version 1 of the JSON that Aiven's plugin writes. It rejects unknown fields, so none are
+//! added.
 
 use std::ops::Range;
 
@@ -70,7 +71,7 @@ impl Manifest {
     /// Parses a manifest.
     ///
     /// # Errors
-    /// Why it is no manifest, or one of a segment that Ottla cannot read.
+    /// The manifest is malformed, or describes a segment that Ottla cannot read.
     pub fn parse(bytes: &[u8]) -> Result<Self, String> {
         let root: Value = serde_json::from_slice(bytes).map_err(|error| error.to_string())?;
         if root["version"] != "1" {

@@ -1,4 +1,5 @@
-//! Reads remote segments from what is cached of them. Nothing waits: a read that misses says so, and is repeated after the download.
+//! Reads remote segments from a cache, without blocking. On a cache miss the caller downloads the data and
+//! retries.
 
 use std::sync::Arc;
 
@@ -18,7 +19,7 @@ use crate::read::time::first_in_batch;
 use crate::read::{LogReader, ReadError, TimestampOffset};
 use crate::scan::BatchAt;
 
-/// The bytes that a search by timestamp looks at in one step.
+/// The bytes that a timestamp lookup scans in one step.
 const SEARCH_BYTES: usize = 128 << 10;
 
 /// The cache of downloaded, verified parts.
@@ -34,7 +35,7 @@ pub trait Source {
         chunk: u32,
     ) -> Option<Bytes>;
 
-    /// The parts that were asked for so far are not needed any more.
+    /// Releases the parts requested so far.
     fn advance(&mut self) {}
 }
 
@@ -42,7 +43,7 @@ pub trait Source {
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum Miss {
-    /// The source lacks something.
+    /// A required index or chunk is not cached.
     NotCached,
     /// No known remote segment has this offset.
     Hole(Offset),
@@ -52,13 +53,13 @@ pub enum Miss {
     Local(Error),
 }
 
-/// What a read found.
+/// The result of a remote read.
 #[derive(Debug, Default)]
 #[non_exhaustive]
 pub struct RemoteRead {
     /// Batches from the one that contains the offset; `None` if the first does not fit.
     pub records: Option<Piece>,
-    /// The aborted transactions with records among them, if they were asked for.
+    /// The aborted transactions that overlap the records, if requested.
     pub aborted: Vec<AbortedTransaction>,
     /// The segment that was read, and the position in it where the next read begins.
     pub next: Option<(Span, u64)>,
@@ -129,7 +130,8 @@ impl<'a> RemoteReader<'a> {
         Ok(RemoteRead::default())
     }
 
-    /// The first record from `cursor` on whose timestamp is at least `timestamp`, in either tier. A repeated call continues at `cursor`.
+    /// The first record from `cursor` on whose timestamp is at least `timestamp`, in either tier. A repeated
+    /// call continues at `cursor`.
     ///
     /// # Errors
     /// Why the search must be repeated, or cannot succeed.
@@ -260,7 +262,8 @@ impl<'a> RemoteReader<'a> {
         Ok(Some(Batches { bytes, headers }))
     }
 
-    /// The aborted transactions with records in `[from, end)`. Their markers may be in later segments of either tier.
+    /// The aborted transactions with records in `[from, end)`. Their markers may be in later segments of
+    /// either tier.
     fn aborted(&mut self, from: Offset, end: Offset) -> Result<Vec<AbortedTransaction>, Miss> {
         let (mut found, mut at) = (Vec::new(), from);
         loop {
@@ -340,7 +343,7 @@ impl Object<'_> {
         Ok(if slices.len() == 1 { slices.remove(0) } else { slices.concat().into() })
     }
 
-    /// Asks for every chunk of the range, so that all missing ones are downloaded together.
+    /// Requests every chunk of the range, so that all missing ones are downloaded together.
     fn slices(&mut self, start: u64, end: u64) -> Result<Vec<Bytes>, Miss> {
         let slices: Vec<Option<Bytes>> = (self.indexes.chunk_of(start)..=self.indexes.chunk_of(end - 1))
             .map(|chunk| {

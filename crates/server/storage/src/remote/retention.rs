@@ -1,7 +1,7 @@
 //! Retention of a tiered log. It needs the list of remote segments, but not the store.
 //!
-//! Total retention moves the log start, on the leader; the objects below it are deleted afterwards. Local retention deletes uploaded
-//! segments, on every replica.
+//! Total retention moves the log start, on the leader; the objects below it are deleted afterwards. Local
+//! retention deletes uploaded segments, on every replica.
 
 use base::ids::Offset;
 use base::time::Now;
@@ -13,7 +13,7 @@ use crate::error::Error;
 use crate::log::Log;
 use crate::read::LogReader;
 
-/// What retention asks for.
+/// The actions that retention requires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Plan {
     log_start: Offset,
@@ -36,7 +36,8 @@ impl From<&LocalSegment> for Run {
     }
 }
 
-/// The end of the oldest runs that are too old, or without which `max_bytes` are still left. None of them ends after `limit`.
+/// Returns the end offset of the oldest runs that breach the time or size limit, considering only those that
+/// end at or below `limit`.
 fn expired_end(runs: &[Run], (max_age_ms, max_bytes): (i64, i64), limit: Offset, now: Now) -> Offset {
     let mut left: u64 = runs.iter().map(|run| run.size).sum();
     let expired = runs.iter().take_while(|run| {
@@ -51,7 +52,7 @@ impl LogReader {
     /// Whether [`Log::apply_tiered_retention`] has anything to do.
     ///
     /// # Errors
-    /// The disk failed, or the log was truncated meanwhile.
+    /// An I/O operation failed, or the log was truncated meanwhile.
     pub fn is_tiered_retention_due(&self, remote: &RemoteLog, leads: bool, now: Now) -> Result<bool, Error> {
         let Some(plan) = self.plan_retention(remote, leads, now)? else { return Ok(false) };
         let view = self.view();
@@ -120,10 +121,11 @@ impl LogReader {
         Ok(now.wall.0.saturating_sub(first.map_or(active.modified.0, |first| first.min(active.modified.0))))
     }
 
-    /// The closed segments of decided transactions that are not uploaded, oldest first, each with whether its upload is due.
+    /// Returns the closed segments below the last stable offset that are not uploaded, oldest first, each
+    /// with whether its upload is due.
     ///
     /// # Errors
-    /// The disk failed, or the log was truncated meanwhile.
+    /// An I/O operation failed, or the log was truncated meanwhile.
     pub fn pending_uploads(
         &self,
         remote: &RemoteLog,
@@ -157,7 +159,7 @@ impl Log {
     /// Applies total retention if this replica `leads`, and local retention.
     ///
     /// # Errors
-    /// The disk failed.
+    /// An I/O operation failed.
     pub fn apply_tiered_retention(&mut self, remote: &RemoteLog, leads: bool, now: Now) -> Result<(), Error> {
         self.check_online()?;
         self.write_staged(now)?;
@@ -179,7 +181,8 @@ impl Log {
         self.ends.local_log_start = self.ends.local_log_start.max(first.base());
         self.publish_segments(kept.to_vec());
         for segment in deleted {
-            // A power loss must bring back neither a segment before a gap, nor one without its transaction index.
+            // A power loss must bring back neither a segment before a gap, nor one without its transaction
+            // index.
             self.retire_file(FileKind::Log, segment, now)?;
             self.sync_names()?;
             self.retire(segment, now)?;

@@ -1,7 +1,8 @@
 //! The metadata of a remote segment, and the keys of its objects in the layout of Aiven's plugin:
 //!
 //! ```text
-//! <key.prefix><topic>-<topic id>/<partition>/<start offset, 20 digits>-<segment id>.log | .indexes | .rsm-manifest
+//! <key.prefix><topic>-<topic id>/<partition>/<start offset, 20 digits>-<segment id>.<kind>
+//! kind: log | indexes | rsm-manifest
 //! ```
 
 use std::ops::Range;
@@ -16,7 +17,7 @@ use crate::epochs::EpochStart;
 /// The characters of an id in base64.
 const ID_LENGTH: usize = 22;
 
-/// A partition as the store knows it.
+/// A partition's identity in the remote store.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub struct RemotePartition {
@@ -28,7 +29,8 @@ pub struct RemotePartition {
     pub index: PartitionIndex,
 }
 
-/// One upload of a segment. Replicas roll at different offsets, so the segments of successive leaders may overlap.
+/// One upload of a segment. Replicas roll at different offsets, so the segments of successive leaders may
+/// overlap.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct RemoteSegment {
@@ -66,7 +68,7 @@ pub enum ObjectKind {
     Manifest,
 }
 
-/// What the key of an object says.
+/// A parsed object key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ObjectName {

@@ -67,7 +67,8 @@ impl Store {
         Ok(())
     }
 
-    /// The batches from `from` to the local start, and the first offsets of the aborted transactions among them.
+    /// The batches from `from` to the local start, and the first offsets of the aborted transactions among
+    /// them.
     fn read(&mut self, log: &Log, mut from: i64) -> Result<(Bytes, Vec<i64>), Miss> {
         let (reader, remote, mut bytes, mut aborted) =
             (log.reader(), self.remote.clone(), Vec::new(), Vec::new());

@@ -1,4 +1,5 @@
-//! Reads a closed segment for its upload, verifying every batch: a corrupt copy would outlive the intact replicas.
+//! Reads a closed segment for its upload, verifying every batch: a corrupt copy would outlive the intact
+//! replicas.
 //!
 //! The indexes are rebuilt on the way, sparser than local ones, so that a first remote read downloads little.
 
@@ -50,7 +51,7 @@ impl LogReader {
     /// Describes the upload of a closed segment.
     ///
     /// # Errors
-    /// The disk failed, or the segment is gone.
+    /// An I/O operation failed, or the segment is gone.
     pub fn describe_upload(
         &self,
         local: &LocalSegment,
@@ -72,7 +73,7 @@ impl LogReader {
     /// Begins to read a segment that [`LogReader::describe_upload`] described.
     ///
     /// # Errors
-    /// The disk failed, or the segment is gone.
+    /// An I/O operation failed, or the segment is gone.
     pub fn begin_upload(
         &self,
         segment: Arc<RemoteSegment>,
@@ -118,10 +119,11 @@ impl LogReader {
 }
 
 impl SegmentUpload {
-    /// The next part of the `.log` object: whole chunks, at least `min_size` bytes unless it is the last. `None` after the last.
+    /// The next part of the `.log` object: whole chunks, at least `min_size` bytes unless it is the last.
+    /// `None` after the last.
     ///
     /// # Errors
-    /// The disk failed, or a batch is corrupt.
+    /// An I/O operation failed, or a batch is corrupt.
     pub fn next_part(&mut self, min_size: u64) -> Result<Option<Bytes>, Error> {
         let start = self.returned;
         let end = (start + min_size.max(1).next_multiple_of(self.chunk_size)).min(self.segment.size);
@@ -193,7 +195,8 @@ impl SegmentUpload {
     }
 }
 
-/// Checks the fields of a batch header that its checksum does not cover. `next` is the offset after the batch before.
+/// Checks the fields of a batch header that its checksum does not cover. `next` is the offset after the batch
+/// before.
 pub(super) fn check_batch(segment: &RemoteSegment, batch: &BatchAt, next: Offset) -> Result<(), String> {
     let BatchAt { base_offset: base, last_offset: last, leader_epoch, .. } = *batch;
     if base < next || last < base || last >= segment.end || batch.end() > segment.size {

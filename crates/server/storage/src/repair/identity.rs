@@ -1,4 +1,4 @@
-//! Whose a directory is, and what of the metadata it must have, when the files that say so are damaged.
+//! Remedies for a corrupt `meta.properties` and for a corrupt metadata snapshot.
 
 use std::path::Path;
 
@@ -11,7 +11,7 @@ use crate::disk::{Disk, read_file};
 use crate::error::{Error, IoContext};
 use crate::meta_properties::{self, MetaProperties};
 
-/// `meta.properties` of what can be read of it and what is known.
+/// Rebuilds `meta.properties` from its readable keys and the operator's options.
 pub(super) fn restored(disk: &dyn Disk, dir: &Path, known: &Known) -> Result<Remedy, Error> {
     let path = dir.join(meta_properties::FILE_NAME);
     let bytes = read_file(disk, &path).context("read", &path)?.unwrap_or_default();
@@ -25,7 +25,8 @@ pub(super) fn restored(disk: &dyn Disk, dir: &Path, known: &Known) -> Result<Rem
         return Ok(Remedy::Ask("nothing says which cluster this is: --cluster-id".into()));
     };
     let stored = read("directory.id").and_then(|id| id.parse().ok()).map(DirectoryId);
-    // Others may know it by its id; a voter of the metadata quorum is known by it for certain.
+    // A quorum voter is identified by its directory id (KIP-853), so one with a metadata log must not get a
+    // new id.
     let unused = || known.unused_directory_id.filter(|_| disk.metadata(&metadata_dir(dir)).is_err());
     match stored.or(known.directory_id).or_else(unused) {
         Some(directory_id) => {
@@ -37,7 +38,7 @@ pub(super) fn restored(disk: &dyn Disk, dir: &Path, known: &Known) -> Result<Rem
     }
 }
 
-/// A snapshot of the metadata can be spared where the log goes back to the begin.
+/// Returns the remedy for a corrupt metadata snapshot, which is dispensable if the log starts at offset 0.
 pub(super) fn without_snapshot(disk: &dyn Disk, dir: &Path) -> Result<Remedy, Error> {
     let path = metadata_dir(dir);
     let first = match bases(disk, &path) {

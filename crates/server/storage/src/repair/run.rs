@@ -1,4 +1,4 @@
-//! Carrying out a plan.
+//! Executes a repair plan.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::IoSlice;
@@ -19,19 +19,19 @@ use crate::log::{Checkpoint, Log, LogSpec, Recovery};
 use crate::partition_metadata;
 use crate::verify::Fault;
 
-/// What a repair did.
+/// The result of a repair.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Repaired {
-    /// Where what was changed is kept, in the order of the changes.
+    /// The paths of the backups, in the order of the changes.
     pub copies: Vec<PathBuf>,
-    /// What is not in the logs any more, one sentence each.
+    /// One sentence for each loss of data.
     pub lost: Vec<String>,
 }
 
-/// Carries out `plan` in the directory `dir`, which the caller has locked; copies go into the directory `kept`.
+/// Executes `plan` in `dir`, which the caller has locked. Backups go to the directory `kept`.
 ///
 /// # Errors
-/// The disk failed: the directory is left without its clean mark, and may be repaired again.
+/// An I/O operation failed: the directory has no clean shutdown marker, and may be repaired again.
 pub fn repair(
     disk: Arc<dyn Disk>,
     dir: &Path,
@@ -53,7 +53,7 @@ pub fn repair(
             Done::Whole => {}
             Done::LogOf(path) => logs.entry(path.to_owned()).or_default().push(remedy),
         }
-        // A log may have been taken to begin where the checkpoint said.
+        // The invalid entry may have determined the log's offsets, so recover that log too.
         if let Fault::CheckpointEntry(partition) = &finding.fault
             && keeping.metadata(&dir.join(partition.dir_name())).is_ok()
         {
@@ -70,7 +70,7 @@ pub fn repair(
     for name in checkpoint::ALL {
         repair.checkpoint(name, &[], &closed)?;
     }
-    // Every log is as it was left by the clean stop, or was closed just now.
+    // Restore the marker: every log is either untouched since the clean shutdown or was just closed.
     if let Some(marked) = marked {
         replace_file(&keeping, &mark, &marked).context("write", &mark)?;
     }
@@ -81,19 +81,19 @@ struct Repair<'a> {
     disk: KeepingDisk,
     dir: &'a Path,
     now: Now,
-    /// Partitions that were set aside.
+    /// Partitions that were moved to the backup directory.
     gone: BTreeSet<TopicPartition>,
     lost: Vec<String>,
 }
 
 enum Done<'a> {
     Whole,
-    /// The log in this directory is to be opened.
+    /// The log in this directory needs recovery.
     LogOf(&'a Path),
 }
 
 impl Repair<'_> {
-    /// Does what concerns one file alone.
+    /// Applies the part of a remedy that affects only one file.
     fn step<'a>(&mut self, path: &'a Path, remedy: &Remedy) -> Result<Done<'a>, Error> {
         let parent = path.parent().unwrap_or(path);
         match remedy {
@@ -130,8 +130,8 @@ impl Repair<'_> {
         sync_parent(&self.disk, path)
     }
 
-    /// Cuts a log if it must be, opens it as after a crash and closes it. `None` if it cannot be opened before the operator
-    /// has done something.
+    /// Truncates a log if required, then recovers and closes it. Returns `None` if it was moved away or
+    /// cannot be opened without the operator's input.
     fn log(&mut self, path: &Path, remedies: &[&Remedy]) -> Result<Option<Checkpoint>, Error> {
         let Some(partition) = partition_of(path) else { return Ok(None) };
         if self.gone.contains(&partition) {
@@ -154,7 +154,8 @@ impl Repair<'_> {
             clean: false,
             log_start: of(LOG_STARTS)?.unwrap_or_default().max(Offset::ZERO),
             high_watermark: of(HIGH_WATERMARKS)?.unwrap_or_default().max(Offset::ZERO),
-            // Gaps between segments are no damage of which `verify` knows.
+            // Treat the log as compacted: `verify` accepts offset gaps between segments, so recovery must
+            // too.
             first_dirty: Some(of(FIRST_DIRTY)?.unwrap_or_default().max(Offset::ZERO)),
             ..Recovery::NEW
         };
@@ -168,7 +169,8 @@ impl Repair<'_> {
         Log::open(spec, recovery, self.now)?.close(self.now).map(Some)
     }
 
-    /// Later segments go first, newest before oldest, and for good, so that a crash meanwhile leaves no hole.
+    /// Truncates a log. Later segments are durably removed first, newest first, so that a crash leaves no
+    /// gap.
     fn cut(&mut self, path: &Path, base: Offset, position: u64, end: Offset) -> Result<(), Error> {
         let all = bases(&self.disk, path).context("list", path)?;
         let later: Vec<Offset> = all.into_iter().filter(|it| *it > base).collect();
@@ -196,7 +198,7 @@ impl Repair<'_> {
         checkpoint::salvage_offsets(&self.disk, &self.dir.join(name))
     }
 
-    /// Writes a checkpoint anew if something in it was wrong, or the log that it speaks of was repaired.
+    /// Rewrites a checkpoint if it was invalid or one of its logs was repaired.
     fn checkpoint(&self, name: &str, faults: &[&Fault], closed: &[Checkpoint]) -> Result<(), Error> {
         let path = self.dir.join(name);
         let before = self.offsets(name)?;

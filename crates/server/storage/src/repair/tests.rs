@@ -1,4 +1,4 @@
-//! Whatever `verify` finds, a repair leaves nothing of, and loses only what stands behind a damage.
+//! A repair fixes every finding of `verify`, and loses only data that follows a corruption.
 
 use base::ids::{DirectoryId, NodeId};
 use base::uuid::Uuid;
@@ -31,7 +31,7 @@ fn repaired(disk: &MemoryDisk, plan: &Plan) -> Repaired {
     repair(disk.shared(), Path::new(DATA), plan, Path::new(KEPT), now(100)).unwrap()
 }
 
-/// All bytes of a log.
+/// Returns the concatenated segments of a log.
 fn content(disk: &MemoryDisk, partition: &str) -> Vec<u8> {
     let all = files(disk, partition, ".log").into_iter().map(|path| read_file(disk, &path).unwrap().unwrap());
     all.collect::<Vec<_>>().concat()
@@ -65,7 +65,7 @@ fn every_planted_corruption_is_repaired() {
         let wrong = report(&disk).wrong().count();
         assert_eq!((plan.to_ask(), plan.to_repair()), (0, wrong), "{what}: {plan:?}");
         if wrong == 0 {
-            // After a crash it is what a crash may leave.
+            // Without the clean shutdown marker, this damage counts as normal crash residue.
             continue;
         }
         let done = repaired(&disk, &plan);
@@ -79,7 +79,7 @@ fn every_planted_corruption_is_repaired() {
             assert!(is_cut || after.len() == before.len(), "{what}: {:?}", done.lost);
             named += usize::from(is_cut);
         }
-        // What was planted is among the copies if the repair changed it.
+        // If the repair changed the corrupted file, it was backed up.
         if let Some(damaged) = damaged.filter(|it| Some(it) != read_file(&disk, &planted).unwrap().as_ref()) {
             let ends: Vec<_> =
                 done.copies.iter().map(|path| read_file(&disk, path).unwrap().unwrap()).collect();
@@ -122,7 +122,7 @@ fn what_nobody_knows_is_asked_for() {
     check("meta.properties", Some("version=1\nnode.id=4\n"), "--cluster-id");
     check("meta.properties", Some("version=1\nnode.id=4\ncluster.id=c\ndirectory.id=?\n"), "--directory-id");
     check("txn-0/partition.metadata", None, "--topic-id");
-    // People mend it by hand: with a byte-order mark its first line still counts.
+    // A hand-edited file may have a byte-order mark, which must not hide its first line.
     let marked = "\u{feff}cluster.id=c\nnode.id=4\nversion=1\ndirectory.id=?\n";
     check("meta.properties", Some(marked), "--directory-id");
 }

@@ -1,4 +1,4 @@
-//! The transaction index of a segment: a file only where a transaction was aborted.
+//! A segment's transaction index. The file exists only if the segment has an aborted transaction.
 
 use std::io::{self, IoSlice};
 use std::sync::Arc;
@@ -13,19 +13,20 @@ use crate::error::{Error, IoContext};
 use crate::index::{ABORTED_SIZE, AbortedTransaction};
 
 impl Segment {
-    /// Says that there is a transaction index.
+    /// Records that the transaction index file exists.
     pub(crate) fn set_has_aborts(&self) {
         self.has_aborts.store(true, Ordering::Release);
     }
 
-    /// The aborted transactions whose marker is here, in order.
+    /// Returns the aborted transactions whose marker is in this segment, in marker order.
     pub(crate) fn aborted(&self) -> Result<Vec<AbortedTransaction>, Error> {
         if !self.has_aborts.load(Ordering::Acquire) {
             return Ok(Vec::new());
         }
         let path = self.home.path(FileKind::TransactionIndex, self.base);
         let bytes = read_file(self.home.disk(), &path).context("read", &path)?;
-        // A reader who still sees a segment that was compacted away must not take its aborted records for committed.
+        // The file is missing if the segment was deleted or compacted. Fail, so that a reader with a stale
+        // view does not return aborted records as committed.
         let bytes = bytes.ok_or(io::ErrorKind::NotFound.into()).context("read", &path)?;
         Ok(AbortedTransaction::decode_all(bytes))
     }
@@ -47,7 +48,7 @@ impl Segment {
         Ok(())
     }
 
-    /// Appends those of `aborted` that are younger than what the transaction index has and whose marker is here.
+    /// Appends the entries of `aborted` whose marker is in this segment and after the index's last entry.
     pub(crate) fn complete_aborted(&self, aborted: &[AbortedTransaction]) -> Result<(), Error> {
         if aborted.is_empty() {
             return Ok(());
@@ -78,7 +79,7 @@ impl Segment {
         Ok(())
     }
 
-    /// Its file, for a sync.
+    /// Returns the transaction index file, if it exists, for a sync job.
     pub(crate) fn aborted_file(&self) -> Result<Option<Arc<dyn File>>, Error> {
         if !self.has_aborts.load(Ordering::Acquire) {
             return Ok(None);

@@ -1,11 +1,11 @@
-//! A segment that compaction writes: first under names of its own, then in the place of those it was made from.
+//! The files of a segment that the cleaner writes and swaps in.
 //!
 //! ```text
-//! 00…0.log.cleaned   being written, then synced       nobody but compaction knows of it; a start removes it
-//! 00…0.log.swap      decided                          a start completes it
-//! 00…0.log           in its place
+//! 00…0.log.cleaned   written, then fsynced    invisible to readers; recovery deletes it
+//! 00…0.log.swap      swap committed           recovery completes it
+//! 00…0.log           swapped in
 //! ```
-//! Its files are open from the begin, so that its readers follow it through both renames.
+//! The files stay open from their creation, so their handles remain valid across both renames.
 
 use std::io::{self, IoSlice};
 use std::path::PathBuf;
@@ -21,12 +21,12 @@ use crate::error::{Error, IoContext};
 use crate::home::{Home, LazyFile};
 use crate::index::{ABORTED_SIZE, AbortedTransaction, OffsetIndex, TimeIndex};
 
-/// The kinds of files that belong to one segment. The log goes first: without it the others are seen to be left over.
+/// A segment's files. The `.log` is renamed or deleted first, so that recovery sees the rest as orphans.
 pub(crate) const SEGMENT_FILES: [FileKind; 4] =
     [FileKind::Log, FileKind::OffsetIndex, FileKind::TimeIndex, FileKind::TransactionIndex];
 
 impl Segment {
-    /// A new, empty segment under the names of unfinished results.
+    /// Creates an empty segment with the `.cleaned` suffix.
     pub(crate) fn create_cleaned(home: Arc<Home>, base: Offset) -> Result<Self, Error> {
         let open = |kind| {
             let path = with_suffix(&home.path(kind, base), suffix::CLEANED);
@@ -45,7 +45,7 @@ impl Segment {
         })
     }
 
-    /// Writes and syncs the transaction index of such a segment.
+    /// Writes and fsyncs a cleaned segment's transaction index.
     pub(crate) fn write_cleaned_aborts(&self, aborted: &[AbortedTransaction]) -> Result<(), Error> {
         if aborted.is_empty() {
             return Ok(());
@@ -60,7 +60,7 @@ impl Segment {
         Ok(())
     }
 
-    /// Syncs its two indexes.
+    /// Fsyncs a cleaned segment's offset and time indexes.
     pub(crate) fn sync_cleaned_indexes(&self) -> Result<(), Error> {
         let offsets = self.on_offsets("open", |index| index.handle(&self.home, self.base))?;
         let times = self.on_times("open", |index| index.handle(&self.home, self.base))?;
@@ -71,13 +71,13 @@ impl Segment {
         Ok(())
     }
 
-    /// Gives its files their next names: from one suffix to the other, "" being none.
+    /// Changes the suffix of the segment's files; "" means no suffix.
     pub(crate) fn rename_files(&self, from: &str, to: &str) -> Result<(), Error> {
         for (kind, (from, to)) in
             SEGMENT_FILES.into_iter().zip(self.names(from).into_iter().zip(self.names(to)))
         {
             match self.home.disk().rename(&from, &to) {
-                // Most segments have none.
+                // Most segments have no transaction index.
                 Err(error)
                     if error.kind() == io::ErrorKind::NotFound && kind == FileKind::TransactionIndex => {}
                 result => result.context("rename", &from)?,
@@ -86,14 +86,15 @@ impl Segment {
         Ok(())
     }
 
-    /// Removes its files, as far as they are there under these names.
+    /// Unlinks the segment's files that have this suffix, ignoring missing ones.
     pub(crate) fn remove_files(&self, suffix: &str) -> Result<(), Error> {
         self.names(suffix)
             .into_iter()
             .try_for_each(|path| remove_if_there(self.home.disk(), &path).context("remove", &path))
     }
 
-    /// Opens all files, so that they are read to the end by whoever still sees the segment when others have its names.
+    /// Opens and pins the files, so that readers with a stale view can finish after another segment takes
+    /// their paths.
     pub(crate) fn hold_open(&self) -> Result<(), Error> {
         self.log.pin();
         self.offsets.pin();

@@ -1,6 +1,6 @@
-//! One directory, opened by Apache Kafka and by these logs in turn.
+//! Interoperability: Apache Kafka and this crate take turns on one log directory.
 //!
-//! Needs a running Java and the script that starts Apache Kafka: its path in `OTTLA_ORACLE`. Skipped without.
+//! Needs Java, and `OTTLA_ORACLE` set to the script that starts Apache Kafka. Skipped otherwise.
 
 #![expect(clippy::disallowed_methods, reason = "starts a foreign program")]
 
@@ -21,7 +21,7 @@ const TOPIC: &str = "swap";
 struct Apache {
     script: String,
     dir: PathBuf,
-    /// Of its own for each test; the controller's is 1000 above.
+    /// The broker's port, unique to each test. The controller's is 1000 higher.
     port: u16,
 }
 
@@ -49,7 +49,7 @@ impl Apache {
         self.run(&all)
     }
 
-    /// 1000 records of 1 KB from an idempotent producer.
+    /// Produces 1000 records of 1 KB with an idempotent producer.
     fn produce(&self, compression: &str) {
         let properties = format!("bootstrap.servers=127.0.0.1:{} compression.type={compression}", self.port);
         let arguments = format!(
@@ -59,7 +59,7 @@ impl Apache {
         self.run(&arguments.split_whitespace().collect::<Vec<_>>());
     }
 
-    /// How many records a consumer finds.
+    /// Returns the number of records that a consumer reads.
     fn consumed(&self, expect: i64) -> usize {
         let arguments = format!(
             "--topic {TOPIC} --partition 0 --offset earliest --max-messages {expect} --timeout-ms 20000"
@@ -73,7 +73,7 @@ impl Apache {
         out.trim().rsplit(':').next().unwrap().parse().unwrap()
     }
 
-    /// Kafka's own look at every file of the partition.
+    /// Checks the partition's files with `kafka-dump-log`.
     fn dump(&self) {
         let dir = self.dir.join("data").join(format!("{TOPIC}-0"));
         let paths =
@@ -100,7 +100,7 @@ fn clock() -> Now {
     now(since.as_millis() as i64)
 }
 
-/// Opens every log of the directory, appends to the topic's, and closes it or leaves it as a crash would.
+/// Opens every log, appends to the test topic, and shuts down cleanly or simulates a crash.
 fn take_over(dir: &Path, expect_clean: bool, expect_end: i64, leave_cleanly: bool) {
     let mut dir = LogDir::open(OsDisk::shared(), dir).unwrap();
     assert_eq!(dir.clean_shutdown().is_some(), expect_clean);
@@ -173,7 +173,7 @@ fn a_directory_changes_hands() {
         assert_eq!(apache.consumed(end) as i64, end);
         apache.produce("zstd");
         end += 1000;
-        // How the next round finds it.
+        // This determines whether the next round finds a clean shutdown.
         apache.end(if kafka_crashes { "stop" } else { "kill" });
         std::thread::sleep(std::time::Duration::from_millis(500));
     }

@@ -36,7 +36,7 @@ fn staged_batches_are_written_and_become_visible_together() {
         assert_eq!(disk.operations(), before, "staging asks the disk for nothing");
         log.write_staged(now(0)).unwrap();
         assert_eq!(log.reader().ends().log_end, Offset(20 * round + 20));
-        // The first write also writes the epoch down.
+        // The first write also persists the leader epoch.
         assert!(round == 0 || disk.operations() == before + 1, "one system call for all");
     }
     assert_eq!(log.reader().latest_epoch(), Some(LeaderEpoch(7)));
@@ -99,12 +99,12 @@ fn duplicates_are_answered_with_their_first_offsets() {
         let result = log.stage(now(0), EPOCH, idempotent(1, epoch, sequence, &[(0, "x")]), Origin::Client);
         assert_eq!(result.err().map(|refusal| refusal.code), expect, "{epoch} {sequence}");
     };
-    // The sixth last is forgotten.
+    // The sixth last batch is no longer cached.
     check(0, 2, Some(ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER));
     check(0, 15, Some(ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER));
     check(1, 1, Some(ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER));
     check(0, 14, None);
-    // Staged is as good as written.
+    // Staged batches count for the sequence check.
     check(0, 15, None);
     check(1, 0, None);
     check(0, 16, Some(ErrorCode::INVALID_PRODUCER_EPOCH));
@@ -125,9 +125,9 @@ fn segments_are_closed_by_size_age_and_index() {
     let size = LogConfig { segment_bytes: 160, ..default.clone() };
     check(size, &[(0, 0); 5], &[0, 2, 4]);
     let age = LogConfig { segment_ms: 10, timestamp_after_max_ms: day, ..default.clone() };
-    // By the records' own time, whatever the clock says …
+    // The age follows record timestamps, regardless of the clock …
     check(age.clone(), &[(0, 100), (50, 105), (50, 110), (51, 111), (51, 90)], &[0, 3]);
-    // … and by the clock if they have none.
+    // … and the clock if the records have none.
     check(age, &[(0, -1), (10, -1), (11, -1), (12, -1)], &[0, 2]);
     let index = LogConfig { index_interval_bytes: 0, segment_index_bytes: 36, ..default };
     check(index, &[(0, 1), (0, 2), (0, 3), (0, 4), (0, 5), (0, 6)], &[0, 4]);
@@ -149,9 +149,9 @@ fn a_follower_takes_offsets_as_they_are() {
     log.write_staged(now(0)).unwrap();
     assert_eq!(log.reader().ends().log_end, Offset(22));
     assert_eq!(log.reader().end_offset_for_epoch(LeaderEpoch(1)), Some((LeaderEpoch(1), Offset(20))));
-    // What does not go on is refused as a whole.
+    // Batches below the log end offset are all rejected.
     assert!(log.stage_replicated(now(0), LeaderEpoch(2), two.into()).is_err());
-    // A newer leader's batches wait until this replica knows it; a cut batch is left out.
+    // Batches from a higher leader epoch on are not appended, nor is a partial batch.
     let later = [&from_leader(30, 2)[..], &from_leader(40, 3)[..], &from_leader(50, 2)[..]].concat();
     let taken = log.stage_replicated(now(0), LeaderEpoch(2), later.clone().into()).unwrap().unwrap();
     assert_eq!(taken.last_offset, Offset(31));
@@ -183,7 +183,7 @@ fn an_epoch_without_records_is_taken_back() {
     let before = log.reader().latest_epoch();
     log.begin_epoch(LeaderEpoch(9));
     assert_eq!(log.reader().latest_epoch(), Some(LeaderEpoch(9)), "this leader's");
-    // The next leader knows nothing of it, and says where the epoch before ends.
+    // The next leader does not have this epoch, and returns the end offset of the previous one.
     log.truncate_to(Offset(1), now(0)).unwrap();
     assert_eq!(log.reader().latest_epoch(), before);
 }
@@ -243,7 +243,7 @@ fn aborted_transactions_are_indexed_and_recovered() {
         assert_eq!(listed(log, 7, 8), expect[1..2]);
         assert_eq!(listed(log, 8, 8), []);
         assert_eq!(listed(log, 40, 50), expect[10..13]);
-        // With a read go those that it touches, and no later ones.
+        // A fetch lists the aborted transactions that overlap its records, and no later ones.
         let reader = log.reader();
         for from in 0..80 {
             let (from, up_to) = (Offset(from), Offset(80));
@@ -255,7 +255,7 @@ fn aborted_transactions_are_indexed_and_recovered() {
             let touched = |it: &&(i64, i64, i64)| it.2 >= first.0 && it.1 < end.0;
             let mut touched: Vec<_> = expect.iter().filter(touched).map(|it| it.1).collect();
             if told != touched {
-                // The batch that was cut off at the end was counted too.
+                // The partial batch at the end of the read counts too.
                 touched.push(told[told.len() - 1]);
                 assert!(told[told.len() - 1] < end.0 + 4);
             }
@@ -265,7 +265,7 @@ fn aborted_transactions_are_indexed_and_recovered() {
     check(&log);
     assert!(log.reader().segment_count() > 3);
     disk.crash(crate::disk::memory::Crash::KeepAll);
-    // A crash of the process between the write of the last marker and that of its entry.
+    // Simulate a process crash between writing the last marker and its transaction index entry.
     let killed = disk.copy();
     let index = killed
         .files(Path::new(DATA))

@@ -1,12 +1,13 @@
-//! Compaction: what stays of a log. Transcripts of small logs, properties of random ones, crashes in the middle.
+//! Compaction tests: transcripts of small logs, properties of random logs, and crashes.
 //!
-//! A transcript's words: `k=v` a record, `k` one without value (a tombstone), `=v` one without key; records of one batch
-//! stand side by side, batches are divided by `;`. Before them may stand `zstd`, `pID/EPOCH/SEQUENCE` (an idempotent
-//! producer) and `t` (its batch is of a transaction). Alone in its place: `roll`, `clean MS` (at that time), `abort ID`,
-//! `commit ID`, `lag MS`, `keys N` (memory for so many), `reopen`. Records have the number of their batch as their time.
+//! Transcript input: `;` separates batches and commands. In a batch, `k=v` is a record, `k` a tombstone and
+//! `=v` a record without a key. A batch may start with `zstd`, `pID/EPOCH/SEQUENCE` (an idempotent producer)
+//! and `t` (transactional). Its timestamp is its number. The commands are `roll`, `clean MS` (at that time),
+//! `abort ID`, `commit ID`, `lag MS`, `max-lag MS`, `ratio PERCENT`, `keys N` (the offset map's capacity) and
+//! `reopen`.
 //!
-//! What comes out is one line a segment: `base: batch batch …`, a batch being `first-last(record record …)`, a record
-//! `offset:k=v`, with `hMS` before it for a delete horizon and `c` for a control batch.
+//! The output has one line per segment, `base: batch batch …`. A batch is `first-last(record record …)`,
+//! prefixed with `hMS` for a delete horizon and `c` for a control batch. A record is `offset:k=v`.
 
 use base::ids::{ProducerEpoch, ProducerId, Sequence};
 use wire::batch::Batch;
@@ -25,7 +26,7 @@ mod transcripts;
 
 pub(super) const MEMORY: CleanMemory = CleanMemory { map_bytes: 1 << 20, load_factor: 0.9, io_bytes: 8192 };
 
-/// Goes on for ever.
+/// Never throttles or aborts.
 pub(super) struct Unhurried;
 
 impl Pace for Unhurried {
@@ -73,7 +74,7 @@ pub(super) fn clean_with(
     Ok(Some(stats))
 }
 
-/// As a node does it: a segment is synced and swapped when the next one was made.
+/// Pipelines like the broker: each segment is fsynced and swapped in after the next is written.
 pub(super) fn swap_all(log: &mut Log, round: &mut CleanRound, at: Now) -> Result<(), CleanError> {
     let mut made = round.next_segment(&mut Unhurried)?;
     while let Some(segment) = made {
@@ -107,7 +108,7 @@ pub(crate) fn marker(id: i64, epoch: i16, commit: bool, timestamp: i64) -> Bytes
     builder.finish()
 }
 
-/// One line a closed segment.
+/// Returns one line per closed segment.
 pub(super) fn listed(log: &Log) -> Vec<String> {
     let segments = log.segments();
     let closed = &segments[..segments.len() - 1];

@@ -34,7 +34,8 @@ fn disk_without_names() -> Arc<dyn Disk> {
     MemoryDisk::new().shared()
 }
 
-/// A log of many segments, one of them damaged, with nothing to go by but the files.
+/// Writes a log of many segments and no checkpoints, and corrupts one segment. Returns that segment's base
+/// offset.
 fn damaged(disk: &Arc<dyn Disk>) -> usize {
     disk.create_dir_all(Path::new(DATA)).unwrap();
     disk.sync_dir(Path::new("/")).unwrap();
@@ -59,7 +60,7 @@ fn a_crash_in_the_middle_of_a_recovery_leaves_no_hole() {
     let disk: Arc<dyn Disk> = Arc::new(recorder);
     let sound = damaged(&disk);
     recording.mark(1);
-    // Where gaps may be, nothing but the order of removals keeps a hole away.
+    // In a compacted log gaps are legal, so only the order of removals prevents one.
     let recovery = Recovery { first_dirty: Some(Offset::ZERO), ..CRASHED };
     drop(Log::open(spec(disk, small_config()), recovery, now(70)).unwrap());
     let (mut count, mut shortest) = (0, usize::MAX);
@@ -79,7 +80,7 @@ fn a_crash_in_the_middle_of_a_recovery_leaves_no_hole() {
     assert!(count > 20 && shortest < 60, "{count} {shortest}");
 }
 
-/// After a crash of the process alone, the log that is taken over is the one that reading all of it gives.
+/// Asserts that the fast recovery after a process crash yields the same log as a full recovery.
 fn assert_a_look_is_as_good_as_a_scan(disk: &MemoryDisk, what: &str) {
     let logs = [true, false].map(|kept| {
         let disk = disk.copy();
@@ -93,7 +94,7 @@ fn assert_a_look_is_as_good_as_a_scan(disk: &MemoryDisk, what: &str) {
         return assert!(logs.iter().all(Option::is_none), "{what}");
     };
     assert_eq!(taken_over.ends(), scanned.ends(), "{what}");
-    // Of older batches than a producer's newest a snapshot knows nothing, as after a clean stop.
+    // Compare snapshots, which hold only each producer's last batch.
     assert_eq!(taken_over.producers().to_snapshot(), scanned.producers().to_snapshot(), "{what}");
     assert_eq!(*taken_over.reader().epochs(), *scanned.reader().epochs(), "{what}");
     let (taken_over, scanned) = (taken_over.reader(), scanned.reader());

@@ -1,5 +1,5 @@
-//! A scripted life of a directory in which a log is deleted, comes back under the same name as another topic's, and is
-//! deleted again, while its neighbour stays.
+//! A script that deletes a topic, re-creates it with another topic id and deletes it again, next to a log
+//! that stays.
 
 use std::io;
 
@@ -12,11 +12,11 @@ use crate::disk::memory::{Crash, Fault};
 use crate::disk::recorder::RecorderDisk;
 use crate::log_dir::LogDir;
 
-/// What a mark says: so many of the script's steps are over, and the newest of the two logs of one name ends there.
+/// A marker is `STEP` times the number of completed steps, plus the durable end offset of the current `t-0`.
 const STEP: u64 = 1000;
 /// The neighbour is written first.
 const NEIGHBOUR_END: i64 = 5;
-/// Records below are deleted from the first log of the name, which is more than the second one gets.
+/// The log start offset of the first `t-0`, which is above the second one's log end offset.
 const FIRST_START: i64 = 7;
 
 fn config() -> Arc<LogConfig> {
@@ -63,7 +63,7 @@ fn write(log: &mut Log, count: i64, on_durable: &mut dyn FnMut(Offset)) -> Resul
     Ok(())
 }
 
-/// As a node does it: the directory gets another name, the log is let go, the checkpoints forget it.
+/// Deletes like the broker: renames the directory, drops the log and rewrites the checkpoints without it.
 fn delete(
     dir: &LogDir,
     log: Log,
@@ -93,7 +93,7 @@ fn run(disk: Arc<dyn Disk>, mark: &mut dyn FnMut(u64)) -> Result<(), Error> {
     log.delete_old_segments(now(20))?;
     dir.write_checkpoints(&[log.checkpoint(), neighbour.checkpoint()])?;
     log.remove_deleted_files(now(30))?;
-    // From here on nobody relies on it.
+    // The log's records need not survive from here on.
     mark(STEP);
     let first = delete(&dir, log, 100, &[&neighbour], || mark(2 * STEP))?;
     let mut log = create(&dir, "t", 2)?;
@@ -141,7 +141,7 @@ fn check(disk: &MemoryDisk, mark: u64, what: &str) {
                 );
             }
             ("t", 2) => {
-                // What the first log of the name left in the checkpoints says nothing of this one.
+                // The first `t-0`'s checkpoint entries must not apply to this one.
                 assert!(step <= 2 && start == 0 && (step < 2 || end >= durable), "{what}: {start} to {end}");
             }
             other => panic!("{what}: {other:?}"),

@@ -7,7 +7,7 @@ use super::script::{Mode, check, run};
 use super::*;
 use crate::disk::memory::{Crash, Fault};
 
-/// Runs the script with a fault; what was durable when it ended, and how.
+/// Runs the script with a fault. Returns the last durable offset and the script's result.
 fn run_with(disk: &MemoryDisk, mode: Mode, fault: Option<Fault>) -> (Offset, Result<(), Error>) {
     if let Some(fault) = fault {
         disk.plan(fault);
@@ -17,7 +17,7 @@ fn run_with(disk: &MemoryDisk, mode: Mode, fault: Option<Fault>) -> (Offset, Res
     (durable, done)
 }
 
-/// What was tried, and the end of the name of what it was tried on: `write .log`, `sync t-0`.
+/// Returns an error's operation and file type, such as `write .log` or `sync t-0`.
 pub(super) fn told(error: &Error) -> String {
     let text = match error {
         // A roll in the middle of an append.
@@ -80,7 +80,7 @@ fn no_single_fault_leaves_what_cannot_be_opened() {
         run_with(&whole, mode, None).1.unwrap();
         let operations = whole.operations();
         for at in 0..operations {
-            // A passing error, and a disk that stays full: in turn, because each run costs a whole script.
+            // Alternate between a transient error and a full disk, because each case runs the whole script.
             let fault = match at % 2 {
                 0 => Fault::Once { at, error: io::ErrorKind::Other },
                 _ => Fault::From { at, error: io::ErrorKind::StorageFull },
@@ -123,7 +123,7 @@ fn a_failed_write_or_sync_is_final() {
         let refusal = log.stage(now(0), EPOCH, batch(&[(0, "z")]), Origin::Client).unwrap_err();
         assert_eq!(refusal.code, base::error_code::ErrorCode::KAFKA_STORAGE_ERROR);
         assert!(log.sync_job().is_none() && log.roll(now(0)).is_err());
-        // What was there before is still read.
+        // Earlier records are still readable.
         assert_eq!(read_all(&log.reader(), 1000)[0], (0, "x".to_owned()));
         assert!(log.close(now(0)).is_err(), "a part of the second batch may be there");
     }

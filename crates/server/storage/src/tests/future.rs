@@ -41,7 +41,7 @@ fn open_both(disk: &Arc<dyn Disk>) -> [LogDir; 2] {
     })
 }
 
-/// Writes, moves from the first directory to the second and writes on; every record is synced before the next.
+/// Appends, moves the log to the second directory, and appends again, with an fsync after each record.
 fn run(disk: &Arc<dyn Disk>, mark: &mut dyn FnMut(Offset)) -> Log {
     let _dirs = open_both(disk);
     let mut log = Log::create(spec_in(disk, DIRS[0], DirKind::Current), now(0)).unwrap();
@@ -58,7 +58,7 @@ fn run(disk: &Arc<dyn Disk>, mark: &mut dyn FnMut(Offset)) -> Log {
     }
     write(&mut log, 2);
     mark(sync(&mut log));
-    // What is written while a sync is under way and the log moves is durable after the move.
+    // The move makes a record durable even if its sync job is still in flight.
     write(&mut log, 1);
     let under_way = log.sync_job().unwrap();
     let set_aside = Path::new(DIRS[0]).join(name(DirKind::Deleted));
@@ -161,7 +161,7 @@ fn every_crash_state_has_the_replica_with_all_that_was_durable() {
             }
         }
         both += usize::from(logs.len() == 2);
-        // As a broker chooses when both are there.
+        // If both exist, a broker picks the longer log.
         let Some(log) = logs.iter().max_by_key(|log| log.ends().log_end) else {
             assert_eq!(state.mark, 0, "{what}: the replica is gone");
             return;

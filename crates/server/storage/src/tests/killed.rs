@@ -1,16 +1,17 @@
-//! Opening after a crash of the process alone: what was written is there, and only the ends are looked at.
+//! Recovery after a process crash: the page cache survives, so only the log's tail is checked.
 
 use super::*;
 use crate::directory::FileKind;
 use crate::disk::memory::Crash;
 use crate::disk::read_file;
 
-/// One segment with an index entry for each batch but the first, so that some of them are in the file and some are not.
+/// One segment with an index entry for each batch but the first, so that some of them are in the file and
+/// some are not.
 fn config() -> LogConfig {
     LogConfig { index_interval_bytes: 1, ..LogConfig::default() }
 }
 
-/// More batches than index entries are written at a time. Every third has no greater timestamp than all before it.
+/// More batches than an index buffers. Every third does not raise the largest timestamp.
 const BATCHES: i64 = 1300;
 
 fn timestamp(n: i64) -> i64 {
@@ -52,7 +53,7 @@ fn index_entries_that_were_only_in_memory_are_made_again() {
         }
         append(&mut log, now(0), idempotent(1, 0, batches as i32, &[(0, "x")])).unwrap();
         assert_eq!(read_all(&log.reader(), 1 << 20).len() as i64, batches + 1);
-        // What it made again is what a clean stop writes.
+        // The rebuilt indexes are valid after a clean shutdown too.
         let checkpoint = log.close(now(0)).unwrap();
         let clean = Recovery { recovery_point: checkpoint.recovery_point, ..Recovery::NEW };
         assert_eq!(open(&disk, config(), clean, now(0)).ends().log_end, Offset(batches + 1));
@@ -121,7 +122,7 @@ fn an_index_that_does_not_fit_is_not_believed() {
     let whole = log_bytes.len();
     check(&index, whole, BATCHES);
     check(&index[..index.len() - 1], whole, BATCHES);
-    // Its last entry names the middle of a batch, or nothing at all.
+    // The last index entry points into a batch, or beyond the end of the file.
     let mut off = index.clone();
     *off.last_mut().unwrap() ^= 1;
     check(&off, whole, BATCHES);
@@ -145,7 +146,7 @@ fn snapshots_inside_of_a_segment_bound_what_is_walked() {
     let log = open(&disk, config(), KILLED, now(0));
     assert_eq!(log.producers(), &producers, "all of the last five batches are known, as a retry needs it");
     drop(log);
-    // Without the snapshots the same comes out of the whole segment; with a damaged one too.
+    // With corrupt snapshots, replay yields the same producer state.
     for damaged in [&two[..1], &two[1..], &two[..]] {
         let disk = disk.copy();
         disk.crash(Crash::KeepAll);
@@ -158,7 +159,7 @@ fn snapshots_inside_of_a_segment_bound_what_is_walked() {
         let log = open(&disk, config(), KILLED, now(0));
         assert_eq!(log.producers().to_snapshot(), producers.to_snapshot());
     }
-    // Killed between making its newest one and writing it.
+    // Simulate a crash between creating and writing the latest snapshot.
     let unwritten = Path::new(DATA).join("t-0").join(FileKind::ProducerSnapshot.name(two[1]));
     disk.set_content(&unwritten, b"");
     let mut log = open(&disk, config(), KILLED, now(0));

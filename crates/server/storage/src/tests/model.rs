@@ -1,7 +1,7 @@
 //! Random operations against a simple model, with crashes.
 //!
-//! The model is the list of batches that were appended. After a crash the log must hold a prefix of what was written, and
-//! at least everything that `durable_end` had covered; producers must know what the prefix holds; and the log must go on.
+//! The model is the list of appended batches. After a crash the log must hold a prefix of them that includes
+//! everything below `durable_end`, its producer state must match that prefix, and it must accept appends.
 
 use super::*;
 use crate::disk::memory::Crash;
@@ -20,14 +20,14 @@ impl Draw {
     }
 }
 
-/// What the log should be.
+/// The expected content of the log.
 struct Model {
     /// Base offset and values of each batch.
     batches: Vec<(i64, Vec<String>)>,
     log_start: i64,
     next: i64,
     next_sequence: i32,
-    /// What must survive a crash.
+    /// The offset below which records must survive a crash.
     durable: i64,
 }
 
@@ -38,7 +38,7 @@ struct World {
     config: LogConfig,
     log: Log,
     model: Model,
-    /// What was last written down as a log directory would.
+    /// The last checkpoint that a log directory would have written.
     checkpoint: Option<Checkpoint>,
     clock: i64,
     count: u64,
@@ -104,7 +104,7 @@ impl World {
     fn sync(&mut self) {
         let job = if self.draw.below(3) == 0 { self.log.background_sync_job() } else { self.log.sync_job() };
         let Some(job) = job else { return };
-        // What is appended while the sync is under way is not covered by it.
+        // A job does not cover what is appended while it is in flight.
         let append_first = self.draw.below(2) == 0;
         if append_first {
             let synced = job.run();
@@ -117,7 +117,7 @@ impl World {
         self.model.durable = self.log.ends().durable_end.0;
     }
 
-    /// What is cut off and written anew while the sync is under way is not covered by it either.
+    /// Appends, and sometimes truncates and appends again, while a job is in flight.
     fn change_meanwhile(&mut self) {
         self.append();
         if self.draw.below(4) == 0 {
@@ -134,7 +134,7 @@ impl World {
         }
         self.log.delete_old_segments(now(self.clock)).unwrap();
         self.model.log_start = self.log.ends().log_start.0;
-        // A directory writes this down in time; a crash before may bring the records back.
+        // A broker checkpoints this soon; an earlier crash may restore the deleted records.
         self.checkpoint = Some(self.log.checkpoint());
     }
 
@@ -163,7 +163,7 @@ impl World {
     fn restart(&mut self) {
         let fresh = Log::create(spec(disk().shared(), self.config.clone()), now(0)).unwrap();
         let checkpoint = std::mem::replace(&mut self.log, fresh).close(now(self.clock)).unwrap();
-        // A clean stop loses nothing even if the power goes afterwards.
+        // After a clean shutdown, a power loss loses nothing.
         self.disk.crash(Crash::LoseUnsynced);
         let recovery = Recovery {
             clean: true,
@@ -198,7 +198,7 @@ impl World {
         };
         let is_lost = self.disk.metadata(&Path::new(DATA).join("t-0")).is_err();
         self.log = if is_lost {
-            // The directory itself may be lost as long as nothing in it was promised; what follows is another log.
+            // The directory may be lost if nothing in it was durable; continue with a new log.
             self.checkpoint = None;
             Log::create(spec(self.disk.shared(), self.config.clone()), now(self.clock)).unwrap()
         } else {
@@ -216,12 +216,12 @@ impl World {
         self.log.set_high_watermark(self.log.ends().log_end);
         self.model.log_start = self.log.ends().log_start.0;
         self.check();
-        // Known to be durable is only what was; recovering is no sync.
+        // Recovery does not fsync, so it must not advance the durable end offset.
         assert!(self.log.ends().durable_end.0 <= self.model.durable.max(self.model.log_start));
         self.model.durable = self.log.ends().durable_end.0;
     }
 
-    /// Everything that can be read is what was appended, in order.
+    /// Asserts that the log holds exactly the model's records, in order.
     fn check(&self) {
         let mut expect = Vec::new();
         for (base, values) in &self.model.batches {

@@ -192,7 +192,7 @@ fn timestamps_need_not_ascend() {
     let expect = model.iter().position(|found| *found == largest).unwrap();
     let newest = |log: &Log| log.reader().offset_of_max_timestamp().unwrap().unwrap().offset.0 as usize;
     assert_eq!(newest(&log), expect);
-    // Deleted records count as long as their segment is there.
+    // Records below the log start offset count until their segment is deleted.
     log.set_high_watermark(Offset(300));
     log.advance_log_start(Offset(expect as i64 + 1)).unwrap();
     assert_eq!(newest(&log), expect);

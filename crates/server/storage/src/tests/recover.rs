@@ -1,4 +1,4 @@
-//! Opening after a clean stop and after a crash.
+//! Loading a log after a clean shutdown and after a crash.
 
 use base::error_code::ErrorCode;
 
@@ -38,7 +38,7 @@ fn a_clean_stop_needs_no_scan_and_forgets_nothing() {
     assert_eq!(bases(&log), segments);
     assert_eq!(log.ends().durable_end, Offset(120));
     assert_eq!(log.ends().high_watermark, Offset(120));
-    // Of the window only the newest batch survives a restart, as with Kafka.
+    // As in Kafka, a snapshot restores only each producer's last batch.
     assert_eq!(
         log.producers().entries().next().unwrap().1.last_batch(),
         producers.entries().next().unwrap().1.last_batch()
@@ -80,7 +80,7 @@ fn a_torn_tail_is_cut_at_every_byte() {
             let content = [&whole[..length], garbage].concat();
             torn.set_content(&path(FileKind::Log, 0), &content);
             let log = open(&torn, small_config(), recovery, now(0));
-            // Zeros may be what was missing: a record without headers ends with one.
+            // The appended zeros may complete a batch: a record without headers ends with a zero byte.
             let is_whole =
                 |n: &usize| content.get(n * size..(n + 1) * size) == Some(&whole[n * size..(n + 1) * size]);
             let expect = (0..4).take_while(is_whole).count();
@@ -115,7 +115,7 @@ fn a_damaged_segment_ends_the_log() {
         disk.set_content(&path(FileKind::Log, middle), &bytes);
         let mut log = open(&disk, small_config(), CRASHED, now(0));
         let end = log.ends().log_end.0;
-        // Base offset and epoch stand outside of the checksum; they may still be legal.
+        // The CRC does not cover the base offset and the leader epoch, so corrupt values may still be valid.
         let in_crc = at % batch_size >= 16;
         assert!(end < 120 || !in_crc, "damage at {at} went unnoticed");
         if end < 120 {
@@ -162,14 +162,14 @@ fn a_hole_between_segments_ends_the_log() {
     let disk = disk();
     let segments = bases(&log(&disk, 60));
     disk.crash(Crash::KeepAll);
-    // The disk kept the names of all segments, and lost the last batch of one.
+    // All segment files survived, but one lost its last batch.
     let bytes = read_file(&disk, &path(FileKind::Log, segments[2])).unwrap().unwrap();
     let batch_size = bytes.len() / ((segments[3] - segments[2]) as usize / 2);
     disk.set_content(&path(FileKind::Log, segments[2]), &bytes[..bytes.len() - batch_size]);
     let compacted = disk.copy();
     let log = open(&disk, small_config(), CRASHED, now(0));
     assert_eq!((bases(&log).as_slice(), log.ends().log_end.0), (&segments[..3], segments[3] - 2));
-    // Compaction makes such holes.
+    // In a compacted log such gaps are normal.
     let config = LogConfig { cleanup_policy: CleanupPolicy::COMPACT, ..small_config() };
     assert_eq!(open(&compacted, config, CRASHED, now(0)).ends().log_end.0, 120);
 }
@@ -184,7 +184,7 @@ fn what_a_recovery_removed_never_comes_back() {
     let batch_size = bytes.len() / ((dropped - hole) as usize / 2);
     disk.set_content(&path(FileKind::Log, hole), &bytes[..bytes.len() - batch_size]);
     let mut log = open(&disk, small_config(), CRASHED, now(0));
-    // Just what was missing: without more care the old next segment would fit again.
+    // Fill the gap exactly, so that the removed next segment would be contiguous if a crash restored it.
     append(&mut log, now(0), batch(&[(0, "new"), (0, "new")])).unwrap();
     assert_eq!(log.ends().log_end.0, dropped);
     for seed in 0..100 {
@@ -226,7 +226,7 @@ fn a_snapshot_from_before_the_first_segment_is_not_believed() {
     assert_eq!(log.delete_old_segments(now(0)).unwrap(), old.1);
     drop(log);
     disk.crash(Crash::KeepAll);
-    // The crash kept the removed name and tore the new snapshot.
+    // The crash restored the deleted snapshot and tore the new one.
     disk.set_content(&path(FileKind::ProducerSnapshot, old.0), &content);
     disk.set_content(&path(FileKind::ProducerSnapshot, 120), b"torn");
     let mut log = open(&disk, small_config(), CRASHED, now(0));
@@ -239,7 +239,7 @@ fn only_what_is_after_the_recovery_point_is_read() {
     let disk = disk();
     let segments = bases(&log(&disk, 60));
     disk.crash(Crash::KeepAll);
-    // Damage before the recovery point is not looked for.
+    // Corruption below the recovery point is not detected.
     let mut bytes = read_file(&disk, &path(FileKind::Log, 0)).unwrap().unwrap();
     bytes[70] ^= 1;
     disk.set_content(&path(FileKind::Log, 0), &bytes);
@@ -295,10 +295,10 @@ fn leftovers_of_deletion_and_compaction() {
     );
     check(&[("00000000000000000000.log.cleaned", &first[..10])], all, 120);
     check(&[("00000000000000000777.index", b"")], all, 120);
-    // A complete result replaces what it was made from, here by the first batch of the first segment …
+    // A `.swap` file, here with only the first batch, replaces its source segment …
     let batch = first.len() / (segments[1] as usize / 2);
     check(&[("00000000000000000000.log.swap", &first[..batch])], all, 120 - segments[1] as usize + 2);
-    // … unless another result that belongs to it is not complete.
+    // … unless a `.cleaned` file shows that the swap was not committed.
     check(
         &[("00000000000000000000.log.swap", &first[..batch]), ("00000000000000000000.log.cleaned", b"")],
         all,
@@ -326,7 +326,7 @@ fn damage_after_a_clean_stop_is_cut_or_passed_over() {
     let segments = bases(&log);
     log.close(now(0)).unwrap();
     let clean = Recovery { recovery_point: Offset(120), high_watermark: Offset(120), ..Recovery::NEW };
-    // An index that points anywhere is not believed.
+    // A corrupt index entry is ignored.
     for at in 0..4 {
         let disk = disk.copy();
         disk.crash(Crash::KeepAll);
@@ -337,7 +337,7 @@ fn damage_after_a_clean_stop_is_cut_or_passed_over() {
         let log = open(&disk, small_config(), clean, now(0));
         assert_eq!(read_all(&log.reader(), 150).len(), 120);
     }
-    // A last segment whose end is gone ends there.
+    // A last segment with a partial batch is truncated.
     let last = path(FileKind::Log, *segments.last().unwrap());
     let bytes = read_file(&disk, &last).unwrap().unwrap();
     disk.set_content(&last, &bytes[..bytes.len() - 5]);
@@ -346,7 +346,7 @@ fn damage_after_a_clean_stop_is_cut_or_passed_over() {
     append(&mut log, now(0), idempotent(1, 0, 118, &[(0, "x")])).unwrap();
 }
 
-/// A message of format 1, as Kafka before 0.11 wrote it.
+/// Returns a message of magic 1, as Kafka before 0.11 wrote it.
 fn legacy_message(offset: i64, timestamp: i64, value: &[u8]) -> Vec<u8> {
     let mut body = vec![1, 0];
     body.extend_from_slice(&timestamp.to_be_bytes());
@@ -374,7 +374,7 @@ fn messages_of_old_formats_are_kept() {
     assert!(matches!(&found, wire::piece::Piece::File(range) if range.position == 7 * size));
     assert_eq!(log.reader().offset_for_timestamp(103).unwrap().unwrap().offset, Offset(3));
     assert_eq!(log.reader().offset_for_timestamp(400).unwrap().unwrap().offset, Offset(10));
-    // Their checksum is compared too.
+    // Their CRC is verified too.
     let mut bytes = messages.concat();
     bytes[4 * size as usize + 30] ^= 1;
     disk.set_content(&path(FileKind::Log, 0), &bytes);
@@ -411,7 +411,7 @@ fn the_name_of_a_new_segment_is_durable_with_its_first_batch() {
     log.close(now(0)).unwrap();
     let stopped = Recovery { recovery_point: Offset(1), ..Recovery::NEW };
     let mut log = open(&disk, small_config(), stopped, now(0));
-    // Snapshot and indexes are there from the stop: there is no other name to be synced.
+    // The shutdown created the snapshot and indexes, so the new segment is the only unsynced directory entry.
     log.roll(now(0)).unwrap();
     append(&mut log, now(0), batch(&[(0, "b")])).unwrap();
     synced(&mut log);
@@ -469,7 +469,7 @@ fn what_is_sent_again_after_the_end_is_recognised() {
             append(&mut log, now(0), idempotent(1, 0, n, &[(n.into(), "0123456789")])).unwrap();
             append(&mut log, now(0), idempotent(2, 0, n, &[(n.into(), "0123456789")])).unwrap();
         }
-        // The newest snapshot is one of the log's end: it knows the last batch of each producer alone.
+        // The roll takes a snapshot at the log end offset, which holds only each producer's last batch.
         log.roll(now(0)).unwrap();
         let mut log = if clean {
             let checkpoint = log.close(now(0)).unwrap();

@@ -1,4 +1,4 @@
-//! Deleting by age, size and log start; cutting the end.
+//! Retention by time, size and log start offset, and truncation.
 
 use super::*;
 use crate::config::CleanupPolicy;
@@ -134,7 +134,7 @@ fn a_cut_takes_index_entries_along() {
     log.truncate_to(Offset(5), now(0)).unwrap();
     let last = log.segments()[0].last_time().unwrap().unwrap();
     assert!(last.offset < Offset(5), "{last:?}");
-    // What is appended since has entries of its own, though it is older than what was cut off.
+    // New batches are indexed although their timestamps are below the truncated ones.
     (0..5).for_each(|n| _ = append(&mut log, now(0), batch(&[(500 + n, "0123456789")])).unwrap());
     for n in 0..5 {
         let found = log.reader().offset_for_timestamp(500 + n).unwrap();

@@ -1,5 +1,5 @@
-//! A scripted life of a log directory: append, roll, sync, checkpoint, retention, cut, clean stop and start again. Crashes and
-//! faults are put between any two of its steps.
+//! A script for a log directory: append, roll, fsync, checkpoint, retention, truncation, clean shutdown and
+//! restart. Other tests inject crashes and faults between its operations.
 
 use base::ids::{BrokerEpoch, DirectoryId, NodeId, TopicId};
 use base::uuid::Uuid;
@@ -14,7 +14,7 @@ use crate::verify::verify;
 
 const TOPIC_ID: TopicId = TopicId(Uuid::ONE);
 
-/// How the log is written.
+/// When the script fsyncs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Mode {
     /// Synced before each acknowledgement.
@@ -23,7 +23,7 @@ pub(super) enum Mode {
     Default,
 }
 
-/// Told of each moment after which this much must survive.
+/// Called with each offset below which records must survive a crash from then on.
 pub(super) type OnDurable<'a> = &'a mut dyn FnMut(Offset);
 
 pub(super) fn config() -> LogConfig {
@@ -37,7 +37,7 @@ pub(super) fn config() -> LogConfig {
     }
 }
 
-/// The script. Values are `<offset>a`, and `<offset>b` for what is appended after the cut.
+/// Runs the script. Values are `<offset>a`, and `<offset>b` after the truncation.
 pub(super) fn run(disk: Arc<dyn Disk>, mode: Mode, on_durable: OnDurable<'_>) -> Result<(), Error> {
     let mut dir = LogDir::open(disk.clone(), DATA)?;
     dir.format(MetaProperties::new("c", NodeId(1), DirectoryId::LOST))?;
@@ -52,7 +52,7 @@ pub(super) fn run(disk: Arc<dyn Disk>, mode: Mode, on_durable: OnDurable<'_>) ->
     log.remove_deleted_files(now(25))?;
     append_run(&mut log, mode, 20..26, 'a', on_durable)?;
     dir.write_checkpoints(&[log.checkpoint()])?;
-    // Who asks for a cut gives up what is behind it.
+    // Records above the truncation offset need not survive from here on.
     let cut = Offset(14);
     on_durable(log.ends().durable_end.min(cut));
     log.truncate_to(cut, now(26))?;
@@ -108,8 +108,8 @@ fn append_run(
     Ok(())
 }
 
-/// Opens what a crash left and looks at all of it: it must hold at least what was durable, nothing that was never
-/// written, no hole, and go on.
+/// Recovers the log and asserts that it holds all durable records, only written records and no gap, and that
+/// it accepts appends.
 pub(super) fn check(disk: &memory::MemoryDisk, durable: Offset, what: &str) {
     let mut dir = LogDir::open(disk.shared(), DATA).unwrap();
     if dir.clean_shutdown().is_some() {
@@ -125,7 +125,7 @@ pub(super) fn check(disk: &memory::MemoryDisk, durable: Offset, what: &str) {
     let ends = log.ends();
     assert!(ends.log_end >= durable, "{what}: ends at {}, durable was {durable}", ends.log_end);
     if let Some(recovery) = clean {
-        // The mark is written when everything else is.
+        // The clean shutdown marker is written after the checkpoints.
         assert_eq!(
             (recovery.recovery_point, recovery.high_watermark),
             (ends.log_end, ends.log_end),
@@ -151,7 +151,7 @@ pub(super) fn check(disk: &memory::MemoryDisk, durable: Offset, what: &str) {
         let expect = (!records.is_empty()).then(|| timestamp.max(ends.log_start.0));
         assert_eq!(found.map(|found| found.offset.0), expect, "{what}: {timestamp}");
     }
-    // The producer goes on where the log ends; what it sent last is known.
+    // The producer's next sequence number matches the log end offset.
     let next = ends.log_end.0 as i32;
     if !log.producers().is_empty() {
         let again = idempotent(1, 0, next + 1, &[(50, "x")]);
@@ -165,7 +165,7 @@ pub(super) fn check(disk: &memory::MemoryDisk, durable: Offset, what: &str) {
     assert_eq!(read_all(&log.reader(), 400).len(), records.len() + 1, "{what}");
 }
 
-/// Epochs and snapshots speak of what is there, in memory and on disk.
+/// Asserts that the leader epochs and snapshots match the log, in memory and on disk.
 fn check_beside(log: &Log, what: &str) {
     let ends = log.ends();
     let of = |starts: &[EpochStart]| -> Vec<Option<i32>> {

@@ -1,7 +1,7 @@
-//! What the indexes say, held against the batches as they are walked.
+//! Compares a segment's indexes with its batches during the scan.
 //!
-//! An entry of the offset index names the last offset of a batch (or of several that were appended together) and where that
-//! append begins; one of the time index, the greatest timestamp so far and the offset of the batch that has it.
+//! An offset index entry holds the last offset and the start position of an append, which may have several
+//! batches. A time index entry holds the largest timestamp so far and the offset of the batch that has it.
 
 use std::path::{Path, PathBuf};
 
@@ -17,7 +17,7 @@ use crate::error::{Error, IoContext};
 use crate::index::{ABORTED_SIZE, AbortedTransaction, Entry, OffsetEntry, TimeEntry};
 use crate::scan::BatchAt;
 
-/// The entries of one index that the walk has not passed yet. Only the first fault of an index is told.
+/// A cursor over one index's entries. Only the first fault of an index is reported.
 struct Ahead<E> {
     path: PathBuf,
     entries: Vec<E>,
@@ -46,7 +46,7 @@ impl<E: Entry> Ahead<E> {
             return Ok(ahead);
         }
         let mut entries: Vec<&[u8]> = bytes.chunks_exact(E::SIZE).collect();
-        // Kafka fills the index of an active segment with zeros and cuts it when it stops.
+        // Kafka preallocates the active segment's index with zeros, and trims it at shutdown.
         let is_padding = |entry: &&[u8]| entry.iter().all(|byte| *byte == 0);
         let padding = entries.iter().skip(1).rev().take_while(|entry| is_padding(entry)).count();
         if padding > 0 {
@@ -75,11 +75,11 @@ impl<E: Entry> Ahead<E> {
     }
 }
 
-/// All indexes of a segment.
+/// The cursors over a segment's offset and time indexes.
 pub(super) struct Indexes {
     offsets: Ahead<OffsetEntry>,
     times: Ahead<TimeEntry>,
-    /// The last offset of the append that an entry of the offset index stands for, until that was met.
+    /// The last offset from the current offset index entry, until a batch ends there.
     promised: Option<Offset>,
     /// The greatest timestamp so far.
     max_timestamp: i64,
@@ -101,7 +101,7 @@ impl Indexes {
         })
     }
 
-    /// The walk is at this batch.
+    /// Checks the index entries for the next batch.
     pub(super) fn on_batch(&mut self, batch: &BatchAt, report: &mut Report) {
         self.offset_entry(batch, report);
         self.max_timestamp = self.max_timestamp.max(batch.max_timestamp);
@@ -144,7 +144,7 @@ impl Indexes {
         }
     }
 
-    /// The walk has met every batch of the segment.
+    /// Reports the entries that remain after the last batch.
     pub(super) fn on_end(&mut self, report: &mut Report) {
         if let Some(entry) = self.offsets.next() {
             let what = format!("says that offset {} is at {}, after the end", entry.offset, entry.position);
@@ -158,7 +158,7 @@ impl Indexes {
     }
 }
 
-/// The index of aborted transactions, whose markers lie in the segment's offsets.
+/// Verifies the transaction index. Its markers must be in order and within the segment's offsets.
 pub(super) fn aborted(
     disk: &dyn Disk,
     dir: &Path,

@@ -1,4 +1,4 @@
-//! A partition's files against each other.
+//! Checks a partition's files for consistency with each other.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -16,31 +16,31 @@ use crate::partition_metadata;
 use crate::producers::Producers;
 use crate::scan::BatchAt;
 
-/// What the directory's mark and checkpoint say may be taken as it stands.
+/// The clean shutdown marker and checkpoint entries, which determine what recovery would trust.
 #[derive(Clone, Copy)]
 pub(super) struct Trust {
-    /// The process that held the directory stopped cleanly.
+    /// The last shutdown was clean.
     pub(super) clean: bool,
-    /// Up to here everything was synced.
+    /// The checkpointed recovery point.
     pub(super) recovery_point: Option<Offset>,
-    /// What lies before is only waiting to be removed.
+    /// The checkpointed log start offset.
     pub(super) log_start: Option<Offset>,
 }
 
-/// What a partition holds.
+/// The result of verifying a partition.
 pub(super) struct Found {
-    /// Where its log ends, when all of it can be read.
+    /// The log end offset, if every segment is readable.
     pub(super) end: Option<Offset>,
     pub(super) topic_id: Option<TopicId>,
 }
 
-/// The partition's files by what they are.
+/// The base offsets of a partition's files, by kind.
 #[derive(Default)]
 struct Files {
     segments: BTreeSet<Offset>,
     snapshots: BTreeSet<Offset>,
     indexes: BTreeMap<FileKind, BTreeSet<Offset>>,
-    /// Segments in the middle of a removal or of a compaction's last step.
+    /// Segments with a `.deleted`, `.cleaned` or `.swap` suffix.
     in_between: BTreeSet<Offset>,
 }
 
@@ -55,14 +55,14 @@ pub(super) fn verify(
     let files = files(disk, dir, decompressors, report)?;
     let epochs = Epochs::read(disk, dir, report)?;
     if files.segments.is_empty() {
-        // The directory is made first: a kill right after it leaves nothing else.
+        // The directory is created first, so a crash can leave it empty.
         let had_any = trust.clean || trust.recovery_point.is_some() || !epochs.starts.is_empty();
         report.add(Fault::NoSegment, Severity::wrong_if(had_any), dir, None, "has no segment");
     }
     let end = segments(disk, dir, &files, trust, &epochs, decompressors, report)?;
     for (kind, bases) in &files.indexes {
         for base in bases.difference(&files.segments) {
-            // A segment is renamed before its indexes: a kill comes in between.
+            // The `.log` is renamed before its indexes, so a crash can orphan them.
             let severity = Severity::wrong_if(trust.clean || !files.in_between.contains(base));
             report.add(Fault::Derived, severity, &kind.path(dir, *base), None, "has no segment");
         }
@@ -116,7 +116,7 @@ fn files(
     Ok(files)
 }
 
-/// Walks all segments; gives the log's end when nothing of it is in doubt.
+/// Verifies all segments. Returns the log end offset if all are readable.
 fn segments(
     disk: &dyn Disk,
     dir: &Path,
@@ -187,7 +187,7 @@ fn topic_id(
     let path = dir.join(partition_metadata::FILE_NAME);
     match partition_metadata::read(disk, &path) {
         Ok(None) => {
-            // Kafka writes it a little after it made the directory.
+            // Kafka writes the file shortly after it creates the directory.
             report.add(Fault::TopicId, Severity::wrong_if(has_records), &path, None, "is missing");
             Ok(None)
         }
@@ -200,7 +200,7 @@ fn topic_id(
     }
 }
 
-/// The leader-epoch checkpoint as it stands, contradictions included.
+/// The leader epoch checkpoint's entries, which may be out of order.
 struct Epochs {
     starts: Vec<EpochStart>,
     readable: bool,
@@ -227,7 +227,7 @@ impl Epochs {
         Ok(Self { starts, readable })
     }
 
-    /// What the checkpoint says of a batch at `offset`; `None` if it cannot be read.
+    /// Looks up `offset` in the checkpoint. Returns `None` if the checkpoint is invalid.
     fn at(&self, offset: Offset) -> Option<Said> {
         let said = match (epochs::epoch_of(&self.starts, offset), self.starts.first()) {
             (Some(epoch), _) => Said::Epoch(epoch),
@@ -238,28 +238,29 @@ impl Epochs {
     }
 }
 
-/// What the checkpoint says of an offset.
+/// The result of looking up an offset in the leader epoch checkpoint.
 enum Said {
     Epoch(LeaderEpoch),
-    /// It begins later.
+    /// The offset precedes this first entry.
     Before(EpochStart),
     Nothing,
 }
 
-/// Tells a batch whose epoch was changed from a checkpoint that is wrong: the epochs of batches never fall.
+/// Decides whether a leader epoch mismatch is a corrupt batch or a wrong checkpoint, using the rule that the
+/// epochs of batches never decrease.
 #[derive(Default)]
 struct Suspect {
     /// The greatest epoch so far of batches that agree with the checkpoint.
     agreed: Option<LeaderEpoch>,
-    /// The batch before, if it does not agree.
+    /// The previous batch, if it contradicts the checkpoint.
     pending: Option<Contradiction>,
-    /// What is the matter with the checkpoint: the first of the worst.
+    /// The first of the most severe faults of the checkpoint.
     checkpoint: Option<(Severity, String)>,
 }
 
 struct Contradiction {
     epoch: LeaderEpoch,
-    /// What the checkpoint says.
+    /// The epoch according to the checkpoint.
     said: LeaderEpoch,
     path: PathBuf,
     position: u64,
@@ -288,7 +289,8 @@ impl Suspect {
                 let what = format!("says epoch {said}; {of_batch}");
                 self.pending = Some(Contradiction { epoch, said, path, position, what });
             }
-            // DeleteRecords cuts the epochs at once, and its log start is written down later: a kill comes in between.
+            // DeleteRecords truncates the epochs at once but checkpoints the log start offset later; a crash
+            // can fall between.
             Said::Before(first) if epoch <= first.epoch => {
                 let what = format!("begins at offset {}, as if records before it were deleted", first.start);
                 self.note(Severity::Left, what);

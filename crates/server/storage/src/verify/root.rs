@@ -1,4 +1,4 @@
-//! What stands in a log directory itself: identity, the clean mark, checkpoints, and names that may be there.
+//! Verifies a log directory's top level: `meta.properties`, the checkpoints and the names of its entries.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -16,7 +16,7 @@ use crate::incarnation;
 use crate::log_dir::{LOCK_FILE, LOST_AND_FOUND, REMOTE_INDEX_CACHE};
 use crate::meta_properties::{self, MetaProperties};
 
-/// The first records of the metadata, written when the directory is formatted.
+/// The bootstrap metadata records, written when the directory is formatted.
 const BOOTSTRAP: &str = "bootstrap.checkpoint";
 const FILES: [&str; 7] = [
     crate::ballast::FILE_NAME,
@@ -90,7 +90,7 @@ fn identity(disk: &dyn Disk, dir: &Path, report: &mut Report) -> Result<(), Erro
     Ok(())
 }
 
-/// The offsets of a checkpoint; none when it is damaged.
+/// Returns a checkpoint's offsets, or none if it is corrupt.
 fn checkpoint(disk: &dyn Disk, path: &Path, report: &mut Report) -> Result<Offsets, Error> {
     match read_offsets(disk, path) {
         Ok(offsets) => {
@@ -130,7 +130,7 @@ fn file(
     Ok(())
 }
 
-/// The partition that a directory holds and that is to be walked.
+/// Returns the partition of a current or future replica's directory, and reports any other directory.
 fn partition_of(path: &Path, name: &str, report: &mut Report) -> Option<TopicPartition> {
     match TopicPartition::parse_dir(name) {
         Some((topic_partition, DirKind::Current | DirKind::Future)) => return Some(topic_partition),
@@ -151,7 +151,7 @@ fn partition_of(path: &Path, name: &str, report: &mut Report) -> Option<TopicPar
     None
 }
 
-/// No checkpoint may be beyond the log that it speaks of.
+/// Reports checkpoint entries above their log's end offset.
 fn compare(path: &Path, offsets: &Offsets, ends: &Offsets, report: &mut Report) {
     for (partition, offset) in offsets {
         let Some(end) = ends.get(partition) else { continue };

@@ -1,4 +1,4 @@
-//! One segment: each batch in its place, with its checksum, its records and what the indexes say of it.
+//! Verifies one segment: each batch's offsets, CRC, records and index entries.
 
 use std::path::Path;
 
@@ -15,23 +15,23 @@ use crate::disk::{Disk, File, OpenMode, read_full};
 use crate::error::{Error, IoContext};
 use crate::scan::{BadBatch, BatchAt, Scan, Step};
 
-/// Records of one batch may become this many bytes: what one batch of Kafka can hold.
+/// The limit on a batch's uncompressed size, as in Kafka.
 const RECORDS_LIMIT: usize = i32::MAX as usize;
 
-/// Where a segment lies in its log.
+/// A segment's offset range in its log.
 #[derive(Clone, Copy)]
 pub(super) struct Bounds {
     pub(super) base: Offset,
-    /// Where the next one begins, if it is not the last.
+    /// The next segment's base offset; `None` for the active segment.
     pub(super) next: Option<Offset>,
-    /// Its indexes are taken as they stand by the next start.
+    /// The next startup would not rebuild its indexes.
     pub(super) trusted: bool,
 }
 
-/// Is told each batch.
+/// A callback for each batch.
 pub(super) type OnBatch<'a> = dyn FnMut(&BatchAt, &mut Report) + 'a;
 
-/// Walks a segment; gives the offset after it, or `None` when it cannot be read to its end.
+/// Verifies a segment. Returns its end offset, or `None` if it cannot be read to the end.
 pub(super) fn verify(
     disk: &dyn Disk,
     dir: &Path,
@@ -104,7 +104,7 @@ pub(super) fn verify(
     Ok(Some(end))
 }
 
-/// Walks a snapshot of the metadata, which is batches too and begins and ends with control records.
+/// Verifies a metadata snapshot, whose first and last batches must be control batches.
 pub(super) fn snapshot(
     disk: &dyn Disk,
     path: &Path,
@@ -155,7 +155,7 @@ pub(super) fn snapshot(
     Ok(())
 }
 
-/// Why a batch cannot stand where it does, if it cannot.
+/// Returns an error message if a batch's offsets are out of order or outside its segment's range.
 fn misplaced(batch: &BatchAt, end: Offset, next: Option<Offset>) -> Option<String> {
     if batch.base_offset < end {
         return Some(format!("batch at offset {} comes after offset {end} was reached", batch.base_offset));
@@ -165,7 +165,7 @@ fn misplaced(batch: &BatchAt, end: Offset, next: Option<Offset>) -> Option<Strin
     })
 }
 
-/// How many records a batch has, or what is wrong with them.
+/// Verifies a batch's records and returns their number.
 fn records(at: &BatchAt, bytes: &[u8], decompressors: &mut Decompressors) -> Result<u64, String> {
     if at.magic < 2 {
         return Ok(1);
@@ -191,8 +191,8 @@ fn records(at: &BatchAt, bytes: &[u8], decompressors: &mut Decompressors) -> Res
     }
 }
 
-/// At the end of the last segment a crash leaves a batch that is not whole, or room that was never written to. What stands
-/// before a whole batch was damaged later.
+/// Classifies an invalid batch. In an unflushed active segment, a crash can leave a torn last batch or
+/// trailing zeros. An invalid batch with other data after it is corruption.
 fn severity_of(file: &dyn File, bad: &BadBatch, bounds: Bounds, length: u64) -> std::io::Result<Severity> {
     if bounds.trusted || bounds.next.is_some() {
         return Ok(Severity::Wrong);

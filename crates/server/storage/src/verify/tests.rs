@@ -32,7 +32,7 @@ fn create(dir: &LogDir, name: &str, topic_id: u128) -> Log {
     Log::create(spec, now(0)).unwrap()
 }
 
-/// An aborted transaction, of epoch `epoch`.
+/// Appends an aborted transaction in leader epoch `epoch`.
 fn abort(log: &mut Log, epoch: i32, sequence: i32) {
     let producer = |builder: BatchBuilder, sequence| {
         builder.transactional(true).producer(ProducerId(1), ProducerEpoch(0), sequence)
@@ -131,11 +131,11 @@ fn what_a_crash_leaves_is_not_wrong() {
 pub(crate) enum At {
     /// In the directory itself.
     Root(&'static str),
-    /// In a partition, the n-th file with this end of its name.
+    /// The n-th file with this suffix in a partition directory.
     File(&'static str, &'static str, usize),
 }
 
-/// What is done to a file.
+/// How a file is corrupted.
 #[derive(Debug)]
 pub(crate) enum Do {
     Flip(usize),
@@ -145,9 +145,9 @@ pub(crate) enum Do {
     Extend(&'static [u8]),
     Text(&'static str),
     Remove,
-    /// Takes the place of the next file of its kind, and that one its place.
+    /// Swap it with the next file of its kind.
     Swap,
-    /// A copy of the file before it of its kind.
+    /// Overwrite it with the previous file of its kind.
     Copy,
 }
 
@@ -179,12 +179,12 @@ pub(crate) fn plant(disk: &MemoryDisk, at: &At, action: &Do) -> PathBuf {
     path
 }
 
-/// What is planted one at a time.
+/// Returns the corruptions to test, one at a time.
 pub(crate) fn corruptions() -> Vec<(At, Do)> {
     let mut all = Vec::new();
     let mut plant = |at, action| all.push((at, action));
     let log = |n| At::File("plain-0", ".log", n);
-    // Each part of a batch's header, its records, and the places between batches.
+    // Each field of the batch header, the records, and the boundary between batches.
     for byte in [0, 7, 8, 11, 12, 15, 16, 17, 20, 22, 23, 26, 28, 35, 42, 50, 52, 56, 60, 61, 65, 80, 90] {
         plant(log(1), Do::Flip(byte));
     }

@@ -1,8 +1,8 @@
-//! Batches of formats 0 and 1, which old logs still hold.
+//! Compaction of message formats v0 and v1, which old logs may still hold.
 //!
-//! They have no delete horizon: a tombstone stays as long as its segment's file was written not long enough before the
-//! last compacted one. A wrapper that loses some of its messages is written anew as a batch of magic 2 with the same
-//! codec: neither Apache Kafka since 4.0 nor this writes the old formats.
+//! They have no delete horizon: a tombstone is retained while its segment's modification time is within
+//! `delete.retention.ms` of the last clean segment's. A wrapper that loses messages is rewritten as a v2
+//! batch with the same codec; like Apache Kafka since 4.0, Ottla never writes the old formats.
 
 use base::ids::Offset;
 use bytes::Bytes;
@@ -14,7 +14,7 @@ use wire::rebuild::emptied;
 
 use super::{Filter, Kept, RECORDS_BYTES_MAX};
 
-/// Where the attributes stand.
+/// The position of the attributes byte.
 const ATTRIBUTES: usize = 17;
 
 impl Filter<'_> {
@@ -58,14 +58,14 @@ impl Filter<'_> {
     }
 }
 
-/// Keeps the last offset of the range alone.
+/// Returns an empty batch that preserves the last offset of the cleaned range.
 fn header_alone(mut builder: BatchBuilder, timestamp: i64) -> Vec<u8> {
     builder.append(timestamp, None, None, &[]);
     let bytes = builder.finish();
     emptied(&Batch::parse(&bytes).expect("it was built just now"))
 }
 
-/// The entry with its messages.
+/// Parses a legacy log entry and decompresses its messages.
 pub(crate) fn messages_of(
     bytes: &[u8],
     decompressors: &mut Decompressors,

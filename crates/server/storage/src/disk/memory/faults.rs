@@ -1,60 +1,60 @@
-//! Which operations of a memory disk fail.
+//! Fault injection for the in-memory disk.
 
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// The kinds of operations, for faults that hit only some.
+/// The kinds of disk operations, for faults that affect only one kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Operation {
     /// Open or create a file.
     Open,
-    /// Read from one.
+    /// Read from a file.
     Read,
-    /// Write to one.
+    /// Write to a file.
     Write,
-    /// Make one's content durable.
+    /// Fsync a file.
     Sync,
-    /// Cut or extend one.
+    /// Truncate or extend a file.
     SetLen,
-    /// Ask for length, time or kind.
+    /// Read metadata, or set the modification time.
     Metadata,
     /// Rename a file or directory.
     Rename,
-    /// Remove one.
+    /// Remove a file or directory.
     Remove,
     /// List a directory.
     List,
-    /// Create one.
+    /// Create a directory.
     CreateDir,
-    /// Make one's names durable.
+    /// Fsync a directory.
     SyncDir,
 }
 
-/// A fault to come.
+/// A fault to inject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
     /// The operation with this number (from 0) fails once.
     Once {
         /// The number of the operation.
         at: u64,
-        /// What the caller is told.
+        /// The error to return.
         error: io::ErrorKind,
     },
-    /// It and all later ones fail.
+    /// The operation with this number and all later ones fail.
     From {
         /// The number of the first operation that fails.
         at: u64,
-        /// What the caller is told.
+        /// The error to return.
         error: io::ErrorKind,
     },
     /// Every operation of this kind fails.
     Every {
         /// The kind.
         operation: Operation,
-        /// What the caller is told.
+        /// The error to return.
         error: io::ErrorKind,
     },
-    /// The disk takes this many more bytes.
+    /// The disk becomes full after this many more bytes.
     Full {
         /// Bytes left.
         left: usize,
@@ -65,7 +65,7 @@ pub enum Fault {
 pub(super) struct Faults {
     count: u64,
     planned: Option<Fault>,
-    /// Only what lies below is hit.
+    /// Only paths below this one are affected.
     below: PathBuf,
 }
 
@@ -97,13 +97,13 @@ impl Faults {
         }
     }
 
-    /// How much of a write of `length` bytes is done although it fails: different from one failure to the next, so that
-    /// a scripted run meets none, some and all.
+    /// Returns how many of `length` bytes a failed write still writes. It varies with the operation count, so
+    /// that a scripted run covers none, half and all.
     pub(super) fn part_of_failed_write(&self, length: usize) -> usize {
         length * (self.count % 3) as usize / 2
     }
 
-    /// Takes `growth` bytes from what is left.
+    /// Deducts `growth` bytes from the free space.
     pub(super) fn room(&mut self, growth: usize, path: &Path) -> Room {
         match &mut self.planned {
             Some(Fault::Full { left }) if path.starts_with(&self.below) => {

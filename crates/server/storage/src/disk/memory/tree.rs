@@ -1,4 +1,4 @@
-//! Files and directories with their synced and their present content.
+//! The in-memory disk's inodes, each with a current and a last fsynced state.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -31,7 +31,7 @@ enum Inode {
 struct Content {
     present: Vec<u8>,
     synced: Vec<u8>,
-    /// Where the two may differ.
+    /// The range in which `present` and `synced` may differ.
     dirty: Range<usize>,
     modified: WallTime,
 }
@@ -40,7 +40,7 @@ struct Content {
 struct Names {
     present: BTreeMap<String, InodeId>,
     synced: BTreeMap<String, InodeId>,
-    /// What leads from `synced` to `present`, in order; each change is atomic.
+    /// The unsynced changes in order; each is atomic.
     changes: Vec<Change>,
 }
 
@@ -76,7 +76,7 @@ impl Tree {
         Ok(id)
     }
 
-    /// The bytes of all files that have a name.
+    /// Returns the total size of all linked files.
     pub(super) fn used_bytes(&self) -> u64 {
         let (mut used, mut pending) = (0, vec![ROOT]);
         while let Some(id) = pending.pop() {
@@ -188,7 +188,7 @@ impl Tree {
         content.touch(start.min(old)..end, wall);
     }
 
-    /// By how many bytes a write would make the file longer.
+    /// Returns the number of bytes by which a write would extend the file.
     pub(super) fn bytes_beyond(&self, id: InodeId, position: u64, length: usize) -> usize {
         (position as usize + length).saturating_sub(self.content(id).present.len())
     }
@@ -250,7 +250,7 @@ impl Tree {
         }
     }
 
-    /// Equal for two trees that show the same names and contents.
+    /// Returns a hash of the current names and contents.
     pub(super) fn fingerprint(&self) -> u64 {
         let mut hasher = DefaultHasher::new();
         let mut dirs = vec![ROOT];
@@ -323,8 +323,8 @@ impl Content {
         };
     }
 
-    /// Moves any part of what is not synced to what is: any length between the two, and of each sector within it the
-    /// new bytes or the old ones (zeros where there were none).
+    /// Simulates torn writes: picks a length between the synced and the current one, and keeps either the new
+    /// or the old bytes of each sector (zeros if there were none).
     fn tear(&mut self, draw: &mut Draw) {
         let (old, new) = (self.synced.len(), self.present.len());
         if self.dirty.is_empty() && old == new {
@@ -335,7 +335,7 @@ impl Content {
             1 | 2 => new,
             _ => old.min(new) + draw.below(old.abs_diff(new) as u64 + 1) as usize,
         };
-        // One crash in two tears little, so that the interesting cases near the end are met often.
+        // Half of the crashes lose few sectors, so that damage near the end of a file is often the first.
         let odds = [2, 16][draw.below(2) as usize];
         self.synced.resize(length, 0);
         let mut sector = self.dirty.start / SECTOR_SIZE * SECTOR_SIZE;
@@ -374,7 +374,7 @@ impl Change {
     }
 }
 
-/// SplitMix64: enough to spread a seed.
+/// A SplitMix64 generator.
 struct Draw(u64);
 
 impl Draw {

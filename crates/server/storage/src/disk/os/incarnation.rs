@@ -1,15 +1,15 @@
-//! Whether what was written to a directory can have been lost: not while the same kernel runs on the same mount.
+//! Identifies the boot and the mount, to detect whether unsynced writes may have been lost.
 //!
-//! The kernel keeps what was written and not synced until it has written it back itself. Only a stop of the kernel takes
-//! that away, or a file system that is taken down and mounted again, as after a failure of its disk. Numbers of mounts that
-//! are given out once in the life of a kernel tell the latter (Linux 6.8); where there are none, nothing is promised.
+//! Dirty pages are lost only if the kernel stops or the file system is remounted, as after a disk failure.
+//! The boot id detects the former, and unique mount ids (Linux 6.8) the latter. Without them the result is
+//! `None`.
 
 use std::io;
 use std::path::Path;
 
 pub(super) const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 
-/// `<boot id> <mount> <directory's inode>`.
+/// Returns `<boot id> <mount id> <directory inode>`.
 #[cfg(target_os = "linux")]
 pub(super) fn of(dir: &Path) -> io::Result<Option<String>> {
     use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
@@ -42,8 +42,8 @@ pub(super) fn read(path: &str) -> io::Result<Option<String>> {
     }
 }
 
-/// Whether something inside of `dir` is a mount of its own. The fifth field of a line is where it is mounted; what would
-/// end the field early stands there as an octal number.
+/// Returns whether a mount point lies inside `dir`. It is the fifth field of a `mountinfo` line, with
+/// whitespace and backslashes escaped in octal.
 #[cfg(target_os = "linux")]
 fn has_mount_below(mounts: &str, dir: &Path) -> bool {
     let dir = dir.to_string_lossy();

@@ -1,7 +1,7 @@
-//! The same log compacted by Apache Kafka and by these logs: what stays is the same, batch by batch.
+//! Apache Kafka and this crate compact the same log, and must retain the same batches.
 //!
-//! Delete horizons differ by the time of the pass and are compared as there or not; what was compressed anew is compared by
-//! its records. Everything else is compared with its checksum.
+//! Delete horizons depend on the time of the pass, so only their presence is compared. Recompressed batches
+//! are compared by their records, and all others by CRC too.
 
 use std::time::{Duration, Instant};
 
@@ -25,7 +25,7 @@ impl Pace for Unhurried {
     }
 }
 
-/// What the topic is made with.
+/// Returns the topic's configuration.
 fn config() -> LogConfig {
     LogConfig {
         cleanup_policy: CleanupPolicy::COMPACT,
@@ -36,7 +36,7 @@ fn config() -> LogConfig {
     }
 }
 
-/// Opens the partition, runs `change`, and leaves the directory as a clean stop does.
+/// Opens the partition, runs `change`, and shuts the directory down cleanly.
 fn with_log(data: &Path, config: LogConfig, change: impl FnOnce(&mut Log)) {
     let mut dir = LogDir::open(OsDisk::shared(), data).unwrap();
     let epoch = dir.clean_shutdown().and_then(|mark| mark.broker_epoch).unwrap_or(BrokerEpoch(1));
@@ -55,7 +55,7 @@ fn with_log(data: &Path, config: LogConfig, change: impl FnOnce(&mut Log)) {
     dir.stop(&closed, epoch).unwrap();
 }
 
-/// Few keys and many, tombstones, codecs, idempotent producers, transactions of both ends; the last segment is empty.
+/// Appends hot and cold keys, tombstones, all codecs, and committed and aborted transactions, then rolls.
 fn write(log: &mut Log, round: i32) {
     let at = clock();
     let epoch = log.reader().latest_epoch().unwrap_or(EPOCH);
@@ -111,7 +111,7 @@ fn compact(log: &mut Log) {
     assert!(log.cleaned(round.finish().unwrap()));
 }
 
-/// What there is, a line a batch and a record.
+/// Returns one line per segment, batch and record.
 fn shape(log: &Log) -> Vec<String> {
     let mut lines = Vec::new();
     for segment in log.segments().iter() {
@@ -154,7 +154,7 @@ fn copy(from: &Path, to: &Path) {
     }
 }
 
-/// Waits until Apache Kafka has written down that it compacted so far.
+/// Waits until Apache Kafka's cleaner checkpoint reaches `end`.
 fn await_compaction(data: &Path, end: i64) {
     let deadline = Instant::now() + Duration::from_secs(90);
     let line = format!("{NAME} 0 {end}");
@@ -184,7 +184,7 @@ fn both_keep_the_same() {
     for round in 0..ROUNDS {
         let small = LogConfig { segment_bytes: 200_000, ..config() };
         let mut end = 0;
-        // The very same bytes for both: what one of them wrote is copied behind what the other has compacted.
+        // Both logs get identical bytes: the batches appended to the first are copied to the second.
         let fresh = dir.path().join(format!("fresh-{round}"));
         with_log(&data, small.clone(), |log| {
             let start = log.ends().log_end;

@@ -1,5 +1,5 @@
-//! Crashes and faults in the middle of a compaction: whatever they leave opens, has every key's last value, and can be
-//! compacted again without bringing back what was deleted.
+//! Crashes and I/O errors during compaction: the log must reopen with every key's latest value, and
+//! compacting it again must not resurrect deleted keys.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,16 +10,16 @@ use crate::log_dir::LogDir;
 use crate::tests::faults::told;
 
 const COUNT: i64 = 33;
-/// Several results a compaction, and one: the names of the last are the ones that a crash may take back.
+/// Sizes that yield several output segments, and only one. A crash can undo the renames of the last.
 const SEGMENT_BYTES: [u32; 2] = [420, 2000];
-/// What is written only to have something dirty.
+/// The key of records that are appended only to make the log dirty.
 const LATER: &str = "later";
 
 fn config() -> LogConfig {
     LogConfig { segment_bytes: 420, file_delete_delay_ms: 1, delete_retention_ms: 10, ..compacted() }
 }
 
-/// What is written at an offset: few keys, some tombstones, some keys that come once.
+/// Returns the record for an offset: a few hot keys, some tombstones and some unique keys.
 fn record(offset: i64) -> (String, Option<String>) {
     let key = if offset % 11 == 5 { format!("once{offset}") } else { format!("k{}", offset * 7 % 5) };
     (key, (offset % 6 != 4).then(|| format!("{offset} {}", "x".repeat((offset as usize * 13) % 60))))
@@ -36,7 +36,7 @@ fn newest(records: impl Iterator<Item = (String, Option<String>)>) -> BTreeMap<S
     newest
 }
 
-/// A life with three compactions, of which the last lets tombstones go.
+/// Runs three compactions, the last of which deletes tombstones.
 fn run(
     disk: Arc<dyn Disk>,
     segment_bytes: u32,
@@ -75,8 +75,8 @@ fn write(
         log.stage(at, EPOCH, bytes, Origin::Client).map_err(refused)?;
         log.write_staged(at)?;
         log.set_high_watermark(log.ends().log_end);
-        // Of what was not synced, the end of a segment may be lost and the next one stay: in a compacted log nobody
-        // can tell that from a gap that compaction made.
+        // Fsync every batch: in a compacted log, recovery cannot distinguish a segment's lost tail from a gap
+        // that compaction made.
         sync(log, at)?;
         on_durable(log.ends().durable_end);
     }
@@ -86,7 +86,7 @@ fn write(
     Ok(())
 }
 
-/// As a node does it.
+/// Compacts and checkpoints in the broker's order.
 fn compact(dir: &LogDir, log: &mut Log, at: i64) -> Result<(), CleanError> {
     let at = now(at);
     let Some(plan) = log.reader().cleanable(at.wall)?.filter(|plan| plan.is_due()) else { return Ok(()) };
@@ -125,7 +125,7 @@ fn check(disk: &MemoryDisk, durable: Offset, what: &str) {
         assert_eq!(durable, Offset::ZERO, "{what}: the log is gone");
         return;
     };
-    // The topic's configs are not known yet when a node opens its logs.
+    // A broker opens its logs before it knows the topic configs.
     let mut log = dir.open_log(&found, None, Arc::default(), now(500)).unwrap();
     log.update_config(Arc::new(config()));
     log.set_high_watermark(log.ends().log_end);
@@ -137,7 +137,7 @@ fn check(disk: &MemoryDisk, durable: Offset, what: &str) {
         records.retain(|(_, (key, _))| key != LATER);
         for (offset, found) in &records {
             assert_eq!(*found, record(*offset), "{what}, {when}");
-            // Its time is its offset, and both indexes lead there.
+            // A record's timestamp equals its offset, and both indexes must find it.
             let timed = log.reader().offset_for_timestamp(*offset).unwrap().map(|found| found.offset.0);
             assert_eq!(timed, Some(*offset), "{what}, {when}");
             let piece = log.reader().read(Offset(*offset), log.ends().log_end, 1, true).unwrap().records;
@@ -155,7 +155,7 @@ fn check(disk: &MemoryDisk, durable: Offset, what: &str) {
         let last_sequence = entry.flatten().map(|batch| batch.last_sequence.0);
         assert_eq!(last_sequence, Some((last / 2) as i32), "{what}: producer {id}");
     }
-    // Twice, so that every tombstone gets its horizon and goes; each time there is something dirty.
+    // Two passes: the first sets the tombstones' delete horizon, and the second deletes them.
     for at in [1000, 2000] {
         let later = keyed(BatchBuilder::new(Compression::None), at, &[(Some(LATER), Some("x"))]);
         append(&mut log, now(at), later).unwrap();
@@ -194,7 +194,7 @@ fn every_single_fault_leaves_a_log_that_opens() {
         let disk = disk();
         disk.plan(Fault::Once { at, error });
         let mut durable = Offset::ZERO;
-        // Some faults are of no consequence, such as a file that is not removed.
+        // Some faults are tolerated, such as a failure to remove a file.
         if let Err(CleanError::Failed(failed)) =
             run(disk.shared(), SEGMENT_BYTES[0], &mut |end| durable = end)
         {

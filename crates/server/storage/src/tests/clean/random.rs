@@ -1,4 +1,4 @@
-//! Random logs: what a reader of committed records finds of each key never changes, and what stays keeps its offset.
+//! Property test: compaction changes neither a key's latest committed value nor any record's offset.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,7 +8,7 @@ use super::*;
 
 #[derive(Clone, Debug)]
 enum Step {
-    /// Keys with or without a value, by a producer (0 is none), in a transaction or not, in a codec.
+    /// Appends values or tombstones. Producer 0 means no producer id.
     Append {
         records: Vec<(u8, bool)>,
         producer: i64,
@@ -21,7 +21,7 @@ enum Step {
         commit: bool,
     },
     Roll,
-    /// So much time passes, then it is compacted with memory for so many keys.
+    /// Advances the clock, then compacts with an offset map for `keys` keys.
     Clean {
         after: i64,
         keys: usize,
@@ -54,7 +54,7 @@ struct World {
     disk: MemoryDisk,
     log: Log,
     time: i64,
-    /// Key, value and writer of each offset that is a record.
+    /// The key and value at each data offset.
     written: BTreeMap<i64, (String, Option<String>)>,
     /// Offsets of each open transaction.
     open: BTreeMap<i64, Vec<i64>>,
@@ -104,7 +104,7 @@ impl World {
     }
 
     fn append(&mut self, records: &[(u8, bool)], producer: i64, transactional: bool, compressed: bool) {
-        // An open transaction takes nothing else of its producer.
+        // A producer with an open transaction may send only transactional batches.
         let transactional = transactional || self.open.contains_key(&producer);
         let compression = if compressed { Compression::Lz4(9) } else { Compression::None };
         let mut builder = BatchBuilder::new(compression);
@@ -153,7 +153,7 @@ impl World {
         if clean {
             at = log.close(now(self.time)).unwrap();
         } else {
-            // Nothing was written down lately.
+            // Simulate a stale checkpoint.
             at.recovery_point = Offset(at.recovery_point.0 / 2);
         }
         self.disk.crash(crate::disk::memory::Crash::KeepAll);
@@ -165,7 +165,7 @@ impl World {
             high_watermark: at.high_watermark,
             first_dirty: at.first_dirty,
         };
-        // Whose configs are not known yet when a node opens its logs.
+        // A broker opens its logs before it knows the topic configs.
         self.log = open(&self.disk, LogConfig::default(), recovery, now(self.time));
         self.log.update_config(Arc::new(config()));
         for (id, entry) in before.entries() {
@@ -178,7 +178,7 @@ impl World {
         self.check();
     }
 
-    /// Reads as a consumer of committed records does, up to the last stable offset.
+    /// Reads like a `read_committed` consumer, up to the last stable offset.
     fn committed(&self) -> BTreeMap<i64, (String, Option<String>)> {
         let reader = self.log.reader();
         let end = reader.ends().last_stable;
@@ -239,7 +239,7 @@ impl World {
         expect.retain(|offset, _| *offset < stable && !self.aborted.contains(offset));
         let found = self.committed();
         assert_eq!(newest(&found), newest(&expect));
-        // Nothing of what was not compacted yet is missing.
+        // The dirty section is complete.
         let dirty = self.log.reader().first_dirty().unwrap_or(Offset::ZERO);
         let rest = |records: &BTreeMap<i64, _>| records.range(dirty.0..).count();
         assert_eq!(rest(&found), rest(&expect));

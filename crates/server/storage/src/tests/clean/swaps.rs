@@ -1,10 +1,10 @@
-//! A log that changes while it is compacted, readers that look at both sides of a swap, and what is on disk afterwards.
+//! Segment swaps: concurrent changes to the log, concurrent readers, and the resulting files.
 
 use super::*;
 use crate::directory::FileKind;
 use crate::disk::read_file;
 
-/// Values that show which record they are; 40 records of 4 keys.
+/// Returns a log of 40 records with 4 keys and distinct values.
 fn log(disk: &MemoryDisk, config: LogConfig) -> Log {
     let mut log = Log::create(spec(disk.shared(), config), now(0)).unwrap();
     for n in 0..40i64 {
@@ -25,7 +25,7 @@ fn small() -> LogConfig {
     LogConfig { segment_bytes: 500, ..compacted() }
 }
 
-/// A result that is ready to be swapped in.
+/// Returns a cleaned segment that is ready to be swapped in.
 fn ready(log: &mut Log) -> (CleanedSegment, crate::clean::CleanRound) {
     let plan = log.reader().cleanable(now(50).wall).unwrap().unwrap();
     let mut round = log.clean_job(&plan, now(50)).unwrap().map(MEMORY, &mut Unhurried).unwrap();
@@ -128,7 +128,7 @@ fn a_reader_from_before_the_swap_reads_to_its_end() {
     let piece = reader.read(Offset(0), Offset(40), 300, true).unwrap().records.unwrap();
     let (mut cleaned, mut round) = ready(&mut log);
     loop {
-        // Nobody has used the sources for a while.
+        // Close the idle source files.
         log.release_idle();
         log.release_idle();
         assert!(log.swap(cleaned, now(50)).unwrap());
@@ -160,7 +160,7 @@ fn results_are_of_a_segments_size_and_indexed() {
     let before = log.segments().len();
     let stats = clean(&mut log, now(300)).unwrap().unwrap();
     assert!(stats.bytes_written < stats.bytes_read * 6 / 10, "{stats:?}");
-    // What was a segment each is empty now and goes together with the next round.
+    // The first pass emptied many segments, and the second merges them.
     clean_again(&mut log);
     let segments = log.segments();
     assert!(segments.len() <= before / 2 + 2, "{} of {before}", segments.len());
@@ -183,7 +183,7 @@ fn clean_again(log: &mut Log) {
     append(log, now(1000), keyed(BatchBuilder::new(Compression::None), 1000, &other)).unwrap();
     log.roll(now(1000)).unwrap();
     clean(log, now(1001)).unwrap().unwrap();
-    // The record of the second round is not looked for.
+    // Remove the extra record, which the caller does not expect.
     log.truncate_to(Offset(200), now(1001)).unwrap();
 }
 

@@ -1,4 +1,4 @@
-//! See the head of [`super`] for the words.
+//! Compaction transcripts. [`super`] describes their syntax.
 
 use super::*;
 
@@ -7,7 +7,7 @@ struct Play {
     log: Log,
     time: i64,
     memory: CleanMemory,
-    /// What the last `clean` said, if it was no success.
+    /// The outcome of the last `clean`, unless it succeeded.
     said: Option<String>,
 }
 
@@ -74,7 +74,7 @@ impl Play {
         self.append(bytes, Origin::Replication);
     }
 
-    /// As a follower does it: nothing is refused.
+    /// Appends the batch. With `Origin::Replication`, the client checks are skipped.
     fn append(&mut self, bytes: Bytes, origin: Origin) {
         let mut stamped = bytes.to_vec();
         wire::batch::stamp(&mut stamped, self.log.staged_end(), EPOCH);
@@ -115,12 +115,12 @@ fn of_each_key_the_newest_record_stays() {
     check("a=1; b=1; a=2; roll; clean 10", &["0: 1-1(1:b=1) 2-2(2:a=2)"]);
     check("a=1 b=1 c=1; a=2 c=2; roll; clean 10", &["0: 0-2(1:b=1) 3-4(3:a=2 4:c=2)"]);
     check("zstd a=1 b=1; zstd a=2; roll; clean 10", &["0: 0-1(1:b=1) 2-2(2:a=2)"]);
-    // The active segment neither loses records nor makes others lose theirs.
+    // The active segment is neither cleaned nor added to the offset map.
     check("a=1; roll; a=2", &["0: 0-0(0:a=1)"]);
     check("a=1; b=1; roll; a=2; clean 10", &["0: 0-0(0:a=1) 1-1(1:b=1)"]);
-    // The dirty part cleans what was clean before.
+    // Dirty records supersede those in the clean section.
     check("a=1; b=1; roll; clean 10; a=2; c=1; roll; clean 11", &["0: 1-1(1:b=1) 2-2(2:a=2) 3-3(3:c=1)"]);
-    // Records without key, from before the log was compacted.
+    // Records without a key, from before the topic became compacted, are deleted.
     check("=1; a=1; roll; clean 10", &["0: 1-1(1:a=1)"]);
 }
 
@@ -140,7 +140,7 @@ fn tombstones_stay_until_their_horizon() {
     let both = "a=1; b=1 a; roll; clean 10; c=1; roll;";
     check(&format!("{both} clean 1009"), &["0: h10101-2(1:b=1 2:a) 3-3(3:c=1)"]);
     check(&format!("{both} clean 1010"), &["0: h10101-2(1:b=1) 3-3(3:c=1)"]);
-    // A newer value ends it earlier.
+    // A newer value supersedes a tombstone before its horizon.
     check("a=1; a; roll; clean 10; a=2; roll; clean 11", &["0: 2-2(2:a=2)"]);
 }
 
@@ -152,7 +152,7 @@ fn the_last_batch_of_a_live_producer_stays() {
     );
     let first = "p7/0/0 a=1; a=2; roll; clean 10;";
     check(first, &["0: 0-0() 1-1(1:a=2)"]);
-    // Once it has written again it goes.
+    // The empty batch is deleted once its producer has written another.
     check(&format!("{first} p7/0/1 b=1; roll; clean 11"), &["0: 1-1(1:a=2) 2-2(2:b=1)"]);
     check(&format!("{first} reopen; b=1; roll; clean 11"), &["0: 0-0() 1-1(1:a=2) 2-2(2:b=1)"]);
 }
@@ -161,19 +161,20 @@ fn the_last_batch_of_a_live_producer_stays() {
 fn aborted_records_go_and_markers_follow_them() {
     let one = "p7/0/0 t a=1; abort 7; p8/0/0 t b=1; commit 8; c=1; roll; clean 10;";
     check(one, &["0: 0-0() c1-1(1) 2-2(2:b=1) c3-3(3) 4-4(4:c=1)"]);
-    // Of 7 its last batch was left, of which the marker speaks; of 8 it is still.
+    // This pass still sees producer 7's empty batch, so its marker is retained. Producer 8's last batch is
+    // emptied.
     let two = format!("{one} p7/0/1 d=1; b=2; roll; clean 20;");
     check(&two, &["0: c1-1(1) 2-2() c3-3(3) 4-4(4:c=1) 5-5(5:d=1) 6-6(6:b=2)"]);
-    // A marker alone gets a horizon, and then goes.
+    // A marker without data gets a delete horizon, and is deleted after it.
     let three = format!("{two} e=1; roll; clean 30;");
     check(&three, &["0: h1030c1-1(1) 2-2() c3-3(3) 4-4(4:c=1) 5-5(5:d=1) 6-6(6:b=2) 7-7(7:e=1)"]);
     let four = format!("{three} f=1; roll;");
     let left = "2-2() c3-3(3) 4-4(4:c=1) 5-5(5:d=1) 6-6(6:b=2) 7-7(7:e=1) 8-8(8:f=1)";
     check(&format!("{four} clean 1029"), &[&format!("0: h1030c1-1(1) {left}")]);
     check(&format!("{four} clean 1030"), &[&format!("0: {left}")]);
-    // What was aborted does not hide what was there before.
+    // An aborted record does not supersede an earlier one.
     check("a=1; p7/0/0 t a=2; abort 7; p7/0/1 b=1; roll; clean 10", &["0: 0-0(0:a=1) c2-2(2) 3-3(3:b=1)"]);
-    // A transaction that is open, and all behind it, waits.
+    // Nothing from an open transaction's segment on is cleaned.
     check(
         "a=1; roll; p7/0/0 t b=1; a=2; roll; a=3; roll; clean 10",
         &["0: 0-0(0:a=1)", "1: 1-1(1:b=1) 2-2(2:a=2)", "3: 3-3(3:a=3)"],
@@ -200,7 +201,7 @@ fn lag_and_ratio_decide_what_is_due() {
         "a=1; a=2; b=1; roll; clean 5; a=3; roll; ratio 50; max-lag 6; clean 11",
         &["0: 2-2(2:b=1) 3-3(3:a=3)"],
     );
-    // What is appended to is closed in time.
+    // The active segment rolls within `max.compaction.lag.ms`.
     check("max-lag 2; a=1; a=2; a=3; a=4", &["0: 0-0(0:a=1) 1-1(1:a=2) 2-2(2:a=3)"]);
 }
 
