@@ -16,8 +16,8 @@ use crate::error::Error;
 use crate::index::AbortedTransaction;
 use crate::producers::ProducerRefusal;
 
+mod duplicate_scan;
 mod marker;
-mod recall;
 mod stage;
 mod validate;
 mod write;
@@ -120,7 +120,7 @@ impl From<Error> for AppendRefusal {
 
 /// Batches that have been assigned offsets but not yet written.
 #[derive(Default)]
-pub(crate) struct Staged {
+pub(crate) struct StagedBatches {
     batches: Vec<StagedBatch>,
     bytes: usize,
     /// Transaction index entries for the abort markers among the batches.
@@ -136,7 +136,7 @@ pub(crate) struct StagedBatch {
     max_timestamp: i64,
 }
 
-impl Staged {
+impl StagedBatches {
     pub(crate) fn is_empty(&self) -> bool {
         self.batches.is_empty()
     }
@@ -174,6 +174,6 @@ impl StagedBatch {
 
 /// Returns whether `epoch` is valid and differs from the latest, so that the leader epoch cache needs an
 /// update.
-pub(crate) fn is_news(latest: Option<LeaderEpoch>, epoch: LeaderEpoch) -> bool {
+pub(crate) fn is_new_epoch(latest: Option<LeaderEpoch>, epoch: LeaderEpoch) -> bool {
     epoch.0 >= 0 && latest != Some(epoch)
 }

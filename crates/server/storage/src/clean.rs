@@ -15,7 +15,7 @@
 //! - For each group, a crash leaves either the old segments or the new one, and the first dirty offset is
 //!   checkpointed only after the renames below it are durable (`every_crash_state_keeps_the_last_values`).
 //! - A log that was truncated or closed during the job rejects its output
-//!   (`a_log_that_has_changed_takes_no_result`, `a_closed_log_ends_its_compaction`).
+//!   (`a_swap_is_rejected_after_the_log_changed`, `a_closed_log_ends_its_compaction`).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -34,17 +34,17 @@ pub use self::plan::{Cleanable, dirtiest};
 
 /// The log's handle on the compaction in progress. Cancelling or dropping it aborts the job.
 #[derive(Default)]
-pub(crate) struct Cleaning(Arc<AtomicBool>);
+pub(crate) struct CleanerHandle(Arc<AtomicBool>);
 
-/// The job's side of a [`Cleaning`].
+/// The job's side of a [`CleanerHandle`].
 #[derive(Clone)]
-pub(crate) struct Cancelled(Arc<AtomicBool>);
+pub(crate) struct CancelToken(Arc<AtomicBool>);
 
-impl Cleaning {
+impl CleanerHandle {
     /// Cancels the compaction in progress and returns the token for a new one.
-    pub(crate) fn begin(&mut self) -> Cancelled {
+    pub(crate) fn begin(&mut self) -> CancelToken {
         self.cancel();
-        Cancelled(self.0.clone())
+        CancelToken(self.0.clone())
     }
 
     pub(crate) fn cancel(&mut self) {
@@ -53,18 +53,18 @@ impl Cleaning {
     }
 
     /// Returns whether the token belongs to the compaction in progress.
-    pub(crate) fn is(&self, cancelled: &Cancelled) -> bool {
+    pub(crate) fn is(&self, cancelled: &CancelToken) -> bool {
         Arc::ptr_eq(&self.0, &cancelled.0)
     }
 }
 
-impl Drop for Cleaning {
+impl Drop for CleanerHandle {
     fn drop(&mut self) {
         self.0.store(true, Ordering::Release);
     }
 }
 
-impl Cancelled {
+impl CancelToken {
     pub(crate) fn get(&self) -> bool {
         self.0.load(Ordering::Acquire)
     }

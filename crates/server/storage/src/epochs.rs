@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn later_entries_that_are_contradicted_go() {
+    fn conflicting_entries_are_removed() {
         let check = |assigned: &[(i32, i64)], expect: &[(i32, i64)]| {
             assert_eq!(listed(&epochs(assigned)), expect, "{assigned:?}");
         };
@@ -230,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn both_ends_can_be_cut() {
+    fn both_ends_can_be_truncated() {
         let check = |start: i64, end: i64, expect: &[(i32, i64)]| {
             let mut cut = epochs(&[(2, 10), (4, 20), (7, 30)]);
             cut.truncate_from_start(Offset(start));
@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_forgotten_at_the_begin_is_put_back() {
+    fn earlier_epochs_are_prepended() {
         let check = |earlier: &[(i32, i64)], expect: &[(i32, i64)]| {
             let mut known = epochs(&[(4, 20), (7, 30)]);
             known.prepend(epochs(earlier));

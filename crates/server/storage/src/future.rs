@@ -8,7 +8,7 @@
 //! ```
 //! Invariants:
 //! - Offsets, the high watermark, the producer state and existing readers carry over
-//!   (`nobody_notices_a_move`).
+//!   (`a_move_preserves_offsets_producers_and_readers`).
 //! - A directory without a suffix holds all durable records. A crash leaves the old one, the new one, or both
 //!   (`every_crash_state_has_the_replica_with_all_that_was_durable`).
 
@@ -26,7 +26,7 @@ use crate::read::{LogReader, ReadError};
 /// Disables the leader epoch check: the source log has already accepted these batches.
 const ANY_EPOCH: LeaderEpoch = LeaderEpoch(i32::MAX);
 /// The bytes per step in the final catch-up, which runs on the log's owner.
-const REST_BYTES: usize = 1 << 20;
+const CATCH_UP_BYTES: usize = 1 << 20;
 
 /// Why a log could not be moved. It stays in its current directory.
 #[derive(Debug, thiserror::Error)]
@@ -58,20 +58,20 @@ impl Log {
     /// # Errors
     /// One of the two disks failed, or what was read cannot be appended.
     pub fn copy_from(&mut self, source: &LogReader, max_bytes: usize, now: Now) -> Result<usize, MoveError> {
-        self.follow_cut(source, now)?;
+        self.truncate_to_source(source, now)?;
         let ends = source.ends();
         if self.ends.log_end < ends.local_log_start
             && let Some(start) = source.local_start(now).map_err(MoveError::Source)?
         {
             self.start_after_remote(&start, true, now).map_err(MoveError::Target)?;
         }
-        let bytes = self.next_of(source, max_bytes)?;
+        let bytes = self.read_next(source, max_bytes)?;
         if let Some(bytes) = &bytes {
             let base = first_offset(bytes).unwrap_or(self.ends.log_end);
             if self.size_bytes() == 0 && base != self.ends.log_end {
                 self.truncate_fully_and_start_at(base, now).map_err(MoveError::Target)?;
             }
-            self.take_copy(bytes.clone(), source, now)?;
+            self.append_copy(bytes.clone(), source, now)?;
         }
         self.set_high_watermark(ends.high_watermark);
         let log_start = ends.log_start.min(self.ends.high_watermark);
@@ -95,18 +95,19 @@ impl Log {
         self.write_staged(now).map_err(MoveError::Source)?;
         let source = self.reader.clone();
         while future.ends.log_end < self.ends.log_end {
-            if future.copy_from(&source, REST_BYTES, now)? == 0 && future.ends.log_end < self.ends.log_end {
+            if future.copy_from(&source, CATCH_UP_BYTES, now)? == 0 && future.ends.log_end < self.ends.log_end
+            {
                 let reason = format!("nothing at offset {} before the log's end", future.ends.log_end);
-                return Err(MoveError::Source(Error::corrupt(&self.home.dir(), 0, reason)));
+                return Err(MoveError::Source(Error::corrupt(&self.location.dir(), 0, reason)));
             }
         }
         future.copy_from(&source, 0, now)?;
-        future.take_state_of(self, now).map_err(MoveError::Target)?;
-        let dir = future.home.dir().with_file_name(self.topic_partition.dir_name());
-        future.home.rename(&dir).map_err(MoveError::Target)?;
+        future.copy_state_from(self, now).map_err(MoveError::Target)?;
+        let dir = future.location.dir().with_file_name(self.topic_partition.dir_name());
+        future.location.rename(&dir).map_err(MoveError::Target)?;
         // The new directory is now the current replica, also after a crash.
-        let old = self.become_log(future);
-        Ok(old.home.rename(set_aside))
+        let old = self.replace_with(future);
+        Ok(old.location.rename(set_aside))
     }
 
     pub(crate) fn size_bytes(&self) -> u64 {
@@ -115,7 +116,7 @@ impl Log {
 
     /// Truncates this replica to where it diverges from the source, which may have been truncated since the
     /// last copy.
-    fn follow_cut(&mut self, source: &LogReader, now: Now) -> Result<(), MoveError> {
+    fn truncate_to_source(&mut self, source: &LogReader, now: Now) -> Result<(), MoveError> {
         let common = self.reader.latest_epoch().and_then(|epoch| source.end_offset_for_epoch(epoch));
         let end = common.map_or(self.ends.log_end, |(_, end)| end).min(source.ends().log_end);
         if end < self.ends.log_end {
@@ -125,7 +126,7 @@ impl Log {
     }
 
     /// Reads the source's next batches; `None` if there are none.
-    fn next_of(&self, source: &LogReader, max_bytes: usize) -> Result<Option<Bytes>, MoveError> {
+    fn read_next(&self, source: &LogReader, max_bytes: usize) -> Result<Option<Bytes>, MoveError> {
         let (from, ends) = (self.ends.log_end.max(source.ends().log_start), source.ends());
         if from >= ends.log_end || max_bytes == 0 {
             return Ok(None);
@@ -142,7 +143,7 @@ impl Log {
         records.to_bytes().map(Some).map_err(|error| MoveError::Source(failed(error)))
     }
 
-    fn take_copy(&mut self, bytes: Bytes, source: &LogReader, now: Now) -> Result<(), MoveError> {
+    fn append_copy(&mut self, bytes: Bytes, source: &LogReader, now: Now) -> Result<(), MoveError> {
         if let Err(refusal) = self.stage_replicated(now, ANY_EPOCH, bytes) {
             return Err(match self.check_online() {
                 Err(error) => MoveError::Target(error),
@@ -153,7 +154,7 @@ impl Log {
     }
 
     /// Copies the state that the batches do not carry, and makes this log durable.
-    fn take_state_of(&mut self, source: &Self, now: Now) -> Result<(), Error> {
+    fn copy_state_from(&mut self, source: &Self, now: Now) -> Result<(), Error> {
         debug_assert_eq!(self.ends.log_end, source.ends.log_end);
         self.config = source.config.clone();
         self.latest_epoch = source.latest_epoch;
@@ -171,12 +172,12 @@ impl Log {
     }
 
     /// Replaces this log with `future`, keeping the reader and the producer state. Returns the old log.
-    fn become_log(&mut self, future: Self) -> Self {
+    fn replace_with(&mut self, future: Self) -> Self {
         let segments = future.segments().to_vec();
         let reader = self.reader.clone();
         let mut old = std::mem::replace(self, future);
         std::mem::swap(&mut self.producers, &mut old.producers);
-        reader.move_home(self.home.clone());
+        reader.set_location(self.location.clone());
         self.reader = reader;
         self.publish_segments(segments);
         old

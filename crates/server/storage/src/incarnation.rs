@@ -49,10 +49,10 @@ pub(crate) fn read(disk: &dyn Disk, dir: &Path) -> Result<Option<Incarnation>, E
     let now = disk.incarnation(dir).context("look at", dir)?;
     let found = String::from_utf8_lossy(&found);
     let mut lines = found.split('\n');
-    let time = lines.next().unwrap_or_default();
+    let stored = lines.next().unwrap_or_default();
     let epoch = lines.next().and_then(|line| line.trim().parse().ok()).map(BrokerEpoch);
     let ids = lines.map_while(|line| line.trim().parse().ok()).collect();
-    Ok(now.filter(|now| now == time).map(|_| Incarnation { epoch, ids }))
+    Ok(now.filter(|now| now == stored).map(|_| Incarnation { epoch, ids }))
 }
 
 /// Records the current boot and mount, and the broker's registration. Call only after all logs are recovered.
@@ -75,7 +75,7 @@ mod tests {
     use crate::disk::memory::{Crash, MemoryDisk};
 
     #[test]
-    fn it_ends_with_the_machine_and_not_with_the_process() {
+    fn the_incarnation_survives_a_process_crash_but_not_a_reboot() {
         let check = |crash: Option<Crash>, damage: Option<&str>, expect: bool| {
             let (disk, dir) = (MemoryDisk::new(), Path::new("/d"));
             disk.create_dir_all(dir).unwrap();

@@ -16,7 +16,7 @@ use base::ids::Offset;
 
 use crate::directory::FileKind;
 use crate::disk::{File, OpenMode, read_full};
-use crate::home::{Home, LazyFile};
+use crate::location::{LazyFile, LogLocation};
 
 pub(crate) use self::offset::OffsetEntry;
 pub(crate) use self::time::TimeEntry;
@@ -52,10 +52,10 @@ pub(crate) type TimeIndex = Index<TimeEntry>;
 /// One index of one segment.
 pub(crate) struct Index<E> {
     file: LazyFile,
-    state: Mutex<State<E>>,
+    state: Mutex<IndexState<E>>,
 }
 
-struct State<E> {
+struct IndexState<E> {
     /// The number of entries in the file; `None` until they are first counted.
     in_file: Option<usize>,
     /// The file exists.
@@ -65,20 +65,20 @@ struct State<E> {
     /// The entries are followed by zeros, which Kafka preallocated.
     padded: bool,
     /// The file belongs to an empty segment and was never read. It is truncated before the first write.
-    unseen: bool,
+    is_unread: bool,
     tail: Vec<E>,
     /// The newest entry, if it is known.
     last: Option<E>,
 }
 
-impl<E> State<E> {
+impl<E> IndexState<E> {
     fn new(in_file: Option<usize>) -> Self {
         Self {
             in_file,
             exists: in_file.is_none(),
             is_new: false,
             padded: false,
-            unseen: false,
+            is_unread: false,
             tail: Vec::new(),
             last: None,
         }
@@ -88,65 +88,65 @@ impl<E> State<E> {
 impl<E: Entry> Index<E> {
     /// Returns the index of a new segment. Its file is created by the first write.
     pub(crate) fn empty() -> Self {
-        Self { file: LazyFile::default(), state: Mutex::new(State::new(Some(0))) }
+        Self { file: LazyFile::default(), state: Mutex::new(IndexState::new(Some(0))) }
     }
 
     /// Returns the index of a new segment, backed by an open, empty file with any name.
     pub(crate) fn new_in(file: Arc<dyn File>) -> Self {
-        let state = State { exists: true, ..State::new(Some(0)) };
+        let state = IndexState { exists: true, ..IndexState::new(Some(0)) };
         Self { file: LazyFile::of(file), state: Mutex::new(state) }
     }
 
     /// Returns the index of an empty segment. If the file `exists`, its content is ignored.
     pub(crate) fn of_empty_segment(exists: bool) -> Self {
-        let state = State { exists, unseen: exists, ..State::new(Some(0)) };
+        let state = IndexState { exists, is_unread: exists, ..IndexState::new(Some(0)) };
         Self { file: LazyFile::default(), state: Mutex::new(state) }
     }
 
     /// Returns an index whose entries are loaded lazily from its file.
     pub(crate) fn in_file() -> Self {
-        Self { file: LazyFile::default(), state: Mutex::new(State::new(None)) }
+        Self { file: LazyFile::default(), state: Mutex::new(IndexState::new(None)) }
     }
 
     /// Appends an entry whose key is greater than all before it.
-    pub(crate) fn append(&self, home: &Home, base: Offset, entry: E) -> io::Result<()> {
-        let mut state = self.counted(home, base)?;
+    pub(crate) fn append(&self, location: &LogLocation, base: Offset, entry: E) -> io::Result<()> {
+        let mut state = self.lock_loaded(location, base)?;
         debug_assert!(state.last.is_none_or(|last| last.key() < entry.key()));
         state.tail.push(entry);
         state.last = Some(entry);
         if state.tail.len() >= TAIL_ENTRIES_MAX {
-            self.write_tail(&mut state, home, base)?;
+            self.write_tail(&mut state, location, base)?;
         }
         Ok(())
     }
 
     /// Returns whether the next append writes the tail to the file.
-    pub(crate) fn writes_with_next(&self) -> bool {
+    pub(crate) fn next_append_writes(&self) -> bool {
         self.lock().tail.len() + 1 >= TAIL_ENTRIES_MAX
     }
 
     /// Writes the tail, and creates the file even for an empty index. Returns whether the file was created
     /// since the last call, so that the directory needs an fsync.
-    pub(crate) fn flush(&self, home: &Home, base: Offset) -> io::Result<bool> {
-        self.write(home, base)?;
+    pub(crate) fn flush(&self, location: &LogLocation, base: Offset) -> io::Result<bool> {
+        self.write(location, base)?;
         Ok(std::mem::take(&mut self.lock().is_new))
     }
 
     /// Writes the tail to the file.
-    pub(crate) fn write(&self, home: &Home, base: Offset) -> io::Result<()> {
-        let mut state = self.counted(home, base)?;
-        self.write_tail(&mut state, home, base)
+    pub(crate) fn write(&self, location: &LogLocation, base: Offset) -> io::Result<()> {
+        let mut state = self.lock_loaded(location, base)?;
+        self.write_tail(&mut state, location, base)
     }
 
     /// Returns the file handle, for an fsync.
-    pub(crate) fn handle(&self, home: &Home, base: Offset) -> io::Result<Arc<dyn File>> {
-        self.open(home, base, OpenMode::Create)
+    pub(crate) fn handle(&self, location: &LogLocation, base: Offset) -> io::Result<Arc<dyn File>> {
+        self.open(location, base, OpenMode::Create)
     }
 
     /// Returns the entry with the greatest key at or below `key`.
-    pub(crate) fn floor(&self, home: &Home, base: Offset, key: E::Key) -> io::Result<Option<E>> {
+    pub(crate) fn floor(&self, location: &LogLocation, base: Offset, key: E::Key) -> io::Result<Option<E>> {
         let count = {
-            let state = self.counted(home, base)?;
+            let state = self.lock_loaded(location, base)?;
             let above = state.tail.partition_point(|entry| entry.key() <= key);
             if above > 0 {
                 return Ok(Some(state.tail[above - 1]));
@@ -156,7 +156,7 @@ impl<E: Entry> Index<E> {
         if count == 0 {
             return Ok(None);
         }
-        let file = self.open(home, base, OpenMode::Read)?;
+        let file = self.open(location, base, OpenMode::Read)?;
         // Entries below `low` are at or below the key; entries from `high` on are above it.
         let (mut low, mut high) = (0, count);
         let mut floor = None;
@@ -178,25 +178,30 @@ impl<E: Entry> Index<E> {
     }
 
     /// Returns the last entry.
-    pub(crate) fn last(&self, home: &Home, base: Offset) -> io::Result<Option<E>> {
-        Ok(self.counted(home, base)?.last)
+    pub(crate) fn last(&self, location: &LogLocation, base: Offset) -> io::Result<Option<E>> {
+        Ok(self.lock_loaded(location, base)?.last)
     }
 
     /// Returns the size of all entries in bytes.
-    pub(crate) fn size_bytes(&self, home: &Home, base: Offset) -> io::Result<usize> {
-        let state = self.counted(home, base)?;
+    pub(crate) fn size_bytes(&self, location: &LogLocation, base: Offset) -> io::Result<usize> {
+        let state = self.lock_loaded(location, base)?;
         Ok((state.in_file.unwrap_or(0) + state.tail.len()) * E::SIZE)
     }
 
     /// Keeps only entries for which `keep` holds; it must hold for a prefix.
-    pub(crate) fn truncate(&self, home: &Home, base: Offset, keep: impl Fn(&E) -> bool) -> io::Result<()> {
-        let mut state = self.counted(home, base)?;
+    pub(crate) fn truncate(
+        &self,
+        location: &LogLocation,
+        base: Offset,
+        keep: impl Fn(&E) -> bool,
+    ) -> io::Result<()> {
+        let mut state = self.lock_loaded(location, base)?;
         let kept = state.tail.partition_point(&keep);
         state.tail.truncate(kept);
         if state.tail.is_empty() {
             let mut count = state.in_file.unwrap_or(0);
             if count > 0 {
-                let file = self.open(home, base, OpenMode::Create)?;
+                let file = self.open(location, base, OpenMode::Create)?;
                 let (mut low, mut high) = (0, count);
                 while low < high {
                     let middle = low + (high - low) / 2;
@@ -222,36 +227,41 @@ impl<E: Entry> Index<E> {
     }
 
     /// Removes all entries without reading the file. An empty file is not opened.
-    pub(crate) fn reset(&self, home: &Home, base: Offset) -> io::Result<()> {
+    pub(crate) fn reset(&self, location: &LogLocation, base: Offset) -> io::Result<()> {
         let mut state = self.lock();
-        if !home.disk().metadata(&home.path(E::KIND, base)).is_ok_and(|found| found.length == 0) {
-            self.open(home, base, OpenMode::Create)?.set_len(0)?;
+        if !location.disk().metadata(&location.path(E::KIND, base)).is_ok_and(|found| found.length == 0) {
+            self.open(location, base, OpenMode::Create)?.set_len(0)?;
         }
-        *state = State { exists: true, ..State::new(Some(0)) };
+        *state = IndexState { exists: true, ..IndexState::new(Some(0)) };
         Ok(())
     }
 
     /// Truncates the unread file of an empty segment. Kafka preallocates it, and does not trim it when
     /// killed.
-    pub(crate) fn empty_unseen(&self, home: &Home, base: Offset) -> io::Result<()> {
+    pub(crate) fn truncate_unread(&self, location: &LogLocation, base: Offset) -> io::Result<()> {
         let mut state = self.lock();
-        if state.unseen && home.disk().metadata(&home.path(E::KIND, base))?.length > 0 {
-            self.open(home, base, OpenMode::Create)?.set_len(0)?;
+        if state.is_unread && location.disk().metadata(&location.path(E::KIND, base))?.length > 0 {
+            self.open(location, base, OpenMode::Create)?.set_len(0)?;
         }
-        state.unseen = false;
+        state.is_unread = false;
         Ok(())
     }
 
     /// Sanity-checks the file: its length is a multiple of the entry size, and its last key is above its
     /// first. A missing file passes only with `may_be_missing`, for a segment whose entries were all still in
     /// memory.
-    pub(crate) fn is_sane(&self, home: &Home, base: Offset, may_be_missing: bool) -> io::Result<bool> {
-        let path = home.path(E::KIND, base);
-        let length = match home.disk().metadata(&path) {
+    pub(crate) fn is_sane(
+        &self,
+        location: &LogLocation,
+        base: Offset,
+        may_be_missing: bool,
+    ) -> io::Result<bool> {
+        let path = location.path(E::KIND, base);
+        let length = match location.disk().metadata(&path) {
             Ok(found) => found.length,
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 if may_be_missing {
-                    *self.lock() = State::new(Some(0));
+                    *self.lock() = IndexState::new(Some(0));
                 }
                 return Ok(may_be_missing);
             }
@@ -262,7 +272,7 @@ impl<E: Entry> Index<E> {
         }
         if length == 0 {
             // Most partitions of a large broker are idle, so avoid opening their indexes.
-            *self.lock() = State { exists: true, ..State::new(Some(0)) };
+            *self.lock() = IndexState { exists: true, ..IndexState::new(Some(0)) };
             return Ok(true);
         }
         if length == E::SIZE as u64 {
@@ -270,12 +280,12 @@ impl<E: Entry> Index<E> {
             return Ok(true);
         }
         let mut state = self.lock();
-        self.count(&mut state, home, base, Some(length))?;
+        self.count(&mut state, location, base, Some(length))?;
         let (Some(last), Some(count)) = (state.last, state.in_file) else { return Ok(true) };
         if count == 1 {
             return Ok(true);
         }
-        let file = self.open(home, base, OpenMode::Read)?;
+        let file = self.open(location, base, OpenMode::Read)?;
         let first: Option<E> = read_entry(&*file, base, 0)?;
         Ok(first.is_some_and(|first| first.key() < last.key()))
     }
@@ -292,21 +302,27 @@ impl<E: Entry> Index<E> {
         self.file.release();
     }
 
-    fn lock(&self) -> MutexGuard<'_, State<E>> {
+    fn lock(&self) -> MutexGuard<'_, IndexState<E>> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Locks the state, loading the entry count and the last entry if necessary.
-    fn counted(&self, home: &Home, base: Offset) -> io::Result<MutexGuard<'_, State<E>>> {
+    fn lock_loaded(&self, location: &LogLocation, base: Offset) -> io::Result<MutexGuard<'_, IndexState<E>>> {
         let mut state = self.lock();
-        self.count(&mut state, home, base, None)?;
+        self.count(&mut state, location, base, None)?;
         Ok(state)
     }
 
     /// Counts the file's entries unless that is done. `length` is the file's length, if the caller knows it.
-    fn count(&self, state: &mut State<E>, home: &Home, base: Offset, length: Option<u64>) -> io::Result<()> {
+    fn count(
+        &self,
+        state: &mut IndexState<E>,
+        location: &LogLocation,
+        base: Offset,
+        length: Option<u64>,
+    ) -> io::Result<()> {
         if state.in_file.is_none() {
-            let file = self.open(home, base, OpenMode::Read)?;
+            let file = self.open(location, base, OpenMode::Read)?;
             let length = length.map_or_else(|| file.len(), Ok)?;
             let (count, last, padded) = entries_of(&*file, base, length)?;
             state.last = last;
@@ -316,20 +332,20 @@ impl<E: Entry> Index<E> {
         Ok(())
     }
 
-    fn open(&self, home: &Home, base: Offset, mode: OpenMode) -> io::Result<Arc<dyn File>> {
+    fn open(&self, location: &LogLocation, base: Offset, mode: OpenMode) -> io::Result<Arc<dyn File>> {
         // The handle is cached and later used for writes too.
         let mode = if mode == OpenMode::Read { OpenMode::Write } else { mode };
-        self.file.get(home, E::KIND, base, mode)
+        self.file.get(location, E::KIND, base, mode)
     }
 
-    fn write_tail(&self, state: &mut State<E>, home: &Home, base: Offset) -> io::Result<()> {
+    fn write_tail(&self, state: &mut IndexState<E>, location: &LogLocation, base: Offset) -> io::Result<()> {
         if state.exists && !state.padded && state.tail.is_empty() {
             return Ok(());
         }
         let in_file = state.in_file.unwrap_or(0);
-        let file = self.open(home, base, OpenMode::Create)?;
+        let file = self.open(location, base, OpenMode::Create)?;
         state.is_new |= !std::mem::replace(&mut state.exists, true);
-        if std::mem::take(&mut state.padded) | std::mem::take(&mut state.unseen) {
+        if std::mem::take(&mut state.padded) | std::mem::take(&mut state.is_unread) {
             file.set_len((in_file * E::SIZE) as u64)?;
         }
         if !state.tail.is_empty() {

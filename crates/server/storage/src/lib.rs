@@ -32,14 +32,14 @@ pub mod sync;
 pub mod verify;
 pub mod write_back;
 
-mod home;
 mod index;
+mod location;
+mod producer_snapshots;
 mod recover;
 mod retention;
 mod roll;
 mod scan;
 mod segment;
-mod snapshots;
 mod truncate;
 mod view;
 

@@ -20,17 +20,17 @@ use std::sync::Arc;
 use base::ids::{LeaderEpoch, Offset, TopicId};
 use base::time::{Now, WallTime};
 
-use crate::append::Staged;
-use crate::clean::Cleaning;
+use crate::append::StagedBatches;
+use crate::clean::CleanerHandle;
 use crate::config::LogConfig;
 use crate::directory::TopicPartition;
 use crate::disk::Disk;
 use crate::epochs::{self, Epochs};
 use crate::error::Error;
-use crate::home::Home;
+use crate::location::LogLocation;
 use crate::producers::Producers;
 use crate::read::LogReader;
-use crate::retention::Deleted;
+use crate::retention::PendingDeletion;
 use crate::segment::Segment;
 use crate::sync::Durability;
 use crate::view::{Ends, View};
@@ -70,7 +70,7 @@ pub struct LogSpec {
 
 /// The log of one partition.
 pub struct Log {
-    pub(crate) home: Arc<Home>,
+    pub(crate) location: Arc<LogLocation>,
     pub(crate) topic_partition: TopicPartition,
     pub(crate) topic_id: Option<TopicId>,
     pub(crate) config: Arc<LogConfig>,
@@ -85,26 +85,26 @@ pub struct Log {
     pub(crate) latest_epoch: Option<LeaderEpoch>,
     /// The leader epoch cache differs from its checkpoint file.
     pub(crate) epochs_changed: bool,
-    pub(crate) active: Active,
-    pub(crate) staged: Staged,
+    pub(crate) active: ActiveSegment,
+    pub(crate) staged: StagedBatches,
     pub(crate) durability: Durability,
     /// Offsets of the producer snapshots on disk, oldest first.
     pub(crate) snapshots: Vec<Offset>,
-    pub(crate) deleted: Vec<Deleted>,
+    pub(crate) deleted: Vec<PendingDeletion>,
     pub(crate) offline: bool,
     /// The cleaner's first dirty offset; `None` if the log was never compacted.
     pub(crate) first_dirty: Option<Offset>,
     /// The compaction in progress.
-    pub(crate) cleaning: Cleaning,
+    pub(crate) cleaning: CleanerHandle,
     /// The checkpointed log start offset and its leader epochs, if it is below the first segment. They apply
     /// only if the log turns out to be tiered.
-    pub(crate) earlier: Option<(Offset, Epochs)>,
+    pub(crate) remote_prefix: Option<(Offset, Epochs)>,
     /// The offset in the `tiered-log-start` file; zero if there is none.
     pub(crate) stored_log_start: Offset,
 }
 
 /// The writer's private state for the active segment.
-pub(crate) struct Active {
+pub(crate) struct ActiveSegment {
     pub(crate) segment: Arc<Segment>,
     pub(crate) bytes_since_index_entry: u64,
     /// The largest timestamp, and the last offset of the first batch that has it.
@@ -123,7 +123,7 @@ pub(crate) struct Active {
     pub(crate) written_back: u64,
 }
 
-impl Active {
+impl ActiveSegment {
     pub(crate) fn new(segment: Arc<Segment>, created: WallTime) -> Self {
         let segment_size = segment.size();
         Self {
@@ -170,7 +170,7 @@ impl Log {
 
     /// Returns the partition directory.
     pub fn dir(&self) -> Arc<Path> {
-        self.home.dir()
+        self.location.dir()
     }
 
     /// Returns the configuration.
@@ -301,14 +301,14 @@ impl Log {
     }
 
     pub(crate) fn check_online(&self) -> Result<(), Error> {
-        if self.offline { Err(Error::Offline(self.home.dir().to_path_buf())) } else { Ok(()) }
+        if self.offline { Err(Error::Offline(self.location.dir().to_path_buf())) } else { Ok(()) }
     }
 
     /// Persists the leader epoch cache if it has changed.
     pub(crate) fn write_epochs(&mut self) -> Result<(), Error> {
         if self.epochs_changed {
             let epochs = self.reader.epochs().clone();
-            epochs.write(self.home.disk(), &self.home.dir().join(epochs::FILE_NAME))?;
+            epochs.write(self.location.disk(), &self.location.dir().join(epochs::FILE_NAME))?;
             self.epochs_changed = false;
         }
         Ok(())
@@ -331,11 +331,11 @@ pub struct Checkpoint {
 }
 
 /// The recovered state from which a [`Log`] is built.
-pub(crate) struct Parts {
+pub(crate) struct LogParts {
     pub(crate) spec: LogSpec,
-    pub(crate) home: Arc<Home>,
+    pub(crate) location: Arc<LogLocation>,
     pub(crate) segments: Vec<Arc<Segment>>,
-    pub(crate) active: Active,
+    pub(crate) active: ActiveSegment,
     pub(crate) ends: Ends,
     pub(crate) recovery_point: Offset,
     pub(crate) producers: Producers,
@@ -346,7 +346,7 @@ pub(crate) struct Parts {
     pub(crate) first_dirty: Option<Offset>,
 }
 
-impl Parts {
+impl LogParts {
     pub(crate) fn assemble(self) -> Log {
         let latest_epoch = self.epochs.latest();
         let view = View {
@@ -359,9 +359,9 @@ impl Parts {
             first_dirty: self.first_dirty,
             tiering: None,
         };
-        let reader = LogReader::new(self.home.clone(), view, self.epochs);
+        let reader = LogReader::new(self.location.clone(), view, self.epochs);
         let mut log = Log {
-            home: self.home,
+            location: self.location,
             topic_partition: self.spec.topic_partition,
             topic_id: self.spec.topic_id,
             config: self.spec.config,
@@ -373,14 +373,14 @@ impl Parts {
             latest_epoch,
             epochs_changed: self.epochs_changed,
             active: self.active,
-            staged: Staged::default(),
+            staged: StagedBatches::default(),
             durability: self.durability,
             snapshots: self.snapshots,
             deleted: Vec::new(),
             offline: false,
             first_dirty: self.first_dirty,
-            cleaning: Cleaning::default(),
-            earlier: None,
+            cleaning: CleanerHandle::default(),
+            remote_prefix: None,
             stored_log_start: Offset::ZERO,
         };
         log.set_high_watermark(self.ends.high_watermark);

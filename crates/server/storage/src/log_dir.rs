@@ -47,7 +47,7 @@ pub struct LogDir {
     clean: Option<CleanShutdown>,
     /// Set if the page cache has survived since all logs were last opened.
     kept: Option<Incarnation>,
-    begun: bool,
+    is_marker_removed: bool,
     recovery_points: Offsets,
     log_starts: Offsets,
     high_watermarks: Offsets,
@@ -85,7 +85,7 @@ impl LogDir {
             meta: MetaProperties::read(&*disk, &path)?,
             clean: clean_shutdown::read(&*disk, &path)?,
             kept: incarnation::read(&*disk, &path)?,
-            begun: false,
+            is_marker_removed: false,
             recovery_points: read(checkpoint::RECOVERY_POINTS)?,
             log_starts: read(checkpoint::LOG_STARTS)?,
             high_watermarks: read(checkpoint::HIGH_WATERMARKS)?,
@@ -143,7 +143,7 @@ impl LogDir {
         if self.clean.is_some() {
             clean_shutdown::remove(&*self.disk, &self.path)?;
         }
-        self.begun = true;
+        self.is_marker_removed = true;
         Ok(())
     }
 
@@ -170,9 +170,9 @@ impl LogDir {
     /// only its process crashed.
     pub fn previous_broker(&self) -> Option<Incarnation> {
         // A broker that shut down before it registered has no epoch, but its predecessors may have one.
-        let stopped =
+        let shutdown_epoch =
             self.clean.and_then(|clean| clean.broker_epoch).filter(|epoch| *epoch != BrokerEpoch::NONE);
-        match stopped {
+        match shutdown_epoch {
             Some(epoch) => Some(Incarnation { epoch: Some(epoch), ids: Vec::new() }),
             None => self.kept.clone(),
         }
@@ -252,7 +252,7 @@ impl LogDir {
         config: Arc<LogConfig>,
         now: Now,
     ) -> Result<Log, Error> {
-        assert!(self.begun, "the clean mark goes before a log may be written");
+        assert!(self.is_marker_removed, "the clean mark goes before a log may be written");
         let spec = LogSpec {
             disk: self.disk.clone(),
             dir: partition.path.clone(),
@@ -339,14 +339,14 @@ pub fn create_durably(disk: &dyn Disk, path: &Path) -> Result<(), Error> {
         let parent = if parent.as_os_str().is_empty() { Path::new(".") } else { parent };
         match disk.sync_dir(parent) {
             // This process cannot have created an entry in an unreadable or read-only directory.
-            Err(error) if is_not_ours(&error) => break,
+            Err(error) if is_unwritable(&error) => break,
             result => result.context("sync", parent)?,
         }
     }
     Ok(())
 }
 
-fn is_not_ours(error: &io::Error) -> bool {
+fn is_unwritable(error: &io::Error) -> bool {
     use io::ErrorKind::{InvalidInput, PermissionDenied, ReadOnlyFilesystem};
     matches!(error.kind(), PermissionDenied | InvalidInput | ReadOnlyFilesystem)
 }

@@ -56,7 +56,7 @@ mod tests {
     use crate::disk::memory::MemoryDisk;
 
     #[test]
-    fn only_a_whole_file_is_taken() {
+    fn a_malformed_file_is_rejected() {
         let check = |text: &str, expect: Option<u128>| {
             let disk = MemoryDisk::new();
             let path = Path::new("/d").join(FILE_NAME);

@@ -8,8 +8,8 @@
 //! producer epoch.
 //!
 //! Invariant: the state reflects the batches below `end`, whether it was built by appends, from a snapshot or
-//! by replay. Checked by `index_entries_that_were_only_in_memory_are_made_again` and
-//! `snapshots_inside_of_a_segment_bound_what_is_walked`.
+//! by replay. Checked by `buffered_index_entries_are_rebuilt` and
+//! `periodic_snapshots_bound_the_replay`.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -171,20 +171,20 @@ impl Producers {
         if entry.epoch() != batch.producer_epoch {
             return None;
         }
-        entry.batches().find(|seen| {
-            seen.base_sequence() == batch.base_sequence && seen.last_sequence == batch.last_sequence
+        entry.batches().find(|cached| {
+            cached.base_sequence() == batch.base_sequence && cached.last_sequence == batch.last_sequence
         })
     }
 
     /// Returns the offsets to scan if `batch` may duplicate one that the producer snapshot omitted.
-    pub(crate) fn may_stand_in(&self, batch: &ProducerBatch) -> Option<Range<Offset>> {
-        self.entries.get(&batch.producer_id)?.may_stand_in(batch)
+    pub(crate) fn duplicate_scan_range(&self, batch: &ProducerBatch) -> Option<Range<Offset>> {
+        self.entries.get(&batch.producer_id)?.duplicate_scan_range(batch)
     }
 
     /// Adds batches that precede a producer's cached ones. `found` is ordered oldest first.
-    pub(crate) fn recall(&mut self, id: ProducerId, found: &[BatchEntry]) {
+    pub(crate) fn prepend_batches(&mut self, id: ProducerId, found: &[BatchEntry]) {
         if let Some(entry) = self.entries.get_mut(&id) {
-            entry.recall(found);
+            entry.prepend_batches(found);
         }
     }
 

@@ -16,7 +16,7 @@ use base::uuid::Uuid;
 use crate::directory::{DirKind, FileKind, TopicPartition};
 use crate::disk::{Disk, OpenMode, read_full, remove_dir_with_files, sync_parent};
 use crate::error::{Error, IoContext};
-use crate::home::Home;
+use crate::location::LogLocation;
 use crate::log::Log;
 use crate::segment::Segment;
 
@@ -68,23 +68,23 @@ impl Log {
             None => None,
         };
         let later: Vec<Offset> = later.iter().map(|segment| segment.base()).collect();
-        keep(&self.home, &self.topic_partition, tail, &later, now)
+        move_to_quarantine(&self.location, &self.topic_partition, tail, &later, now)
     }
 }
 
 /// Copies a segment's `tail` from a position and offset on, and moves the `later` segments.
-pub(crate) fn keep(
-    home: &Home,
+pub(crate) fn move_to_quarantine(
+    location: &LogLocation,
     name: &TopicPartition,
     tail: Option<(&Segment, (u64, Offset))>,
     later: &[Offset],
     now: Now,
 ) -> Result<PathBuf, Error> {
-    let disk = home.disk();
+    let disk = location.disk();
     // A follower may truncate twice in one millisecond, at different offsets.
     let offset = tail.map_or(0, |(_, (_, offset))| offset.0 as u16);
     let unique = Uuid::from_u128(TAG << 64 | u128::from((now.wall.0 as u64) << 16 | u64::from(offset)));
-    let dir = home.dir().with_file_name(name.renamed_dir(DirKind::Stray, unique));
+    let dir = location.dir().with_file_name(name.renamed_dir(DirKind::Stray, unique));
     disk.create_dir_all(&dir).context("create", &dir)?;
     sync_parent(disk, &dir)?;
     if let Some((segment, (position, offset))) =
@@ -95,7 +95,7 @@ pub(crate) fn keep(
     }
     // Newest first, so that a crash leaves a log without a hole.
     for base in later.iter().rev() {
-        let path = home.path(FileKind::Log, *base);
+        let path = location.path(FileKind::Log, *base);
         disk.rename(&path, &FileKind::Log.path(&dir, *base)).context("rename", &path)?;
     }
     disk.sync_dir(&dir).context("sync", &dir)?;

@@ -1,8 +1,9 @@
 //! Reading a log from any thread.
 //!
 //! A read returns a range of a segment file without copying it. Near the log end offset, the range comes from
-//! the in-memory view. Older reads search the offset index and read a few headers, and one in [`SAMPLE`] of
-//! them verifies its first batch's CRC, so that the broker reports on-disk corruption itself.
+//! the in-memory view. Older reads search the offset index and read a few headers, and one in
+//! [`CRC_SAMPLE_INTERVAL`] of them verifies its first batch's CRC, so that the broker reports on-disk
+//! corruption itself.
 
 use std::path::Path;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -14,7 +15,7 @@ use wire::piece::Piece;
 use crate::directory::TopicPartition;
 use crate::epochs::Epochs;
 use crate::error::Error;
-use crate::home::Home;
+use crate::location::LogLocation;
 use crate::log::Checkpoint;
 use crate::segment::Segment;
 use crate::view::{Ends, View};
@@ -26,15 +27,15 @@ pub use self::time::TimestampOffset;
 pub use crate::index::AbortedTransaction;
 
 /// One in this many reads that miss the cache of recent batches verifies a CRC.
-const SAMPLE: u32 = 64;
+const CRC_SAMPLE_INTERVAL: u32 = 64;
 
 /// The thread-safe read side of a log. A read holds the view's lock only to copy it, never during I/O.
 pub struct LogReader {
-    home: Mutex<Arc<Home>>,
+    location: Mutex<Arc<LogLocation>>,
     view: Mutex<View>,
     epochs: Mutex<Epochs>,
     /// The number of reads that missed the cache of recent batches.
-    far_reads: AtomicU32,
+    uncached_reads: AtomicU32,
 }
 
 /// The result of a read.
@@ -69,7 +70,7 @@ pub enum ReadError {
 }
 
 /// The part of the view that a read needs, copied under the lock.
-struct Start {
+struct ReadPlan {
     ends: Ends,
     segments: Arc<[Arc<Segment>]>,
     index: usize,
@@ -83,14 +84,14 @@ struct Start {
 }
 
 impl LogReader {
-    pub(crate) fn new(home: Arc<Home>, view: View, epochs: Epochs) -> Arc<Self> {
+    pub(crate) fn new(location: Arc<LogLocation>, view: View, epochs: Epochs) -> Arc<Self> {
         let (view, epochs) = (Mutex::new(view), Mutex::new(epochs));
-        Arc::new(Self { home: Mutex::new(home), view, epochs, far_reads: AtomicU32::new(0) })
+        Arc::new(Self { location: Mutex::new(location), view, epochs, uncached_reads: AtomicU32::new(0) })
     }
 
     /// Returns the partition directory.
     pub fn dir(&self) -> Arc<Path> {
-        self.home().dir()
+        self.location().dir()
     }
 
     /// Renames the partition directory while the log is in use, as on topic deletion. Open files stay open,
@@ -99,7 +100,7 @@ impl LogReader {
     /// # Errors
     /// An I/O operation failed; [`LogReader::dir`] returns the directory's current path.
     pub fn rename_dir(&self, to: &Path) -> Result<(), Error> {
-        self.home().rename(to)
+        self.location().rename(to)
     }
 
     /// Returns a consistent snapshot of the log's offsets.
@@ -188,12 +189,12 @@ impl LogReader {
     }
 
     /// Points the reader at another directory, after a move between log directories.
-    pub(crate) fn move_home(&self, home: Arc<Home>) {
-        *self.home.lock().unwrap_or_else(PoisonError::into_inner) = home;
+    pub(crate) fn set_location(&self, location: Arc<LogLocation>) {
+        *self.location.lock().unwrap_or_else(PoisonError::into_inner) = location;
     }
 
-    pub(crate) fn home(&self) -> Arc<Home> {
-        self.home.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    pub(crate) fn location(&self) -> Arc<LogLocation> {
+        self.location.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     pub(crate) fn view(&self) -> MutexGuard<'_, View> {
@@ -204,7 +205,7 @@ impl LogReader {
         self.epochs.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn start(&self, from: Offset, up_to: Offset) -> Result<Start, ReadError> {
+    fn start(&self, from: Offset, up_to: Offset) -> Result<ReadPlan, ReadError> {
         let view = self.view();
         let ends = view.ends;
         if from < ends.local_log_start || from > ends.log_end {
@@ -216,19 +217,20 @@ impl LogReader {
         } else {
             view.recent.find(up_to, view.active_size).map(|(position, _)| position)
         };
-        Ok(Start {
+        Ok(ReadPlan {
             ends,
             segments: view.segments.clone(),
             index: view.segment_of(from),
             active_size: view.active_size,
             first,
             limit,
-            sampled: first.is_none() && self.far_reads.fetch_add(1, Ordering::Relaxed).is_multiple_of(SAMPLE),
+            sampled: first.is_none()
+                && self.uncached_reads.fetch_add(1, Ordering::Relaxed).is_multiple_of(CRC_SAMPLE_INTERVAL),
         })
     }
 }
 
-impl Start {
+impl ReadPlan {
     fn read(&self, from: Offset, up_to: Offset, max_bytes: usize, min_one: bool) -> Result<ReadAt, Error> {
         let nothing = ReadAt {
             records: None,
@@ -252,13 +254,13 @@ impl Start {
                 },
             };
             if self.sampled {
-                segment.step(segment.scan(first.0, first.1)?.next_whole())?;
+                segment.step(segment.scan(first.0, first.1)?.next_verified())?;
             }
             let end = self.end_in(index, size, up_to)?;
             return Ok(match range(first, end, max_bytes, min_one) {
-                Range::Empty => nothing,
-                Range::TooSmall => ReadAt { first_batch_incomplete: true, ..nothing },
-                Range::Bytes(length) => {
+                ReadRange::Empty => nothing,
+                ReadRange::TooSmall => ReadAt { first_batch_incomplete: true, ..nothing },
+                ReadRange::Bytes(length) => {
                     let records = segment.range(first.0, length)?;
                     let next = self.segments.get(index + 1);
                     let next_segment_follows = next.is_some_and(|next| next.base() < up_to);
@@ -280,7 +282,7 @@ impl Start {
     }
 }
 
-enum Range {
+enum ReadRange {
     /// Nothing may be read yet.
     Empty,
     /// The first batch does not fit.
@@ -288,17 +290,17 @@ enum Range {
     Bytes(usize),
 }
 
-fn range(first: (u64, u64), end: u64, max_bytes: usize, min_one: bool) -> Range {
+fn range(first: (u64, u64), end: u64, max_bytes: usize, min_one: bool) -> ReadRange {
     let (position, first_end) = first;
     let Some(available) = end.checked_sub(position).filter(|available| *available > 0) else {
-        return Range::Empty;
+        return ReadRange::Empty;
     };
     let available = usize::try_from(available).unwrap_or(usize::MAX);
     let first_size = usize::try_from(first_end - position).unwrap_or(usize::MAX);
     if max_bytes < first_size {
-        return if min_one { Range::Bytes(first_size.min(available)) } else { Range::TooSmall };
+        return if min_one { ReadRange::Bytes(first_size.min(available)) } else { ReadRange::TooSmall };
     }
-    Range::Bytes(available.min(max_bytes))
+    ReadRange::Bytes(available.min(max_bytes))
 }
 
 impl View {
@@ -308,11 +310,11 @@ impl View {
         }
         let (first, last) = (self.segment_of(from), self.segment_of(up_to));
         let between: u64 = (first..last).map(|index| self.size_of(index)).sum();
-        (between + self.place_in(last, up_to)).saturating_sub(self.place_in(first, from))
+        (between + self.position_in(last, up_to)).saturating_sub(self.position_in(first, from))
     }
 
     /// Estimates the position of `offset` in a segment.
-    fn place_in(&self, index: usize, offset: Offset) -> u64 {
+    fn position_in(&self, index: usize, offset: Offset) -> u64 {
         let size = self.size_of(index);
         if offset >= self.ends.log_end {
             return size;

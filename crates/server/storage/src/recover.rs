@@ -13,9 +13,9 @@
 //! ```
 //! Invariants:
 //! - Recovered segments hold only complete batches with increasing offsets
-//!   (`a_torn_tail_is_cut_at_every_byte`, `a_damaged_segment_ends_the_log`).
+//!   (`a_torn_tail_is_truncated_at_every_byte`, `a_damaged_segment_ends_the_log`).
 //! - Segments below the recovery point were fsynced before it was checkpointed, and are verified only if
-//!   their indexes fail the sanity check (`only_what_is_after_the_recovery_point_is_read`).
+//!   their indexes fail the sanity check (`recovery_starts_at_the_recovery_point`).
 
 use std::io;
 use std::sync::Arc;
@@ -28,8 +28,8 @@ use crate::directory::{FileKind, TopicPartition};
 use crate::disk::remove_if_there;
 use crate::epochs::{self, Epochs};
 use crate::error::{Error, IoContext};
-use crate::home::Home;
-use crate::log::{Active, Log, LogSpec, Parts, Recovery};
+use crate::location::LogLocation;
+use crate::log::{ActiveSegment, Log, LogParts, LogSpec, Recovery};
 use crate::partition_metadata;
 use crate::producers::Producers;
 use crate::quarantine;
@@ -45,7 +45,7 @@ mod segment;
 use self::leftovers::FoundSegment;
 pub(crate) use self::producers::load_producers;
 pub(crate) use self::segment::resume;
-use self::segment::{Recovered, recover_segment, take_over_tail};
+use self::segment::{RecoveredSegment, recover_segment, recover_tail};
 
 impl Log {
     /// Creates a new, empty log.
@@ -81,8 +81,8 @@ impl Log {
     /// An I/O operation failed: the log is permanently offline.
     pub fn assign_topic_id(&mut self, id: TopicId) -> Result<(), Error> {
         if self.topic_id.is_none() {
-            let path = self.home.dir().join(partition_metadata::FILE_NAME);
-            partition_metadata::write(self.home.disk(), &path, id).map_err(|error| self.fail(error))?;
+            let path = self.location.dir().join(partition_metadata::FILE_NAME);
+            partition_metadata::write(self.location.disk(), &path, id).map_err(|error| self.fail(error))?;
             self.topic_id = Some(id);
         }
         Ok(())
@@ -90,14 +90,14 @@ impl Log {
 
     /// Loads a log whose directory contains the files `names`.
     fn load(mut spec: LogSpec, names: Vec<String>, recovery: Recovery, now: Now) -> Result<Self, Error> {
-        let home = Home::new(spec.disk.clone(), spec.dir.clone());
+        let location = LogLocation::new(spec.disk.clone(), spec.dir.clone());
         let has_topic_id = names.iter().any(|name| name == partition_metadata::FILE_NAME);
         spec.topic_id = check_topic_id(&spec, has_topic_id)?;
         let has_epochs = names.iter().any(|name| name == epochs::FILE_NAME);
         let has_log_start = names.iter().any(|name| name == crate::remote::log_start::FILE_NAME);
-        let found = leftovers::clear(&home, names)?;
-        let mut loading = Loading {
-            home,
+        let found = leftovers::clear(&location, names)?;
+        let mut loading = LogLoader {
+            location,
             name: spec.topic_partition.clone(),
             config: spec.config.clone(),
             recovery,
@@ -119,14 +119,14 @@ impl Log {
         if has_log_start {
             log.load_log_start()?;
         }
-        log.set_earlier_aside(recovery.log_start.max(log.stored_log_start));
+        log.save_remote_prefix(recovery.log_start.max(log.stored_log_start));
         Ok(log)
     }
 }
 
 /// The state of a log during loading.
-struct Loading {
-    home: Arc<Home>,
+struct LogLoader {
+    location: Arc<LogLocation>,
     name: TopicPartition,
     config: Arc<LogConfig>,
     recovery: Recovery,
@@ -140,11 +140,11 @@ struct Loading {
     durability: Durability,
 }
 
-impl Loading {
+impl LogLoader {
     /// Reads the leader epoch checkpoint. A corrupt one forces full recovery, which rebuilds it.
     fn read_epochs(&mut self) -> Result<(), Error> {
-        let path = self.home.dir().join(epochs::FILE_NAME);
-        match Epochs::read(self.home.disk(), &path) {
+        let path = self.location.dir().join(epochs::FILE_NAME);
+        match Epochs::read(self.location.disk(), &path) {
             Ok(epochs) => self.epochs = epochs,
             Err(Error::Corrupt { path, reason, .. }) => {
                 tracing::warn!(path = %path.display(), reason, "made anew from the log's batches");
@@ -158,7 +158,7 @@ impl Loading {
     }
 
     fn load_segments(&mut self, found: &[FoundSegment]) -> Result<(), Error> {
-        let suspect = match self.recovery.clean {
+        let first_unflushed = match self.recovery.clean {
             true => found.len(),
             // Recovery starts at the segment that contains the recovery point.
             false => found
@@ -168,33 +168,34 @@ impl Loading {
         for (index, FoundSegment { base, size, kinds }) in found.iter().enumerate() {
             let (base, size) = (*base, *size);
             if size > i32::MAX as u64 {
-                let path = self.home.path(FileKind::Log, base);
+                let path = self.location.path(FileKind::Log, base);
                 return Err(Error::corrupt(&path, size, "larger than any segment can be (2147483647 bytes)"));
             }
-            let segment = Arc::new(Segment::existing(self.home.clone(), base, size, kinds));
+            let segment = Arc::new(Segment::existing(self.location.clone(), base, size, kinds));
             let limit = found.get(index + 1).map(|next| next.base);
-            if index < suspect && segment.indexes_are_sane(false)? {
+            if index < first_unflushed && segment.indexes_are_sane(false)? {
                 self.segments.push(segment);
                 // Skipping this segment makes the recovered producer state stale; it is replayed at the end.
                 self.producers = None;
                 continue;
             }
-            let is_kept = self.recovery.kept && self.take_over(&segment, limit.is_none())?;
-            if is_kept {
+            let is_trusted =
+                self.recovery.kept && self.recover_after_process_crash(&segment, limit.is_none())?;
+            if is_trusted {
                 self.segments.push(segment);
                 continue;
             }
-            if index < suspect {
-                tracing::warn!(log = %self.home.dir().display(), %base, "indexes are made anew");
+            if index < first_unflushed {
+                tracing::warn!(log = %self.location.dir().display(), %base, "indexes are made anew");
             }
             let recovered = self.recover(&segment, limit)?;
-            let is_last = recovered.valid_bytes < size || self.has_lost_end(&recovered, limit);
+            let is_last = recovered.valid_bytes < size || self.has_lost_tail(&recovered, limit);
             if is_last {
                 let later: Vec<Offset> = found[index + 1..].iter().map(|segment| segment.base).collect();
                 self.quarantine_committed(&segment, &recovered, &later)?;
                 // Durably remove the later segments first, so that a crash in between cannot leave a gap.
                 self.drop_segments(later.into_iter())?;
-                cut(&segment, &recovered)?;
+                truncate_invalid_tail(&segment, &recovered)?;
                 self.segments.push(segment);
                 return Ok(());
             }
@@ -205,32 +206,32 @@ impl Loading {
 
     /// Recovers a segment after a process crash: trusts its batches, and repairs only the last segment's
     /// tail. Returns false if it is inconsistent and needs full recovery.
-    fn take_over(&mut self, segment: &Arc<Segment>, is_last: bool) -> Result<bool, Error> {
+    fn recover_after_process_crash(&mut self, segment: &Arc<Segment>, is_last: bool) -> Result<bool, Error> {
         let is_sane = segment.indexes_are_sane(is_last)?;
-        if !is_sane || (is_last && !take_over_tail(&self.config, segment, self.now)?) {
+        if !is_sane || (is_last && !recover_tail(&self.config, segment, self.now)?) {
             return Ok(false);
         }
         self.producers = None;
         let unsynced = &mut self.durability;
         unsynced.closed.push(segment.clone());
-        unsynced.names_changed = true;
+        unsynced.dir_changed = true;
         Ok(true)
     }
 
     /// Returns whether offsets are missing before the next segment: a crash kept that file but lost this
     /// one's tail at a batch boundary. A compacted log has such gaps normally, so they prove nothing there.
-    fn has_lost_end(&self, recovered: &Recovered, limit: Option<Offset>) -> bool {
+    fn has_lost_tail(&self, recovered: &RecoveredSegment, limit: Option<Offset>) -> bool {
         !self.recovery.clean
             && !self.config.cleanup_policy.compact
             && self.recovery.first_dirty.is_none()
             && limit.is_some_and(|limit| recovered.end < limit)
     }
 
-    fn recover(&mut self, segment: &Arc<Segment>, limit: Option<Offset>) -> Result<Recovered, Error> {
+    fn recover(&mut self, segment: &Arc<Segment>, limit: Option<Offset>) -> Result<RecoveredSegment, Error> {
         let mut producers = match self.producers.take() {
             Some(producers) => producers,
             None => load_producers(
-                &self.home,
+                &self.location,
                 &self.config,
                 &self.segments,
                 &self.snapshots,
@@ -248,7 +249,7 @@ impl Loading {
         }
         self.producers = Some(producers);
         self.durability.closed.push(segment.clone());
-        self.durability.names_changed = true;
+        self.durability.dir_changed = true;
         Ok(recovered)
     }
 
@@ -256,7 +257,7 @@ impl Loading {
     fn quarantine_committed(
         &self,
         segment: &Segment,
-        recovered: &Recovered,
+        recovered: &RecoveredSegment,
         later: &[Offset],
     ) -> Result<(), Error> {
         let is_torn_tail = !self.recovery.kept && recovered.end >= self.recovery.high_watermark;
@@ -264,7 +265,7 @@ impl Loading {
             return Ok(());
         }
         let tail = (segment, (recovered.valid_bytes, recovered.end));
-        let dir = quarantine::keep(&self.home, &self.name, Some(tail), later, self.now)?;
+        let dir = quarantine::move_to_quarantine(&self.location, &self.name, Some(tail), later, self.now)?;
         tracing::error!(partition = %self.name, offset = %recovered.end, quarantine = %dir.display(), "truncating at a corrupt batch");
         Ok(())
     }
@@ -274,7 +275,7 @@ impl Loading {
         let mut dropped = false;
         for base in bases.rev() {
             tracing::error!(
-                log = %self.home.dir().display(), %base,
+                log = %self.location.dir().display(), %base,
                 "segment removed because what comes before it is damaged"
             );
             for kind in FileKind::ALL {
@@ -282,7 +283,7 @@ impl Loading {
             }
             dropped = true;
         }
-        if dropped { self.sync_names() } else { Ok(()) }
+        if dropped { self.sync_dir() } else { Ok(()) }
     }
 
     fn finish(mut self, spec: LogSpec) -> Result<Log, Error> {
@@ -297,7 +298,7 @@ impl Loading {
         let mut log_start = self.recovery.log_start.max(first_base);
         if log_start > log_end {
             tracing::warn!(
-                log = %self.home.dir().display(), %log_start, %log_end,
+                log = %self.location.dir().display(), %log_start, %log_end,
                 "the log ends before its start: it is emptied"
             );
             let bases: Vec<_> = self.segments.drain(..).map(|segment| segment.base()).collect();
@@ -314,16 +315,16 @@ impl Loading {
         let active = match active {
             Some(active) => active,
             None => {
-                let segment = Arc::new(Segment::create(self.home.clone(), log_end)?);
-                self.durability.names_changed = true;
+                let segment = Arc::new(Segment::create(self.location.clone(), log_end)?);
+                self.durability.dir_changed = true;
                 self.segments.push(segment.clone());
-                Active::new(segment, self.now.wall)
+                ActiveSegment::new(segment, self.now.wall)
             }
         };
         // The active segment is fsynced separately.
         self.durability.closed.retain(|segment| segment.base() != active.segment.base());
         // Rebuild before truncating: the only entry may start at the log end offset.
-        self.find_first_epochs(log_start)?;
+        self.rebuild_leading_epochs(log_start)?;
         self.epochs_changed |= self.epochs.truncate_from_end(log_end);
         self.epochs_changed |= self.epochs.truncate_from_start(self.recovery.log_start);
         self.drop_snapshots(log_end)?;
@@ -333,7 +334,7 @@ impl Loading {
 
     /// Rebuilds epochs from batch headers: the checkpoint is missing, or a crash brought back records below
     /// the log start.
-    fn find_first_epochs(&mut self, log_start: Offset) -> Result<(), Error> {
+    fn rebuild_leading_epochs(&mut self, log_start: Offset) -> Result<(), Error> {
         let first = self.epochs.entries().first().map(|entry| entry.start);
         let first = match first {
             None => Offset(i64::MAX),
@@ -355,14 +356,14 @@ impl Loading {
 
     /// Restores the append state of the active segment. If it was corrupted after a clean shutdown, recovers
     /// it first.
-    fn resume(&mut self, last: &Arc<Segment>) -> Result<(Active, Offset), Error> {
+    fn resume(&mut self, last: &Arc<Segment>) -> Result<(ActiveSegment, Offset), Error> {
         match resume(last, self.now) {
             Err(error @ Error::Corrupt { .. }) if self.producers.is_none() => {
                 tracing::error!(%error, "damaged although the log was stopped cleanly");
                 let segment = self.segments.pop().expect("it is the last");
                 let recovered = self.recover(&segment, None)?;
                 self.quarantine_committed(&segment, &recovered, &[])?;
-                cut(&segment, &recovered)?;
+                truncate_invalid_tail(&segment, &recovered)?;
                 self.segments.push(segment);
                 resume(last, self.now)
             }
@@ -386,7 +387,7 @@ impl Loading {
         let mut aborted = Vec::new();
         let range = log_start..log_end;
         let producers = load_producers(
-            &self.home,
+            &self.location,
             &self.config,
             &self.segments,
             &self.snapshots,
@@ -403,13 +404,13 @@ impl Loading {
     /// Deletes the latest snapshot if it is empty: the process died between creating and writing it.
     fn drop_unwritten_snapshot(&mut self) -> Result<(), Error> {
         let Some(newest) = self.snapshots.last().copied() else { return Ok(()) };
-        let path = self.home.path(FileKind::ProducerSnapshot, newest);
-        if self.home.disk().metadata(&path).context("look at", &path)?.length > 0 {
+        let path = self.location.path(FileKind::ProducerSnapshot, newest);
+        if self.location.disk().metadata(&path).context("look at", &path)?.length > 0 {
             return Ok(());
         }
         self.remove(FileKind::ProducerSnapshot, newest)?;
         self.snapshots.pop();
-        self.sync_names()
+        self.sync_dir()
     }
 
     /// Deletes the snapshots above the log end offset, which reflect truncated batches.
@@ -421,25 +422,25 @@ impl Loading {
             self.remove(FileKind::ProducerSnapshot, snapshot)?;
         }
         self.snapshots.retain(|snapshot| *snapshot <= log_end);
-        self.sync_names()
+        self.sync_dir()
     }
 
     /// Fsyncs the directory. Otherwise another crash could restore removed files after newly appended
     /// records.
-    fn sync_names(&self) -> Result<(), Error> {
-        let dir = self.home.dir();
-        self.home.disk().sync_dir(&dir).context("sync", &dir)
+    fn sync_dir(&self) -> Result<(), Error> {
+        let dir = self.location.dir();
+        self.location.disk().sync_dir(&dir).context("sync", &dir)
     }
 
     fn remove(&self, kind: FileKind, base: Offset) -> Result<(), Error> {
-        let path = self.home.path(kind, base);
-        remove_if_there(self.home.disk(), &path).context("remove", &path)
+        let path = self.location.path(kind, base);
+        remove_if_there(self.location.disk(), &path).context("remove", &path)
     }
 
     fn assemble(
         mut self,
         spec: LogSpec,
-        active: Active,
+        active: ActiveSegment,
         producers: Producers,
         log_start: Offset,
         log_end: Offset,
@@ -448,11 +449,11 @@ impl Loading {
         self.segments.iter().for_each(|segment| segment.release());
         let durable_end =
             if self.recovery.clean { log_end } else { self.recovery.recovery_point.min(log_end) };
-        self.durability.waiting_since = (durable_end < log_end).then_some(self.now.mono);
+        self.durability.unflushed_since = (durable_end < log_end).then_some(self.now.mono);
         let high_watermark = self.recovery.high_watermark.clamp(log_start, log_end);
-        Parts {
+        LogParts {
             spec,
-            home: self.home,
+            location: self.location,
             segments: self.segments,
             active,
             ends: Ends {
@@ -476,7 +477,7 @@ impl Loading {
 }
 
 /// Truncates the segment to its valid bytes.
-fn cut(segment: &Segment, recovered: &Recovered) -> Result<(), Error> {
+fn truncate_invalid_tail(segment: &Segment, recovered: &RecoveredSegment) -> Result<(), Error> {
     if recovered.valid_bytes < segment.size() {
         segment.truncate(recovered.valid_bytes, recovered.end)?;
     }
@@ -485,9 +486,9 @@ fn cut(segment: &Segment, recovered: &Recovered) -> Result<(), Error> {
 
 /// Checks the topic id against `partition.metadata`, writing the file if it is missing. Returns the log's
 /// topic id.
-fn check_topic_id(spec: &LogSpec, is_there: bool) -> Result<Option<TopicId>, Error> {
+fn check_topic_id(spec: &LogSpec, exists: bool) -> Result<Option<TopicId>, Error> {
     let path = spec.dir.join(partition_metadata::FILE_NAME);
-    let found = if is_there { partition_metadata::read(&*spec.disk, &path)? } else { None };
+    let found = if exists { partition_metadata::read(&*spec.disk, &path)? } else { None };
     match (found, spec.topic_id) {
         (Some(found), Some(expected)) if found != expected => Err(Error::Refused {
             path,

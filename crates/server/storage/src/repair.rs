@@ -16,7 +16,7 @@
 //! - No valid data before a corruption is lost, and all removed data is backed up first
 //!   (`every_planted_corruption_is_repaired`).
 //! - An interrupted repair leaves no clean shutdown marker, so the next startup recovers the directory and
-//!   another repair can finish (`a_repair_that_fails_half_way_is_gone_on_with`).
+//!   another repair can finish (`an_interrupted_repair_can_be_resumed`).
 
 mod identity;
 mod run;

@@ -19,7 +19,7 @@ use crate::log::Log;
 use crate::segment::{SEGMENT_FILES, Segment};
 
 /// A `.deleted` file that is scheduled for removal.
-pub(crate) struct Deleted {
+pub(crate) struct PendingDeletion {
     due: MonoTime,
     path: PathBuf,
 }
@@ -57,7 +57,7 @@ impl Log {
     pub fn advance_log_start(&mut self, offset: Offset) -> Result<(), Error> {
         if offset > self.ends.high_watermark {
             return Err(Error::OutOfRange {
-                path: self.home.dir().to_path_buf(),
+                path: self.location.dir().to_path_buf(),
                 offset: offset.0,
                 start: self.ends.log_start.0,
                 end: self.ends.high_watermark.0,
@@ -71,7 +71,7 @@ impl Log {
     /// # Errors
     /// An I/O operation failed.
     pub fn remove_deleted_files(&mut self, now: Now) -> Result<(), Error> {
-        let disk = self.home.disk();
+        let disk = self.location.disk();
         let due = self.deleted.iter().filter(|file| file.due <= now.mono);
         for file in due {
             remove_if_there(disk, &file.path).context("remove", &file.path)?;
@@ -99,16 +99,16 @@ impl Log {
             .count()
     }
 
-    fn count_beyond_size(&self, gone: usize) -> usize {
+    fn count_beyond_size(&self, expired: usize) -> usize {
         if self.config.retention_bytes < 0 {
             return 0;
         }
         let segments = self.segments();
-        let total: u64 = segments[gone..].iter().map(|segment| segment.size()).sum();
+        let total: u64 = segments[expired..].iter().map(|segment| segment.size()).sum();
         let mut excess = total.saturating_sub(self.config.retention_bytes as u64);
-        let mut count = gone;
-        for (index, segment) in segments.iter().enumerate().skip(gone) {
-            if segment.size() > excess || !self.may_go(&segments, index) {
+        let mut count = expired;
+        for (index, segment) in segments.iter().enumerate().skip(expired) {
+            if segment.size() > excess || !self.is_deletable(&segments, index) {
                 break;
             }
             excess -= segment.size();
@@ -125,7 +125,7 @@ impl Log {
         let mut count = 0;
         for (index, segment) in segments.iter().enumerate() {
             let age = now.wall.0.saturating_sub(self.largest_timestamp(segment)?);
-            if age <= self.config.retention_ms || !self.may_go(&segments, index) {
+            if age <= self.config.retention_ms || !self.is_deletable(&segments, index) {
                 break;
             }
             count = index + 1;
@@ -134,7 +134,7 @@ impl Log {
     }
 
     /// Returns whether the segment is entirely below the high watermark, and is not an empty active segment.
-    fn may_go(&self, segments: &[Arc<Segment>], index: usize) -> bool {
+    fn is_deletable(&self, segments: &[Arc<Segment>], index: usize) -> bool {
         match segments.get(index + 1) {
             Some(next) => next.base() <= self.ends.high_watermark,
             None => self.ends.log_end <= self.ends.high_watermark && segments[index].size() > 0,
@@ -157,11 +157,11 @@ impl Log {
             self.roll_at(self.next_offset, now)?;
         }
         let segments = self.segments();
-        let (gone, kept) = segments.split_at(count);
+        let (expired, kept) = segments.split_at(count);
         self.publish_segments(kept.to_vec());
         self.move_log_start(kept[0].base())?;
-        for segment in gone {
-            self.retire(segment, now)?;
+        for segment in expired {
+            self.schedule_deletion(segment, now)?;
         }
         self.remove_snapshots_before(kept[0].base())
     }
@@ -182,20 +182,25 @@ impl Log {
     }
 
     /// Renames a segment's files with `.deleted` and schedules their removal.
-    pub(crate) fn retire(&mut self, segment: &Segment, now: Now) -> Result<(), Error> {
+    pub(crate) fn schedule_deletion(&mut self, segment: &Segment, now: Now) -> Result<(), Error> {
         self.durability.closed.retain(|closed| closed.base() != segment.base());
         // The rename must become durable: after a truncation, a restored segment would follow the new
         // records.
-        self.durability.names_changed = true;
-        SEGMENT_FILES.into_iter().try_for_each(|kind| self.retire_file(kind, segment, now))
+        self.durability.dir_changed = true;
+        SEGMENT_FILES.into_iter().try_for_each(|kind| self.schedule_file_deletion(kind, segment, now))
     }
 
-    pub(crate) fn retire_file(&mut self, kind: FileKind, segment: &Segment, now: Now) -> Result<(), Error> {
+    pub(crate) fn schedule_file_deletion(
+        &mut self,
+        kind: FileKind,
+        segment: &Segment,
+        now: Now,
+    ) -> Result<(), Error> {
         let due = now.mono.plus_ms(self.config.file_delete_delay_ms);
-        let path = self.home.path(kind, segment.base());
+        let path = self.location.path(kind, segment.base());
         let renamed = with_suffix(&path, suffix::DELETED);
-        match self.home.disk().rename(&path, &renamed) {
-            Ok(()) => self.deleted.push(Deleted { due, path: renamed }),
+        match self.location.disk().rename(&path, &renamed) {
+            Ok(()) => self.deleted.push(PendingDeletion { due, path: renamed }),
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
             Err(error) => return Err(error).context("rename", &path),
         }

@@ -8,13 +8,13 @@ use base::time::Now;
 use crate::config::LogConfig;
 use crate::directory::TopicPartition;
 use crate::error::Error;
-use crate::log::{Active, Log};
+use crate::log::{ActiveSegment, Log};
 use crate::segment::Segment;
 
-impl Active {
+impl ActiveSegment {
     /// Tracks a batch written at `position`, and adds index entries if more than `index_interval` bytes
     /// precede it since the last ones.
-    pub(crate) fn note(
+    pub(crate) fn track_batch(
         &mut self,
         timestamp: i64,
         last_offset: Offset,
@@ -92,8 +92,8 @@ impl Log {
         let closed_base = self.active.segment.base();
         self.remove_snapshots(|snapshot| snapshot > closed_base && snapshot < base)?;
         let closed = self.active.segment.clone();
-        let segment = Arc::new(Segment::create(self.home.clone(), base)?);
-        self.durability.names_changed = true;
+        let segment = Arc::new(Segment::create(self.location.clone(), base)?);
+        self.durability.dir_changed = true;
         let mut segments = self.segments().to_vec();
         if closed.size() == 0 {
             // An empty segment rolls only if the batch's relative offset would overflow; delete it.
@@ -103,7 +103,7 @@ impl Log {
             self.durability.closed.push(closed);
         }
         segments.push(segment.clone());
-        self.active = Active::new(segment, now.wall);
+        self.active = ActiveSegment::new(segment, now.wall);
         self.publish_segments(segments);
         Ok(())
     }
@@ -113,7 +113,7 @@ impl Log {
     pub(crate) fn finish_segment_indexes(&mut self) -> Result<(), Error> {
         let (timestamp, offset) = self.active.max_timestamp;
         self.active.segment.index_time(timestamp, offset)?;
-        self.durability.names_changed |= self.active.segment.flush_indexes()?;
+        self.durability.dir_changed |= self.active.segment.flush_indexes()?;
         Ok(())
     }
 }

@@ -20,7 +20,7 @@ const BATCH_CHUNK: usize = 512 * 1024;
 
 /// A batch's position and header fields.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct BatchAt {
+pub(crate) struct BatchInfo {
     /// The position of its first byte in the file.
     pub(crate) position: u64,
     /// Its size in bytes, including the header.
@@ -33,7 +33,7 @@ pub(crate) struct BatchAt {
     pub(crate) magic: i8,
 }
 
-impl BatchAt {
+impl BatchInfo {
     pub(crate) fn next_offset(&self) -> Offset {
         self.last_offset.next()
     }
@@ -125,24 +125,24 @@ impl Scan {
     }
 
     /// Sets the read size of a full scan. A larger batch is still read whole.
-    pub(crate) fn reading(mut self, chunk: usize) -> Self {
+    pub(crate) fn with_read_size(mut self, chunk: usize) -> Self {
         self.batch_chunk = chunk;
         self
     }
 
     /// Rewinds to `position`, the start of an earlier batch.
-    pub(crate) fn go_back(&mut self, position: u64) {
+    pub(crate) fn rewind(&mut self, position: u64) {
         self.position = position;
     }
 
     /// Returns the next batch's header, without verifying its CRC.
-    pub(crate) fn next_header(&mut self) -> io::Result<Step<BatchAt>> {
+    pub(crate) fn next_header(&mut self) -> io::Result<Step<BatchInfo>> {
         self.header(self.header_chunk)
     }
 
     /// Returns what producer state replay needs of the next batch: its header, or all of a control batch.
     /// Does not verify the CRC.
-    pub(crate) fn next_producer(&mut self) -> io::Result<Step<(BatchAt, &[u8])>> {
+    pub(crate) fn next_for_replay(&mut self) -> io::Result<Step<(BatchInfo, &[u8])>> {
         let batch = match self.header(self.header_chunk)? {
             Step::End => return Ok(Step::End),
             Step::Bad(bad) => return Ok(Step::Bad(bad)),
@@ -161,7 +161,7 @@ impl Scan {
     }
 
     /// Returns the next batch with all its bytes, after verifying its CRC.
-    pub(crate) fn next_whole(&mut self) -> io::Result<Step<(BatchAt, &[u8])>> {
+    pub(crate) fn next_verified(&mut self) -> io::Result<Step<(BatchInfo, &[u8])>> {
         let at = self.position;
         match self.header(self.batch_chunk)? {
             Step::End => Ok(Step::End),
@@ -190,16 +190,16 @@ impl Scan {
         }
     }
 
-    fn header(&mut self, chunk: usize) -> io::Result<Step<BatchAt>> {
+    fn header(&mut self, chunk: usize) -> io::Result<Step<BatchInfo>> {
         if self.position >= self.end {
             return Ok(Step::End);
         }
         let (left, position) = (self.left(), self.position);
-        let found = BatchAt::parse(self.bytes(BATCH_HEADER_SIZE.min(left), chunk)?, position);
+        let found = BatchInfo::parse(self.bytes(BATCH_HEADER_SIZE.min(left), chunk)?, position);
         Ok(self.step(found))
     }
 
-    fn step(&mut self, found: Result<BatchAt, BatchError>) -> Step<BatchAt> {
+    fn step(&mut self, found: Result<BatchInfo, BatchError>) -> Step<BatchInfo> {
         let bad = |is_torn, reason| Step::Bad(BadBatch { position: self.position, reason, is_torn });
         match found {
             Ok(batch) if batch.end() > self.end => {
@@ -226,10 +226,10 @@ impl Scan {
     fn bytes(&mut self, needed: usize, chunk: usize) -> io::Result<&[u8]> {
         let buffer_end = self.buffer_at + self.filled as u64;
         if self.position < self.buffer_at || self.position + needed as u64 > buffer_end {
-            let goes_on = (self.buffer_at..=buffer_end).contains(&self.position) && self.filled > 0;
-            let kept = if goes_on { (buffer_end - self.position) as usize } else { 0 };
+            let is_sequential = (self.buffer_at..=buffer_end).contains(&self.position) && self.filled > 0;
+            let kept = if is_sequential { (buffer_end - self.position) as usize } else { 0 };
             self.header_chunk =
-                if goes_on { (2 * self.header_chunk).min(HEADER_CHUNK_MAX) } else { HEADER_CHUNK };
+                if is_sequential { (2 * self.header_chunk).min(HEADER_CHUNK_MAX) } else { HEADER_CHUNK };
             self.buffer.copy_within(self.filled - kept..self.filled, 0);
             let length = needed.max(chunk).min(self.left());
             if self.buffer.len() < length {

@@ -55,7 +55,7 @@ pub enum Patched {
 }
 
 /// A segment with its size and end offset, copied from the view.
-struct Bounded {
+struct SegmentBounds {
     segment: Arc<Segment>,
     size: u64,
     /// The next segment's base offset, or the log end.
@@ -75,7 +75,7 @@ impl LogReader {
         if from >= ends.log_end {
             return Ok(Scrubbed { bytes: 0, next: None, corruption: None });
         }
-        let part = self.bounded(from);
+        let part = self.segment_bounds(from);
         let mut scrubbed =
             self.verify(&part, part.segment.scan_near(from.plus(-1), part.size)?, from, max_bytes)?;
         if scrubbed
@@ -104,16 +104,16 @@ impl LogReader {
         Some((segments[index].path(), index + 1 == segments.len()))
     }
 
-    fn bounded(&self, offset: Offset) -> Bounded {
+    fn segment_bounds(&self, offset: Offset) -> SegmentBounds {
         let view = self.view();
         let index = view.segment_of(offset);
         let limit = view.segments.get(index + 1).map_or(view.ends.log_end, |next| next.base());
-        Bounded { segment: view.segments[index].clone(), size: view.size_of(index), limit }
+        SegmentBounds { segment: view.segments[index].clone(), size: view.size_of(index), limit }
     }
 
     fn verify(
         &self,
-        part: &Bounded,
+        part: &SegmentBounds,
         mut scan: Scan,
         from: Offset,
         max_bytes: usize,
@@ -122,7 +122,7 @@ impl LogReader {
         // Set while the previous batch follows a gap: if the next one overlaps it, its offset was too large.
         let mut after_gap = None;
         let ((offset, position), reason) = loop {
-            let batch = match scan.next_whole().map_err(|source| part.segment.read_failed(source))? {
+            let batch = match scan.next_verified().map_err(|source| part.segment.read_failed(source))? {
                 Step::End => return Ok(Scrubbed { bytes, next: Some(part.limit), corruption: None }),
                 Step::Bad(bad) => break ((next, bad.position), bad.reason),
                 Step::Batch((batch, _)) => batch,
@@ -172,7 +172,7 @@ impl Log {
         if self.config.cleanup_policy.compact || offset <= ends.local_log_start || offset >= ends.log_end {
             return Ok(offset);
         }
-        let Bounded { segment, size, .. } = self.reader.bounded(offset);
+        let SegmentBounds { segment, size, .. } = self.reader.segment_bounds(offset);
         let (mut scan, mut next) = (segment.scan_near(offset.plus(-1), size)?, segment.base());
         while let Step::Batch(batch) = scan.next_header().map_err(|source| segment.read_failed(source))? {
             if batch.last_offset >= offset {
@@ -194,7 +194,7 @@ impl Log {
         self.check_online()?;
         let found = self.reader.scrub(offset, 0)?.corruption.filter(|found| found.offset == offset);
         let Some(Corruption { position, .. }) = found else { return Ok(Patched::Repaired) };
-        let Bounded { segment, size, limit } = self.reader.bounded(offset);
+        let SegmentBounds { segment, size, limit } = self.reader.segment_bounds(offset);
         let (mut length, mut next, mut outcome) = (0, offset, Patched::NoCopy);
         for batch in Batches::new(copy).map_while(Result::ok) {
             let is_same = self.reader.epoch_of(batch.last_offset()) == Some(batch.partition_leader_epoch());

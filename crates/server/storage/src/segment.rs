@@ -18,19 +18,19 @@ use wire::piece::{FileRange, Piece};
 use crate::directory::FileKind;
 use crate::disk::{File, OpenMode};
 use crate::error::{Error, IoContext};
-use crate::home::{Home, LazyFile};
 use crate::index::{OffsetEntry, OffsetIndex, TimeEntry, TimeIndex};
-use crate::scan::{BatchAt, Scan, Step};
-use crate::sync::ToSync;
+use crate::location::{LazyFile, LogLocation};
+use crate::scan::{BatchInfo, Scan, Step};
+use crate::sync::SyncFile;
 
-mod aborts;
 mod cleaned;
+mod transaction_index;
 
 pub(crate) use self::cleaned::SEGMENT_FILES;
 
 /// A segment of a log.
 pub(crate) struct Segment {
-    home: Arc<Home>,
+    location: Arc<LogLocation>,
     base: Offset,
     log: LazyFile,
     size: AtomicU64,
@@ -41,12 +41,12 @@ pub(crate) struct Segment {
 
 impl Segment {
     /// Creates an empty segment, truncating any existing `.log` file of that name.
-    pub(crate) fn create(home: Arc<Home>, base: Offset) -> Result<Self, Error> {
-        let path = home.path(FileKind::Log, base);
+    pub(crate) fn create(location: Arc<LogLocation>, base: Offset) -> Result<Self, Error> {
+        let path = location.path(FileKind::Log, base);
         let log = LazyFile::default();
-        log.get(&home, FileKind::Log, base, OpenMode::Truncate).context("create", &path)?;
+        log.get(&location, FileKind::Log, base, OpenMode::Truncate).context("create", &path)?;
         Ok(Self {
-            home,
+            location,
             base,
             log,
             size: AtomicU64::new(0),
@@ -57,7 +57,7 @@ impl Segment {
     }
 
     /// Returns an existing segment of `size` bytes, without opening it. `kinds` lists its index files.
-    pub(crate) fn existing(home: Arc<Home>, base: Offset, size: u64, kinds: &[FileKind]) -> Self {
+    pub(crate) fn existing(location: Arc<LogLocation>, base: Offset, size: u64, kinds: &[FileKind]) -> Self {
         let has = |kind| kinds.contains(&kind);
         let (offsets, times) = match size {
             0 => (
@@ -67,7 +67,7 @@ impl Segment {
             _ => (OffsetIndex::in_file(), TimeIndex::in_file()),
         };
         Self {
-            home,
+            location,
             base,
             log: LazyFile::default(),
             size: AtomicU64::new(size),
@@ -90,7 +90,7 @@ impl Segment {
     }
 
     pub(crate) fn file(&self) -> io::Result<Arc<dyn File>> {
-        self.log.get(&self.home, FileKind::Log, self.base, OpenMode::Write)
+        self.log.get(&self.location, FileKind::Log, self.base, OpenMode::Write)
     }
 
     /// Returns the `.log` file, adding its path to any error.
@@ -99,7 +99,7 @@ impl Segment {
     }
 
     /// Returns the first batch before position `end` whose last offset is at least `offset`.
-    pub(crate) fn find(&self, offset: Offset, end: u64) -> Result<Option<BatchAt>, Error> {
+    pub(crate) fn find(&self, offset: Offset, end: u64) -> Result<Option<BatchInfo>, Error> {
         let mut scan = self.scan_near(offset, end)?;
         while let Some(batch) = self.step(scan.next_header())? {
             if batch.last_offset >= offset {
@@ -111,7 +111,7 @@ impl Segment {
 
     /// A scan from the last indexed batch that ends at or before `offset`.
     pub(crate) fn scan_near(&self, offset: Offset, end: u64) -> Result<Scan, Error> {
-        let floor = self.on_offsets("search", |index| index.floor(&self.home, self.base, offset))?;
+        let floor = self.on_offsets("search", |index| index.floor(&self.location, self.base, offset))?;
         self.scan_from(floor, end)
     }
 
@@ -119,7 +119,7 @@ impl Segment {
     /// segments.
     pub(crate) fn range(&self, position: u64, length: usize) -> Result<Piece, Error> {
         let range = FileRange { file: self.opened()?, position, length };
-        match self.home.is_short_of_descriptors() {
+        match self.location.is_short_of_descriptors() {
             true => range.read().map(Piece::Memory).map_err(|source| match source.kind() {
                 io::ErrorKind::UnexpectedEof => self.corrupt(position, "the file is too short".into()),
                 _ => self.read_failed(source),
@@ -130,12 +130,12 @@ impl Segment {
 
     /// Returns the last entry of the offset index.
     pub(crate) fn last_indexed(&self) -> Result<Option<OffsetEntry>, Error> {
-        self.on_offsets("read", |index| index.last(&self.home, self.base))
+        self.on_offsets("read", |index| index.last(&self.location, self.base))
     }
 
     /// Returns a scan from the last indexed batch to position `end`.
     pub(crate) fn scan_tail(&self, end: u64) -> Result<Scan, Error> {
-        let newest = self.on_offsets("read", |index| index.last(&self.home, self.base))?;
+        let newest = self.on_offsets("read", |index| index.last(&self.location, self.base))?;
         self.scan_from(newest, end)
     }
 
@@ -150,7 +150,7 @@ impl Segment {
             Step::Bad(_) | Step::End => false,
         };
         if is_right {
-            scan.go_back(position);
+            scan.rewind(position);
             return Ok(scan);
         }
         tracing::warn!(segment = %self.path().display(), position, "the offset index is damaged and not used");
@@ -158,7 +158,7 @@ impl Segment {
     }
 
     /// Returns the header of the first batch.
-    pub(crate) fn first_batch(&self) -> Result<Option<BatchAt>, Error> {
+    pub(crate) fn first_batch(&self) -> Result<Option<BatchInfo>, Error> {
         self.step(Scan::new(self.opened()?, 0, self.size()).next_header())
     }
 
@@ -185,7 +185,7 @@ impl Segment {
     }
 
     pub(crate) fn path(&self) -> PathBuf {
-        self.home.path(FileKind::Log, self.base)
+        self.location.path(FileKind::Log, self.base)
     }
 
     /// Adds an offset index entry. Call [`Self::index_time`] first: the time index is written before the
@@ -193,27 +193,27 @@ impl Segment {
     pub(crate) fn index_offset(&self, offset: Offset, position: u64) -> Result<(), Error> {
         let entry =
             OffsetEntry { offset, position: u32::try_from(position).expect("segments end below 2 GiB") };
-        if self.offsets.writes_with_next() {
-            self.on_times("write", |index| index.write(&self.home, self.base))?;
+        if self.offsets.next_append_writes() {
+            self.on_times("write", |index| index.write(&self.location, self.base))?;
         }
-        self.on_offsets("write", |index| index.append(&self.home, self.base, entry))
+        self.on_offsets("write", |index| index.append(&self.location, self.base, entry))
     }
 
     /// Adds a time index entry if `timestamp` is greater than the last one's.
     pub(crate) fn index_time(&self, timestamp: i64, offset: Offset) -> Result<(), Error> {
         self.on_times("write", |index| {
-            match index.last(&self.home, self.base)? {
+            match index.last(&self.location, self.base)? {
                 Some(last) if last.timestamp >= timestamp => Ok(()),
                 // As in Kafka, the timestamp -1 is never indexed.
                 None if timestamp < 0 => Ok(()),
-                _ => index.append(&self.home, self.base, TimeEntry { timestamp, offset }),
+                _ => index.append(&self.location, self.base, TimeEntry { timestamp, offset }),
             }
         })
     }
 
     /// Returns the last entry of the time index, which for a closed segment has its largest timestamp.
     pub(crate) fn last_time(&self) -> Result<Option<TimeEntry>, Error> {
-        self.on_times("read", |index| index.last(&self.home, self.base))
+        self.on_times("read", |index| index.last(&self.location, self.base))
     }
 
     /// Returns a closed segment's largest timestamp, or its modification time if its records have none.
@@ -227,12 +227,12 @@ impl Segment {
     /// Returns the modification time of the `.log` file.
     pub(crate) fn modified(&self) -> Result<WallTime, Error> {
         let path = self.path();
-        Ok(self.home.disk().metadata(&path).context("look at", &path)?.modified)
+        Ok(self.location.disk().metadata(&path).context("look at", &path)?.modified)
     }
 
     /// Returns the last time index entry at or below `timestamp`.
     pub(crate) fn time_floor(&self, timestamp: i64) -> Result<Option<TimeEntry>, Error> {
-        self.on_times("search", |index| index.floor(&self.home, self.base, timestamp))
+        self.on_times("search", |index| index.floor(&self.location, self.base, timestamp))
     }
 
     /// Returns the size of the larger index in bytes.
@@ -243,30 +243,30 @@ impl Segment {
 
     /// Returns the sizes of the offset index and the time index in bytes.
     pub(crate) fn indexes_bytes(&self) -> Result<(usize, usize), Error> {
-        let offsets = self.on_offsets("read", |index| index.size_bytes(&self.home, self.base))?;
-        let times = self.on_times("read", |index| index.size_bytes(&self.home, self.base))?;
+        let offsets = self.on_offsets("read", |index| index.size_bytes(&self.location, self.base))?;
+        let times = self.on_times("read", |index| index.size_bytes(&self.location, self.base))?;
         Ok((offsets, times))
     }
 
     /// Writes the buffered index entries. Returns whether a file was created, so that the directory needs an
     /// fsync.
     pub(crate) fn flush_indexes(&self) -> Result<bool, Error> {
-        let offsets = self.on_offsets("write", |index| index.flush(&self.home, self.base))?;
-        let times = self.on_times("write", |index| index.flush(&self.home, self.base))?;
+        let offsets = self.on_offsets("write", |index| index.flush(&self.location, self.base))?;
+        let times = self.on_times("write", |index| index.flush(&self.location, self.base))?;
         Ok(offsets | times)
     }
 
     /// Returns the index files, for a sync job.
-    pub(crate) fn index_files(&self) -> Result<Vec<ToSync>, Error> {
-        let offsets = self.on_offsets("open", |index| index.handle(&self.home, self.base))?;
-        let times = self.on_times("open", |index| index.handle(&self.home, self.base))?;
+    pub(crate) fn index_files(&self) -> Result<Vec<SyncFile>, Error> {
+        let offsets = self.on_offsets("open", |index| index.handle(&self.location, self.base))?;
+        let times = self.on_times("open", |index| index.handle(&self.location, self.base))?;
         let mut files = vec![
-            ToSync::new(&self.home, offsets, FileKind::OffsetIndex, self.base),
-            ToSync::new(&self.home, times, FileKind::TimeIndex, self.base),
+            SyncFile::new(&self.location, offsets, FileKind::OffsetIndex, self.base),
+            SyncFile::new(&self.location, times, FileKind::TimeIndex, self.base),
         ];
         files.extend(
             self.aborted_file()?
-                .map(|file| ToSync::new(&self.home, file, FileKind::TransactionIndex, self.base)),
+                .map(|file| SyncFile::new(&self.location, file, FileKind::TransactionIndex, self.base)),
         );
         Ok(files)
     }
@@ -277,28 +277,30 @@ impl Segment {
         if self.size() == 0 {
             return Ok(true);
         }
-        Ok(self.on_offsets("read", |index| index.is_sane(&self.home, self.base, may_be_missing))?
-            && self.on_times("read", |index| index.is_sane(&self.home, self.base, may_be_missing))?)
+        Ok(self.on_offsets("read", |index| index.is_sane(&self.location, self.base, may_be_missing))?
+            && self.on_times("read", |index| index.is_sane(&self.location, self.base, may_be_missing))?)
     }
 
     /// Truncates the index files of an empty segment.
-    pub(crate) fn empty_unseen_indexes(&self) -> Result<(), Error> {
-        self.on_offsets("empty", |index| index.empty_unseen(&self.home, self.base))?;
-        self.on_times("empty", |index| index.empty_unseen(&self.home, self.base))
+    pub(crate) fn truncate_unread_indexes(&self) -> Result<(), Error> {
+        self.on_offsets("empty", |index| index.truncate_unread(&self.location, self.base))?;
+        self.on_times("empty", |index| index.truncate_unread(&self.location, self.base))
     }
 
     /// Empties all indexes.
     pub(crate) fn reset_indexes(&self) -> Result<(), Error> {
         self.reset_aborted()?;
-        self.on_offsets("empty", |index| index.reset(&self.home, self.base))?;
-        self.on_times("empty", |index| index.reset(&self.home, self.base))
+        self.on_offsets("empty", |index| index.reset(&self.location, self.base))?;
+        self.on_times("empty", |index| index.reset(&self.location, self.base))
     }
 
     /// Truncates the `.log` file to `position` and the indexes to offsets below `end`. The file is fsynced,
     /// because a crash could otherwise restore the old tail after newly appended records.
     pub(crate) fn truncate(&self, position: u64, end: Offset) -> Result<(), Error> {
-        self.on_offsets("cut", |index| index.truncate(&self.home, self.base, |entry| entry.offset < end))?;
-        self.on_times("cut", |index| index.truncate(&self.home, self.base, |entry| entry.offset < end))?;
+        self.on_offsets("cut", |index| {
+            index.truncate(&self.location, self.base, |entry| entry.offset < end)
+        })?;
+        self.on_times("cut", |index| index.truncate(&self.location, self.base, |entry| entry.offset < end))?;
         self.truncate_aborted(end)?;
         let file = self.opened()?;
         file.set_len(position).map_err(|source| self.failed("cut", FileKind::Log, source))?;
@@ -337,6 +339,6 @@ impl Segment {
     }
 
     fn failed(&self, action: &'static str, kind: FileKind, source: io::Error) -> Error {
-        Error::Io { action, path: self.home.path(kind, self.base), source }
+        Error::Io { action, path: self.location.path(kind, self.base), source }
     }
 }

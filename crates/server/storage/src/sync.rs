@@ -6,7 +6,7 @@
 //!
 //! Invariant: `durable_end` covers only bytes that were written before their job was created, in files whose
 //! directory entries are durable. Checked by `crashes_leave_a_prefix_and_all_that_was_durable` and
-//! `the_name_of_a_new_segment_is_durable_with_its_first_batch`.
+//! `a_new_segments_directory_entry_is_synced`.
 
 use std::io;
 use std::path::PathBuf;
@@ -18,15 +18,15 @@ use base::time::{MonoTime, Now};
 use crate::directory::FileKind;
 use crate::disk::{File, OpenMode};
 use crate::error::{Error, IoContext};
-use crate::home::Home;
+use crate::location::LogLocation;
 use crate::log::Log;
 use crate::segment::Segment;
 
 /// The fsyncs that make everything below `up_to` durable. It may run on any thread.
 #[must_use = "what is not run is not durable, and no other job is given out"]
 pub struct SyncJob {
-    home: Arc<Home>,
-    files: Vec<ToSync>,
+    location: Arc<LogLocation>,
+    files: Vec<SyncFile>,
     dirs: Vec<PathBuf>,
     up_to: Offset,
     /// The job covers the closed segments with a base offset below this.
@@ -35,7 +35,7 @@ pub struct SyncJob {
 }
 
 /// A file that a job syncs.
-pub(crate) struct ToSync {
+pub(crate) struct SyncFile {
     /// `None` when descriptors are short: thousands of jobs may be queued, so the file is reopened when the
     /// job runs.
     file: Option<Arc<dyn File>>,
@@ -43,19 +43,19 @@ pub(crate) struct ToSync {
     base: Offset,
 }
 
-impl ToSync {
-    pub(crate) fn new(home: &Home, file: Arc<dyn File>, kind: FileKind, base: Offset) -> Self {
-        Self { file: (!home.is_short_of_descriptors()).then_some(file), kind, base }
+impl SyncFile {
+    pub(crate) fn new(location: &LogLocation, file: Arc<dyn File>, kind: FileKind, base: Offset) -> Self {
+        Self { file: (!location.is_short_of_descriptors()).then_some(file), kind, base }
     }
 
-    fn sync(&self, home: &Home) -> io::Result<()> {
+    fn sync(&self, location: &LogLocation) -> io::Result<()> {
         if let Some(file) = &self.file {
             return file.sync_data();
         }
-        match home.disk().open(&home.path(self.kind, self.base), OpenMode::Write) {
+        match location.disk().open(&location.path(self.kind, self.base), OpenMode::Write) {
             // Retention or truncation deleted it, unless the whole directory is missing.
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                home.disk().metadata(&home.dir()).map(drop)
+                location.disk().metadata(&location.dir()).map(drop)
             }
             opened => opened?.sync_data(),
         }
@@ -65,10 +65,10 @@ impl ToSync {
 /// The result of a [`SyncJob`], to be passed to [`Log::synced`].
 #[must_use = "the log must hear of it"]
 pub struct Synced {
-    home: Arc<Home>,
+    location: Arc<LogLocation>,
     up_to: Offset,
     closed_below: Offset,
-    names: bool,
+    synced_dirs: bool,
     result: Result<(), Error>,
 }
 
@@ -77,19 +77,19 @@ pub struct Synced {
 pub(crate) struct Durability {
     in_flight: bool,
     /// The lowest offset to which the log was truncated since the job in flight was created.
-    cut_at: Option<Offset>,
+    truncated_to: Option<Offset>,
     /// Closed segments that were not synced, oldest first.
     pub(crate) closed: Vec<Arc<Segment>>,
     /// Producer snapshots that were not synced, by offset.
     pub(crate) snapshots: Vec<Offset>,
     /// The partition directory has entries that are not fsynced.
-    pub(crate) names_changed: bool,
+    pub(crate) dir_changed: bool,
     /// The partition directory's own entry in the log directory is not fsynced.
     pub(crate) is_new: bool,
     /// The log is closed and fully fsynced, including its indexes.
     pub(crate) is_closed: bool,
     /// When the oldest record that is not durable was written.
-    pub(crate) waiting_since: Option<MonoTime>,
+    pub(crate) unflushed_since: Option<MonoTime>,
 }
 
 impl SyncJob {
@@ -106,20 +106,21 @@ impl SyncJob {
     /// Runs the fsyncs. The result must be passed to [`Log::synced`].
     pub fn run(self) -> Synced {
         let result = self.sync();
-        let names = !self.dirs.is_empty();
-        let home = self.home.clone();
-        Synced { home, up_to: self.up_to, closed_below: self.closed_below, names, result }
+        let synced_dirs = !self.dirs.is_empty();
+        let location = self.location.clone();
+        Synced { location, up_to: self.up_to, closed_below: self.closed_below, synced_dirs, result }
     }
 
     /// Fsyncs files before directories, so that this job does not make an entry durable before its file's
     /// content.
     fn sync(&self) -> Result<(), Error> {
-        let home = &self.home;
+        let location = &self.location;
         for file in &self.files {
-            let failed = |source| Error::Io { action: "sync", path: home.path(file.kind, file.base), source };
-            file.sync(home).map_err(failed)?;
+            let failed =
+                |source| Error::Io { action: "sync", path: location.path(file.kind, file.base), source };
+            file.sync(location).map_err(failed)?;
         }
-        self.dirs.iter().try_for_each(|dir| home.disk().sync_dir(dir).context("sync", dir))
+        self.dirs.iter().try_for_each(|dir| location.disk().sync_dir(dir).context("sync", dir))
     }
 }
 
@@ -136,8 +137,8 @@ impl Synced {
 }
 
 impl Durability {
-    pub(crate) fn on_cut(&mut self, end: Offset) {
-        self.cut_at = Some(self.cut_at.map_or(end, |before| before.min(end)));
+    pub(crate) fn on_truncate(&mut self, end: Offset) {
+        self.truncated_to = Some(self.truncated_to.map_or(end, |before| before.min(end)));
         self.closed.retain(|segment| segment.base() < end);
         self.snapshots.retain(|snapshot| *snapshot <= end);
     }
@@ -168,7 +169,7 @@ impl Log {
     /// # Errors
     /// The fsync failed: the log is permanently offline.
     pub fn synced(&mut self, synced: Synced, now: Now) -> Result<(), Error> {
-        if !Arc::ptr_eq(&synced.home, &self.home) {
+        if !Arc::ptr_eq(&synced.location, &self.location) {
             // The log has since moved to another log directory, and the move fsynced everything.
             return Ok(());
         }
@@ -176,21 +177,21 @@ impl Log {
         if let Err(error) = synced.result {
             return Err(self.fail(error));
         }
-        let cut_at = self.durability.cut_at.take();
-        let up_to = synced.up_to.min(cut_at.unwrap_or(synced.up_to));
+        let truncated_to = self.durability.truncated_to.take();
+        let up_to = synced.up_to.min(truncated_to.unwrap_or(synced.up_to));
         // After a truncation, a segment that the job covered may have been appended to and rolled again.
-        if cut_at.is_none() {
+        if truncated_to.is_none() {
             self.durability.closed.retain(|segment| segment.base() >= synced.closed_below);
             self.durability.snapshots.retain(|snapshot| *snapshot > synced.closed_below);
         }
-        if synced.names {
+        if synced.synced_dirs {
             self.durability.is_new = false;
         }
         self.recovery_point = self.recovery_point.max(up_to);
         if up_to > self.ends.durable_end {
             self.ends.durable_end = up_to;
-            let waits = up_to < self.ends.log_end;
-            self.durability.waiting_since = waits.then_some(now.mono);
+            let has_unflushed = up_to < self.ends.log_end;
+            self.durability.unflushed_since = has_unflushed.then_some(now.mono);
         }
         self.publish();
         Ok(())
@@ -198,9 +199,9 @@ impl Log {
 
     /// Returns whether `flush.messages` or `flush.ms` requires a flush now.
     pub fn flush_due(&self, now: Now) -> bool {
-        let waiting = self.ends.log_end.0 - self.ends.durable_end.0;
-        waiting > 0
-            && (waiting >= self.config.flush_messages
+        let unflushed = self.ends.log_end.0 - self.ends.durable_end.0;
+        unflushed > 0
+            && (unflushed >= self.config.flush_messages
                 || self.next_flush_at().is_some_and(|at| at <= now.mono))
     }
 
@@ -209,7 +210,7 @@ impl Log {
         if self.config.flush_ms == i64::MAX {
             return None;
         }
-        self.durability.waiting_since.map(|since| since.plus_ms(self.config.flush_ms))
+        self.durability.unflushed_since.map(|since| since.plus_ms(self.config.flush_ms))
     }
 
     fn job(&mut self, with_active: bool) -> Option<SyncJob> {
@@ -231,35 +232,35 @@ impl Log {
         let active = &self.active.segment;
         let mut files = Vec::with_capacity(3 * self.durability.closed.len() + 1);
         for segment in &self.durability.closed {
-            files.push(ToSync::new(&self.home, segment.opened()?, FileKind::Log, segment.base()));
+            files.push(SyncFile::new(&self.location, segment.opened()?, FileKind::Log, segment.base()));
             files.extend(segment.index_files()?);
         }
         for snapshot in self.durability.snapshots.iter().filter(|snapshot| **snapshot <= active.base()) {
             files.push(self.snapshot_file(*snapshot)?);
         }
         if with_active {
-            files.push(ToSync::new(&self.home, active.opened()?, FileKind::Log, active.base()));
+            files.push(SyncFile::new(&self.location, active.opened()?, FileKind::Log, active.base()));
         }
         let up_to = if with_active { self.ends.log_end } else { active.base() };
         let mut dirs = Vec::new();
-        if std::mem::take(&mut self.durability.names_changed) {
-            dirs.push(self.home.dir().to_path_buf());
+        if std::mem::take(&mut self.durability.dir_changed) {
+            dirs.push(self.location.dir().to_path_buf());
         }
         Ok(self.job_of(files, dirs, up_to))
     }
 
     /// Builds a job for these files and directories, adding the log directory if the partition directory is
     /// new.
-    fn job_of(&mut self, files: Vec<ToSync>, mut dirs: Vec<PathBuf>, up_to: Offset) -> SyncJob {
-        let dir = self.home.dir();
+    fn job_of(&mut self, files: Vec<SyncFile>, mut dirs: Vec<PathBuf>, up_to: Offset) -> SyncJob {
+        let dir = self.location.dir();
         if self.durability.is_new
             && let Some(parent) = dir.parent()
         {
             dirs.push(parent.to_owned());
         }
-        self.durability.cut_at = None;
+        self.durability.truncated_to = None;
         SyncJob {
-            home: self.home.clone(),
+            location: self.location.clone(),
             files,
             dirs,
             up_to,
@@ -268,22 +269,22 @@ impl Log {
         }
     }
 
-    fn snapshot_file(&self, snapshot: Offset) -> Result<ToSync, Error> {
-        let path = self.home.path(FileKind::ProducerSnapshot, snapshot);
-        let file = self.home.disk().open(&path, OpenMode::Write).context("open", &path)?;
-        Ok(ToSync::new(&self.home, file, FileKind::ProducerSnapshot, snapshot))
+    fn snapshot_file(&self, snapshot: Offset) -> Result<SyncFile, Error> {
+        let path = self.location.path(FileKind::ProducerSnapshot, snapshot);
+        let file = self.location.disk().open(&path, OpenMode::Write).context("open", &path)?;
+        Ok(SyncFile::new(&self.location, file, FileKind::ProducerSnapshot, snapshot))
     }
 
     /// Returns the job for closing the log, which includes the active segment's indexes and snapshots. For a
     /// log that was never written, it covers only the partition directory's entry, because loading re-creates
     /// the files.
     pub(crate) fn closing_sync_job(&mut self) -> Result<Option<SyncJob>, Error> {
-        let waiting = &self.durability;
+        let unflushed = &self.durability;
         let is_durable = self.ends.durable_end >= self.ends.log_end
-            && waiting.closed.is_empty()
-            && waiting.snapshots.is_empty()
-            && !waiting.names_changed
-            && !waiting.is_new;
+            && unflushed.closed.is_empty()
+            && unflushed.snapshots.is_empty()
+            && !unflushed.dir_changed
+            && !unflushed.is_new;
         if is_durable {
             return Ok(None);
         }

@@ -29,9 +29,9 @@ mod deletion;
 mod faults;
 mod future;
 mod integrity;
-mod killed;
 mod log_dir;
 mod model;
+mod process_crash;
 mod read;
 mod recover;
 mod retention;
@@ -120,10 +120,10 @@ pub(crate) fn open(disk: &MemoryDisk, config: LogConfig, recovery: Recovery, at:
 }
 
 /// The recovery inputs after a power loss, with no checkpoints.
-pub(crate) const CRASHED: Recovery = Recovery { clean: false, ..Recovery::NEW };
+pub(crate) const POWER_LOSS: Recovery = Recovery { clean: false, ..Recovery::NEW };
 
 /// The recovery inputs after a process crash, with no checkpoints.
-pub(crate) const KILLED: Recovery = Recovery { kept: true, ..CRASHED };
+pub(crate) const PROCESS_CRASH: Recovery = Recovery { kept: true, ..POWER_LOSS };
 
 /// Returns all records from the log start offset on, fetching `max_bytes` at a time.
 pub(crate) fn read_all(reader: &LogReader, max_bytes: usize) -> Vec<(i64, String)> {

@@ -6,7 +6,7 @@ use base::time::Now;
 use crate::epochs;
 use crate::error::{Error, IoContext};
 use crate::future::first_offset;
-use crate::log::{Active, Log};
+use crate::log::{ActiveSegment, Log};
 use crate::producers::Producers;
 use crate::recover::{load_producers, resume};
 use crate::scan::Step;
@@ -67,30 +67,30 @@ impl Log {
     fn try_truncate_to(&mut self, offset: Offset, now: Now) -> Result<(), Error> {
         let mut segments = self.segments().to_vec();
         let kept = segments.partition_point(|segment| segment.base() <= offset);
-        let gone = segments.split_off(kept);
+        let removed = segments.split_off(kept);
         let last = segments.last().expect("the first segment begins at or before the offset").clone();
         let (position, end) = last.truncation_point(offset)?;
         // Hide the records from readers before removing them.
-        self.cut_ends(end);
-        self.durability.on_cut(end);
+        self.truncate_offsets(end);
+        self.durability.on_truncate(end);
         last.set_size(position);
-        self.active = Active::new(last.clone(), now.wall);
+        self.active = ActiveSegment::new(last.clone(), now.wall);
         self.publish_segments(segments);
         // Newest first, so that a crash leaves no gap.
-        for segment in gone.iter().rev() {
-            self.retire(segment, now)?;
+        for segment in removed.iter().rev() {
+            self.schedule_deletion(segment, now)?;
         }
-        if !gone.is_empty() {
+        if !removed.is_empty() {
             // The truncation below is durable at once, so a crash must not restore the later segments after
             // it.
-            self.sync_names()?;
+            self.sync_dir()?;
         }
         last.truncate(position, end)?;
         self.active = resume(&last, now)?.0;
         self.remove_snapshots(|snapshot| snapshot > end)?;
-        self.sync_names()?;
+        self.sync_dir()?;
         self.producers = load_producers(
-            &self.home,
+            &self.location,
             &self.config,
             &self.segments(),
             &self.snapshots,
@@ -126,9 +126,9 @@ impl Log {
     /// Removes all segments and snapshots. [`Log::begin_at`] follows.
     pub(crate) fn clear(&mut self, now: Now) -> Result<(), Error> {
         for segment in self.segments().iter().rev() {
-            self.retire(segment, now)?;
+            self.schedule_deletion(segment, now)?;
         }
-        self.durability.on_cut(Offset(i64::MIN));
+        self.durability.on_truncate(Offset(i64::MIN));
         self.remove_snapshots(|_| true)
     }
 
@@ -139,27 +139,27 @@ impl Log {
         high_watermark: Offset,
         now: Now,
     ) -> Result<(), Error> {
-        let segment = Arc::new(Segment::create(self.home.clone(), offset)?);
-        self.durability.names_changed = true;
-        self.active = Active::new(segment.clone(), now.wall);
-        self.cut_ends(offset);
+        let segment = Arc::new(Segment::create(self.location.clone(), offset)?);
+        self.durability.dir_changed = true;
+        self.active = ActiveSegment::new(segment.clone(), now.wall);
+        self.truncate_offsets(offset);
         self.ends.log_start = log_start;
         self.ends.local_log_start = offset;
         self.ends.durable_end = offset;
         self.ends.high_watermark = high_watermark;
         self.recovery_point = offset;
         self.publish_segments(vec![segment]);
-        self.sync_names()
+        self.sync_dir()
     }
 
     /// Fsyncs the partition directory, so that a crash cannot restore removed files after the new log end
     /// offset.
-    pub(crate) fn sync_names(&self) -> Result<(), Error> {
-        let dir = self.home.dir();
-        self.home.disk().sync_dir(&dir).context("sync", &dir)
+    pub(crate) fn sync_dir(&self) -> Result<(), Error> {
+        let dir = self.location.dir();
+        self.location.disk().sync_dir(&dir).context("sync", &dir)
     }
 
-    fn cut_ends(&mut self, end: Offset) {
+    fn truncate_offsets(&mut self, end: Offset) {
         self.cleaning.cancel();
         self.first_dirty = self.first_dirty.map(|first| first.min(end));
         self.next_offset = end;
@@ -173,9 +173,9 @@ impl Log {
 
     pub(crate) fn change_epochs(
         &mut self,
-        cut: impl FnOnce(&mut epochs::Epochs) -> bool,
+        update: impl FnOnce(&mut epochs::Epochs) -> bool,
     ) -> Result<(), Error> {
-        let changed = cut(&mut self.reader.epochs());
+        let changed = update(&mut self.reader.epochs());
         self.epochs_changed |= changed;
         self.latest_epoch = self.reader.epochs().latest();
         self.write_epochs()

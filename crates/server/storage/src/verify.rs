@@ -7,11 +7,11 @@
 //! verify::indexes    the index entries, compared with the batches during the same scan
 //! ```
 //! Invariant: crash residue that recovery handles without loss is distinguished from corruption. Checked by
-//! `what_a_crash_leaves_is_not_wrong` and `every_planted_corruption_is_found`.
+//! `crash_residue_is_not_corruption` and `every_planted_corruption_is_found`.
 
 mod indexes;
+mod log_dir;
 mod partition;
-mod root;
 mod segment;
 
 use std::collections::BTreeMap;
@@ -158,7 +158,7 @@ impl Report {
 /// An I/O operation failed, so the report would be incomplete.
 pub fn verify(disk: &dyn Disk, dir: &Path) -> Result<Report, Error> {
     let mut report = Report::default();
-    root::verify(disk, dir, &mut report)?;
+    log_dir::verify(disk, dir, &mut report)?;
     Ok(report)
 }
 

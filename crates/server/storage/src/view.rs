@@ -40,7 +40,7 @@ pub(crate) struct View {
     pub(crate) ends: Ends,
     pub(crate) segments: Arc<[Arc<Segment>]>,
     pub(crate) active_size: u64,
-    pub(crate) recent: Recent,
+    pub(crate) recent: RecentBatches,
     /// The log's configuration.
     pub(crate) config: Arc<LogConfig>,
     /// See [`crate::log::Log::recovery_point`].
@@ -52,7 +52,7 @@ pub(crate) struct View {
 
 /// The positions of the active segment's last batches, oldest first and contiguous up to its end.
 #[derive(Default)]
-pub(crate) struct Recent(VecDeque<RecentBatch>);
+pub(crate) struct RecentBatches(VecDeque<RecentBatch>);
 
 #[derive(Clone, Copy)]
 struct RecentBatch {
@@ -61,7 +61,7 @@ struct RecentBatch {
     position: u64,
 }
 
-impl Recent {
+impl RecentBatches {
     pub(crate) fn push(&mut self, base: Offset, next: Offset, position: u64) {
         if self.0.len() == RECENT_MAX {
             self.0.pop_front();

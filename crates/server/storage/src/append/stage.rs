@@ -6,8 +6,8 @@ use base::time::{Now, WallTime};
 use bytes::Bytes;
 use wire::batch::{BATCH_HEADER_SIZE, Batch, BatchHeader, Batches, TimestampType};
 
-use super::validate::{Validated, validate};
-use super::{AppendRefusal, Appended, Origin, is_news, marker_of};
+use super::validate::{ValidatedBatch, validate};
+use super::{AppendRefusal, Appended, Origin, is_new_epoch, marker_of};
 use crate::log::Log;
 use crate::producers::{BatchEntry, Marker, ProducerBatch};
 
@@ -26,7 +26,7 @@ impl Log {
     ) -> Result<Appended, AppendRefusal> {
         self.check_online()?;
         let valid = validate(&self.topic_partition, &self.config, now, &batch, origin)?;
-        let Validated { mut header, payload } = valid;
+        let ValidatedBatch { mut header, payload } = valid;
         header.stamp(self.next_offset, leader_epoch);
         let last_offset = header.view().last_offset();
         if last_offset < self.next_offset || last_offset.0 == i64::MAX {
@@ -35,20 +35,21 @@ impl Log {
                 "the log has no more offsets",
             ));
         }
-        let producer = producer_of(&header, &batch)?;
+        let producer = producer_update(&header, &batch)?;
         match &producer {
-            Some(Producer::Data(batch)) => {
+            Some(ProducerUpdate::Data(batch)) => {
                 if origin == Origin::Client
-                    && let Some(seen) = self.producers.duplicate(batch)
+                    && let Some(original) = self.producers.duplicate(batch)
                 {
-                    return Ok(self.answer_again(seen));
+                    return Ok(self.duplicate_result(original));
                 }
                 if let Err(refusal) = self.producers.check(batch, origin) {
-                    let seen = if origin == Origin::Client { self.recall(batch)? } else { None };
-                    return seen.map(|seen| self.answer_again(seen)).ok_or(refusal.into());
+                    let original =
+                        if origin == Origin::Client { self.find_duplicate_in_log(batch)? } else { None };
+                    return original.map(|original| self.duplicate_result(original)).ok_or(refusal.into());
                 }
             }
-            Some(Producer::Marker(marker)) => self.producers.check_marker(marker, origin)?,
+            Some(ProducerUpdate::Marker(marker)) => self.producers.check_marker(marker, origin)?,
             None => {}
         }
         // Not checked for replicated batches: the leader may have accepted one before `segment.bytes` was
@@ -58,15 +59,15 @@ impl Log {
             let reason = format!("batch of {size} bytes in segments of {}", self.config.segment_bytes);
             return Err(AppendRefusal::because(ErrorCode::RECORD_LIST_TOO_LARGE, reason));
         }
-        self.make_room(now, &header)?;
-        Ok(self.take(now, header, payload, producer))
+        self.maybe_roll(now, &header)?;
+        Ok(self.enqueue(now, header, payload, producer))
     }
 
-    fn answer_again(&self, seen: BatchEntry) -> Appended {
+    fn duplicate_result(&self, original: BatchEntry) -> Appended {
         Appended {
-            first_offset: seen.base_offset(),
-            last_offset: seen.last_offset,
-            log_append_time: Some(WallTime(seen.timestamp)),
+            first_offset: original.base_offset(),
+            last_offset: original.last_offset,
+            log_append_time: Some(WallTime(original.timestamp)),
             log_start_offset: self.ends.log_start,
             duplicate: true,
         }
@@ -93,9 +94,9 @@ impl Log {
             let bytes = batches.slice(position..position + size);
             position += size;
             let header = Batch::parse(&bytes).expect("it was parsed before").header();
-            let producer = producer_of(&header, &bytes)?;
-            self.make_room(now, &header)?;
-            let one = self.take(now, header, bytes.slice(BATCH_HEADER_SIZE..), producer);
+            let producer = producer_update(&header, &bytes)?;
+            self.maybe_roll(now, &header)?;
+            let one = self.enqueue(now, header, bytes.slice(BATCH_HEADER_SIZE..), producer);
             let first_offset = appended.map_or(one.first_offset, |all| all.first_offset);
             appended = Some(Appended { first_offset, ..one });
         }
@@ -105,7 +106,7 @@ impl Log {
     /// Starts a leader epoch at the log end offset, so that followers can query it before the leader's first
     /// append. The leader epoch checkpoint is persisted with the next write.
     pub fn begin_epoch(&mut self, epoch: LeaderEpoch) {
-        if is_news(self.latest_epoch, epoch) && self.reader.epochs().assign(epoch, self.next_offset) {
+        if is_new_epoch(self.latest_epoch, epoch) && self.reader.epochs().assign(epoch, self.next_offset) {
             self.latest_epoch = Some(epoch);
             self.epochs_changed = true;
         }
@@ -148,7 +149,7 @@ impl Log {
     }
 
     /// Rolls the active segment if the batch requires it.
-    fn make_room(&mut self, now: Now, header: &BatchHeader) -> Result<(), AppendRefusal> {
+    fn maybe_roll(&mut self, now: Now, header: &BatchHeader) -> Result<(), AppendRefusal> {
         let view = header.view();
         let (base, last, size) = (view.base_offset(), view.last_offset(), view.size());
         if self.must_roll(now, size, view.max_timestamp(), last) {
@@ -159,25 +160,25 @@ impl Log {
     }
 
     /// Queues a validated batch, and updates the leader epoch cache, the producer state and the next offset.
-    fn take(
+    fn enqueue(
         &mut self,
         now: Now,
         header: BatchHeader,
         payload: Bytes,
-        producer: Option<Producer>,
+        producer: Option<ProducerUpdate>,
     ) -> Appended {
         let view = header.view();
         let (first_offset, last_offset) = (view.base_offset(), view.last_offset());
         assert!(first_offset >= self.next_offset, "offsets never go back");
         let epoch = view.partition_leader_epoch();
-        if is_news(self.latest_epoch, epoch) && self.reader.epochs().assign(epoch, first_offset) {
+        if is_new_epoch(self.latest_epoch, epoch) && self.reader.epochs().assign(epoch, first_offset) {
             self.latest_epoch = Some(epoch);
             self.epochs_changed = true;
         }
         let is_log_append = view.attributes().timestamp_type() == TimestampType::LogAppendTime;
         match producer {
-            Some(Producer::Data(batch)) => self.producers.apply(&batch),
-            Some(Producer::Marker(marker)) => {
+            Some(ProducerUpdate::Data(batch)) => self.producers.apply(&batch),
+            Some(ProducerUpdate::Marker(marker)) => {
                 let completed = self.producers.apply_marker(&marker);
                 self.staged.aborted.extend(completed.and_then(|completed| completed.aborted()));
             }
@@ -196,22 +197,22 @@ impl Log {
 }
 
 /// A batch's effect on the producer state.
-enum Producer {
+enum ProducerUpdate {
     Data(ProducerBatch),
     Marker(Marker),
 }
 
 /// Returns the batch's effect on the producer state; `None` if it has none.
-fn producer_of(header: &BatchHeader, bytes: &Bytes) -> Result<Option<Producer>, AppendRefusal> {
+fn producer_update(header: &BatchHeader, bytes: &Bytes) -> Result<Option<ProducerUpdate>, AppendRefusal> {
     let view = header.view();
     if !view.has_producer_id() {
         return Ok(None);
     }
     if !view.attributes().is_control() {
-        return Ok(ProducerBatch::of(&view).map(Producer::Data));
+        return Ok(ProducerBatch::of(&view).map(ProducerUpdate::Data));
     }
     let marker =
         marker_of(bytes).map_err(|reason| AppendRefusal::because(ErrorCode::CORRUPT_MESSAGE, reason))?;
     // `bytes` still has the writer's base offset; only `header` has the assigned one.
-    Ok(marker.map(|marker| Producer::Marker(Marker { offset: view.base_offset(), ..marker })))
+    Ok(marker.map(|marker| ProducerUpdate::Marker(Marker { offset: view.base_offset(), ..marker })))
 }

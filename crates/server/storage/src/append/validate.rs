@@ -13,7 +13,7 @@ use crate::config::LogConfig;
 use crate::directory::TopicPartition;
 
 /// A batch in its final form, except for its base offset and leader epoch.
-pub(super) struct Validated {
+pub(super) struct ValidatedBatch {
     pub(super) header: BatchHeader,
     /// The bytes after the header.
     pub(super) payload: Bytes,
@@ -31,12 +31,12 @@ pub(super) fn validate(
     now: Now,
     bytes: &Bytes,
     origin: Origin,
-) -> Result<Validated, AppendRefusal> {
+) -> Result<ValidatedBatch, AppendRefusal> {
     let batch = Batch::parse(bytes)
         .map_err(|error| AppendRefusal::because(ErrorCode::CORRUPT_MESSAGE, error.to_string()))?;
     let payload = bytes.slice(BATCH_HEADER_SIZE..batch.size());
     if origin == Origin::Client {
-        return validate_clients(log, config, now, &batch, payload);
+        return validate_client_batch(log, config, now, &batch, payload);
     }
     if batch.size() > config.max_message_bytes as usize {
         let reason = format!("batch of {} bytes, at most {}", batch.size(), config.max_message_bytes);
@@ -51,16 +51,16 @@ pub(super) fn validate(
     if is_coordinator && config.message_timestamp_type == TimestampType::LogAppendTime {
         header.set_max_timestamp(TimestampType::LogAppendTime, now.wall.0);
     }
-    Ok(Validated { header, payload })
+    Ok(ValidatedBatch { header, payload })
 }
 
-fn validate_clients(
+fn validate_client_batch(
     log: &TopicPartition,
     config: &LogConfig,
     now: Now,
     batch: &Batch<'_>,
     payload: Bytes,
-) -> Result<Validated, AppendRefusal> {
+) -> Result<ValidatedBatch, AppendRefusal> {
     let rules = AppendRules {
         topic: &log.topic,
         partition: log.partition,
@@ -76,7 +76,7 @@ fn validate_clients(
     let accepted =
         SCRATCH.with_borrow_mut(|scratch| wire::validate::validate(batch, &rules, now.wall, scratch));
     let accepted = accepted.map_err(|refused| AppendRefusal::from(*refused))?;
-    Ok(Validated { header: accepted.header, payload: accepted.rewritten.map_or(payload, Bytes::from) })
+    Ok(ValidatedBatch { header: accepted.header, payload: accepted.rewritten.map_or(payload, Bytes::from) })
 }
 
 impl From<Refused> for AppendRefusal {

@@ -4,12 +4,12 @@ use std::io::IoSlice;
 
 use base::time::Now;
 
-use super::{Staged, StagedBatch};
+use super::{StagedBatch, StagedBatches};
 use crate::error::Error;
 use crate::log::Log;
 
 /// The number of batches whose I/O slices fit on the stack; more need an allocation.
-const FEW: usize = 8;
+const STACK_BATCHES: usize = 8;
 
 impl Log {
     /// Writes all staged batches with one vectored write, then publishes the new log end offset.
@@ -31,14 +31,14 @@ impl Log {
         written.map_err(|error| self.fail(error))
     }
 
-    fn write(&mut self, staged: &Staged, now: Now) -> Result<(), Error> {
+    fn write(&mut self, staged: &StagedBatches, now: Now) -> Result<(), Error> {
         // Persist a leader epoch before its first record: a follower may query it as soon as the record is
         // visible.
         self.write_epochs()?;
         let start = self.active.segment.size();
         let file = self.active.segment.opened()?;
-        if staged.batches.len() <= FEW {
-            let mut slices = [IoSlice::new(&[]); 2 * FEW];
+        if staged.batches.len() <= STACK_BATCHES {
+            let mut slices = [IoSlice::new(&[]); 2 * STACK_BATCHES];
             fill(&mut slices, &staged.batches);
             file.write_at(&mut slices[..2 * staged.batches.len()], start)
         } else {
@@ -54,16 +54,16 @@ impl Log {
         self.active.segment.set_size(end);
         self.active.batches_since_snapshot += staged.batches.len() as u64;
         self.ends.log_end = self.next_offset;
-        self.durability.waiting_since.get_or_insert(now.mono);
+        self.durability.unflushed_since.get_or_insert(now.mono);
         self.publish_written(staged, start, end);
-        self.take_producer_snapshot_now_and_then()
+        self.maybe_take_periodic_snapshot()
     }
 
     /// Updates the indexes and the largest timestamp batch by batch, as Kafka does.
-    fn index(&mut self, staged: &Staged, start: u64) -> Result<(), Error> {
+    fn index(&mut self, staged: &StagedBatches, start: u64) -> Result<(), Error> {
         let mut position = start;
         for batch in &staged.batches {
-            self.active.note(
+            self.active.track_batch(
                 batch.max_timestamp,
                 batch.last_offset,
                 position,
@@ -75,7 +75,7 @@ impl Log {
         Ok(())
     }
 
-    fn publish_written(&mut self, staged: &Staged, start: u64, end: u64) {
+    fn publish_written(&mut self, staged: &StagedBatches, start: u64, end: u64) {
         self.ends.last_stable = self.producers.last_stable(self.ends.high_watermark);
         let mut view = self.reader.view();
         view.ends = self.ends;

@@ -38,13 +38,13 @@ pub(crate) enum LastRecord {
 
 /// The result of filtering a batch.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Kept {
+pub(crate) enum FilterResult {
     /// The batch is deleted.
-    Nothing,
+    Deleted,
     /// The batch is retained unchanged.
-    Whole,
+    Unchanged,
     /// A rewritten batch was appended to the output buffer.
-    Changed,
+    Rewritten,
 }
 
 /// The filter's state during one pass over a log.
@@ -62,7 +62,7 @@ pub(crate) struct Filter<'a> {
     pub(crate) now_ms: i64,
     pub(crate) delete_retention_ms: i64,
     /// Whether the current segment retains tombstones of magic 0 and 1, which have no delete horizon.
-    pub(crate) legacy_tombstones_stay: bool,
+    pub(crate) retain_legacy_tombstones: bool,
     /// The entries for the transaction index of the current output segment.
     pub(crate) retained_aborts: Vec<AbortedTransaction>,
     pub(crate) decompressors: Decompressors,
@@ -70,13 +70,13 @@ pub(crate) struct Filter<'a> {
 }
 
 /// The batch-level decision (Kafka's `BatchRetention`).
-struct Verdict {
+struct BatchRetention {
     /// All records are deleted.
     discard: bool,
     /// The header is retained even if the batch becomes empty.
     keep_header: bool,
     /// The batch is a marker whose transaction has no data left.
-    lone_marker: bool,
+    is_discardable_marker: bool,
 }
 
 impl Filter<'_> {
@@ -84,17 +84,22 @@ impl Filter<'_> {
     ///
     /// # Errors
     /// The batch is corrupt.
-    pub(crate) fn keep(&mut self, bytes: &[u8], magic: i8, out: &mut Vec<u8>) -> Result<Kept, String> {
+    pub(crate) fn filter_batch(
+        &mut self,
+        bytes: &[u8],
+        magic: i8,
+        out: &mut Vec<u8>,
+    ) -> Result<FilterResult, String> {
         if magic < 2 {
-            return self.keep_legacy(bytes, out);
+            return self.filter_legacy(bytes, out);
         }
         let batch = Batch::parse(bytes).map_err(|error| error.to_string())?;
-        let verdict = self.judge(&batch, bytes)?;
-        if verdict.discard {
-            return Ok(if verdict.keep_header { empty(&batch, out) } else { Kept::Nothing });
+        let retention = self.batch_retention(&batch, bytes)?;
+        if retention.discard {
+            return Ok(if retention.keep_header { empty(&batch, out) } else { FilterResult::Deleted });
         }
         let decompressed;
-        let plain = match batch.attributes().compression() {
+        let uncompressed = match batch.attributes().compression() {
             Ok(CompressionType::None) => batch.payload(),
             Ok(_) if batch.record_count() == 0 => &[],
             Ok(compression) => {
@@ -107,32 +112,32 @@ impl Filter<'_> {
             Err(id) => return Err(format!("unknown compression type id: {id}")),
         };
         let horizon = batch.delete_horizon();
-        let tombstones_stay = horizon.is_none_or(|horizon| self.now_ms < horizon);
+        let retain_tombstones = horizon.is_none_or(|horizon| self.now_ms < horizon);
         let mut kept: Vec<RecordView<'_>> = Vec::new();
         let mut has_tombstones = false;
-        for record in RecordViews::new(&batch, plain).map_err(|error| error.to_string())? {
+        for record in RecordViews::new(&batch, uncompressed).map_err(|error| error.to_string())? {
             let record = record.map_err(|error| error.to_string())?;
-            let stays = batch.attributes().is_control()
-                || self.stays(record.offset, record.key, record.has_value || tombstones_stay);
-            if stays {
+            let retains_record = batch.attributes().is_control()
+                || self.retains_record(record.offset, record.key, record.has_value || retain_tombstones);
+            if retains_record {
                 has_tombstones |= !record.has_value;
                 kept.push(record);
             }
         }
         if kept.is_empty() {
-            return Ok(if verdict.keep_header { empty(&batch, out) } else { Kept::Nothing });
+            return Ok(if retention.keep_header { empty(&batch, out) } else { FilterResult::Deleted });
         }
-        let new_horizon = (horizon.is_none() && (has_tombstones || verdict.lone_marker))
+        let new_horizon = (horizon.is_none() && (has_tombstones || retention.is_discardable_marker))
             .then(|| self.now_ms.saturating_add(self.delete_retention_ms));
         if new_horizon.is_none() && kept.len() == batch.record_count() as usize {
-            return Ok(Kept::Whole);
+            return Ok(FilterResult::Unchanged);
         }
         rebuilt(&batch, &kept, new_horizon.or(horizon), &mut self.compressors, out);
-        Ok(Kept::Changed)
+        Ok(FilterResult::Rewritten)
     }
 
     /// Returns whether a record is retained. The caller sets `has_value` for an unexpired tombstone too.
-    fn stays(&self, offset: Offset, key: Option<&[u8]>, has_value: bool) -> bool {
+    fn retains_record(&self, offset: Offset, key: Option<&[u8]>, has_value: bool) -> bool {
         if offset >= self.map_end {
             return true;
         }
@@ -142,14 +147,14 @@ impl Filter<'_> {
         has_value && self.newest.contains(offset).unwrap_or_else(is_newest)
     }
 
-    fn judge(&mut self, batch: &Batch<'_>, bytes: &[u8]) -> Result<Verdict, String> {
+    fn batch_retention(&mut self, batch: &Batch<'_>, bytes: &[u8]) -> Result<BatchRetention, String> {
         let is_control = batch.attributes().is_control();
-        let (discard, lone_marker) = if is_control {
+        let (discard, is_discardable_marker) = if is_control {
             let committed = marker_of(bytes)?.map(|marker| marker.committed);
-            let fate = self.transactions.on_control(batch, committed);
-            self.retained_aborts.extend(fate.retained);
+            let marker = self.transactions.on_control(batch, committed);
+            self.retained_aborts.extend(marker.retained);
             let expired = batch.delete_horizon().is_some_and(|horizon| horizon <= self.now_ms);
-            (fate.discardable && expired, fate.discardable)
+            (marker.discardable && expired, marker.discardable)
         } else {
             (self.transactions.on_data(batch), false)
         };
@@ -160,16 +165,16 @@ impl Filter<'_> {
                 None => false,
             };
         let keep_header = is_last_of_producer || batch.next_offset() == self.limit;
-        Ok(Verdict { discard, keep_header, lone_marker })
+        Ok(BatchRetention { discard, keep_header, is_discardable_marker })
     }
 }
 
 /// Appends the batch's header without records to `out`, unless the batch is already in that form.
-fn empty(batch: &Batch<'_>, out: &mut Vec<u8>) -> Kept {
+fn empty(batch: &Batch<'_>, out: &mut Vec<u8>) -> FilterResult {
     let bytes = emptied(batch);
     if batch.record_count() == 0 && bytes[..] == batch.header().as_bytes()[..] {
-        return Kept::Whole;
+        return FilterResult::Unchanged;
     }
     out.extend_from_slice(&bytes);
-    Kept::Changed
+    FilterResult::Rewritten
 }

@@ -10,22 +10,22 @@ use wire::batch::Batch;
 use wire::compress::{CompressionType, Compressors, Decompressors};
 use wire::record::RecordViews;
 
-use super::filter::{Filter, Kept, LastRecord, RECORDS_BYTES_MAX, messages_of};
+use super::filter::{Filter, FilterResult, LastRecord, RECORDS_BYTES_MAX, messages_of};
 use super::offset_map::{Digest, NewestOffsets, OffsetMap};
-use super::output::{Output, UnsyncedSegment};
-use super::plan::{Measures, groups};
+use super::output::{CleanedSegmentWriter, UnsyncedSegment};
+use super::plan::{SegmentSizes, groups};
 use super::transactions::CleanedTransactions;
-use super::{Cancelled, Cleanable};
+use super::{CancelToken, Cleanable};
 use crate::append::marker_of;
 use crate::config::LogConfig;
 use crate::error::{Error, IoContext};
-use crate::home::Home;
 use crate::index::AbortedTransaction;
+use crate::location::LogLocation;
 use crate::scan::Scan;
 use crate::segment::Segment;
 
 /// The bytes of I/O between two checks for throttling and cancellation.
-const STRIDE: usize = 64 * 1024;
+const THROTTLE_CHECK_BYTES: usize = 64 * 1024;
 /// The minimum size of an I/O buffer.
 const BUFFER_MIN: usize = 4 * 1024;
 
@@ -77,14 +77,14 @@ pub struct CleanStats {
 
 /// A compaction that has not started, as returned by [`crate::log::Log::clean_job`].
 pub struct CleanJob {
-    pub(super) home: Arc<Home>,
+    pub(super) location: Arc<LogLocation>,
     pub(super) config: Arc<LogConfig>,
     /// All segments of the log. Of those from `end` on, only the transaction indexes are read.
     pub(super) segments: Arc<[Arc<Segment>]>,
     pub(super) end: usize,
     pub(super) plan: Cleanable,
     pub(super) last_records: HashMap<ProducerId, LastRecord>,
-    pub(super) cancelled: Cancelled,
+    pub(super) cancelled: CancelToken,
     pub(super) now: WallTime,
 }
 
@@ -107,7 +107,7 @@ pub struct CleanRound {
 /// A completed compaction, to be passed to [`crate::log::Log::cleaned`].
 pub struct CleanDone {
     pub(super) up_to: Offset,
-    pub(super) cancelled: Cancelled,
+    pub(super) cancelled: CancelToken,
 }
 
 impl CleanJob {
@@ -117,7 +117,7 @@ impl CleanJob {
     /// See [`CleanError`].
     pub fn map(self, memory: CleanMemory, pace: &mut dyn Pace) -> Result<CleanRound, CleanError> {
         let dirty = self.plan.first_uncleanable.0 - self.plan.first_dirty.0;
-        let mut mapping = Mapping {
+        let mut mapping = OffsetMapBuilder {
             map: OffsetMap::new(memory.map_bytes, memory.load_factor, dirty.max(0) as u64),
             end: self.plan.first_dirty,
             transactions: CleanedTransactions::new(self.aborted(self.plan.first_dirty)?),
@@ -125,14 +125,16 @@ impl CleanJob {
             digests: Vec::new(),
             bytes_read: 0,
         };
-        mapping.fill(&self, memory.io_bytes, &mut Stride::new(pace, &self.cancelled))?;
-        let Mapping { map, end: map_end, decompressors, bytes_read, .. } = mapping;
+        mapping.fill(&self, memory.io_bytes, &mut Throttle::new(pace, &self.cancelled))?;
+        let OffsetMapBuilder { map, end: map_end, decompressors, bytes_read, .. } = mapping;
         if map_end <= self.plan.first_dirty {
             return Err(CleanError::NoRoom);
         }
         let covered = self.segments[..self.end].partition_point(|segment| segment.base() < map_end);
-        let measures: Vec<Measures> =
-            self.segments[..covered].iter().map(|segment| Measures::of(segment)).collect::<Result<_, _>>()?;
+        let measures: Vec<SegmentSizes> = self.segments[..covered]
+            .iter()
+            .map(|segment| SegmentSizes::of(segment))
+            .collect::<Result<_, _>>()?;
         let groups = groups(
             &measures,
             self.config.segment_bytes.into(),
@@ -168,7 +170,7 @@ impl CleanJob {
         let mut found = Vec::new();
         let first = self.segments.partition_point(|segment| segment.base() <= from).saturating_sub(1);
         for segment in &self.segments[first..] {
-            for transaction in segment.aborted().map_err(given_up)? {
+            for transaction in segment.aborted().map_err(abort_if_deleted)? {
                 if transaction.last_offset >= from && transaction.first_offset < self.plan.first_uncleanable {
                     found.push(transaction);
                 }
@@ -192,11 +194,12 @@ impl CleanRound {
         }
         let Some(group) = self.groups.next() else { return Ok(None) };
         let sources = self.job.segments[group].to_vec();
-        let mut stride = Stride::new(pace, &self.job.cancelled);
+        let mut throttle = Throttle::new(pace, &self.job.cancelled);
         let buffer = (self.memory.io_bytes / 2).max(BUFFER_MIN);
         let interval = self.job.config.index_interval_bytes;
         let cancelled = self.job.cancelled.clone();
-        let mut output = Output::create(&self.job.home, sources.clone(), cancelled, interval, buffer)?;
+        let mut output =
+            CleanedSegmentWriter::create(&self.job.location, sources.clone(), cancelled, interval, buffer)?;
         let mut filter = Filter {
             map: &self.map,
             newest: &self.newest,
@@ -206,14 +209,14 @@ impl CleanRound {
             transactions: std::mem::take(&mut self.transactions),
             now_ms: self.job.now.0,
             delete_retention_ms: self.job.config.delete_retention_ms,
-            legacy_tombstones_stay: true,
+            retain_legacy_tombstones: true,
             retained_aborts: Vec::new(),
             decompressors: std::mem::take(&mut self.codecs.0),
             compressors: std::mem::take(&mut self.codecs.1),
         };
         for source in &sources {
-            filter.legacy_tombstones_stay = source.modified()?.0 > self.legacy_horizon_ms;
-            let written = copy(source, &mut filter, &mut output, buffer, &mut stride)?;
+            filter.retain_legacy_tombstones = source.modified()?.0 > self.legacy_horizon_ms;
+            let written = copy(source, &mut filter, &mut output, buffer, &mut throttle)?;
             self.stats.bytes_read += source.size();
             self.stats.bytes_written += written;
         }
@@ -233,8 +236,8 @@ impl CleanRound {
     /// If a group has not been cleaned yet.
     pub fn finish(self) -> Result<CleanDone, CleanError> {
         assert!(self.groups.len() == 0, "what was not compacted is not clean");
-        let dir = self.job.home.dir();
-        self.job.home.disk().sync_dir(&dir).context("sync", &dir)?;
+        let dir = self.job.location.dir();
+        self.job.location.disk().sync_dir(&dir).context("sync", &dir)?;
         Ok(CleanDone { up_to: self.map_end, cancelled: self.job.cancelled })
     }
 
@@ -248,39 +251,39 @@ impl CleanRound {
 fn copy(
     source: &Segment,
     filter: &mut Filter<'_>,
-    output: &mut Output,
+    output: &mut CleanedSegmentWriter,
     buffer: usize,
-    stride: &mut Stride<'_>,
+    throttle: &mut Throttle<'_>,
 ) -> Result<u64, CleanError> {
     let mut written = 0;
-    let mut scan = source.scan(0, source.size()).map_err(given_up)?.reading(buffer);
-    while let Some((at, bytes)) = source.step(scan.next_whole())? {
+    let mut scan = source.scan(0, source.size()).map_err(abort_if_deleted)?.with_read_size(buffer);
+    while let Some((at, bytes)) = source.step(scan.next_verified())? {
         let corrupt = |reason| source.corrupt(at.position, reason);
         let out = output.buffer();
         let start = out.len();
-        let (max_timestamp, last_offset) = match filter.keep(bytes, at.magic, out).map_err(corrupt)? {
-            Kept::Nothing => (at.max_timestamp, at.last_offset),
-            Kept::Whole => {
+        let (max_timestamp, last_offset) = match filter.filter_batch(bytes, at.magic, out).map_err(corrupt)? {
+            FilterResult::Deleted => (at.max_timestamp, at.last_offset),
+            FilterResult::Unchanged => {
                 out.extend_from_slice(bytes);
                 (at.max_timestamp, at.last_offset)
             }
-            Kept::Changed => {
+            FilterResult::Rewritten => {
                 let batch = Batch::parse(&out[start..]).expect("it was built just now");
                 (batch.max_timestamp(), batch.last_offset())
             }
         };
         let size = out.len() - start;
         if size > 0 {
-            output.note(size, max_timestamp, last_offset)?;
+            output.commit_batch(size, max_timestamp, last_offset)?;
         }
         written += size as u64;
-        stride.step(at.size + size)?;
+        throttle.step(at.size + size)?;
     }
     Ok(written)
 }
 
 /// Builds the offset map.
-struct Mapping {
+struct OffsetMapBuilder {
     map: OffsetMap,
     /// The exclusive end of the mapped range.
     end: Offset,
@@ -291,18 +294,25 @@ struct Mapping {
     bytes_read: u64,
 }
 
-impl Mapping {
-    fn fill(&mut self, job: &CleanJob, io_bytes: usize, stride: &mut Stride<'_>) -> Result<(), CleanError> {
+impl OffsetMapBuilder {
+    fn fill(
+        &mut self,
+        job: &CleanJob,
+        io_bytes: usize,
+        throttle: &mut Throttle<'_>,
+    ) -> Result<(), CleanError> {
         let start = job.plan.first_dirty;
         let first = job.segments.partition_point(|segment| segment.base() <= start).saturating_sub(1);
         for (index, segment) in job.segments[..job.end].iter().enumerate().skip(first) {
             let size = segment.size();
             let from = match index == first {
-                true => segment.find(start, size).map_err(given_up)?.map_or(size, |batch| batch.position),
+                true => {
+                    segment.find(start, size).map_err(abort_if_deleted)?.map_or(size, |batch| batch.position)
+                }
                 false => 0,
             };
-            let scan = segment.scan(from, size).map_err(given_up)?;
-            if !self.fill_from(segment, scan.reading(io_bytes.max(BUFFER_MIN)), start, stride)? {
+            let scan = segment.scan(from, size).map_err(abort_if_deleted)?;
+            if !self.fill_from(segment, scan.with_read_size(io_bytes.max(BUFFER_MIN)), start, throttle)? {
                 return Ok(());
             }
             // An earlier compaction may have removed the segment's last offsets.
@@ -317,16 +327,16 @@ impl Mapping {
         segment: &Segment,
         mut scan: Scan,
         start: Offset,
-        stride: &mut Stride<'_>,
+        throttle: &mut Throttle<'_>,
     ) -> Result<bool, CleanError> {
-        while let Some((at, bytes)) = segment.step(scan.next_whole())? {
+        while let Some((at, bytes)) = segment.step(scan.next_verified())? {
             let corrupt = |reason| segment.corrupt(at.position, reason);
             if !self.put_batch(bytes, at.magic, start).map_err(corrupt)? {
                 return Ok(false);
             }
             self.end = self.end.max(at.next_offset());
             self.bytes_read += at.size as u64;
-            stride.step(at.size)?;
+            throttle.step(at.size)?;
         }
         Ok(true)
     }
@@ -349,7 +359,7 @@ impl Mapping {
             return Ok(true);
         }
         let decompressed;
-        let plain = match batch.attributes().compression() {
+        let uncompressed = match batch.attributes().compression() {
             Ok(CompressionType::None) => batch.payload(),
             Ok(compression) => {
                 let done = self.decompressors.decompress(compression, batch.payload(), RECORDS_BYTES_MAX);
@@ -359,7 +369,7 @@ impl Mapping {
             Err(id) => return Err(format!("unknown compression type id: {id}")),
         };
         self.digests.clear();
-        for record in RecordViews::new(&batch, plain).map_err(|error| error.to_string())? {
+        for record in RecordViews::new(&batch, uncompressed).map_err(|error| error.to_string())? {
             let record = record.map_err(|error| error.to_string())?;
             if let Some(key) = record.key.filter(|_| record.offset >= start) {
                 self.digests.push((Digest::of(key), record.offset));
@@ -369,21 +379,21 @@ impl Mapping {
     }
 }
 
-/// Checks for throttling and cancellation every [`STRIDE`] bytes.
-struct Stride<'a> {
+/// Checks for throttling and cancellation every [`THROTTLE_CHECK_BYTES`] bytes.
+struct Throttle<'a> {
     pace: &'a mut dyn Pace,
-    cancelled: &'a Cancelled,
+    cancelled: &'a CancelToken,
     bytes: usize,
 }
 
-impl<'a> Stride<'a> {
-    fn new(pace: &'a mut dyn Pace, cancelled: &'a Cancelled) -> Self {
+impl<'a> Throttle<'a> {
+    fn new(pace: &'a mut dyn Pace, cancelled: &'a CancelToken) -> Self {
         Self { pace, cancelled, bytes: 0 }
     }
 
     fn step(&mut self, bytes: usize) -> Result<(), CleanError> {
         self.bytes += bytes;
-        if self.bytes < STRIDE {
+        if self.bytes < THROTTLE_CHECK_BYTES {
             return Ok(());
         }
         let go_on = self.pace.go_on(std::mem::take(&mut self.bytes));
@@ -392,6 +402,6 @@ impl<'a> Stride<'a> {
 }
 
 /// Treats a missing file as an abort: retention has deleted the segment.
-fn given_up(error: Error) -> CleanError {
+fn abort_if_deleted(error: Error) -> CleanError {
     if error.is_gone() { CleanError::Aborted } else { CleanError::Failed(error) }
 }

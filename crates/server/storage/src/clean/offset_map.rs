@@ -21,7 +21,7 @@ type Slot = [u64; 3];
 /// A hash table from key digests to offsets.
 pub(crate) struct OffsetMap {
     slots: Vec<Slot>,
-    taken: usize,
+    used: usize,
     limit: usize,
 }
 
@@ -33,7 +33,7 @@ impl OffsetMap {
         let count = if wanted < affordable as f64 { wanted as usize + 2 } else { affordable };
         let limit = (count as f64 * load_factor.clamp(0.0, 1.0)) as usize;
         // One slot stays free whatever the factor.
-        Self { slots: vec![[0; 3]; count], taken: 0, limit: limit.min(count.saturating_sub(1)) }
+        Self { slots: vec![[0; 3]; count], used: 0, limit: limit.min(count.saturating_sub(1)) }
     }
 
     /// Records the latest offset of each key. Returns false if a new key does not fit.
@@ -43,17 +43,17 @@ impl OffsetMap {
         }
         // Prefetch: these slots are rarely cached. Here the cache misses overlap; in `put` they would be
         // serial.
-        black_box(records.iter().fold(0, |sum, (digest, _)| sum ^ self.slots[self.home(*digest)][2]));
+        black_box(records.iter().fold(0, |sum, (digest, _)| sum ^ self.slots[self.first_slot(*digest)][2]));
         records.iter().all(|(digest, offset)| self.put(*digest, *offset))
     }
 
     fn put(&mut self, digest: Digest, offset: Offset) -> bool {
         let at = self.find(digest);
         if self.slots[at][2] == 0 {
-            if self.taken == self.limit {
+            if self.used == self.limit {
                 return false;
             }
-            self.taken += 1;
+            self.used += 1;
         }
         self.slots[at] = [digest.0, digest.1, offset.0 as u64 + 1];
         true
@@ -73,7 +73,7 @@ impl OffsetMap {
         let span = usize::try_from(end.0 - start.0).unwrap_or(0).min(bits);
         let mut newest = NewestOffsets { start, span, bits: vec![0; span.div_ceil(64)] };
         for [_, _, offset] in &self.slots {
-            if let Some(at) = newest.place(Offset(*offset as i64 - 1)) {
+            if let Some(at) = newest.bit_index(Offset(*offset as i64 - 1)) {
                 newest.bits[at / 64] |= 1 << (at % 64);
             }
         }
@@ -82,12 +82,12 @@ impl OffsetMap {
 
     /// Returns the fraction of slots in use.
     pub(crate) fn utilization(&self) -> f64 {
-        if self.slots.is_empty() { 0.0 } else { self.taken as f64 / self.slots.len() as f64 }
+        if self.slots.is_empty() { 0.0 } else { self.used as f64 / self.slots.len() as f64 }
     }
 
     /// Returns the digest's slot, or the free slot where it would be inserted.
     fn find(&self, digest: Digest) -> usize {
-        let mut at = self.home(digest);
+        let mut at = self.first_slot(digest);
         while self.slots[at][2] != 0 && (self.slots[at][0], self.slots[at][1]) != (digest.0, digest.1) {
             at += 1;
             if at == self.slots.len() {
@@ -99,7 +99,7 @@ impl OffsetMap {
 
     /// Returns the first slot to probe for the digest.
     #[inline]
-    fn home(&self, digest: Digest) -> usize {
+    fn first_slot(&self, digest: Digest) -> usize {
         ((u128::from(digest.0) * self.slots.len() as u128) >> 64) as usize
     }
 }
@@ -120,11 +120,11 @@ impl NewestOffsets {
     /// Returns whether `offset` is the latest of its key; `None` if it is outside the range.
     #[inline]
     pub(crate) fn contains(&self, offset: Offset) -> Option<bool> {
-        self.place(offset).map(|at| self.bits[at / 64] >> (at % 64) & 1 == 1)
+        self.bit_index(offset).map(|at| self.bits[at / 64] >> (at % 64) & 1 == 1)
     }
 
     #[inline]
-    fn place(&self, offset: Offset) -> Option<usize> {
+    fn bit_index(&self, offset: Offset) -> Option<usize> {
         let at = usize::try_from(offset.0.wrapping_sub(self.start.0)).ok()?;
         (at < self.span).then_some(at)
     }

@@ -7,20 +7,20 @@ use std::sync::Arc;
 use base::ids::Offset;
 use base::time::WallTime;
 
-use super::{Cancelled, CleanError};
+use super::{CancelToken, CleanError};
 use crate::directory::{FileKind, suffix, with_suffix};
 use crate::disk::File;
 use crate::error::{Error, IoContext};
-use crate::home::Home;
 use crate::index::AbortedTransaction;
-use crate::log::Active;
+use crate::location::LogLocation;
+use crate::log::ActiveSegment;
 use crate::segment::Segment;
 
 /// A segment being written. Its files are removed when it is dropped.
-pub(super) struct Output {
-    home: Arc<Home>,
+pub(super) struct CleanedSegmentWriter {
+    location: Arc<LogLocation>,
     file: Arc<dyn File>,
-    active: Active,
+    active: ActiveSegment,
     result: CleanedSegment,
     index_interval_bytes: u32,
     buffer: Vec<u8>,
@@ -31,7 +31,7 @@ pub(super) struct Output {
 
 /// A cleaned segment that is fully written but not yet fsynced.
 pub struct UnsyncedSegment {
-    home: Arc<Home>,
+    location: Arc<LogLocation>,
     file: Arc<dyn File>,
     result: CleanedSegment,
 }
@@ -41,7 +41,7 @@ pub struct UnsyncedSegment {
 pub struct CleanedSegment {
     pub(super) segment: Arc<Segment>,
     pub(super) sources: Vec<Arc<Segment>>,
-    pub(super) cancelled: Cancelled,
+    pub(super) cancelled: CancelToken,
     /// The swap has begun to rename its files, so dropping it must not delete them.
     pub(super) is_swapped: bool,
 }
@@ -68,19 +68,19 @@ impl Drop for CleanedSegment {
     }
 }
 
-impl Output {
+impl CleanedSegmentWriter {
     pub(super) fn create(
-        home: &Arc<Home>,
+        location: &Arc<LogLocation>,
         sources: Vec<Arc<Segment>>,
-        cancelled: Cancelled,
+        cancelled: CancelToken,
         index_interval_bytes: u32,
         buffer_bytes: usize,
     ) -> Result<Self, Error> {
-        let segment = Arc::new(Segment::create_cleaned(home.clone(), sources[0].base())?);
+        let segment = Arc::new(Segment::create_cleaned(location.clone(), sources[0].base())?);
         Ok(Self {
-            home: home.clone(),
+            location: location.clone(),
             file: segment.opened()?,
-            active: Active::new(segment.clone(), WallTime::default()),
+            active: ActiveSegment::new(segment.clone(), WallTime::default()),
             result: CleanedSegment { segment, sources, cancelled, is_swapped: false },
             index_interval_bytes,
             buffer: Vec::new(),
@@ -95,9 +95,14 @@ impl Output {
     }
 
     /// Indexes the batch of `size` bytes at the end of the buffer, and flushes the buffer if it is full.
-    pub(super) fn note(&mut self, size: usize, max_timestamp: i64, last_offset: Offset) -> Result<(), Error> {
+    pub(super) fn commit_batch(
+        &mut self,
+        size: usize,
+        max_timestamp: i64,
+        last_offset: Offset,
+    ) -> Result<(), Error> {
         let bytes = size as u64;
-        self.active.note(max_timestamp, last_offset, self.size, bytes, self.index_interval_bytes)?;
+        self.active.track_batch(max_timestamp, last_offset, self.size, bytes, self.index_interval_bytes)?;
         self.size += bytes;
         if self.buffer.len() >= self.buffer_bytes { self.flush() } else { Ok(()) }
     }
@@ -112,9 +117,9 @@ impl Output {
         segment.flush_indexes()?;
         segment.write_cleaned_aborts(aborted)?;
         // Keep the last source's modification time: retention and legacy tombstone expiry depend on it.
-        let youngest = self.result.sources.last().expect("a group has a segment").modified()?;
-        self.file.set_modified(youngest).context("set the time of", &self.path())?;
-        Ok(UnsyncedSegment { home: self.home, file: self.file, result: self.result })
+        let modified = self.result.sources.last().expect("a group has a segment").modified()?;
+        self.file.set_modified(modified).context("set the time of", &self.path())?;
+        Ok(UnsyncedSegment { location: self.location, file: self.file, result: self.result })
     }
 
     fn flush(&mut self) -> Result<(), Error> {
@@ -128,7 +133,7 @@ impl Output {
     }
 
     fn path(&self) -> PathBuf {
-        path(&self.home, self.result.base())
+        path(&self.location, self.result.base())
     }
 }
 
@@ -138,14 +143,14 @@ impl UnsyncedSegment {
     /// # Errors
     /// An I/O operation failed.
     pub fn sync(self) -> Result<CleanedSegment, CleanError> {
-        self.file.sync_data().context("sync", &path(&self.home, self.result.base()))?;
+        self.file.sync_data().context("sync", &path(&self.location, self.result.base()))?;
         self.result.segment.sync_cleaned_indexes()?;
-        let dir = self.home.dir();
-        self.home.disk().sync_dir(&dir).context("sync", &dir)?;
+        let dir = self.location.dir();
+        self.location.disk().sync_dir(&dir).context("sync", &dir)?;
         Ok(self.result)
     }
 }
 
-fn path(home: &Home, base: Offset) -> PathBuf {
-    with_suffix(&home.path(FileKind::Log, base), suffix::CLEANED)
+fn path(location: &LogLocation, base: Offset) -> PathBuf {
+    with_suffix(&location.path(FileKind::Log, base), suffix::CLEANED)
 }

@@ -94,7 +94,8 @@ impl LogReader {
         let active_base = segments[closed.len()].base();
         let mut limit = ends.last_stable.min(active_base);
         if config.min_compaction_lag_ms > 0
-            && let Some(young) = first_younger(dirty, now.0.saturating_sub(config.min_compaction_lag_ms))?
+            && let Some(young) =
+                first_segment_after(dirty, now.0.saturating_sub(config.min_compaction_lag_ms))?
         {
             limit = limit.min(young);
         }
@@ -130,7 +131,7 @@ fn segment_of(segments: &[Arc<Segment>], offset: Offset) -> usize {
 }
 
 /// Returns the base offset of the first segment with a timestamp after `time`.
-fn first_younger(dirty: &[Arc<Segment>], time: i64) -> Result<Option<Offset>, Error> {
+fn first_segment_after(dirty: &[Arc<Segment>], time: i64) -> Result<Option<Offset>, Error> {
     for segment in dirty {
         if segment.largest_timestamp()? > time {
             return Ok(Some(segment.base()));
@@ -152,14 +153,14 @@ fn delay_ms(dirty: &[Arc<Segment>], time: i64) -> Result<i64, Error> {
 
 /// The sizes of a segment that limit its grouping.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Measures {
+pub(crate) struct SegmentSizes {
     pub(crate) base: Offset,
     pub(crate) bytes: u64,
     pub(crate) offset_index_bytes: usize,
     pub(crate) time_index_bytes: usize,
 }
 
-impl Measures {
+impl SegmentSizes {
     pub(crate) fn of(segment: &Segment) -> Result<Self, Error> {
         let (offset_index_bytes, time_index_bytes) = segment.indexes_bytes()?;
         Ok(Self { base: segment.base(), bytes: segment.size(), offset_index_bytes, time_index_bytes })
@@ -169,7 +170,7 @@ impl Measures {
 /// Groups adjacent segments so that each group fits `segment_bytes`, its indexes fit `index_bytes`, and its
 /// relative offsets fit an `i32`. `end` is the offset after the last segment.
 pub(crate) fn groups(
-    segments: &[Measures],
+    segments: &[SegmentSizes],
     segment_bytes: u64,
     index_bytes: usize,
     end: Offset,
@@ -202,11 +203,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn neighbours_are_put_together_while_they_fit() {
+    fn adjacent_segments_are_grouped_within_the_limits() {
         let check = |segments: &[(i64, u64, usize, usize)], end: i64, expect: &[(usize, usize)]| {
             let measures: Vec<_> = segments
                 .iter()
-                .map(|&(base, bytes, offset_index_bytes, time_index_bytes)| Measures {
+                .map(|&(base, bytes, offset_index_bytes, time_index_bytes)| SegmentSizes {
                     base: Offset(base),
                     bytes,
                     offset_index_bytes,

@@ -45,7 +45,7 @@ impl Log {
         let last_records: HashMap<_, _> =
             self.producers.entries().map(|(id, entry)| (id, last_record(entry))).collect();
         Some(CleanJob {
-            home: self.home.clone(),
+            location: self.location.clone(),
             config: self.config.clone(),
             segments,
             end,
@@ -100,7 +100,7 @@ impl Log {
     ) -> Result<(), Error> {
         // Only the first source's name is reused. A reader that misses one of the others retries.
         for (index, source) in cleaned.sources.iter().enumerate() {
-            if index == 0 || !self.home.is_short_of_descriptors() {
+            if index == 0 || !self.location.is_short_of_descriptors() {
                 source.hold_open()?;
             }
         }
@@ -108,15 +108,15 @@ impl Log {
         cleaned.segment.rename_files(suffix::CLEANED, suffix::SWAP)?;
         // Oldest first, so that the sources left by a crash all follow the `.swap` segment's base offset.
         for source in &cleaned.sources {
-            self.retire(source, now)?;
+            self.schedule_deletion(source, now)?;
         }
         cleaned.segment.rename_files(suffix::SWAP, "")?;
         cleaned.segment.release();
-        self.durability.names_changed = true;
+        self.durability.dir_changed = true;
         self.reader.view().segments = replaced.into();
-        let gone: Vec<_> = cleaned.sources[1..].iter().map(|source| source.base()).collect();
+        let merged: Vec<_> = cleaned.sources[1..].iter().map(|source| source.base()).collect();
         let newest = self.snapshots.last().copied();
-        self.remove_snapshots(|snapshot| gone.contains(&snapshot) && Some(snapshot) != newest)
+        self.remove_snapshots(|snapshot| merged.contains(&snapshot) && Some(snapshot) != newest)
     }
 }
 

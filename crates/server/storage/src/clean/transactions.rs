@@ -28,7 +28,7 @@ pub(crate) struct CleanedTransactions {
 }
 
 /// The cleaner's decision about a control batch.
-pub(crate) struct MarkerFate {
+pub(crate) struct MarkerRetention {
     /// Its transaction has no data left.
     pub(crate) discardable: bool,
     /// The transaction index entry to retain.
@@ -61,7 +61,7 @@ impl CleanedTransactions {
     }
 
     /// Tracks a control batch. `committed` is its marker's outcome, or `None` if it holds no marker.
-    pub(crate) fn on_control(&mut self, batch: &Batch<'_>, committed: Option<bool>) -> MarkerFate {
+    pub(crate) fn on_control(&mut self, batch: &Batch<'_>, committed: Option<bool>) -> MarkerRetention {
         self.open_up_to(batch.last_offset());
         let producer = batch.producer_id();
         let (discardable, retained) = match committed {
@@ -73,7 +73,7 @@ impl CleanedTransactions {
                 _ => (true, None),
             },
         };
-        MarkerFate { discardable, retained }
+        MarkerRetention { discardable, retained }
     }
 
     fn open_up_to(&mut self, offset: Offset) {

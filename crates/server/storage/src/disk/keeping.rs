@@ -26,25 +26,25 @@ const CHUNK: usize = 1024 * 1024;
 /// A disk that backs up data before modifying it.
 #[derive(Clone)]
 pub struct KeepingDisk {
-    below: Arc<dyn Disk>,
+    inner: Arc<dyn Disk>,
     /// A backup keeps its file's path relative to this directory.
     root: PathBuf,
     kept: PathBuf,
-    state: Arc<Mutex<State>>,
+    state: Arc<Mutex<BackupState>>,
 }
 
 #[derive(Default)]
-struct State {
+struct BackupState {
     /// Files that need no further backup: created through this disk, or already copied whole.
-    done: BTreeSet<PathBuf>,
+    exempt: BTreeSet<PathBuf>,
     /// The copies, in the order of the changes.
     copies: Vec<PathBuf>,
 }
 
 impl KeepingDisk {
     /// Backs up changes below `root` in the directory `kept`, which is created on demand.
-    pub fn new(below: Arc<dyn Disk>, root: &Path, kept: &Path) -> Self {
-        Self { below, root: root.to_owned(), kept: kept.to_owned(), state: Arc::default() }
+    pub fn new(inner: Arc<dyn Disk>, root: &Path, kept: &Path) -> Self {
+        Self { inner, root: root.to_owned(), kept: kept.to_owned(), state: Arc::default() }
     }
 
     /// Returns the paths of the backups so far, in the order of the changes.
@@ -61,39 +61,39 @@ impl KeepingDisk {
             let path = dir.join(&entry.name);
             if entry.is_dir { self.set_aside(&path)? } else { self.remove_file(&path)? }
         }
-        self.below.create_dir_all(&self.place_of(dir))?;
-        self.below.remove_dir(dir)
+        self.inner.create_dir_all(&self.backup_path(dir))?;
+        self.inner.remove_dir(dir)
     }
 
-    fn place_of(&self, path: &Path) -> PathBuf {
+    fn backup_path(&self, path: &Path) -> PathBuf {
         self.kept.join(path.strip_prefix(&self.root).unwrap_or(path))
     }
 
     /// Backs up a file from position `from` on, unless it needs no further backup.
-    fn keep(&self, path: &Path, from: u64) -> io::Result<()> {
+    fn back_up(&self, path: &Path, from: u64) -> io::Result<()> {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
-        if state.done.contains(path) {
+        if state.exempt.contains(path) {
             return Ok(());
         }
-        let file = match self.below.open(path, OpenMode::Read) {
+        let file = match self.inner.open(path, OpenMode::Read) {
             Ok(file) => file,
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                state.done.insert(path.to_owned());
+                state.exempt.insert(path.to_owned());
                 return Ok(());
             }
             Err(error) => return Err(error),
         };
         let length = file.len()?;
-        let whole = self.place_of(path);
-        let place = if from == 0 { whole } else { with_suffix(&whole, &format!(".from-{from}")) };
+        let whole = self.backup_path(path);
+        let backup = if from == 0 { whole } else { with_suffix(&whole, &format!(".from-{from}")) };
         if from == 0 {
-            state.done.insert(path.to_owned());
+            state.exempt.insert(path.to_owned());
         } else if from >= length {
             return Ok(());
         }
-        let dir = place.parent().ok_or(io::ErrorKind::InvalidInput)?;
-        self.below.create_dir_all(dir)?;
-        let copy = self.below.open(&place, OpenMode::Truncate)?;
+        let dir = backup.parent().ok_or(io::ErrorKind::InvalidInput)?;
+        self.inner.create_dir_all(dir)?;
+        let copy = self.inner.open(&backup, OpenMode::Truncate)?;
         let mut buffer = vec![0; CHUNK.min(usize::try_from(length - from).unwrap_or(CHUNK))];
         let mut position = from;
         while position < length {
@@ -105,8 +105,8 @@ impl KeepingDisk {
             position += filled as u64;
         }
         copy.sync_data()?;
-        self.below.sync_dir(dir)?;
-        state.copies.push(place);
+        self.inner.sync_dir(dir)?;
+        state.copies.push(backup);
         Ok(())
     }
 }
@@ -114,51 +114,51 @@ impl KeepingDisk {
 impl Disk for KeepingDisk {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn File>> {
         match mode {
-            OpenMode::Truncate => self.keep(path, 0)?,
+            OpenMode::Truncate => self.back_up(path, 0)?,
             // Record a newly created file as needing no backup.
-            OpenMode::Create => match self.below.metadata(path) {
-                Err(error) if error.kind() == io::ErrorKind::NotFound => self.keep(path, 0)?,
+            OpenMode::Create => match self.inner.metadata(path) {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => self.back_up(path, 0)?,
                 found => drop(found?),
             },
             OpenMode::Read | OpenMode::Write => {}
         }
-        let file = self.below.open(path, mode)?;
+        let file = self.inner.open(path, mode)?;
         Ok(Arc::new(KeepingFile { disk: self.clone(), path: path.to_owned(), file }))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        self.keep(to, 0)?;
-        self.keep(from, 0)?;
-        self.below.rename(from, to)
+        self.back_up(to, 0)?;
+        self.back_up(from, 0)?;
+        self.inner.rename(from, to)
     }
 
     fn remove_file(&self, path: &Path) -> io::Result<()> {
-        self.keep(path, 0)?;
-        self.below.remove_file(path)
+        self.back_up(path, 0)?;
+        self.inner.remove_file(path)
     }
 
     fn remove_dir(&self, path: &Path) -> io::Result<()> {
-        self.below.remove_dir(path)
+        self.inner.remove_dir(path)
     }
 
     fn list(&self, dir: &Path) -> io::Result<Vec<DirEntry>> {
-        self.below.list(dir)
+        self.inner.list(dir)
     }
 
     fn metadata(&self, path: &Path) -> io::Result<Metadata> {
-        self.below.metadata(path)
+        self.inner.metadata(path)
     }
 
     fn create_dir_all(&self, dir: &Path) -> io::Result<()> {
-        self.below.create_dir_all(dir)
+        self.inner.create_dir_all(dir)
     }
 
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
-        self.below.sync_dir(dir)
+        self.inner.sync_dir(dir)
     }
 
     fn lock(&self, path: &Path) -> io::Result<Box<dyn Lock>> {
-        self.below.lock(path)
+        self.inner.lock(path)
     }
 }
 
@@ -181,7 +181,7 @@ impl RangeFile for KeepingFile {
 impl File for KeepingFile {
     fn write_at(&self, buffers: &mut [IoSlice<'_>], position: u64) -> io::Result<()> {
         if position < self.file.len()? {
-            self.disk.keep(&self.path, 0)?;
+            self.disk.back_up(&self.path, 0)?;
         }
         self.file.write_at(buffers, position)
     }
@@ -192,7 +192,7 @@ impl File for KeepingFile {
 
     fn set_len(&self, length: u64) -> io::Result<()> {
         if length < self.file.len()? {
-            self.disk.keep(&self.path, length)?;
+            self.disk.back_up(&self.path, length)?;
         }
         self.file.set_len(length)
     }

@@ -38,11 +38,11 @@ pub enum Crash {
 /// An in-memory disk. Clones share their state; [`MemoryDisk::copy`] does not.
 #[derive(Clone, Default)]
 pub struct MemoryDisk {
-    state: Arc<Mutex<State>>,
+    state: Arc<Mutex<DiskState>>,
 }
 
 #[derive(Clone, Default)]
-struct State {
+struct DiskState {
     tree: Tree,
     faults: Faults,
     /// The number of crashes. Handles opened before the last one are invalid.
@@ -59,7 +59,7 @@ struct State {
     descriptor_shortage: Option<u64>,
 }
 
-impl State {
+impl DiskState {
     fn usable_bytes(&self) -> Option<u64> {
         self.capacity.map(|capacity| capacity.saturating_sub(self.tree.used_bytes()))
     }
@@ -155,11 +155,11 @@ impl MemoryDisk {
         found
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, DiskState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn begin(&self, operation: Operation, path: &Path) -> io::Result<MutexGuard<'_, State>> {
+    fn begin(&self, operation: Operation, path: &Path) -> io::Result<MutexGuard<'_, DiskState>> {
         let mut state = self.state();
         state.faults.begin(operation, path)?;
         let needs_descriptor = matches!(operation, Operation::Open | Operation::List | Operation::SyncDir);
@@ -265,7 +265,7 @@ struct MemoryFile {
 }
 
 impl MemoryFile {
-    fn begin(&self, operation: Operation) -> io::Result<MutexGuard<'_, State>> {
+    fn begin(&self, operation: Operation) -> io::Result<MutexGuard<'_, DiskState>> {
         let state = self.disk.begin(operation, &self.path)?;
         if state.incarnation != self.incarnation {
             return Err(io::Error::other("the handle is from before the crash"));

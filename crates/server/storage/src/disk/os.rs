@@ -57,7 +57,7 @@ static ASIDE: OnceLock<Aside> = OnceLock::new();
 struct OsFile(fs::File);
 
 impl OsFile {
-    fn read_waiting(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
+    fn read_blocking(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
         loop {
             match self.0.read_at(buffer, position) {
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
@@ -69,14 +69,14 @@ impl OsFile {
 
 impl RangeFile for OsFile {
     fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
-        let Some(aside) = ASIDE.get() else { return self.read_waiting(buffer, position) };
+        let Some(aside) = ASIDE.get() else { return self.read_blocking(buffer, position) };
         let in_memory = &mut [IoSliceMut::new(buffer)];
         match rustix::io::preadv2(&self.0, in_memory, position, ReadWriteFlags::NOWAIT) {
             // Some kernels return 0 instead of `EAGAIN`.
             Ok(count) if count > 0 => Ok(count),
             _ => {
                 let mut found = Ok(0);
-                aside(&mut || found = self.read_waiting(buffer, position));
+                aside(&mut || found = self.read_blocking(buffer, position));
                 found
             }
         }
@@ -172,7 +172,7 @@ impl Disk for OsDisk {
                 continue;
             }
             let (is_link, is_dir) = match entry.file_type() {
-                FileType::Symlink | FileType::Unknown => look_at(&dir.join(name))?,
+                FileType::Symlink | FileType::Unknown => stat_link(&dir.join(name))?,
                 kind => (false, kind == FileType::Directory),
             };
             entries.push(DirEntry { name: name.to_owned(), is_dir, is_link });
@@ -228,7 +228,7 @@ impl Disk for OsDisk {
     }
 
     fn lock(&self, path: &Path) -> io::Result<Box<dyn Lock>> {
-        let mut held = HELD.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut held = LOCKED_FILES.lock().unwrap_or_else(PoisonError::into_inner);
         // POSIX record locks are per process: a second lock would be granted, and closing its descriptor
         // would release the first. So check before opening the file.
         if fs::metadata(path).is_ok_and(|found| held.contains(&(found.dev(), found.ino()))) {
@@ -255,7 +255,7 @@ const DIRECTORY: OFlags = OFlags::RDONLY.union(OFlags::DIRECTORY).union(OFlags::
 
 /// Returns whether the path is a symbolic link, and whether it resolves to a directory. Operators link
 /// partitions to other volumes; a dangling link counts as a file.
-fn look_at(path: &Path) -> io::Result<(bool, bool)> {
+fn stat_link(path: &Path) -> io::Result<(bool, bool)> {
     let is_link = fs::symlink_metadata(path)?.is_symlink();
     match fs::metadata(path) {
         Ok(target) => Ok((is_link, target.is_dir())),
@@ -265,7 +265,7 @@ fn look_at(path: &Path) -> io::Result<(bool, bool)> {
 }
 
 /// The files (device, inode) that this process holds locked.
-static HELD: Mutex<BTreeSet<(u64, u64)>> = Mutex::new(BTreeSet::new());
+static LOCKED_FILES: Mutex<BTreeSet<(u64, u64)>> = Mutex::new(BTreeSet::new());
 
 struct OsLock {
     _file: fs::File,
@@ -276,7 +276,7 @@ impl Lock for OsLock {}
 
 impl Drop for OsLock {
     fn drop(&mut self) {
-        HELD.lock().unwrap_or_else(PoisonError::into_inner).remove(&self.identity);
+        LOCKED_FILES.lock().unwrap_or_else(PoisonError::into_inner).remove(&self.identity);
     }
 }
 

@@ -5,11 +5,11 @@ use crate::disk::memory::MemoryDisk;
 
 const BASE: Offset = Offset(1000);
 
-fn home() -> (MemoryDisk, Arc<Home>) {
+fn location() -> (MemoryDisk, Arc<LogLocation>) {
     let disk = MemoryDisk::new();
     crate::disk::Disk::create_dir_all(&disk, Path::new("/d")).unwrap();
-    let home = Home::new(disk.shared(), PathBuf::from("/d"));
-    (disk, home)
+    let location = LogLocation::new(disk.shared(), PathBuf::from("/d"));
+    (disk, location)
 }
 
 fn entry(n: i64) -> OffsetEntry {
@@ -18,71 +18,71 @@ fn entry(n: i64) -> OffsetEntry {
 
 /// Returns an index with `count` entries at offsets 1010, 1020 …, of which `count / 512 * 512` are in the
 /// file.
-fn filled(home: &Home, count: i64) -> OffsetIndex {
+fn filled(location: &LogLocation, count: i64) -> OffsetIndex {
     let index = OffsetIndex::empty();
-    (1..=count).for_each(|n| index.append(home, BASE, entry(n)).unwrap());
+    (1..=count).for_each(|n| index.append(location, BASE, entry(n)).unwrap());
     index
 }
 
 #[test]
 fn the_floor_is_found_in_memory_and_in_the_file() {
-    let (_, home) = home();
+    let (_, location) = location();
     for count in [0, 1, 5, 511, 512, 513, 1300] {
-        let index = filled(&home, count);
+        let index = filled(&location, count);
         let reopened = OffsetIndex::in_file();
-        index.flush(&home, BASE).unwrap();
+        index.flush(&location, BASE).unwrap();
         for index in [index, reopened] {
             for offset in [0, 999, 1000, 1009, 1010, 1011, 1019, 1020, 6110, 6119, 6120, 6129, 6130, 99_999] {
                 let expect = ((offset - BASE.0) / 10).min(count);
                 let expect = (offset >= 1010 && expect > 0).then(|| entry(expect));
-                assert_eq!(index.floor(&home, BASE, Offset(offset)).unwrap(), expect, "{count} {offset}");
+                assert_eq!(index.floor(&location, BASE, Offset(offset)).unwrap(), expect, "{count} {offset}");
             }
-            assert_eq!(index.last(&home, BASE).unwrap(), (count > 0).then(|| entry(count)));
-            assert_eq!(index.size_bytes(&home, BASE).unwrap(), 8 * count as usize);
+            assert_eq!(index.last(&location, BASE).unwrap(), (count > 0).then(|| entry(count)));
+            assert_eq!(index.size_bytes(&location, BASE).unwrap(), 8 * count as usize);
         }
-        home.disk().remove_file(&home.path(FileKind::OffsetIndex, BASE)).unwrap();
+        location.disk().remove_file(&location.path(FileKind::OffsetIndex, BASE)).unwrap();
     }
 }
 
 #[test]
-fn a_cut_index_goes_on() {
-    let (_, home) = home();
+fn a_truncated_index_accepts_appends() {
+    let (_, location) = location();
     for (count, kept) in [(1300, 1200), (1300, 1024), (1300, 3), (1300, 0), (4, 2), (4, 4)] {
-        let index = filled(&home, count);
-        index.truncate(&home, BASE, |e| e.offset <= entry(kept).offset).unwrap();
-        assert_eq!(index.last(&home, BASE).unwrap(), (kept > 0).then(|| entry(kept)));
-        index.append(&home, BASE, entry(5000)).unwrap();
-        index.flush(&home, BASE).unwrap();
+        let index = filled(&location, count);
+        index.truncate(&location, BASE, |e| e.offset <= entry(kept).offset).unwrap();
+        assert_eq!(index.last(&location, BASE).unwrap(), (kept > 0).then(|| entry(kept)));
+        index.append(&location, BASE, entry(5000)).unwrap();
+        index.flush(&location, BASE).unwrap();
         let index = OffsetIndex::in_file();
-        assert_eq!(index.size_bytes(&home, BASE).unwrap(), 8 * (kept as usize + 1));
-        assert_eq!(index.last(&home, BASE).unwrap(), Some(entry(5000)));
-        assert!(index.is_sane(&home, BASE, false).unwrap());
-        home.disk().remove_file(&home.path(FileKind::OffsetIndex, BASE)).unwrap();
+        assert_eq!(index.size_bytes(&location, BASE).unwrap(), 8 * (kept as usize + 1));
+        assert_eq!(index.last(&location, BASE).unwrap(), Some(entry(5000)));
+        assert!(index.is_sane(&location, BASE, false).unwrap());
+        location.disk().remove_file(&location.path(FileKind::OffsetIndex, BASE)).unwrap();
     }
 }
 
 #[test]
 fn padding_of_zeros_is_not_entries() {
-    let (disk, home) = home();
+    let (disk, location) = location();
     for (entries, padding) in [(0, 0), (0, 3), (1, 7), (5, 1000), (5, 0)] {
         let mut bytes = Vec::new();
         (1..=entries).for_each(|n| entry(n).encode(BASE, &mut bytes));
         bytes.resize(bytes.len() + 8 * padding, 0);
-        disk.set_content(&home.path(FileKind::OffsetIndex, BASE), &bytes);
+        disk.set_content(&location.path(FileKind::OffsetIndex, BASE), &bytes);
         let index = OffsetIndex::in_file();
-        assert_eq!(index.size_bytes(&home, BASE).unwrap(), 8 * entries as usize, "{entries} {padding}");
-        assert_eq!(index.last(&home, BASE).unwrap(), (entries > 0).then(|| entry(entries)));
-        index.append(&home, BASE, entry(9)).unwrap();
-        assert_eq!(index.floor(&home, BASE, Offset(99_999)).unwrap(), Some(entry(9)));
+        assert_eq!(index.size_bytes(&location, BASE).unwrap(), 8 * entries as usize, "{entries} {padding}");
+        assert_eq!(index.last(&location, BASE).unwrap(), (entries > 0).then(|| entry(entries)));
+        index.append(&location, BASE, entry(9)).unwrap();
+        assert_eq!(index.floor(&location, BASE, Offset(99_999)).unwrap(), Some(entry(9)));
     }
 }
 
 #[test]
-fn damage_is_seen() {
-    let (disk, home) = home();
+fn the_sanity_check_detects_corruption() {
+    let (disk, location) = location();
     let check = |bytes: &[u8], expect: bool| {
-        disk.set_content(&home.path(FileKind::TimeIndex, BASE), bytes);
-        assert_eq!(TimeIndex::in_file().is_sane(&home, BASE, false).unwrap(), expect, "{bytes:?}");
+        disk.set_content(&location.path(FileKind::TimeIndex, BASE), bytes);
+        assert_eq!(TimeIndex::in_file().is_sane(&location, BASE, false).unwrap(), expect, "{bytes:?}");
     };
     let at = |timestamps: &[i64]| {
         let mut bytes = Vec::new();
@@ -96,6 +96,6 @@ fn damage_is_seen() {
     check(&at(&[5, 6]), true);
     check(&at(&[5, 4]), false);
     check(&at(&[5, 6])[..20], false);
-    home.disk().remove_file(&home.path(FileKind::TimeIndex, BASE)).unwrap();
-    assert!(!TimeIndex::in_file().is_sane(&home, BASE, false).unwrap());
+    location.disk().remove_file(&location.path(FileKind::TimeIndex, BASE)).unwrap();
+    assert!(!TimeIndex::in_file().is_sane(&location, BASE, false).unwrap());
 }

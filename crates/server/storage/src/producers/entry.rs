@@ -10,7 +10,7 @@ use super::{ProducerBatch, ProducerRefusal};
 /// The number of batches cached per producer, which is the limit on its in-flight requests.
 const BATCHES_MAX: usize = 5;
 /// How many offsets before the oldest cached batch are scanned for a duplicate.
-const RECALLED: i32 = 1_000_000;
+const DUPLICATE_SCAN_OFFSETS: i32 = 1_000_000;
 
 /// The cached metadata of a producer's batch (Kafka's `BatchMetadata`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -119,17 +119,19 @@ impl ProducerEntry {
     }
 
     /// Returns the offsets to scan if `batch` may duplicate one that precedes the cached batches.
-    pub(super) fn may_stand_in(&self, batch: &ProducerBatch) -> Option<Range<Offset>> {
+    pub(super) fn duplicate_scan_range(&self, batch: &ProducerBatch) -> Option<Range<Offset>> {
         let oldest =
             self.batches().next().filter(|_| self.is_partial && self.epoch == batch.producer_epoch)?;
         // Sequence numbers wrap from `i32::MAX` to 0.
         let distance = oldest.base_sequence().0.wrapping_sub(batch.last_sequence.0) & i32::MAX;
         let end = oldest.base_offset();
-        (1..=RECALLED).contains(&distance).then(|| end.plus(-i64::from(RECALLED))..end)
+        (1..=DUPLICATE_SCAN_OFFSETS)
+            .contains(&distance)
+            .then(|| end.plus(-i64::from(DUPLICATE_SCAN_OFFSETS))..end)
     }
 
     /// Adds batches that precede the cached ones, keeping the last five. `found` is ordered oldest first.
-    pub(super) fn recall(&mut self, found: &[BatchEntry]) {
+    pub(super) fn prepend_batches(&mut self, found: &[BatchEntry]) {
         let (known, last_timestamp) = (*self, self.last_timestamp);
         self.count = 0;
         found.iter().copied().chain(known.batches()).for_each(|batch| self.push(batch));

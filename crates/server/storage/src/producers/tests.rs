@@ -35,7 +35,7 @@ fn after(batches: &[ProducerBatch]) -> Producers {
 }
 
 #[test]
-fn sequences_go_on_and_wrap() {
+fn sequences_must_be_contiguous_and_wrap() {
     let check = |before: &[ProducerBatch], next: ProducerBatch, expect: Option<ErrorCode>| {
         let result = after(before).check(&next, Origin::Client);
         assert_eq!(result.err().map(|refusal| refusal.code), expect, "{before:?} {next:?}");
@@ -104,7 +104,7 @@ fn transactions_hold_back_the_last_stable_offset() {
 }
 
 #[test]
-fn where_each_transaction_has_an_epoch_an_old_marker_ends_no_later_one() {
+fn a_delayed_marker_is_fenced_with_transaction_version_two() {
     let mut producers = after(&[]);
     producers.apply(&transactional(1, 0, 1, 0));
     let check = |epoch, origin, expect| {

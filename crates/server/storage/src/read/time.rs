@@ -15,7 +15,7 @@ use wire::record::{Reading, RecordCursor, RecordHead};
 use super::LogReader;
 use crate::disk::read_full;
 use crate::error::Error;
-use crate::scan::BatchAt;
+use crate::scan::BatchInfo;
 use crate::segment::Segment;
 use crate::view::Ends;
 
@@ -35,7 +35,7 @@ thread_local! {
 }
 
 /// A segment and its readable size, copied from the view.
-pub(crate) struct Part {
+pub(crate) struct SegmentSlice {
     pub(crate) segment: Arc<Segment>,
     pub(crate) size: u64,
 }
@@ -64,7 +64,7 @@ impl LogReader {
     /// An I/O operation failed, or a batch is corrupt.
     pub fn offset_of_max_timestamp(&self) -> Result<Option<TimestampOffset>, Error> {
         self.search(|parts, _| {
-            let mut largest: Option<(i64, &Part)> = None;
+            let mut largest: Option<(i64, &SegmentSlice)> = None;
             for part in parts {
                 let found = part.largest_timestamp()?;
                 if found >= 0 && largest.is_none_or(|(timestamp, _)| found > timestamp) {
@@ -79,16 +79,16 @@ impl LogReader {
     }
 
     /// Returns a consistent snapshot of the segments and the offsets.
-    pub(crate) fn parts(&self) -> (Vec<Part>, Ends) {
+    pub(crate) fn parts(&self) -> (Vec<SegmentSlice>, Ends) {
         let view = self.view();
-        let part = |(index, segment): (usize, &Arc<Segment>)| Part {
+        let part = |(index, segment): (usize, &Arc<Segment>)| SegmentSlice {
             segment: segment.clone(),
             size: view.size_of(index),
         };
         (view.segments.iter().enumerate().map(part).collect(), view.ends)
     }
 
-    fn search<T>(&self, run: impl Fn(&[Part], Offset) -> Result<T, Error>) -> Result<T, Error> {
+    fn search<T>(&self, run: impl Fn(&[SegmentSlice], Offset) -> Result<T, Error>) -> Result<T, Error> {
         let mut retried = false;
         loop {
             let (parts, ends) = self.parts();
@@ -101,7 +101,7 @@ impl LogReader {
     }
 }
 
-impl Part {
+impl SegmentSlice {
     /// Returns the first record at or above `log_start` whose timestamp is at least `timestamp`.
     fn first_from(&self, timestamp: i64, log_start: Offset) -> Result<Option<TimestampOffset>, Error> {
         let Some(start) = self.start_of(timestamp, log_start)? else { return Ok(None) };
@@ -137,7 +137,7 @@ impl Part {
         Ok(largest)
     }
 
-    fn bytes_of(&self, at: &BatchAt) -> Result<Bytes, Error> {
+    fn bytes_of(&self, at: &BatchInfo) -> Result<Bytes, Error> {
         let mut bytes = vec![0; at.size];
         let filled = read_full(&*self.segment.opened()?, &mut bytes, at.position)
             .map_err(|error| self.segment.read_failed(error))?;
@@ -148,7 +148,7 @@ impl Part {
 
 /// Returns a batch's first record at or above `log_start` whose timestamp is at least `timestamp`.
 pub(crate) fn first_in_batch(
-    at: &BatchAt,
+    at: &BatchInfo,
     bytes: &Bytes,
     timestamp: i64,
     log_start: Offset,

@@ -11,8 +11,8 @@ use crate::append::marker_of;
 use crate::config::LogConfig;
 use crate::directory::FileKind;
 use crate::error::Error;
-use crate::home::Home;
 use crate::index::AbortedTransaction;
+use crate::location::LogLocation;
 use crate::producers::{CompletedTransaction, Marker, ProducerBatch, Producers, snapshot};
 use crate::segment::Segment;
 
@@ -22,7 +22,7 @@ use crate::segment::Segment;
 /// A snapshot below the first segment is ignored: the batches after it are deleted, so its stale sequence
 /// numbers would reject valid appends.
 pub(crate) fn load_producers(
-    home: &Home,
+    location: &LogLocation,
     config: &LogConfig,
     segments: &[Arc<Segment>],
     snapshots: &[Offset],
@@ -33,9 +33,9 @@ pub(crate) fn load_producers(
     let mut producers = Producers::starting_at(range.start);
     let first_base = segments.first().map_or(range.end, |first| first.base());
     for at in snapshots.iter().rev().filter(|at| (first_base..=range.end).contains(at)) {
-        let path = home.path(FileKind::ProducerSnapshot, *at);
+        let path = location.path(FileKind::ProducerSnapshot, *at);
         let expiration_ms = config.producer_id_expiration_ms;
-        if let Some(found) = snapshot::read(home.disk(), &path, *at, now.wall.0, expiration_ms)? {
+        if let Some(found) = snapshot::read(location.disk(), &path, *at, now.wall.0, expiration_ms)? {
             producers = found;
             break;
         }
@@ -61,7 +61,7 @@ fn replay(
         let size = segment.size();
         let position = segment.find(start, size)?.map_or(size, |batch| batch.position);
         let mut scan = segment.scan(position, size)?;
-        while let Some((at, bytes)) = segment.step(scan.next_producer())? {
+        while let Some((at, bytes)) = segment.step(scan.next_for_replay())? {
             if at.base_offset >= end {
                 return Ok(());
             }

@@ -10,13 +10,13 @@ use super::producers::apply;
 use crate::config::LogConfig;
 use crate::epochs::Epochs;
 use crate::error::Error;
-use crate::log::Active;
+use crate::log::ActiveSegment;
 use crate::producers::Producers;
-use crate::scan::{BatchAt, Step};
+use crate::scan::{BatchInfo, Step};
 use crate::segment::Segment;
 
 /// The result of recovering a segment.
-pub(super) struct Recovered {
+pub(super) struct RecoveredSegment {
     /// The length of the valid prefix.
     pub(super) valid_bytes: u64,
     /// One past its last record.
@@ -36,19 +36,19 @@ pub(super) fn recover_segment(
     producers: &mut Producers,
     epochs: &mut Epochs,
     now: Now,
-) -> Result<Recovered, Error> {
+) -> Result<RecoveredSegment, Error> {
     segment.reset_indexes()?;
     let size = segment.size();
     if size == 0 {
         segment.flush_indexes()?;
-        return Ok(Recovered {
+        return Ok(RecoveredSegment {
             valid_bytes: 0,
             end: segment.base(),
             epochs_changed: false,
             corrupt_offset: None,
         });
     }
-    let mut active = Active::new(segment.clone(), now.wall);
+    let mut active = ActiveSegment::new(segment.clone(), now.wall);
     let mut scan = segment.scan(0, size)?;
     let mut next = segment.base();
     let mut epochs_changed = false;
@@ -57,9 +57,9 @@ pub(super) fn recover_segment(
     let mut aborted = Vec::new();
     let (mut after_gap, mut corrupt_offset) = (None, None);
     loop {
-        let found = match scan.next_whole() {
+        let found = match scan.next_verified() {
             Ok(Step::End) => None,
-            Ok(Step::Batch((at, bytes))) => match out_of_place(&at, next, segment.base(), limit) {
+            Ok(Step::Batch((at, bytes))) => match check_offsets(&at, next, segment.base(), limit) {
                 Some(reason) => {
                     corrupt_offset = after_gap.filter(|_| at.base_offset < next);
                     Some(Err(reason))
@@ -73,7 +73,7 @@ pub(super) fn recover_segment(
             None => break,
             Some(Ok((at, completed))) => {
                 aborted.extend(completed.and_then(|completed| completed.aborted()));
-                active.note(
+                active.track_batch(
                     at.max_timestamp,
                     at.last_offset,
                     at.position,
@@ -110,11 +110,11 @@ pub(super) fn recover_segment(
     segment.index_time(timestamp, offset)?;
     segment.flush_indexes()?;
     segment.append_aborted(&aborted)?;
-    Ok(Recovered { valid_bytes, end: next, epochs_changed, corrupt_offset })
+    Ok(RecoveredSegment { valid_bytes, end: next, epochs_changed, corrupt_offset })
 }
 
 /// Returns an error message if a batch's offsets are out of order or outside its segment's range.
-fn out_of_place(at: &BatchAt, next: Offset, base: Offset, limit: Option<Offset>) -> Option<String> {
+fn check_offsets(at: &BatchInfo, next: Offset, base: Offset, limit: Option<Offset>) -> Option<String> {
     // A wrapper of magic 0 or 1 has only its last offset, which serves as the base offset here.
     if at.base_offset < next {
         return Some(format!("batch at offset {} after offset {}", at.base_offset, next.0 - 1));
@@ -126,9 +126,9 @@ fn out_of_place(at: &BatchAt, next: Offset, base: Offset, limit: Option<Offset>)
     Some(format!("batch ends at offset {}, the next segment begins at {limit}", at.last_offset))
 }
 
-impl Active {
+impl ActiveSegment {
     /// Returns the append state with the largest timestamp from the time index.
-    fn taking_up(segment: &Arc<Segment>, now: Now) -> Result<Self, Error> {
+    fn from_time_index(segment: &Arc<Segment>, now: Now) -> Result<Self, Error> {
         let mut active = Self::new(segment.clone(), now.wall);
         if let Some(entry) = segment.last_time()? {
             active.max_timestamp = (entry.timestamp, entry.offset);
@@ -137,7 +137,7 @@ impl Active {
     }
 
     /// Accounts for a batch without adding index entries.
-    fn pass(&mut self, at: &BatchAt) {
+    fn track_unindexed(&mut self, at: &BatchInfo) {
         if at.max_timestamp > self.max_timestamp.0 {
             self.max_timestamp = (at.max_timestamp, at.last_offset);
         }
@@ -146,15 +146,18 @@ impl Active {
 }
 
 /// Returns the append state and the end offset of an intact segment.
-pub(crate) fn resume(segment: &Arc<Segment>, now: Now) -> Result<(Active, Offset), Error> {
+pub(crate) fn resume(segment: &Arc<Segment>, now: Now) -> Result<(ActiveSegment, Offset), Error> {
     if segment.size() == 0 {
-        return Ok((Active::new(segment.clone(), now.wall), segment.base()));
+        return Ok((ActiveSegment::new(segment.clone(), now.wall), segment.base()));
     }
     let mut active = match segment.last_indexed()? {
-        Some(_) => Active { index_bytes: segment.index_bytes()?, ..Active::taking_up(segment, now)? },
+        Some(_) => ActiveSegment {
+            index_bytes: segment.index_bytes()?,
+            ..ActiveSegment::from_time_index(segment, now)?
+        },
         // The scan below covers every batch, so the time index is not needed. Most logs of a large broker are
         // this small.
-        None => Active::new(segment.clone(), now.wall),
+        None => ActiveSegment::new(segment.clone(), now.wall),
     };
     let mut end = segment.base();
     let mut scan = segment.scan_tail(segment.size())?;
@@ -162,7 +165,7 @@ pub(crate) fn resume(segment: &Arc<Segment>, now: Now) -> Result<(Active, Offset
         if batch.position == 0 {
             active.first_timestamp = Some(batch.max_timestamp);
         }
-        active.pass(&batch);
+        active.track_unindexed(&batch);
         end = batch.next_offset();
     }
     if active.first_timestamp.is_none() {
@@ -174,16 +177,16 @@ pub(crate) fn resume(segment: &Arc<Segment>, now: Now) -> Result<(Active, Offset
 /// Repairs the active segment after a process crash: rebuilds the index entries that were only in memory, and
 /// truncates a partially written batch. Returns false on damage that an interrupted write cannot explain;
 /// then the segment needs full recovery.
-pub(super) fn take_over_tail(config: &LogConfig, segment: &Arc<Segment>, now: Now) -> Result<bool, Error> {
+pub(super) fn recover_tail(config: &LogConfig, segment: &Arc<Segment>, now: Now) -> Result<bool, Error> {
     let size = segment.size();
     if size == 0 {
-        segment.empty_unseen_indexes()?;
+        segment.truncate_unread_indexes()?;
         return Ok(true);
     }
-    let mut active = Active::taking_up(segment, now)?;
+    let mut active = ActiveSegment::from_time_index(segment, now)?;
     let indexed = segment.last_indexed()?;
     let mut scan = segment.scan(indexed.map_or(0, |entry| u64::from(entry.position)).min(size), size)?;
-    let mut last: Option<BatchAt> = None;
+    let mut last: Option<BatchInfo> = None;
     loop {
         let at = match scan.next_header().map_err(|source| segment.read_failed(source))? {
             Step::Batch(at) => at,
@@ -192,14 +195,14 @@ pub(super) fn take_over_tail(config: &LogConfig, segment: &Arc<Segment>, now: No
             Step::End => break,
         };
         let next = last.map_or(segment.base(), |last| last.next_offset());
-        if out_of_place(&at, next, segment.base(), None).is_some() {
+        if check_offsets(&at, next, segment.base(), None).is_some() {
             return Ok(false);
         }
         match indexed {
             // An entry written by Kafka may cover several batches of one append.
-            Some(entry) if at.last_offset <= entry.offset => active.pass(&at),
+            Some(entry) if at.last_offset <= entry.offset => active.track_unindexed(&at),
             Some(_) if last.is_none() => return Ok(false),
-            _ => active.note(
+            _ => active.track_batch(
                 at.max_timestamp,
                 at.last_offset,
                 at.position,
@@ -214,7 +217,7 @@ pub(super) fn take_over_tail(config: &LogConfig, segment: &Arc<Segment>, now: No
     }
     let (position, end) = last.map_or((0, segment.base()), |last| (last.end(), last.next_offset()));
     if let Some(last) = last
-        && !matches!(segment.step(segment.scan(last.position, last.end())?.next_whole()), Ok(Some(_)))
+        && !matches!(segment.step(segment.scan(last.position, last.end())?.next_verified()), Ok(Some(_)))
     {
         return Ok(false);
     }

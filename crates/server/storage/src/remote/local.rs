@@ -154,8 +154,15 @@ impl LogReader {
             (view.segments.clone(), view.config.clone())
         };
         let bases: Vec<Offset> = segments.iter().map(|segment| segment.base()).collect();
-        let producers =
-            load_producers(&self.home(), &config, &segments, &bases, bases[0]..offset, &mut Vec::new(), now)?;
+        let producers = load_producers(
+            &self.location(),
+            &config,
+            &segments,
+            &bases,
+            bases[0]..offset,
+            &mut Vec::new(),
+            now,
+        )?;
         // Retention may have deleted the snapshots meanwhile.
         match self.view().segments[0].base() == bases[0] {
             true => Ok(producers.to_snapshot()),
@@ -185,7 +192,7 @@ impl Log {
     /// and may be below its first segment.
     pub fn open_tiered(&mut self, tiering: Option<Tiering>) {
         self.reader.set_tiering(tiering);
-        if let Some((log_start, epochs)) = self.earlier.take().filter(|_| tiering.is_some()) {
+        if let Some((log_start, epochs)) = self.remote_prefix.take().filter(|_| tiering.is_some()) {
             self.reader.epochs().prepend(epochs);
             self.latest_epoch = self.reader.epochs().latest();
             self.ends.log_start = log_start;
@@ -194,10 +201,10 @@ impl Log {
     }
 
     /// Saves the log start offset and leader epochs below the first segment for [`Log::open_tiered`].
-    pub(crate) fn set_earlier_aside(&mut self, checkpointed_start: Offset) {
+    pub(crate) fn save_remote_prefix(&mut self, checkpointed_start: Offset) {
         let (mut epochs, log_start) = (self.reader.epochs(), self.ends.log_start);
         if checkpointed_start < log_start {
-            self.earlier = Some((checkpointed_start, epochs.clone()));
+            self.remote_prefix = Some((checkpointed_start, epochs.clone()));
             epochs.truncate_from_start(log_start);
         }
     }
@@ -238,10 +245,10 @@ impl Log {
             self.config.producer_id_expiration_ms,
         )
         .map_err(|error| {
-            Error::corrupt(&self.home.dir(), 0, format!("the remote producer snapshot: {error}"))
+            Error::corrupt(&self.location.dir(), 0, format!("the remote producer snapshot: {error}"))
         })?;
         self.clear(now)?;
-        self.sync_names()?;
+        self.sync_dir()?;
         // Create the segment last: after a crash without it the log is empty, and the follower fetches this
         // state again.
         self.change_epochs(|epochs| {
@@ -256,28 +263,28 @@ impl Log {
     }
 
     /// Makes the producer snapshot at a segment's base offset, and the segment's directory entry, durable.
-    pub(super) fn secure_snapshot(&mut self, offset: Offset, now: Now) -> Result<(), Error> {
-        let path = self.home.path(FileKind::ProducerSnapshot, offset);
-        if snapshot::read(self.home.disk(), &path, offset, 0, i64::MAX)?.is_none() {
+    pub(super) fn persist_snapshot(&mut self, offset: Offset, now: Now) -> Result<(), Error> {
+        let path = self.location.path(FileKind::ProducerSnapshot, offset);
+        if snapshot::read(self.location.disk(), &path, offset, 0, i64::MAX)?.is_none() {
             return self.write_snapshot(offset, &self.reader.snapshot_at(offset, now)?);
         }
-        self.home
+        self.location
             .disk()
             .open(&path, OpenMode::Write)
             .and_then(|file| file.sync_data())
             .context("sync", &path)?;
-        self.sync_names()
+        self.sync_dir()
     }
 
     fn write_snapshot(&mut self, offset: Offset, bytes: &[u8]) -> Result<(), Error> {
-        let path = self.home.path(FileKind::ProducerSnapshot, offset);
-        let file = self.home.disk().open(&path, OpenMode::Truncate).context("create", &path)?;
+        let path = self.location.path(FileKind::ProducerSnapshot, offset);
+        let file = self.location.disk().open(&path, OpenMode::Truncate).context("create", &path)?;
         file.write_at(&mut [IoSlice::new(bytes)], 0)
             .and_then(|()| file.sync_data())
             .context("write", &path)?;
         if let Err(place) = self.snapshots.binary_search(&offset) {
             self.snapshots.insert(place, offset);
         }
-        self.sync_names()
+        self.sync_dir()
     }
 }

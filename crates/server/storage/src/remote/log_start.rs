@@ -17,8 +17,8 @@ pub(crate) const FILE_NAME: &str = "tiered-log-start";
 impl Log {
     /// Reads the file. If it is corrupt, the checkpointed log start offset applies.
     pub(crate) fn load_log_start(&mut self) -> Result<(), Error> {
-        let path = self.home.dir().join(FILE_NAME);
-        let bytes = read_file(self.home.disk(), &path).context("read", &path)?.unwrap_or_default();
+        let path = self.location.dir().join(FILE_NAME);
+        let bytes = read_file(self.location.disk(), &path).context("read", &path)?.unwrap_or_default();
         let text = String::from_utf8_lossy(&bytes);
         // The offset is written twice, so that a flipped bit cannot delete records.
         let stored = text.trim_end().split_once(' ').filter(|(first, second)| first == second);
@@ -28,8 +28,8 @@ impl Log {
 
     pub(crate) fn store_log_start(&mut self, start: Offset) -> Result<(), Error> {
         if start != self.stored_log_start {
-            let path = self.home.dir().join(FILE_NAME);
-            replace_file(self.home.disk(), &path, format!("{start} {start}\n").as_bytes())
+            let path = self.location.dir().join(FILE_NAME);
+            replace_file(self.location.disk(), &path, format!("{start} {start}\n").as_bytes())
                 .context("write", &path)?;
             self.stored_log_start = start;
         }

@@ -17,7 +17,7 @@ use crate::error::Error;
 use crate::index::AbortedTransaction;
 use crate::read::time::first_in_batch;
 use crate::read::{LogReader, ReadError, TimestampOffset};
-use crate::scan::BatchAt;
+use crate::scan::BatchInfo;
 
 /// The bytes that a timestamp lookup scans in one step.
 const SEARCH_BYTES: usize = 128 << 10;
@@ -74,13 +74,13 @@ pub struct RemoteReader<'a> {
 }
 
 /// Whole batches of one segment.
-struct Batches {
+struct RemoteBatches {
     bytes: Bytes,
-    headers: Vec<BatchAt>,
+    headers: Vec<BatchInfo>,
 }
 
 /// A segment's `.log`, as far as it is cached.
-struct Object<'a> {
+struct CachedLogObject<'a> {
     segment: &'a Arc<RemoteSegment>,
     indexes: &'a Arc<SegmentIndexes>,
     source: &'a mut dyn Source,
@@ -113,7 +113,8 @@ impl<'a> RemoteReader<'a> {
                 return self.read_local(from, up_to, (max_bytes, min_one_batch), with_aborted);
             }
             let span = self.remote.find(&self.history, from).ok_or(Miss::Hole(from))?;
-            let Some(Batches { bytes, headers }) = self.batches(&span, up_to, (max_bytes, min_one_batch))?
+            let Some(RemoteBatches { bytes, headers }) =
+                self.batches(&span, up_to, (max_bytes, min_one_batch))?
             else {
                 // An earlier compaction removed the segment's last records.
                 from = span.end;
@@ -167,7 +168,7 @@ impl<'a> RemoteReader<'a> {
                 None
             };
             *cursor = span.end;
-            let Some(Batches { bytes, headers }) = batches else { continue };
+            let Some(RemoteBatches { bytes, headers }) = batches else { continue };
             for batch in &headers {
                 let at = (batch.position - headers[0].position) as usize;
                 if batch.max_timestamp >= timestamp
@@ -227,11 +228,11 @@ impl<'a> RemoteReader<'a> {
         span: &Span,
         up_to: Offset,
         (max_bytes, min_one_batch): (usize, bool),
-    ) -> Result<Option<Batches>, Miss> {
+    ) -> Result<Option<RemoteBatches>, Miss> {
         let segment = &span.segment;
         let indexes = self.source.indexes(segment).ok_or(Miss::NotCached)?;
         let mut object =
-            Object { segment, indexes: &indexes, source: self.source, current: Default::default() };
+            CachedLogObject { segment, indexes: &indexes, source: self.source, current: Default::default() };
         let Some(first) = object.seek(span.start)?.filter(|first| first.base_offset < span.end) else {
             return Ok(None);
         };
@@ -254,12 +255,12 @@ impl<'a> RemoteReader<'a> {
             }
             headers.push(batch);
         }
-        let bytes = object.bytes(first.position, headers.last().map_or(first.position, BatchAt::end))?;
+        let bytes = object.bytes(first.position, headers.last().map_or(first.position, BatchInfo::end))?;
         for batch in headers.iter().filter(|_| !indexes.has_checksums()) {
             check_crc(batch, &bytes[(batch.position - first.position) as usize..][..batch.size])
                 .map_err(|reason| Miss::Corrupt(segment.id, reason))?;
         }
-        Ok(Some(Batches { bytes, headers }))
+        Ok(Some(RemoteBatches { bytes, headers }))
     }
 
     /// The aborted transactions with records in `[from, end)`. Their markers may be in later segments of
@@ -295,9 +296,9 @@ impl<'a> RemoteReader<'a> {
     }
 }
 
-impl Object<'_> {
+impl CachedLogObject<'_> {
     /// The first batch that ends at or after `offset`.
-    fn seek(&mut self, offset: Offset) -> Result<Option<BatchAt>, Miss> {
+    fn seek(&mut self, offset: Offset) -> Result<Option<BatchInfo>, Miss> {
         let floor = self.indexes.offset_floor(offset);
         let mut found = self.header(floor.map_or(0, |entry| entry.position.into()), self.segment.start)?;
         if floor.is_some_and(|entry| found.is_none_or(|batch| batch.last_offset > entry.offset)) {
@@ -312,14 +313,14 @@ impl Object<'_> {
         Ok(found)
     }
 
-    fn header(&mut self, position: u64, next: Offset) -> Result<Option<BatchAt>, Miss> {
+    fn header(&mut self, position: u64, next: Offset) -> Result<Option<BatchInfo>, Miss> {
         if position >= self.segment.size {
             return Ok(None);
         }
         let end = (position + BATCH_HEADER_SIZE as u64).min(self.segment.size);
         let parsed = match self.in_current(position, end) {
-            Some(range) => BatchAt::parse(&self.current.1[range], position),
-            None => BatchAt::parse(&self.bytes(position, end)?, position),
+            Some(range) => BatchInfo::parse(&self.current.1[range], position),
+            None => BatchInfo::parse(&self.bytes(position, end)?, position),
         };
         let checked = parsed
             .map_err(|error| error.to_string())

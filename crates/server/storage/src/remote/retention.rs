@@ -15,7 +15,7 @@ use crate::read::LogReader;
 
 /// The actions that retention requires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Plan {
+struct RetentionPlan {
     log_start: Offset,
     /// Local segments that end at or below this are deleted.
     local_start: Offset,
@@ -24,13 +24,13 @@ struct Plan {
 }
 
 /// A run of records that retention keeps or deletes together.
-struct Run {
+struct RetentionRun {
     end: Offset,
     size: u64,
     max_timestamp: i64,
 }
 
-impl From<&LocalSegment> for Run {
+impl From<&LocalSegment> for RetentionRun {
     fn from(segment: &LocalSegment) -> Self {
         Self { end: segment.end, size: segment.size, max_timestamp: segment.max_timestamp }
     }
@@ -38,7 +38,12 @@ impl From<&LocalSegment> for Run {
 
 /// Returns the end offset of the oldest runs that breach the time or size limit, considering only those that
 /// end at or below `limit`.
-fn expired_end(runs: &[Run], (max_age_ms, max_bytes): (i64, i64), limit: Offset, now: Now) -> Offset {
+fn expired_end(
+    runs: &[RetentionRun],
+    (max_age_ms, max_bytes): (i64, i64),
+    limit: Offset,
+    now: Now,
+) -> Offset {
     let mut left: u64 = runs.iter().map(|run| run.size).sum();
     let expired = runs.iter().take_while(|run| {
         left -= run.size;
@@ -66,7 +71,12 @@ impl LogReader {
             || first_end.is_some_and(|end| end <= plan.local_start))
     }
 
-    fn plan_retention(&self, remote: &RemoteLog, leads: bool, now: Now) -> Result<Option<Plan>, Error> {
+    fn plan_retention(
+        &self,
+        remote: &RemoteLog,
+        leads: bool,
+        now: Now,
+    ) -> Result<Option<RetentionPlan>, Error> {
         let Some(tiering) = self.tiering().filter(|tiering| !tiering.is_restoring) else { return Ok(None) };
         let (history, local) = (self.history(), self.local_segments()?);
         let (ends, config) = {
@@ -77,8 +87,8 @@ impl LogReader {
         let mut log_start = ends.log_start;
         if leads && config.cleanup_policy.delete {
             let uploaded = remote.spans(&history, log_start).take_while(|span| span.start < uploaded_end);
-            let mut runs: Vec<Run> = uploaded
-                .map(|span| Run {
+            let mut runs: Vec<RetentionRun> = uploaded
+                .map(|span| RetentionRun {
                     end: span.end,
                     size: span.size(),
                     max_timestamp: span.segment.max_timestamp,
@@ -87,7 +97,7 @@ impl LogReader {
             runs.extend(local.iter().filter(|segment| segment.end > uploaded_end).map(|segment| {
                 let size =
                     self.bytes_between(segment.start.max(uploaded_end), segment.end.min(ends.high_watermark));
-                Run { size, ..segment.into() }
+                RetentionRun { size, ..segment.into() }
             }));
             log_start = log_start.max(expired_end(
                 &runs,
@@ -97,11 +107,11 @@ impl LogReader {
             ));
         }
         // A timestamp in the future must not keep a segment on the disk.
-        let run = |segment: &LocalSegment| Run {
+        let run = |segment: &LocalSegment| RetentionRun {
             max_timestamp: segment.max_timestamp.min(segment.modified.0),
             ..segment.into()
         };
-        let runs: Vec<Run> = local.iter().map(run).collect();
+        let runs: Vec<RetentionRun> = local.iter().map(run).collect();
         let limits = (tiering.local_retention_ms, tiering.local_retention_bytes);
         let local_start = expired_end(&runs, limits, uploaded_end, now).max(log_start);
         let active = local.last().filter(|last| last.is_active && leads && !tiering.is_copy_disabled);
@@ -112,7 +122,7 @@ impl LogReader {
             }
             None => false,
         };
-        Ok(Some(Plan { log_start, local_start, must_roll }))
+        Ok(Some(RetentionPlan { log_start, local_start, must_roll }))
     }
 
     fn active_age_ms(&self, active: &LocalSegment, now: Now) -> Result<i64, Error> {
@@ -177,15 +187,15 @@ impl Log {
         let segments = self.segments();
         let (deleted @ [_, ..], kept @ [first, ..]) = segments.split_at(count) else { return Ok(()) };
         self.store_log_start(self.ends.log_start)?;
-        self.secure_snapshot(first.base(), now)?;
+        self.persist_snapshot(first.base(), now)?;
         self.ends.local_log_start = self.ends.local_log_start.max(first.base());
         self.publish_segments(kept.to_vec());
         for segment in deleted {
             // A power loss must bring back neither a segment before a gap, nor one without its transaction
             // index.
-            self.retire_file(FileKind::Log, segment, now)?;
-            self.sync_names()?;
-            self.retire(segment, now)?;
+            self.schedule_file_deletion(FileKind::Log, segment, now)?;
+            self.sync_dir()?;
+            self.schedule_deletion(segment, now)?;
         }
         self.remove_snapshots_before(first.base())
     }

@@ -18,7 +18,7 @@ use crate::disk::memory::{Crash, MemoryDisk};
 use crate::disk::read_file;
 use crate::log::{Log, LogSpec};
 use crate::tests::clean::marker;
-use crate::tests::{CRASHED, append, batch, disk, filled, now, open, records_of, small_config, spec};
+use crate::tests::{POWER_LOSS, append, batch, disk, filled, now, open, records_of, small_config, spec};
 
 const CHUNK: u64 = 128;
 
@@ -185,7 +185,7 @@ fn the_start_and_an_open_transaction_survive_a_power_loss_and_a_move() {
         log.synced(synced, now(0)).unwrap();
         drop(log);
         disk.crash(Crash::Torn(seed));
-        let mut log = open(&disk, small_config(), CRASHED, now(0));
+        let mut log = open(&disk, small_config(), POWER_LOSS, now(0));
         assert!(log.ends().log_start > Offset(0), "it is not known to be tiered yet");
         log.open_tiered(Some(tiering()));
         log.set_high_watermark(log.ends().log_end);
@@ -209,7 +209,7 @@ fn a_crash_does_not_reopen_a_log_below_records_that_were_deleted_without_an_uplo
     log.apply_tiered_retention(&RemoteLog::default(), true, now(0)).unwrap();
     drop(log);
     disk.crash(Crash::Torn(0));
-    let mut log = open(&disk, small_config(), CRASHED, now(0));
+    let mut log = open(&disk, small_config(), POWER_LOSS, now(0));
     log.open_tiered(Some(tiering()));
     assert_eq!((log.ends().log_start, log.ends().local_log_start), (start, start));
 }

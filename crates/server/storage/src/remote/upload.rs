@@ -21,7 +21,7 @@ use crate::epochs::{EpochStart, Epochs};
 use crate::error::Error;
 use crate::index::{Entry, OffsetEntry, TimeEntry};
 use crate::read::LogReader;
-use crate::scan::{BatchAt, is_crc_valid};
+use crate::scan::{BatchInfo, is_crc_valid};
 use crate::segment::Segment;
 
 /// The most bytes between two index entries.
@@ -140,7 +140,7 @@ impl SegmentUpload {
                     false => self.read(position, last),
                 }
             };
-            let batch = BatchAt::parse(&bytes(BATCH_HEADER_SIZE as u64)?, position)
+            let batch = BatchInfo::parse(&bytes(BATCH_HEADER_SIZE as u64)?, position)
                 .map_err(|error| self.local.corrupt(position, error.to_string()))?;
             let whole = bytes(batch.size as u64)?;
             check_batch(&self.segment, &batch, self.next.1)
@@ -173,7 +173,7 @@ impl SegmentUpload {
         range.read().map_err(|error| self.local.read_failed(error))
     }
 
-    fn index(&mut self, batch: &BatchAt) {
+    fn index(&mut self, batch: &BatchInfo) {
         if batch.max_timestamp > self.newest.0.timestamp {
             self.newest.0 = TimeEntry { timestamp: batch.max_timestamp, offset: batch.last_offset };
         }
@@ -197,8 +197,8 @@ impl SegmentUpload {
 
 /// Checks the fields of a batch header that its checksum does not cover. `next` is the offset after the batch
 /// before.
-pub(super) fn check_batch(segment: &RemoteSegment, batch: &BatchAt, next: Offset) -> Result<(), String> {
-    let BatchAt { base_offset: base, last_offset: last, leader_epoch, .. } = *batch;
+pub(super) fn check_batch(segment: &RemoteSegment, batch: &BatchInfo, next: Offset) -> Result<(), String> {
+    let BatchInfo { base_offset: base, last_offset: last, leader_epoch, .. } = *batch;
     if base < next || last < base || last >= segment.end || batch.end() > segment.size {
         return Err(format!(
             "a batch of offsets [{base}, {last}] and {} bytes does not fit after offset {next}",
@@ -214,7 +214,7 @@ pub(super) fn check_batch(segment: &RemoteSegment, batch: &BatchAt, next: Offset
     }
 }
 
-pub(super) fn check_crc(batch: &BatchAt, bytes: &[u8]) -> Result<(), String> {
+pub(super) fn check_crc(batch: &BatchInfo, bytes: &[u8]) -> Result<(), String> {
     is_crc_valid(bytes, batch.magic)
         .then_some(())
         .ok_or_else(|| format!("the checksum of the batch at offset {} does not match", batch.base_offset))

@@ -42,20 +42,21 @@ pub fn repair(
     if plan.to_repair() == 0 {
         return Ok(Repaired::default());
     }
-    let keeping = KeepingDisk::new(disk, dir, kept);
-    let mut repair = Repair { disk: keeping.clone(), dir, now, gone: BTreeSet::new(), lost: Vec::new() };
-    let mark = dir.join(clean_shutdown::FILE_NAME);
-    let marked = read_file(&keeping, &mark).context("read", &mark)?;
-    clean_shutdown::remove(&keeping, dir)?;
+    let backup_disk = KeepingDisk::new(disk, dir, kept);
+    let mut repair =
+        Repair { disk: backup_disk.clone(), dir, now, moved_away: BTreeSet::new(), lost: Vec::new() };
+    let marker_path = dir.join(clean_shutdown::FILE_NAME);
+    let marker = read_file(&backup_disk, &marker_path).context("read", &marker_path)?;
+    clean_shutdown::remove(&backup_disk, dir)?;
     let mut logs: BTreeMap<PathBuf, Vec<&Remedy>> = BTreeMap::new();
     for (finding, remedy) in &plan.steps {
         match repair.step(&finding.path, remedy)? {
-            Done::Whole => {}
-            Done::LogOf(path) => logs.entry(path.to_owned()).or_default().push(remedy),
+            StepResult::Complete => {}
+            StepResult::NeedsRecovery(path) => logs.entry(path.to_owned()).or_default().push(remedy),
         }
         // The invalid entry may have determined the log's offsets, so recover that log too.
         if let Fault::CheckpointEntry(partition) = &finding.fault
-            && keeping.metadata(&dir.join(partition.dir_name())).is_ok()
+            && backup_disk.metadata(&dir.join(partition.dir_name())).is_ok()
         {
             logs.entry(dir.join(partition.dir_name())).or_default();
         }
@@ -71,10 +72,10 @@ pub fn repair(
         repair.checkpoint(name, &[], &closed)?;
     }
     // Restore the marker: every log is either untouched since the clean shutdown or was just closed.
-    if let Some(marked) = marked {
-        replace_file(&keeping, &mark, &marked).context("write", &mark)?;
+    if let Some(marker) = marker {
+        replace_file(&backup_disk, &marker_path, &marker).context("write", &marker_path)?;
     }
-    Ok(Repaired { copies: keeping.copies(), lost: repair.lost })
+    Ok(Repaired { copies: backup_disk.copies(), lost: repair.lost })
 }
 
 struct Repair<'a> {
@@ -82,24 +83,24 @@ struct Repair<'a> {
     dir: &'a Path,
     now: Now,
     /// Partitions that were moved to the backup directory.
-    gone: BTreeSet<TopicPartition>,
+    moved_away: BTreeSet<TopicPartition>,
     lost: Vec<String>,
 }
 
-enum Done<'a> {
-    Whole,
+enum StepResult<'a> {
+    Complete,
     /// The log in this directory needs recovery.
-    LogOf(&'a Path),
+    NeedsRecovery(&'a Path),
 }
 
 impl Repair<'_> {
     /// Applies the part of a remedy that affects only one file.
-    fn step<'a>(&mut self, path: &'a Path, remedy: &Remedy) -> Result<Done<'a>, Error> {
+    fn step<'a>(&mut self, path: &'a Path, remedy: &Remedy) -> Result<StepResult<'a>, Error> {
         let parent = path.parent().unwrap_or(path);
         match remedy {
-            Remedy::Wait | Remedy::Ask(_) | Remedy::Checkpoint => return Ok(Done::Whole),
-            Remedy::Recover => return Ok(Done::LogOf(path)),
-            Remedy::Cut { .. } => return Ok(Done::LogOf(parent)),
+            Remedy::Wait | Remedy::Ask(_) | Remedy::Checkpoint => return Ok(StepResult::Complete),
+            Remedy::Recover => return Ok(StepResult::NeedsRecovery(path)),
+            Remedy::Cut { .. } => return Ok(StepResult::NeedsRecovery(parent)),
             Remedy::Identify(meta) => meta.write(&self.disk, self.dir)?,
             Remedy::WriteTopicId(id) => partition_metadata::write(&self.disk, path, *id)?,
             Remedy::SetAside => self.set_aside(path)?,
@@ -109,20 +110,20 @@ impl Repair<'_> {
                 let bytes = epoch.0.to_be_bytes();
                 file.write_at(&mut [IoSlice::new(&bytes)], position + EPOCH_AT).context("write", path)?;
                 file.sync_data().context("sync", path)?;
-                return Ok(Done::LogOf(parent));
+                return Ok(StepResult::NeedsRecovery(parent));
             }
             Remedy::MakeAnew => {
                 remove_if_there(&self.disk, path).context("remove", path)?;
-                return Ok(Done::LogOf(parent));
+                return Ok(StepResult::NeedsRecovery(parent));
             }
         }
-        Ok(Done::Whole)
+        Ok(StepResult::Complete)
     }
 
     fn set_aside(&mut self, path: &Path) -> Result<(), Error> {
         if self.disk.metadata(path).context("look at", path)?.is_dir {
             self.disk.set_aside(path).context("set aside", path)?;
-            self.gone.extend(partition_of(path));
+            self.moved_away.extend(partition_of(path));
             self.lost.push(format!("{} is set aside", path.display()));
         } else {
             self.disk.remove_file(path).context("set aside", path)?;
@@ -134,7 +135,7 @@ impl Repair<'_> {
     /// cannot be opened without the operator's input.
     fn log(&mut self, path: &Path, remedies: &[&Remedy]) -> Result<Option<Checkpoint>, Error> {
         let Some(partition) = partition_of(path) else { return Ok(None) };
-        if self.gone.contains(&partition) {
+        if self.moved_away.contains(&partition) {
             return Ok(None);
         }
         match partition_metadata::read(&self.disk, &path.join(partition_metadata::FILE_NAME)) {
@@ -142,12 +143,12 @@ impl Repair<'_> {
             Err(Error::Corrupt { .. }) => return Ok(None),
             Err(error) => return Err(error),
         }
-        let cuts = remedies.iter().filter_map(|remedy| match remedy {
+        let truncations = remedies.iter().filter_map(|remedy| match remedy {
             Remedy::Cut { base, position, end } => Some((*base, *position, *end)),
             _ => None,
         });
-        if let Some((base, position, end)) = cuts.min() {
-            self.cut(path, base, position, end)?;
+        if let Some((base, position, end)) = truncations.min() {
+            self.truncate(path, base, position, end)?;
         }
         let of = |name| self.offsets(name).map(|offsets| offsets.get(&partition).copied());
         let recovery = Recovery {
@@ -171,7 +172,7 @@ impl Repair<'_> {
 
     /// Truncates a log. Later segments are durably removed first, newest first, so that a crash leaves no
     /// gap.
-    fn cut(&mut self, path: &Path, base: Offset, position: u64, end: Offset) -> Result<(), Error> {
+    fn truncate(&mut self, path: &Path, base: Offset, position: u64, end: Offset) -> Result<(), Error> {
         let all = bases(&self.disk, path).context("list", path)?;
         let later: Vec<Offset> = all.into_iter().filter(|it| *it > base).collect();
         for later in later.iter().rev() {
@@ -205,7 +206,7 @@ impl Repair<'_> {
         let mut offsets = before.clone();
         offsets.retain(|partition, offset| {
             offset.0 >= 0
-                && !self.gone.contains(partition)
+                && !self.moved_away.contains(partition)
                 && !faults.contains(&&Fault::CheckpointEntry(partition.clone()))
         });
         for log in closed {

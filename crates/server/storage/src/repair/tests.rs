@@ -102,7 +102,7 @@ fn a_changed_epoch_of_a_batch_is_put_back() {
 }
 
 #[test]
-fn what_nobody_knows_is_asked_for() {
+fn unknown_identities_need_operator_input() {
     let check = |file: &str, text: Option<&str>, expect: &str| {
         let disk = healthy();
         let path = Path::new(DATA).join(file);
@@ -144,7 +144,7 @@ fn foreign_directories_and_those_of_another_topic_are_set_aside() {
 }
 
 #[test]
-fn a_repair_that_fails_half_way_is_gone_on_with() {
+fn an_interrupted_repair_can_be_resumed() {
     let damaged = healthy();
     for (partition, suffix) in [("plain-0", ".log"), ("txn-0", ".index"), ("txn-0", ".snapshot")] {
         let path = &files(&damaged, partition, suffix)[1];

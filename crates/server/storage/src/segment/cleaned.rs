@@ -18,8 +18,8 @@ use super::Segment;
 use crate::directory::{FileKind, suffix, with_suffix};
 use crate::disk::{OpenMode, remove_if_there};
 use crate::error::{Error, IoContext};
-use crate::home::{Home, LazyFile};
 use crate::index::{ABORTED_SIZE, AbortedTransaction, OffsetIndex, TimeIndex};
+use crate::location::{LazyFile, LogLocation};
 
 /// A segment's files. The `.log` is renamed or deleted first, so that recovery sees the rest as orphans.
 pub(crate) const SEGMENT_FILES: [FileKind; 4] =
@@ -27,15 +27,15 @@ pub(crate) const SEGMENT_FILES: [FileKind; 4] =
 
 impl Segment {
     /// Creates an empty segment with the `.cleaned` suffix.
-    pub(crate) fn create_cleaned(home: Arc<Home>, base: Offset) -> Result<Self, Error> {
+    pub(crate) fn create_cleaned(location: Arc<LogLocation>, base: Offset) -> Result<Self, Error> {
         let open = |kind| {
-            let path = with_suffix(&home.path(kind, base), suffix::CLEANED);
-            home.disk().open(&path, OpenMode::Truncate).context("create", &path)
+            let path = with_suffix(&location.path(kind, base), suffix::CLEANED);
+            location.disk().open(&path, OpenMode::Truncate).context("create", &path)
         };
         let (log, offsets, times) =
             (open(FileKind::Log)?, open(FileKind::OffsetIndex)?, open(FileKind::TimeIndex)?);
         Ok(Self {
-            home,
+            location,
             base,
             log: LazyFile::of(log),
             size: AtomicU64::new(0),
@@ -52,8 +52,8 @@ impl Segment {
         }
         let mut bytes = Vec::with_capacity(aborted.len() * ABORTED_SIZE);
         aborted.iter().for_each(|transaction| transaction.encode(&mut bytes));
-        let path = with_suffix(&self.home.path(FileKind::TransactionIndex, self.base), suffix::CLEANED);
-        let file = self.home.disk().open(&path, OpenMode::Truncate).context("create", &path)?;
+        let path = with_suffix(&self.location.path(FileKind::TransactionIndex, self.base), suffix::CLEANED);
+        let file = self.location.disk().open(&path, OpenMode::Truncate).context("create", &path)?;
         file.write_at(&mut [IoSlice::new(&bytes)], 0).context("write", &path)?;
         file.sync_data().context("sync", &path)?;
         self.set_has_aborts();
@@ -62,11 +62,11 @@ impl Segment {
 
     /// Fsyncs a cleaned segment's offset and time indexes.
     pub(crate) fn sync_cleaned_indexes(&self) -> Result<(), Error> {
-        let offsets = self.on_offsets("open", |index| index.handle(&self.home, self.base))?;
-        let times = self.on_times("open", |index| index.handle(&self.home, self.base))?;
+        let offsets = self.on_offsets("open", |index| index.handle(&self.location, self.base))?;
+        let times = self.on_times("open", |index| index.handle(&self.location, self.base))?;
         for (kind, file) in [(FileKind::OffsetIndex, offsets), (FileKind::TimeIndex, times)] {
             file.sync_data()
-                .context("sync", &with_suffix(&self.home.path(kind, self.base), suffix::CLEANED))?;
+                .context("sync", &with_suffix(&self.location.path(kind, self.base), suffix::CLEANED))?;
         }
         Ok(())
     }
@@ -76,7 +76,7 @@ impl Segment {
         for (kind, (from, to)) in
             SEGMENT_FILES.into_iter().zip(self.names(from).into_iter().zip(self.names(to)))
         {
-            match self.home.disk().rename(&from, &to) {
+            match self.location.disk().rename(&from, &to) {
                 // Most segments have no transaction index.
                 Err(error)
                     if error.kind() == io::ErrorKind::NotFound && kind == FileKind::TransactionIndex => {}
@@ -90,7 +90,7 @@ impl Segment {
     pub(crate) fn remove_files(&self, suffix: &str) -> Result<(), Error> {
         self.names(suffix)
             .into_iter()
-            .try_for_each(|path| remove_if_there(self.home.disk(), &path).context("remove", &path))
+            .try_for_each(|path| remove_if_there(self.location.disk(), &path).context("remove", &path))
     }
 
     /// Opens and pins the files, so that readers with a stale view can finish after another segment takes
@@ -105,6 +105,6 @@ impl Segment {
     }
 
     fn names(&self, suffix: &str) -> [PathBuf; 4] {
-        SEGMENT_FILES.map(|kind| with_suffix(&self.home.path(kind, self.base), suffix))
+        SEGMENT_FILES.map(|kind| with_suffix(&self.location.path(kind, self.base), suffix))
     }
 }

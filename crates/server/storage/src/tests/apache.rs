@@ -101,7 +101,7 @@ fn clock() -> Now {
 }
 
 /// Opens every log, appends to the test topic, and shuts down cleanly or simulates a crash.
-fn take_over(dir: &Path, expect_clean: bool, expect_end: i64, leave_cleanly: bool) {
+fn open_and_append(dir: &Path, expect_clean: bool, expect_end: i64, leave_cleanly: bool) {
     let mut dir = LogDir::open(OsDisk::shared(), dir).unwrap();
     assert_eq!(dir.clean_shutdown().is_some(), expect_clean);
     let epoch = dir.clean_shutdown().and_then(|mark| mark.broker_epoch).unwrap_or(BrokerEpoch(1));
@@ -150,7 +150,7 @@ fn offsets(reader: &LogReader) -> Vec<i64> {
 }
 
 #[test]
-fn a_directory_changes_hands() {
+fn kafka_and_ottla_share_a_log_directory() {
     let Some(script) = testkit::oracle() else { return };
     let dir = tempfile::tempdir().unwrap();
     let apache = Apache { script, dir: dir.path().to_owned(), port: 21_192 };
@@ -165,7 +165,7 @@ fn a_directory_changes_hands() {
     apache.end("stop");
     let mut end = 2000;
     for (kafka_crashes, we_crash) in [(false, false), (true, false), (false, true), (true, true)] {
-        take_over(&data, end == 2000 || !kafka_crashes, end, !we_crash);
+        open_and_append(&data, end == 2000 || !kafka_crashes, end, !we_crash);
         end += 1000;
         apache.dump();
         apache.start(&[]);

@@ -177,7 +177,7 @@ fn a_follower_stores_batches_that_are_larger_than_its_segments() {
 }
 
 #[test]
-fn an_epoch_without_records_is_taken_back() {
+fn truncation_removes_an_epoch_without_records() {
     let mut log = Log::create(spec(disk().shared(), LogConfig::default()), now(0)).unwrap();
     append(&mut log, now(0), batch(&[(0, "a")])).unwrap();
     let before = log.reader().latest_epoch();
@@ -250,16 +250,16 @@ fn aborted_transactions_are_indexed_and_recovered() {
             let bytes = reader.read(from, up_to, 300, true).unwrap().records.unwrap().to_bytes().unwrap();
             let batches: Vec<_> = Batches::new(&bytes).map_while(Result::ok).collect();
             let (first, end) = (batches[0].base_offset(), batches[batches.len() - 1].next_offset());
-            let told = reader.aborted_transactions_of(from, up_to, bytes.len()).unwrap();
-            let told: Vec<_> = told.iter().map(|it| it.first_offset.0).collect();
+            let returned = reader.aborted_transactions_of(from, up_to, bytes.len()).unwrap();
+            let returned: Vec<_> = returned.iter().map(|it| it.first_offset.0).collect();
             let touched = |it: &&(i64, i64, i64)| it.2 >= first.0 && it.1 < end.0;
             let mut touched: Vec<_> = expect.iter().filter(touched).map(|it| it.1).collect();
-            if told != touched {
+            if returned != touched {
                 // The partial batch at the end of the read counts too.
-                touched.push(told[told.len() - 1]);
-                assert!(told[told.len() - 1] < end.0 + 4);
+                touched.push(returned[returned.len() - 1]);
+                assert!(returned[returned.len() - 1] < end.0 + 4);
             }
-            assert_eq!(told, touched, "from {from}");
+            assert_eq!(returned, touched, "from {from}");
         }
     };
     check(&log);
@@ -275,9 +275,9 @@ fn aborted_transactions_are_indexed_and_recovered() {
     let entries = crate::disk::read_file(&killed, &index).unwrap().unwrap();
     for missing in [0, 34, 40] {
         killed.set_content(&index, &entries[..entries.len() - missing]);
-        check(&open(&killed, small_config(), KILLED, now(0)));
+        check(&open(&killed, small_config(), PROCESS_CRASH, now(0)));
     }
-    let mut log = open(&disk, small_config(), CRASHED, now(0));
+    let mut log = open(&disk, small_config(), POWER_LOSS, now(0));
     check(&log);
     log.set_high_watermark(Offset(80));
     log.truncate_to(Offset(43), now(0)).unwrap();
@@ -286,7 +286,7 @@ fn aborted_transactions_are_indexed_and_recovered() {
 }
 
 #[test]
-fn the_last_offset_is_never_given() {
+fn offsets_never_overflow() {
     let disk = disk();
     let mut log = Log::create(spec(disk.shared(), small_config()), now(0)).unwrap();
     log.truncate_fully_and_start_at(Offset(i64::MAX - 2), now(0)).unwrap();

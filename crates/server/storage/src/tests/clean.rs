@@ -27,9 +27,9 @@ mod transcripts;
 pub(super) const MEMORY: CleanMemory = CleanMemory { map_bytes: 1 << 20, load_factor: 0.9, io_bytes: 8192 };
 
 /// Never throttles or aborts.
-pub(super) struct Unhurried;
+pub(super) struct Unthrottled;
 
-impl Pace for Unhurried {
+impl Pace for Unthrottled {
     fn go_on(&mut self, _: usize) -> bool {
         true
     }
@@ -67,7 +67,7 @@ pub(super) fn clean_with(
     let candidates = reader.cleanable(at.wall)?.map(|cleanable| ((), cleanable));
     let Some((_, plan)) = dirtiest(candidates) else { return Ok(None) };
     let Some(job) = log.clean_job(&plan, at) else { return Ok(None) };
-    let mut round = job.map(memory, &mut Unhurried)?;
+    let mut round = job.map(memory, &mut Unthrottled)?;
     swap_all(log, &mut round, at)?;
     let stats = round.stats();
     assert!(log.cleaned(round.finish()?));
@@ -76,9 +76,9 @@ pub(super) fn clean_with(
 
 /// Pipelines like the broker: each segment is fsynced and swapped in after the next is written.
 pub(super) fn swap_all(log: &mut Log, round: &mut CleanRound, at: Now) -> Result<(), CleanError> {
-    let mut made = round.next_segment(&mut Unhurried)?;
+    let mut made = round.next_segment(&mut Unthrottled)?;
     while let Some(segment) = made {
-        made = round.next_segment(&mut Unhurried)?;
+        made = round.next_segment(&mut Unthrottled)?;
         assert!(log.swap(segment.sync()?, at)?, "nothing changed meanwhile");
     }
     Ok(())
@@ -118,7 +118,7 @@ pub(super) fn listed(log: &Log) -> Vec<String> {
 fn batches(segment: &crate::segment::Segment) -> String {
     let mut scan = segment.scan(0, segment.size()).unwrap();
     let mut words = Vec::new();
-    while let Some((_, bytes)) = segment.step(scan.next_whole()).unwrap() {
+    while let Some((_, bytes)) = segment.step(scan.next_verified()).unwrap() {
         let batch = Batch::parse(bytes).unwrap();
         let whole = Bytes::copy_from_slice(bytes);
         let records = Records::new(&whole, &mut Decompressors::new(), 1 << 20).unwrap();

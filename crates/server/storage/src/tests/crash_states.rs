@@ -15,13 +15,13 @@ use crate::log_dir::LogDir;
 fn every_crash_state_opens_with_all_that_was_durable() {
     let mut count = 0;
     for mode in [Mode::Durable, Mode::Default] {
-        let (recorder, recording) = RecorderDisk::new(disk_without_names());
+        let (recorder, recording) = RecorderDisk::new(empty_disk());
         let marks = recording.clone();
         run(Arc::new(recorder), mode, &mut |durable| marks.mark(durable.0 as u64)).unwrap();
         count += recording.states(torn(), |state| {
             let what = format!("{mode:?}, {} changes, {:?}", state.changes, state.crash);
             if state.crash == Crash::KeepAll {
-                assert_a_look_is_as_good_as_a_scan(&state.disk, &what);
+                assert_fast_recovery_matches_full(&state.disk, &what);
             }
             check(&state.disk, Offset(state.mark as i64), &what);
         });
@@ -30,7 +30,7 @@ fn every_crash_state_opens_with_all_that_was_durable() {
     assert!(count > 600, "{count}");
 }
 
-fn disk_without_names() -> Arc<dyn Disk> {
+fn empty_disk() -> Arc<dyn Disk> {
     MemoryDisk::new().shared()
 }
 
@@ -56,12 +56,12 @@ fn damaged(disk: &Arc<dyn Disk>) -> usize {
 
 #[test]
 fn a_crash_in_the_middle_of_a_recovery_leaves_no_hole() {
-    let (recorder, recording) = RecorderDisk::new(disk_without_names());
+    let (recorder, recording) = RecorderDisk::new(empty_disk());
     let disk: Arc<dyn Disk> = Arc::new(recorder);
     let sound = damaged(&disk);
     recording.mark(1);
     // In a compacted log gaps are legal, so only the order of removals prevents one.
-    let recovery = Recovery { first_dirty: Some(Offset::ZERO), ..CRASHED };
+    let recovery = Recovery { first_dirty: Some(Offset::ZERO), ..POWER_LOSS };
     drop(Log::open(spec(disk, small_config()), recovery, now(70)).unwrap());
     let (mut count, mut shortest) = (0, usize::MAX);
     recording.states(torn(), |state| {
@@ -81,7 +81,7 @@ fn a_crash_in_the_middle_of_a_recovery_leaves_no_hole() {
 }
 
 /// Asserts that the fast recovery after a process crash yields the same log as a full recovery.
-fn assert_a_look_is_as_good_as_a_scan(disk: &MemoryDisk, what: &str) {
+fn assert_fast_recovery_matches_full(disk: &MemoryDisk, what: &str) {
     let logs = [true, false].map(|kept| {
         let disk = disk.copy();
         if !kept {
@@ -90,17 +90,17 @@ fn assert_a_look_is_as_good_as_a_scan(disk: &MemoryDisk, what: &str) {
         let mut dir = LogDir::open(disk.shared(), DATA).unwrap();
         reopen(&mut dir).unwrap_or_else(|error| panic!("{what}: {error}"))
     });
-    let [Some(taken_over), Some(scanned)] = logs else {
+    let [Some(fast), Some(scanned)] = logs else {
         return assert!(logs.iter().all(Option::is_none), "{what}");
     };
-    assert_eq!(taken_over.ends(), scanned.ends(), "{what}");
+    assert_eq!(fast.ends(), scanned.ends(), "{what}");
     // Compare snapshots, which hold only each producer's last batch.
-    assert_eq!(taken_over.producers().to_snapshot(), scanned.producers().to_snapshot(), "{what}");
-    assert_eq!(*taken_over.reader().epochs(), *scanned.reader().epochs(), "{what}");
-    let (taken_over, scanned) = (taken_over.reader(), scanned.reader());
-    assert_eq!(read_all(&taken_over, 400), read_all(&scanned, 400), "{what}");
+    assert_eq!(fast.producers().to_snapshot(), scanned.producers().to_snapshot(), "{what}");
+    assert_eq!(*fast.reader().epochs(), *scanned.reader().epochs(), "{what}");
+    let (fast, scanned) = (fast.reader(), scanned.reader());
+    assert_eq!(read_all(&fast, 400), read_all(&scanned, 400), "{what}");
     for timestamp in 0..35 {
-        let found = [&taken_over, &scanned].map(|log| log.offset_for_timestamp(timestamp).unwrap());
+        let found = [&fast, &scanned].map(|log| log.offset_for_timestamp(timestamp).unwrap());
         assert_eq!(found[0], found[1], "{what}: {timestamp}");
     }
 }

@@ -18,7 +18,7 @@ fn run_with(disk: &MemoryDisk, mode: Mode, fault: Option<Fault>) -> (Offset, Res
 }
 
 /// Returns an error's operation and file type, such as `write .log` or `sync t-0`.
-pub(super) fn told(error: &Error) -> String {
+pub(super) fn describe_failure(error: &Error) -> String {
     let text = match error {
         // A roll in the middle of an append.
         Error::Refused { reason, .. } => reason.clone(),
@@ -32,7 +32,7 @@ pub(super) fn told(error: &Error) -> String {
 }
 
 #[test]
-fn every_fault_is_told_with_its_file() {
+fn every_io_error_names_its_file() {
     let whole = MemoryDisk::new();
     run_with(&whole, Mode::Durable, None).1.unwrap();
     let mut all = BTreeSet::new();
@@ -40,7 +40,7 @@ fn every_fault_is_told_with_its_file() {
         for error in [io::ErrorKind::Other, io::ErrorKind::StorageFull] {
             let disk = MemoryDisk::new();
             if let (_, Err(failed)) = run_with(&disk, Mode::Durable, Some(Fault::Once { at, error })) {
-                all.insert(told(&failed));
+                all.insert(describe_failure(&failed));
             }
         }
     }

@@ -60,12 +60,12 @@ fn run(disk: &Arc<dyn Disk>, mark: &mut dyn FnMut(Offset)) -> Log {
     mark(sync(&mut log));
     // The move makes a record durable even if its sync job is still in flight.
     write(&mut log, 1);
-    let under_way = log.sync_job().unwrap();
+    let in_flight = log.sync_job().unwrap();
     let set_aside = Path::new(DIRS[0]).join(name(DirKind::Deleted));
     log.replace_by(future, &set_aside, now(23)).unwrap().unwrap();
     mark(log.ends().durable_end);
     assert_eq!(log.ends().durable_end, log.ends().log_end);
-    log.synced(under_way.run(), now(23)).unwrap();
+    log.synced(in_flight.run(), now(23)).unwrap();
     for _ in 0..5 {
         write(&mut log, 1);
         mark(sync(&mut log));
@@ -75,7 +75,7 @@ fn run(disk: &Arc<dyn Disk>, mark: &mut dyn FnMut(Offset)) -> Log {
 }
 
 #[test]
-fn nobody_notices_a_move() {
+fn a_move_preserves_offsets_producers_and_readers() {
     let memory = MemoryDisk::new();
     let disk = memory.shared();
     let mut log = run(&disk, &mut |_| {});
@@ -94,7 +94,7 @@ fn nobody_notices_a_move() {
 }
 
 #[test]
-fn a_cut_source_is_followed() {
+fn a_future_replica_follows_a_truncation() {
     let disk = MemoryDisk::new().shared();
     let _dirs = open_both(&disk);
     let mut log = Log::create(spec_in(&disk, DIRS[0], DirKind::Current), now(0)).unwrap();

@@ -24,7 +24,7 @@ fn create(dir: &LogDir, name: &str) -> Log {
 }
 
 #[test]
-fn it_is_held_once() {
+fn the_directory_lock_is_exclusive() {
     let disk = disk();
     let held = LogDir::open(disk.shared(), DATA).unwrap();
     assert!(matches!(LogDir::open(disk.shared(), DATA), Err(Error::Locked(_))));
@@ -33,7 +33,7 @@ fn it_is_held_once() {
 }
 
 #[test]
-fn a_stop_is_clean_only_to_the_end() {
+fn the_clean_shutdown_marker_is_removed_at_startup() {
     let disk = disk();
     let mut dir = LogDir::open(disk.shared(), DATA).unwrap();
     assert!(dir.is_empty().unwrap());
@@ -67,7 +67,7 @@ fn a_stop_is_clean_only_to_the_end() {
 }
 
 #[test]
-fn its_name_survives_whatever_failed_while_it_was_made() {
+fn directory_creation_is_durable_after_a_failed_attempt() {
     let path = "/srv/kafka/data";
     let operations = {
         let disk = MemoryDisk::new();
@@ -128,11 +128,11 @@ fn a_damaged_checkpoint_counts_as_none() {
         disk.set_content(&Path::new(DATA).join(name), b"0\n1\n");
     }
     let dir = LogDir::open(disk.shared(), DATA).unwrap();
-    assert_eq!(dir.recovery(&TopicPartition::new("t", 0)), CRASHED);
+    assert_eq!(dir.recovery(&TopicPartition::new("t", 0)), POWER_LOSS);
 }
 
 #[test]
-fn only_what_was_opened_before_is_taken_over_unread() {
+fn fast_recovery_needs_an_earlier_recovery_in_the_same_boot() {
     let disk = disk();
     let mut dir = LogDir::open(disk.shared(), DATA).unwrap();
     dir.begin().unwrap();

@@ -8,9 +8,9 @@ use crate::disk::memory::Crash;
 use crate::log::Checkpoint;
 
 /// SplitMix64.
-struct Draw(u64);
+struct SplitMix(u64);
 
-impl Draw {
+impl SplitMix {
     fn below(&mut self, bound: u64) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut mixed = self.0;
@@ -33,7 +33,7 @@ struct Model {
 
 struct World {
     seed: u64,
-    draw: Draw,
+    rng: SplitMix,
     disk: MemoryDisk,
     config: LogConfig,
     log: Log,
@@ -46,24 +46,24 @@ struct World {
 
 impl World {
     fn new(seed: u64) -> Self {
-        let mut draw = Draw(seed);
+        let mut rng = SplitMix(seed);
         let disk = disk();
         let config = LogConfig {
-            segment_bytes: 700 + draw.below(2000) as u32,
-            index_interval_bytes: [0, 100, 1000][draw.below(3) as usize],
-            retention_bytes: [-1, 3000][draw.below(2) as usize],
+            segment_bytes: 700 + rng.below(2000) as u32,
+            index_interval_bytes: [0, 100, 1000][rng.below(3) as usize],
+            retention_bytes: [-1, 3000][rng.below(2) as usize],
             retention_ms: -1,
             ..LogConfig::default()
         };
         let log = Log::create(spec(disk.shared(), config.clone()), now(0)).unwrap();
         let model = Model { batches: Vec::new(), log_start: 0, next: 0, next_sequence: 0, durable: 0 };
-        Self { seed, draw, disk, config, log, model, checkpoint: None, clock: 0, count: 0 }
+        Self { seed, rng, disk, config, log, model, checkpoint: None, clock: 0, count: 0 }
     }
 
     fn run(&mut self, steps: u64) {
         for _ in 0..steps {
             self.clock += 1;
-            match self.draw.below(100) {
+            match self.rng.below(100) {
                 0..55 => self.append(),
                 55..75 => self.sync(),
                 75..80 => self.log.roll(now(self.clock)).unwrap(),
@@ -80,11 +80,11 @@ impl World {
     }
 
     fn append(&mut self) {
-        for _ in 0..=self.draw.below(3) {
-            let count = 1 + self.draw.below(3);
+        for _ in 0..=self.rng.below(3) {
+            let count = 1 + self.rng.below(3);
             let values: Vec<String> = (0..count).map(|n| format!("{}-{n}", self.count)).collect();
             self.count += 1;
-            let padding = "x".repeat(self.draw.below(150) as usize);
+            let padding = "x".repeat(self.rng.below(150) as usize);
             let records: Vec<(i64, String)> =
                 values.iter().map(|value| (self.clock, format!("{value} {padding}"))).collect();
             let records: Vec<(i64, &str)> = records.iter().map(|(at, value)| (*at, value.as_str())).collect();
@@ -102,34 +102,34 @@ impl World {
     }
 
     fn sync(&mut self) {
-        let job = if self.draw.below(3) == 0 { self.log.background_sync_job() } else { self.log.sync_job() };
+        let job = if self.rng.below(3) == 0 { self.log.background_sync_job() } else { self.log.sync_job() };
         let Some(job) = job else { return };
         // A job does not cover what is appended while it is in flight.
-        let append_first = self.draw.below(2) == 0;
+        let append_first = self.rng.below(2) == 0;
         if append_first {
             let synced = job.run();
-            self.change_meanwhile();
+            self.write_during_sync();
             self.log.synced(synced, now(self.clock)).unwrap();
         } else {
-            self.change_meanwhile();
+            self.write_during_sync();
             self.log.synced(job.run(), now(self.clock)).unwrap();
         }
         self.model.durable = self.log.ends().durable_end.0;
     }
 
     /// Appends, and sometimes truncates and appends again, while a job is in flight.
-    fn change_meanwhile(&mut self) {
+    fn write_during_sync(&mut self) {
         self.append();
-        if self.draw.below(4) == 0 {
+        if self.rng.below(4) == 0 {
             self.truncate();
             self.append();
         }
     }
 
     fn retain(&mut self) {
-        if self.draw.below(2) == 0 {
+        if self.rng.below(2) == 0 {
             let start = self.model.log_start
-                + self.draw.below((self.model.next - self.model.log_start + 1) as u64) as i64;
+                + self.rng.below((self.model.next - self.model.log_start + 1) as u64) as i64;
             self.log.advance_log_start(Offset(start)).unwrap();
         }
         self.log.delete_old_segments(now(self.clock)).unwrap();
@@ -139,10 +139,10 @@ impl World {
     }
 
     fn truncate(&mut self) {
-        if self.draw.below(3) != 0 || self.model.batches.is_empty() {
+        if self.rng.below(3) != 0 || self.model.batches.is_empty() {
             return;
         }
-        let at = self.model.batches[self.draw.below(self.model.batches.len() as u64) as usize].0;
+        let at = self.model.batches[self.rng.below(self.model.batches.len() as u64) as usize].0;
         if at < self.model.log_start {
             return;
         }
@@ -181,16 +181,16 @@ impl World {
     }
 
     fn crash(&mut self) {
-        let crash = match self.draw.below(4) {
+        let crash = match self.rng.below(4) {
             0 => Crash::LoseUnsynced,
             1 => Crash::KeepAll,
-            _ => Crash::Torn(self.draw.below(u64::MAX)),
+            _ => Crash::Torn(self.rng.below(u64::MAX)),
         };
         self.disk.crash(crash);
         let checkpoint = self.checkpoint.as_ref();
         let recovery = Recovery {
             clean: false,
-            kept: crash == Crash::KeepAll && self.draw.below(2) == 0,
+            kept: crash == Crash::KeepAll && self.rng.below(2) == 0,
             recovery_point: checkpoint.map_or(Offset::ZERO, |it| it.recovery_point),
             log_start: checkpoint.and_then(|it| it.log_start).unwrap_or(Offset::ZERO),
             high_watermark: checkpoint.map_or(Offset::ZERO, |it| it.high_watermark),

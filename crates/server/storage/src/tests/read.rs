@@ -50,7 +50,7 @@ fn every_offset_is_found_with_and_without_the_newest_batches() {
 }
 
 #[test]
-fn a_read_at_the_end_asks_the_disk_for_nothing() {
+fn a_tail_read_does_no_io() {
     let disk = disk();
     let log = log(&disk, LogConfig::default(), 100);
     let reader = log.reader();
@@ -67,7 +67,7 @@ fn a_read_at_the_end_asks_the_disk_for_nothing() {
 }
 
 #[test]
-fn a_flipped_bit_far_back_is_named_and_not_served() {
+fn a_sampled_read_reports_a_corrupt_batch() {
     let disk = disk();
     let log = log(&disk, small_config(), 200);
     let file = log.reader().dir().join("00000000000000000000.log");
@@ -116,7 +116,7 @@ fn limits_of_bytes() {
 }
 
 #[test]
-fn a_read_says_that_the_next_segment_goes_on() {
+fn a_read_reports_that_another_segment_follows() {
     let disk = disk();
     let log = log(&disk, small_config(), 100);
     let bases: Vec<Offset> = log.segments().iter().map(|segment| segment.base()).collect();

@@ -66,7 +66,7 @@ fn a_clean_stop_leaves_a_whole_snapshot() {
 }
 
 #[test]
-fn a_torn_tail_is_cut_at_every_byte() {
+fn a_torn_tail_is_truncated_at_every_byte() {
     let disk = disk();
     let log = log(&disk, 4);
     let whole = read_file(&disk, &path(FileKind::Log, 0)).unwrap().unwrap();
@@ -74,7 +74,9 @@ fn a_torn_tail_is_cut_at_every_byte() {
     let size = whole.len() / 4;
     for length in 0..=whole.len() {
         let garbage = [&b""[..], &[0; 80], &[0xff; 80]].into_iter();
-        for (garbage, recovery) in garbage.flat_map(|garbage| [(garbage, CRASHED), (garbage, KILLED)]) {
+        for (garbage, recovery) in
+            garbage.flat_map(|garbage| [(garbage, POWER_LOSS), (garbage, PROCESS_CRASH)])
+        {
             let torn = disk.copy();
             torn.crash(Crash::KeepAll);
             let content = [&whole[..length], garbage].concat();
@@ -113,7 +115,7 @@ fn a_damaged_segment_ends_the_log() {
         let mut bytes = read_file(&disk, &path(FileKind::Log, middle)).unwrap().unwrap();
         bytes[at] ^= 0x10;
         disk.set_content(&path(FileKind::Log, middle), &bytes);
-        let mut log = open(&disk, small_config(), CRASHED, now(0));
+        let mut log = open(&disk, small_config(), POWER_LOSS, now(0));
         let end = log.ends().log_end.0;
         // The CRC does not cover the base offset and the leader epoch, so corrupt values may still be valid.
         let in_crc = at % batch_size >= 16;
@@ -129,7 +131,7 @@ fn a_damaged_segment_ends_the_log() {
 }
 
 #[test]
-fn indexes_and_snapshots_are_made_anew() {
+fn indexes_and_snapshots_are_rebuilt() {
     let disk = disk();
     let dropped = log(&disk, 60);
     let segments = bases(&dropped);
@@ -148,7 +150,7 @@ fn indexes_and_snapshots_are_made_anew() {
                 None => disk.remove_file(&path(kind, *base)).unwrap_or_default(),
             }
         }
-        let mut log = open(&disk, small_config(), CRASHED, now(0));
+        let mut log = open(&disk, small_config(), POWER_LOSS, now(0));
         assert_eq!((bases(&log), log.ends().log_end), (segments.clone(), Offset(120)));
         assert_eq!(read_all(&log.reader(), 300).len(), 120);
         assert_eq!(log.reader().offset_for_timestamp(31).unwrap().unwrap().offset, Offset(62));
@@ -167,11 +169,11 @@ fn a_hole_between_segments_ends_the_log() {
     let batch_size = bytes.len() / ((segments[3] - segments[2]) as usize / 2);
     disk.set_content(&path(FileKind::Log, segments[2]), &bytes[..bytes.len() - batch_size]);
     let compacted = disk.copy();
-    let log = open(&disk, small_config(), CRASHED, now(0));
+    let log = open(&disk, small_config(), POWER_LOSS, now(0));
     assert_eq!((bases(&log).as_slice(), log.ends().log_end.0), (&segments[..3], segments[3] - 2));
     // In a compacted log such gaps are normal.
     let config = LogConfig { cleanup_policy: CleanupPolicy::COMPACT, ..small_config() };
-    assert_eq!(open(&compacted, config, CRASHED, now(0)).ends().log_end.0, 120);
+    assert_eq!(open(&compacted, config, POWER_LOSS, now(0)).ends().log_end.0, 120);
 }
 
 #[test]
@@ -183,14 +185,14 @@ fn what_a_recovery_removed_never_comes_back() {
     let bytes = read_file(&disk, &path(FileKind::Log, hole)).unwrap().unwrap();
     let batch_size = bytes.len() / ((dropped - hole) as usize / 2);
     disk.set_content(&path(FileKind::Log, hole), &bytes[..bytes.len() - batch_size]);
-    let mut log = open(&disk, small_config(), CRASHED, now(0));
+    let mut log = open(&disk, small_config(), POWER_LOSS, now(0));
     // Fill the gap exactly, so that the removed next segment would be contiguous if a crash restored it.
     append(&mut log, now(0), batch(&[(0, "new"), (0, "new")])).unwrap();
     assert_eq!(log.ends().log_end.0, dropped);
     for seed in 0..100 {
         let torn = disk.copy();
         torn.crash(Crash::Torn(seed));
-        let reader = open(&torn, small_config(), CRASHED, now(0)).reader();
+        let reader = open(&torn, small_config(), POWER_LOSS, now(0)).reader();
         assert!(reader.ends().log_end.0 <= dropped, "{seed}");
     }
 }
@@ -217,7 +219,7 @@ fn the_recovery_point_stays_inside_a_segment_until_its_indexes_are_synced() {
 }
 
 #[test]
-fn a_snapshot_from_before_the_first_segment_is_not_believed() {
+fn a_snapshot_below_the_first_segment_is_ignored() {
     let disk = disk();
     let mut log = log(&disk, 60);
     let old = (log.segments()[1].base().0, log.segments().len());
@@ -229,13 +231,13 @@ fn a_snapshot_from_before_the_first_segment_is_not_believed() {
     // The crash restored the deleted snapshot and tore the new one.
     disk.set_content(&path(FileKind::ProducerSnapshot, old.0), &content);
     disk.set_content(&path(FileKind::ProducerSnapshot, 120), b"torn");
-    let mut log = open(&disk, small_config(), CRASHED, now(0));
+    let mut log = open(&disk, small_config(), POWER_LOSS, now(0));
     assert!(log.producers().is_empty());
     append(&mut log, now(0), idempotent(1, 0, 120, &[(0, "x")])).unwrap();
 }
 
 #[test]
-fn only_what_is_after_the_recovery_point_is_read() {
+fn recovery_starts_at_the_recovery_point() {
     let disk = disk();
     let segments = bases(&log(&disk, 60));
     disk.crash(Crash::KeepAll);
@@ -243,7 +245,7 @@ fn only_what_is_after_the_recovery_point_is_read() {
     let mut bytes = read_file(&disk, &path(FileKind::Log, 0)).unwrap().unwrap();
     bytes[70] ^= 1;
     disk.set_content(&path(FileKind::Log, 0), &bytes);
-    let recovery = Recovery { recovery_point: Offset(segments[3] + 1), ..CRASHED };
+    let recovery = Recovery { recovery_point: Offset(segments[3] + 1), ..POWER_LOSS };
     let log = open(&disk, small_config(), recovery, now(0));
     assert_eq!(log.ends().log_end, Offset(120));
     assert_eq!(log.ends().durable_end, recovery.recovery_point);
@@ -255,7 +257,7 @@ fn a_log_that_ends_before_its_start_is_emptied() {
     let disk = disk();
     drop(log(&disk, 10));
     disk.crash(Crash::KeepAll);
-    let recovery = Recovery { log_start: Offset(1000), ..CRASHED };
+    let recovery = Recovery { log_start: Offset(1000), ..POWER_LOSS };
     let mut log = open(&disk, small_config(), recovery, now(0));
     assert_eq!((log.ends().log_start, log.ends().log_end), (Offset(1000), Offset(1000)));
     append(&mut log, now(0), batch(&[(0, "x")])).unwrap();
@@ -274,7 +276,7 @@ fn leftovers_of_deletion_and_compaction() {
         let disk = original.copy();
         disk.crash(Crash::KeepAll);
         files.iter().for_each(|(name, content)| disk.set_content(&dir.join(name), content));
-        let log = open(&disk, compacted.clone(), CRASHED, now(0));
+        let log = open(&disk, compacted.clone(), POWER_LOSS, now(0));
         assert_eq!(
             (bases(&log).as_slice(), read_all(&log.reader(), 700).len()),
             (expect, records),
@@ -320,7 +322,7 @@ fn a_log_of_another_topic_is_refused() {
 }
 
 #[test]
-fn damage_after_a_clean_stop_is_cut_or_passed_over() {
+fn corruption_after_a_clean_shutdown_is_truncated_or_ignored() {
     let disk = disk();
     let log = log(&disk, 60);
     let segments = bases(&log);
@@ -367,7 +369,7 @@ fn messages_of_old_formats_are_kept() {
     let messages: Vec<Vec<u8>> = (0..10).map(|n| legacy_message(n, 100 + n, b"old")).collect();
     let size = messages[0].len() as u64;
     disk.set_content(&path(FileKind::Log, 0), &messages.concat());
-    let mut log = open(&disk, small_config(), CRASHED, now(0));
+    let mut log = open(&disk, small_config(), POWER_LOSS, now(0));
     assert_eq!(log.ends().log_end, Offset(10));
     append(&mut log, now(0), batch(&[(500, "new")])).unwrap();
     let found = log.reader().read(Offset(7), Offset(11), 1 << 20, true).unwrap().records.unwrap();
@@ -378,7 +380,7 @@ fn messages_of_old_formats_are_kept() {
     let mut bytes = messages.concat();
     bytes[4 * size as usize + 30] ^= 1;
     disk.set_content(&path(FileKind::Log, 0), &bytes);
-    assert_eq!(open(&disk, small_config(), CRASHED, now(0)).ends().log_end, Offset(4));
+    assert_eq!(open(&disk, small_config(), POWER_LOSS, now(0)).ends().log_end, Offset(4));
 }
 
 #[test]
@@ -394,7 +396,7 @@ fn a_lost_index_in_the_middle_costs_no_producers() {
     drop(log);
     disk.crash(Crash::KeepAll);
     disk.remove_file(&path(FileKind::OffsetIndex, middle)).unwrap();
-    let log = open(&disk, small_config(), Recovery { recovery_point: end, ..CRASHED }, now(0));
+    let log = open(&disk, small_config(), Recovery { recovery_point: end, ..POWER_LOSS }, now(0));
     assert_eq!(log.producers().len(), 30);
 }
 
@@ -404,7 +406,7 @@ fn synced(log: &mut Log) {
 }
 
 #[test]
-fn the_name_of_a_new_segment_is_durable_with_its_first_batch() {
+fn a_new_segments_directory_entry_is_synced() {
     let disk = disk();
     let mut log = Log::create(spec(disk.shared(), small_config()), now(0)).unwrap();
     append(&mut log, now(0), batch(&[(0, "a")])).unwrap();
@@ -416,11 +418,11 @@ fn the_name_of_a_new_segment_is_durable_with_its_first_batch() {
     append(&mut log, now(0), batch(&[(0, "b")])).unwrap();
     synced(&mut log);
     disk.crash(Crash::LoseUnsynced);
-    assert_eq!(open(&disk, small_config(), CRASHED, now(0)).ends().log_end, Offset(2));
+    assert_eq!(open(&disk, small_config(), POWER_LOSS, now(0)).ends().log_end, Offset(2));
 }
 
 #[test]
-fn what_a_stop_writes_has_its_name() {
+fn closing_syncs_the_directory_entries() {
     for rolls in [false, true] {
         let disk = disk();
         let mut log = Log::create(spec(disk.shared(), small_config()), now(0)).unwrap();
@@ -452,7 +454,7 @@ fn epochs_whose_checkpoint_is_lost_or_damaged_are_found_in_the_batches() {
             None => disk.remove_file(&path).unwrap(),
             Some(content) => disk.set_content(&path, content.as_bytes()),
         }
-        let log = open(&disk, small_config(), CRASHED, now(0));
+        let log = open(&disk, small_config(), POWER_LOSS, now(0));
         let end_of = |epoch| log.reader().end_offset_for_epoch(LeaderEpoch(epoch));
         assert_eq!(end_of(0), Some((EPOCH, Offset(6))), "{content:?}");
         assert_eq!(end_of(4), Some((LeaderEpoch(4), Offset(7))), "{content:?}");
@@ -460,7 +462,7 @@ fn epochs_whose_checkpoint_is_lost_or_damaged_are_found_in_the_batches() {
 }
 
 #[test]
-fn what_is_sent_again_after_the_end_is_recognised() {
+fn retries_are_deduplicated_after_a_restart() {
     let config = LogConfig { segment_bytes: 400, ..LogConfig::default() };
     for clean in [true, false] {
         let disk = disk();
@@ -478,7 +480,7 @@ fn what_is_sent_again_after_the_end_is_recognised() {
         } else {
             drop(log);
             disk.crash(Crash::KeepAll);
-            open(&disk, config.clone(), KILLED, now(0))
+            open(&disk, config.clone(), PROCESS_CRASH, now(0))
         };
         for n in [3, 4, 5, 6] {
             let again = append(&mut log, now(9), idempotent(1, 0, n, &[(n.into(), "0123456789")])).unwrap();

@@ -20,7 +20,7 @@ fn bases(log: &Log) -> Vec<i64> {
 }
 
 #[test]
-fn old_segments_go() {
+fn retention_deletes_old_segments() {
     let check = |config: LogConfig, high_watermark: i64, at: i64, expect: &[i64]| {
         let disk = disk();
         let mut log = log(&disk, LogConfig { timestamp_after_max_ms: i64::MAX, ..config.clone() }, 9);
@@ -52,7 +52,7 @@ fn old_segments_go() {
 }
 
 #[test]
-fn segments_below_the_log_start_go() {
+fn segments_below_the_log_start_are_deleted() {
     let disk = disk();
     let config = LogConfig { cleanup_policy: CleanupPolicy::COMPACT, ..LogConfig::default() };
     let mut log = log(&disk, config, 9);
@@ -65,7 +65,7 @@ fn segments_below_the_log_start_go() {
 }
 
 #[test]
-fn deleted_files_go_after_their_delay() {
+fn deleted_files_are_unlinked_after_their_delay() {
     let disk = disk();
     let mut log = log(&disk, LogConfig { retention_bytes: 0, ..LogConfig::default() }, 9);
     let reader = log.reader();
@@ -88,7 +88,7 @@ fn deleted_files_go_after_their_delay() {
 }
 
 #[test]
-fn the_end_is_cut() {
+fn a_log_is_truncated_at_any_offset() {
     for cut in 0..=9 {
         let disk = disk();
         let mut log = log(&disk, LogConfig::default(), 9);
@@ -102,7 +102,7 @@ fn the_end_is_cut() {
         assert_eq!(next.first_offset, Offset(cut));
         let recovered = {
             disk.crash(crate::disk::memory::Crash::KeepAll);
-            open(&disk, small_config(), CRASHED, now(0))
+            open(&disk, small_config(), POWER_LOSS, now(0))
         };
         assert_eq!(read_all(&recovered.reader(), 500).last().unwrap(), &(cut, "new".to_owned()));
         assert_eq!(recovered.ends().log_end, Offset(cut + 1));
@@ -110,7 +110,7 @@ fn the_end_is_cut() {
 }
 
 #[test]
-fn a_cut_log_forgets_producers_and_epochs() {
+fn truncation_rolls_back_producers_and_epochs() {
     let disk = disk();
     let mut log = Log::create(spec(disk.shared(), small_config()), now(0)).unwrap();
     for n in 0..40 {
@@ -126,7 +126,7 @@ fn a_cut_log_forgets_producers_and_epochs() {
 }
 
 #[test]
-fn a_cut_takes_index_entries_along() {
+fn truncation_removes_index_entries() {
     let disk = disk();
     let config = LogConfig { index_interval_bytes: 0, ..LogConfig::default() };
     let mut log = Log::create(spec(disk.shared(), config), now(0)).unwrap();
@@ -147,7 +147,7 @@ fn a_cut_takes_index_entries_along() {
 }
 
 #[test]
-fn a_log_starts_anew_elsewhere() {
+fn a_full_truncation_restarts_at_any_offset() {
     let disk = disk();
     let mut log = log(&disk, LogConfig::default(), 9);
     log.truncate_fully_and_start_at(Offset(1000), now(0)).unwrap();

@@ -53,9 +53,9 @@ pub(super) fn run(disk: Arc<dyn Disk>, mode: Mode, on_durable: OnDurable<'_>) ->
     append_run(&mut log, mode, 20..26, 'a', on_durable)?;
     dir.write_checkpoints(&[log.checkpoint()])?;
     // Records above the truncation offset need not survive from here on.
-    let cut = Offset(14);
-    on_durable(log.ends().durable_end.min(cut));
-    log.truncate_to(cut, now(26))?;
+    let truncation = Offset(14);
+    on_durable(log.ends().durable_end.min(truncation));
+    log.truncate_to(truncation, now(26))?;
     dir.write_checkpoints(&[log.checkpoint()])?;
     append_run(&mut log, mode, 14..28, 'b', on_durable)?;
     let closed = log.close(now(28))?;
@@ -135,7 +135,7 @@ pub(super) fn check(disk: &memory::MemoryDisk, durable: Offset, what: &str) {
     let records = read_all(&log.reader(), 400);
     let offsets: Vec<i64> = records.iter().map(|(offset, _)| *offset).collect();
     assert_eq!(offsets, (ends.log_start.0..ends.log_end.0).collect::<Vec<_>>(), "{what}");
-    check_beside(&log, what);
+    check_epochs_and_snapshots(&log, what);
     let mut generation = 'a';
     for (offset, value) in &records {
         let word = value.split(' ').next().unwrap();
@@ -166,7 +166,7 @@ pub(super) fn check(disk: &memory::MemoryDisk, durable: Offset, what: &str) {
 }
 
 /// Asserts that the leader epochs and snapshots match the log, in memory and on disk.
-fn check_beside(log: &Log, what: &str) {
+fn check_epochs_and_snapshots(log: &Log, what: &str) {
     let ends = log.ends();
     let of = |starts: &[EpochStart]| -> Vec<Option<i32>> {
         let offsets = ends.log_start.0..ends.log_end.0;
@@ -174,7 +174,7 @@ fn check_beside(log: &Log, what: &str) {
     };
     let expect: Vec<Option<i32>> =
         (ends.log_start.0..ends.log_end.0).map(|offset| Some(offset as i32 / 10)).collect();
-    let disk = log.home.disk();
+    let disk = log.location.disk();
     let stored = read_entries(disk, &log.dir().join(crate::epochs::FILE_NAME)).unwrap();
     assert_eq!(of(&stored), expect, "{what}");
     assert!(stored.last().is_none_or(|last| last.start < ends.log_end), "{what}: {stored:?}");

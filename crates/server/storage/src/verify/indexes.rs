@@ -15,17 +15,17 @@ use crate::directory::FileKind;
 use crate::disk::{Disk, read_file};
 use crate::error::{Error, IoContext};
 use crate::index::{ABORTED_SIZE, AbortedTransaction, Entry, OffsetEntry, TimeEntry};
-use crate::scan::BatchAt;
+use crate::scan::BatchInfo;
 
 /// A cursor over one index's entries. Only the first fault of an index is reported.
-struct Ahead<E> {
+struct IndexCursor<E> {
     path: PathBuf,
     entries: Vec<E>,
     at: usize,
     severity: Severity,
 }
 
-impl<E: Entry> Ahead<E> {
+impl<E: Entry> IndexCursor<E> {
     fn read(
         disk: &dyn Disk,
         dir: &Path,
@@ -36,14 +36,14 @@ impl<E: Entry> Ahead<E> {
         let path = E::KIND.path(dir, base);
         let severity = Severity::wrong_if(trusted);
         let bytes = read_file(disk, &path).context("read", &path)?.unwrap_or_default();
-        let mut ahead = Self { path, entries: Vec::new(), at: 0, severity };
+        let mut cursor = Self { path, entries: Vec::new(), at: 0, severity };
         if !bytes.len().is_multiple_of(E::SIZE) {
-            ahead.fault(
+            cursor.fault(
                 report,
                 bytes.len() / E::SIZE,
                 format!("has {} bytes, not whole entries", bytes.len()),
             );
-            return Ok(ahead);
+            return Ok(cursor);
         }
         let mut entries: Vec<&[u8]> = bytes.chunks_exact(E::SIZE).collect();
         // Kafka preallocates the active segment's index with zeros, and trims it at shutdown.
@@ -51,18 +51,18 @@ impl<E: Entry> Ahead<E> {
         let padding = entries.iter().skip(1).rev().take_while(|entry| is_padding(entry)).count();
         if padding > 0 {
             let filled = entries.len() - padding;
-            ahead.fault(report, filled, format!("ends in {padding} entries of zeros"));
+            cursor.fault(report, filled, format!("ends in {padding} entries of zeros"));
             entries.truncate(filled);
             if filled == 1 && is_padding(&entries[0]) {
                 entries.clear();
             }
         }
-        ahead.entries = entries.into_iter().map(|entry| E::decode(base, entry)).collect();
-        let falls = |pair: &[E]| pair[0].key() >= pair[1].key();
-        if let Some(at) = ahead.entries.windows(2).position(falls) {
-            ahead.fault(report, at + 1, "is not after the entry before it".to_owned());
+        cursor.entries = entries.into_iter().map(|entry| E::decode(base, entry)).collect();
+        let is_out_of_order = |pair: &[E]| pair[0].key() >= pair[1].key();
+        if let Some(at) = cursor.entries.windows(2).position(is_out_of_order) {
+            cursor.fault(report, at + 1, "is not after the entry before it".to_owned());
         }
-        Ok(ahead)
+        Ok(cursor)
     }
 
     fn next(&self) -> Option<E> {
@@ -77,10 +77,10 @@ impl<E: Entry> Ahead<E> {
 
 /// The cursors over a segment's offset and time indexes.
 pub(super) struct Indexes {
-    offsets: Ahead<OffsetEntry>,
-    times: Ahead<TimeEntry>,
+    offsets: IndexCursor<OffsetEntry>,
+    times: IndexCursor<TimeEntry>,
     /// The last offset from the current offset index entry, until a batch ends there.
-    promised: Option<Offset>,
+    expected_last_offset: Option<Offset>,
     /// The greatest timestamp so far.
     max_timestamp: i64,
 }
@@ -94,15 +94,15 @@ impl Indexes {
         report: &mut Report,
     ) -> Result<Self, Error> {
         Ok(Self {
-            offsets: Ahead::read(disk, dir, base, trusted, report)?,
-            times: Ahead::read(disk, dir, base, trusted, report)?,
-            promised: None,
+            offsets: IndexCursor::read(disk, dir, base, trusted, report)?,
+            times: IndexCursor::read(disk, dir, base, trusted, report)?,
+            expected_last_offset: None,
             max_timestamp: NO_TIMESTAMP,
         })
     }
 
     /// Checks the index entries for the next batch.
-    pub(super) fn on_batch(&mut self, batch: &BatchAt, report: &mut Report) {
+    pub(super) fn on_batch(&mut self, batch: &BatchInfo, report: &mut Report) {
         self.offset_entry(batch, report);
         self.max_timestamp = self.max_timestamp.max(batch.max_timestamp);
         while let Some(entry) = self.times.next().filter(|entry| entry.offset <= batch.last_offset) {
@@ -117,29 +117,29 @@ impl Indexes {
         }
     }
 
-    fn offset_entry(&mut self, batch: &BatchAt, report: &mut Report) {
+    fn offset_entry(&mut self, batch: &BatchInfo, report: &mut Report) {
         if let Some(entry) = self.offsets.next() {
             let position = u64::from(entry.position);
             if position < batch.position || (position == batch.position && entry.offset < batch.base_offset) {
                 let what =
                     format!("says that offset {} is at {position}, where no such batch begins", entry.offset);
-                self.promised = None;
+                self.expected_last_offset = None;
                 return self.offsets.fault(report, self.offsets.at, what);
             }
             if position == batch.position {
-                self.promised = Some(entry.offset);
+                self.expected_last_offset = Some(entry.offset);
                 self.offsets.at += 1;
             }
         }
-        match self.promised {
+        match self.expected_last_offset {
             Some(offset) if offset < batch.last_offset => {
                 let what =
                     format!("says that a batch ends at offset {offset}; one ends at {}", batch.last_offset);
-                self.promised = None;
+                self.expected_last_offset = None;
                 let at = self.offsets.at.saturating_sub(1);
                 self.offsets.fault(report, at, what);
             }
-            Some(offset) if offset == batch.last_offset => self.promised = None,
+            Some(offset) if offset == batch.last_offset => self.expected_last_offset = None,
             Some(_) | None => {}
         }
     }
@@ -181,8 +181,8 @@ pub(super) fn aborted(
     let mut before = base.0 - 1;
     for (at, entry) in AbortedTransaction::decode_all(bytes).into_iter().enumerate() {
         let marker = entry.last_offset;
-        let is_sound = entry.first_offset <= marker && before < marker.0 && marker < end;
-        if !is_sound || entry.producer_id.0 < 0 || entry.last_stable.0 > marker.0 + 1 {
+        let is_valid = entry.first_offset <= marker && before < marker.0 && marker < end;
+        if !is_valid || entry.producer_id.0 < 0 || entry.last_stable.0 > marker.0 + 1 {
             let what = format!(
                 "says that producer {} aborted {} to {marker}",
                 entry.producer_id, entry.first_offset

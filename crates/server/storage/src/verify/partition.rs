@@ -14,11 +14,11 @@ use crate::epochs::{self, EpochStart};
 use crate::error::{Error, IoContext};
 use crate::partition_metadata;
 use crate::producers::Producers;
-use crate::scan::BatchAt;
+use crate::scan::BatchInfo;
 
 /// The clean shutdown marker and checkpoint entries, which determine what recovery would trust.
 #[derive(Clone, Copy)]
-pub(super) struct Trust {
+pub(super) struct RecoveryHints {
     /// The last shutdown was clean.
     pub(super) clean: bool,
     /// The checkpointed recovery point.
@@ -28,7 +28,7 @@ pub(super) struct Trust {
 }
 
 /// The result of verifying a partition.
-pub(super) struct Found {
+pub(super) struct VerifiedPartition {
     /// The log end offset, if every segment is readable.
     pub(super) end: Option<Offset>,
     pub(super) topic_id: Option<TopicId>,
@@ -36,39 +36,39 @@ pub(super) struct Found {
 
 /// The base offsets of a partition's files, by kind.
 #[derive(Default)]
-struct Files {
+struct PartitionFiles {
     segments: BTreeSet<Offset>,
     snapshots: BTreeSet<Offset>,
     indexes: BTreeMap<FileKind, BTreeSet<Offset>>,
     /// Segments with a `.deleted`, `.cleaned` or `.swap` suffix.
-    in_between: BTreeSet<Offset>,
+    temporary: BTreeSet<Offset>,
 }
 
 pub(super) fn verify(
     disk: &dyn Disk,
     dir: &Path,
-    trust: Trust,
+    hints: RecoveryHints,
     decompressors: &mut Decompressors,
     report: &mut Report,
-) -> Result<Found, Error> {
+) -> Result<VerifiedPartition, Error> {
     report.partitions += 1;
     let files = files(disk, dir, decompressors, report)?;
     let epochs = Epochs::read(disk, dir, report)?;
     if files.segments.is_empty() {
         // The directory is created first, so a crash can leave it empty.
-        let had_any = trust.clean || trust.recovery_point.is_some() || !epochs.starts.is_empty();
+        let had_any = hints.clean || hints.recovery_point.is_some() || !epochs.starts.is_empty();
         report.add(Fault::NoSegment, Severity::wrong_if(had_any), dir, None, "has no segment");
     }
-    let end = segments(disk, dir, &files, trust, &epochs, decompressors, report)?;
+    let end = segments(disk, dir, &files, hints, &epochs, decompressors, report)?;
     for (kind, bases) in &files.indexes {
         for base in bases.difference(&files.segments) {
             // The `.log` is renamed before its indexes, so a crash can orphan them.
-            let severity = Severity::wrong_if(trust.clean || !files.in_between.contains(base));
+            let severity = Severity::wrong_if(hints.clean || !files.temporary.contains(base));
             report.add(Fault::Derived, severity, &kind.path(dir, *base), None, "has no segment");
         }
     }
     for at in &files.snapshots {
-        snapshot(disk, dir, *at, trust, end, report)?;
+        snapshot(disk, dir, *at, hints, end, report)?;
     }
     if let (Some(last), Some(end)) = (epochs.starts.last(), end)
         && last.start > end
@@ -78,7 +78,7 @@ pub(super) fn verify(
     }
     let has_records = end.is_some_and(|end| files.segments.first().is_some_and(|first| end > *first));
     let topic_id = topic_id(disk, dir, has_records, report)?;
-    Ok(Found { end, topic_id })
+    Ok(VerifiedPartition { end, topic_id })
 }
 
 fn files(
@@ -86,21 +86,21 @@ fn files(
     dir: &Path,
     decompressors: &mut Decompressors,
     report: &mut Report,
-) -> Result<Files, Error> {
+) -> Result<PartitionFiles, Error> {
     const KNOWN: [&str; 3] = [epochs::FILE_NAME, partition_metadata::FILE_NAME, "quorum-state"];
-    let mut files = Files::default();
+    let mut files = PartitionFiles::default();
     for entry in disk.list(dir).context("list", dir)? {
         let (path, name) = (dir.join(&entry.name), entry.name.as_str());
-        let waits = [suffix::DELETED, suffix::CLEANED, suffix::SWAP];
+        let suffixes = [suffix::DELETED, suffix::CLEANED, suffix::SWAP];
         match FileKind::parse(name) {
             Some((base, FileKind::Log)) => drop(files.segments.insert(base)),
             Some((base, FileKind::ProducerSnapshot)) => drop(files.snapshots.insert(base)),
             Some((base, kind)) => drop(files.indexes.entry(kind).or_default().insert(base)),
             None if name.ends_with(".checkpoint") => segment::snapshot(disk, &path, decompressors, report)?,
             None if KNOWN.contains(&name) => {}
-            None if let Some(whole) = waits.iter().find_map(|suffix| name.strip_suffix(suffix)) => {
+            None if let Some(whole) = suffixes.iter().find_map(|suffix| name.strip_suffix(suffix)) => {
                 if let Some((base, FileKind::Log)) = FileKind::parse(whole) {
-                    files.in_between.insert(base);
+                    files.temporary.insert(base);
                 }
                 report.add(
                     Fault::Leftover,
@@ -120,32 +120,32 @@ fn files(
 fn segments(
     disk: &dyn Disk,
     dir: &Path,
-    files: &Files,
-    trust: Trust,
+    files: &PartitionFiles,
+    hints: RecoveryHints,
     epochs: &Epochs,
     decompressors: &mut Decompressors,
     report: &mut Report,
 ) -> Result<Option<Offset>, Error> {
     let bases: Vec<Offset> = files.segments.iter().copied().collect();
     let (mut end, mut whole) = (None, true);
-    let mut suspect = Suspect::default();
+    let mut checker = EpochChecker::default();
     for (at, base) in bases.iter().enumerate() {
         let next = bases.get(at + 1).copied();
-        let synced = trust.recovery_point.zip(next).is_some_and(|(point, next)| next <= point);
-        let bounds = Bounds { base: *base, next, trusted: trust.clean || synced };
+        let synced = hints.recovery_point.zip(next).is_some_and(|(point, next)| next <= point);
+        let bounds = Bounds { base: *base, next, trusted: hints.clean || synced };
         let has = |kind| files.indexes.get(&kind).is_some_and(|bases| bases.contains(base));
         let path = FileKind::Log.path(dir, *base);
-        let mut on_batch = |batch: &BatchAt, report: &mut Report| {
-            let start = trust.log_start.unwrap_or(batch.base_offset).max(batch.base_offset);
+        let mut on_batch = |batch: &BatchInfo, report: &mut Report| {
+            let start = hints.log_start.unwrap_or(batch.base_offset).max(batch.base_offset);
             if start <= batch.last_offset {
-                suspect.on_batch(batch, epochs.at(start), &path, report);
+                checker.on_batch(batch, epochs.at(start), &path, report);
             }
         };
-        let walked = segment::verify(disk, dir, bounds, &has, decompressors, &mut on_batch, report)?;
-        whole &= walked.is_some();
-        end = walked;
+        let segment_end = segment::verify(disk, dir, bounds, &has, decompressors, &mut on_batch, report)?;
+        whole &= segment_end.is_some();
+        end = segment_end;
     }
-    suspect.tell(&dir.join(epochs::FILE_NAME), report);
+    checker.finish(&dir.join(epochs::FILE_NAME), report);
     Ok(end.filter(|_| whole))
 }
 
@@ -153,13 +153,13 @@ fn snapshot(
     disk: &dyn Disk,
     dir: &Path,
     at: Offset,
-    trust: Trust,
+    hints: RecoveryHints,
     log_end: Option<Offset>,
     report: &mut Report,
 ) -> Result<(), Error> {
     let path = FileKind::ProducerSnapshot.path(dir, at);
     let Some(bytes) = read_file(disk, &path).context("read", &path)? else { return Ok(()) };
-    let severity = Severity::wrong_if(trust.clean);
+    let severity = Severity::wrong_if(hints.clean);
     match Producers::from_snapshot(bytes.into(), at, 0, i64::MAX) {
         Err(reason) => report.add(Fault::Derived, severity, &path, None, reason.to_string()),
         Ok(producers) => {
@@ -217,8 +217,9 @@ impl Epochs {
             }
             Err(error) => return Err(error),
         };
-        let falls = |pair: &&[EpochStart]| pair[0].epoch >= pair[1].epoch || pair[0].start >= pair[1].start;
-        let fault = starts.windows(2).find(falls);
+        let is_out_of_order =
+            |pair: &&[EpochStart]| pair[0].epoch >= pair[1].epoch || pair[0].start >= pair[1].start;
+        let fault = starts.windows(2).find(is_out_of_order);
         if let Some(pair) = fault {
             let what = format!("epoch {} does not come after epoch {}", pair[1].epoch, pair[0].epoch);
             report.add(Fault::Derived, Severity::Wrong, &path, None, what);
@@ -228,18 +229,18 @@ impl Epochs {
     }
 
     /// Looks up `offset` in the checkpoint. Returns `None` if the checkpoint is invalid.
-    fn at(&self, offset: Offset) -> Option<Said> {
-        let said = match (epochs::epoch_of(&self.starts, offset), self.starts.first()) {
-            (Some(epoch), _) => Said::Epoch(epoch),
-            (None, Some(first)) => Said::Before(*first),
-            (None, None) => Said::Nothing,
+    fn at(&self, offset: Offset) -> Option<EpochLookup> {
+        let expected = match (epochs::epoch_of(&self.starts, offset), self.starts.first()) {
+            (Some(epoch), _) => EpochLookup::Epoch(epoch),
+            (None, Some(first)) => EpochLookup::Before(*first),
+            (None, None) => EpochLookup::Nothing,
         };
-        self.readable.then_some(said)
+        self.readable.then_some(expected)
     }
 }
 
 /// The result of looking up an offset in the leader epoch checkpoint.
-enum Said {
+enum EpochLookup {
     Epoch(LeaderEpoch),
     /// The offset precedes this first entry.
     Before(EpochStart),
@@ -249,72 +250,84 @@ enum Said {
 /// Decides whether a leader epoch mismatch is a corrupt batch or a wrong checkpoint, using the rule that the
 /// epochs of batches never decrease.
 #[derive(Default)]
-struct Suspect {
+struct EpochChecker {
     /// The greatest epoch so far of batches that agree with the checkpoint.
     agreed: Option<LeaderEpoch>,
     /// The previous batch, if it contradicts the checkpoint.
-    pending: Option<Contradiction>,
+    pending: Option<EpochMismatch>,
     /// The first of the most severe faults of the checkpoint.
     checkpoint: Option<(Severity, String)>,
 }
 
-struct Contradiction {
+struct EpochMismatch {
     epoch: LeaderEpoch,
     /// The epoch according to the checkpoint.
-    said: LeaderEpoch,
+    expected: LeaderEpoch,
     path: PathBuf,
     position: u64,
     what: String,
 }
 
-impl Suspect {
-    fn on_batch(&mut self, batch: &BatchAt, said: Option<Said>, path: &Path, report: &mut Report) {
+impl EpochChecker {
+    fn on_batch(
+        &mut self,
+        batch: &BatchInfo,
+        expected: Option<EpochLookup>,
+        path: &Path,
+        report: &mut Report,
+    ) {
         let (epoch, offset) = (batch.leader_epoch, batch.base_offset);
-        let Some(said) = said.filter(|_| epoch.0 >= 0) else { return };
+        let Some(expected) = expected.filter(|_| epoch.0 >= 0) else { return };
         match self.pending.take() {
             Some(before) if epoch < before.epoch => {
-                Self::tell_batch(before.epoch, before.said, &before.path, before.position, report);
+                Self::report_batch(before.epoch, before.expected, &before.path, before.position, report);
             }
-            Some(before) => self.note(Severity::Wrong, before.what),
+            Some(before) => self.record_checkpoint_fault(Severity::Wrong, before.what),
             None => {}
         }
         let of_batch = format!("the batch at offset {offset} is of epoch {epoch}");
-        match said {
-            Said::Epoch(said) if said == epoch => self.agreed = self.agreed.max(Some(epoch)),
-            Said::Epoch(said) if self.agreed > Some(epoch) => {
-                Self::tell_batch(epoch, said, path, batch.position, report);
+        match expected {
+            EpochLookup::Epoch(expected) if expected == epoch => self.agreed = self.agreed.max(Some(epoch)),
+            EpochLookup::Epoch(expected) if self.agreed > Some(epoch) => {
+                Self::report_batch(epoch, expected, path, batch.position, report);
             }
-            Said::Epoch(said) => {
+            EpochLookup::Epoch(expected) => {
                 let (path, position) = (path.to_owned(), batch.position);
-                let what = format!("says epoch {said}; {of_batch}");
-                self.pending = Some(Contradiction { epoch, said, path, position, what });
+                let what = format!("says epoch {expected}; {of_batch}");
+                self.pending = Some(EpochMismatch { epoch, expected, path, position, what });
             }
             // DeleteRecords truncates the epochs at once but checkpoints the log start offset later; a crash
             // can fall between.
-            Said::Before(first) if epoch <= first.epoch => {
+            EpochLookup::Before(first) if epoch <= first.epoch => {
                 let what = format!("begins at offset {}, as if records before it were deleted", first.start);
-                self.note(Severity::Left, what);
+                self.record_checkpoint_fault(Severity::Left, what);
             }
-            Said::Before(_) | Said::Nothing => {
-                self.note(Severity::Wrong, format!("knows no epoch there; {of_batch}"));
+            EpochLookup::Before(_) | EpochLookup::Nothing => {
+                self.record_checkpoint_fault(Severity::Wrong, format!("knows no epoch there; {of_batch}"));
             }
         }
     }
 
-    fn note(&mut self, severity: Severity, what: String) {
+    fn record_checkpoint_fault(&mut self, severity: Severity, what: String) {
         if self.checkpoint.as_ref().is_none_or(|(before, _)| *before < severity) {
             self.checkpoint = Some((severity, what));
         }
     }
 
-    fn tell_batch(epoch: LeaderEpoch, must_be: LeaderEpoch, path: &Path, position: u64, report: &mut Report) {
-        let what = format!("the batch says epoch {epoch} among batches of epoch {must_be}");
-        report.add(Fault::BatchEpoch { epoch: must_be }, Severity::Wrong, path, Some(position), what);
+    fn report_batch(
+        epoch: LeaderEpoch,
+        expected: LeaderEpoch,
+        path: &Path,
+        position: u64,
+        report: &mut Report,
+    ) {
+        let what = format!("the batch says epoch {epoch} among batches of epoch {expected}");
+        report.add(Fault::BatchEpoch { epoch: expected }, Severity::Wrong, path, Some(position), what);
     }
 
-    fn tell(mut self, checkpoint: &Path, report: &mut Report) {
+    fn finish(mut self, checkpoint: &Path, report: &mut Report) {
         if let Some(pending) = self.pending.take() {
-            self.note(Severity::Wrong, pending.what);
+            self.record_checkpoint_fault(Severity::Wrong, pending.what);
         }
         if let Some((severity, what)) = self.checkpoint {
             report.add(Fault::Derived, severity, checkpoint, None, what);

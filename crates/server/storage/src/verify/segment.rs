@@ -13,7 +13,7 @@ use super::{Fault, Report, Severity};
 use crate::directory::FileKind;
 use crate::disk::{Disk, File, OpenMode, read_full};
 use crate::error::{Error, IoContext};
-use crate::scan::{BadBatch, BatchAt, Scan, Step};
+use crate::scan::{BadBatch, BatchInfo, Scan, Step};
 
 /// The limit on a batch's uncompressed size, as in Kafka.
 const RECORDS_LIMIT: usize = i32::MAX as usize;
@@ -29,7 +29,7 @@ pub(super) struct Bounds {
 }
 
 /// A callback for each batch.
-pub(super) type OnBatch<'a> = dyn FnMut(&BatchAt, &mut Report) + 'a;
+pub(super) type OnBatch<'a> = dyn FnMut(&BatchInfo, &mut Report) + 'a;
 
 /// Verifies a segment. Returns its end offset, or `None` if it cannot be read to the end.
 pub(super) fn verify(
@@ -61,7 +61,7 @@ pub(super) fn verify(
     let mut scan = Scan::new(file.clone(), 0, length);
     let mut end = bounds.base;
     loop {
-        match scan.next_whole().context("read", &path)? {
+        match scan.next_verified().context("read", &path)? {
             Step::End => break,
             Step::Bad(bad) => {
                 let severity = severity_of(&*file, &bad, bounds, length).context("read", &path)?;
@@ -76,7 +76,7 @@ pub(super) fn verify(
             }
             Step::Batch((batch, bytes)) => {
                 report.batches += 1;
-                if let Some(what) = misplaced(&batch, end, bounds.next) {
+                if let Some(what) = check_offsets(&batch, end, bounds.next) {
                     report.add(
                         Fault::Batch { base: bounds.base, end },
                         Severity::Wrong,
@@ -114,9 +114,9 @@ pub(super) fn snapshot(
     let file = disk.open(path, OpenMode::Read).context("open", path)?;
     let length = file.len().context("measure", path)?;
     let mut scan = Scan::new(file, 0, length);
-    let (mut end, mut ends_whole) = (Offset(0), false);
+    let (mut end, mut has_footer) = (Offset(0), false);
     loop {
-        match scan.next_whole().context("read", path)? {
+        match scan.next_verified().context("read", path)? {
             Step::End => break,
             Step::Bad(bad) => {
                 report.add(Fault::MetadataSnapshot, Severity::Wrong, path, Some(bad.position), bad.reason);
@@ -133,17 +133,17 @@ pub(super) fn snapshot(
                         "begins without the header of a snapshot",
                     );
                 }
-                if let Some(what) = misplaced(&batch, end, None) {
+                if let Some(what) = check_offsets(&batch, end, None) {
                     report.add(Fault::MetadataSnapshot, Severity::Wrong, path, Some(batch.position), what);
                 }
                 if let Err(what) = records(&batch, bytes, decompressors) {
                     report.add(Fault::MetadataSnapshot, Severity::Wrong, path, Some(batch.position), what);
                 }
-                (end, ends_whole) = (batch.next_offset(), control);
+                (end, has_footer) = (batch.next_offset(), control);
             }
         }
     }
-    if !ends_whole {
+    if !has_footer {
         report.add(
             Fault::MetadataSnapshot,
             Severity::Wrong,
@@ -156,7 +156,7 @@ pub(super) fn snapshot(
 }
 
 /// Returns an error message if a batch's offsets are out of order or outside its segment's range.
-fn misplaced(batch: &BatchAt, end: Offset, next: Option<Offset>) -> Option<String> {
+fn check_offsets(batch: &BatchInfo, end: Offset, next: Option<Offset>) -> Option<String> {
     if batch.base_offset < end {
         return Some(format!("batch at offset {} comes after offset {end} was reached", batch.base_offset));
     }
@@ -166,7 +166,7 @@ fn misplaced(batch: &BatchAt, end: Offset, next: Option<Offset>) -> Option<Strin
 }
 
 /// Verifies a batch's records and returns their number.
-fn records(at: &BatchAt, bytes: &[u8], decompressors: &mut Decompressors) -> Result<u64, String> {
+fn records(at: &BatchInfo, bytes: &[u8], decompressors: &mut Decompressors) -> Result<u64, String> {
     if at.magic < 2 {
         return Ok(1);
     }
@@ -186,8 +186,8 @@ fn records(at: &BatchAt, bytes: &[u8], decompressors: &mut Decompressors) -> Res
         count += 1;
     }
     match i64::from(batch.record_count()) {
-        promised if promised == count => Ok(count as u64),
-        promised => Err(wrong(format!("{promised} records promised, {count} found"))),
+        declared if declared == count => Ok(count as u64),
+        declared => Err(wrong(format!("{declared} records promised, {count} found"))),
     }
 }
 
@@ -199,12 +199,12 @@ fn severity_of(file: &dyn File, bad: &BadBatch, bounds: Bounds, length: u64) -> 
     }
     let mut head = [0; 17];
     let filled = read_full(file, &mut head, bad.position)?;
-    let claims = match wire::batch::LogEntry::peek(&head[..filled]) {
+    let declared_end = match wire::batch::LogEntry::peek(&head[..filled]) {
         Ok(entry) => bad.position.saturating_add(entry.size as u64),
         Err(wire::batch::BatchError::Torn { .. }) => length,
         Err(_) => 0,
     };
-    if claims >= length {
+    if declared_end >= length {
         return Ok(Severity::Left);
     }
     let mut rest = vec![0; 64 * 1024];

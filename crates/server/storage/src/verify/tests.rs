@@ -96,15 +96,15 @@ fn a_healthy_directory_has_no_finding() {
 }
 
 #[test]
-fn what_a_crash_leaves_is_not_wrong() {
+fn crash_residue_is_not_corruption() {
     let check = |leave: &dyn Fn(&MemoryDisk), expect: &str| {
         let disk = healthy();
         disk.remove_file(&Path::new(DATA).join(".kafka_cleanshutdown")).unwrap();
         leave(&disk);
         let report = report(&disk);
         assert_eq!(report.wrong().count(), 0, "{:?}", report.findings);
-        let told = report.findings.iter().any(|finding| finding.what.contains(expect));
-        assert!(told || expect.is_empty(), "{expect}: {:?}", report.findings);
+        let reported = report.findings.iter().any(|finding| finding.what.contains(expect));
+        assert!(reported || expect.is_empty(), "{expect}: {:?}", report.findings);
     };
     let last = |disk: &MemoryDisk, suffix: &str| files(disk, "plain-0", suffix).pop().unwrap();
     check(&|_| {}, "");
@@ -128,7 +128,7 @@ fn what_a_crash_leaves_is_not_wrong() {
 
 /// Where a corruption is planted.
 #[derive(Debug)]
-pub(crate) enum At {
+pub(crate) enum Target {
     /// In the directory itself.
     Root(&'static str),
     /// The n-th file with this suffix in a partition directory.
@@ -137,7 +137,7 @@ pub(crate) enum At {
 
 /// How a file is corrupted.
 #[derive(Debug)]
-pub(crate) enum Do {
+pub(crate) enum Damage {
     Flip(usize),
     Set(usize, &'static [u8]),
     Cut(usize),
@@ -151,26 +151,30 @@ pub(crate) enum Do {
     Copy,
 }
 
-pub(crate) fn plant(disk: &MemoryDisk, at: &At, action: &Do) -> PathBuf {
+pub(crate) fn plant(disk: &MemoryDisk, at: &Target, action: &Damage) -> PathBuf {
     let path = match at {
-        At::Root(name) => Path::new(DATA).join(name),
-        At::File(partition, suffix, n) => files(disk, partition, suffix)[*n].clone(),
+        Target::Root(name) => Path::new(DATA).join(name),
+        Target::File(partition, suffix, n) => files(disk, partition, suffix)[*n].clone(),
     };
     let neighbour = |step: isize| match at {
-        At::File(partition, suffix, n) => files(disk, partition, suffix)[n.strict_add_signed(step)].clone(),
-        At::Root(_) => unreachable!("only partitions have several of a kind"),
+        Target::File(partition, suffix, n) => {
+            files(disk, partition, suffix)[n.strict_add_signed(step)].clone()
+        }
+        Target::Root(_) => unreachable!("only partitions have several of a kind"),
     };
     let content = |path: &Path| read_file(disk, path).unwrap().unwrap();
     match action {
-        Do::Flip(at) => change(disk, &path, |bytes| bytes[*at] ^= 0x10),
-        Do::Set(at, with) => change(disk, &path, |bytes| bytes[*at..*at + with.len()].copy_from_slice(with)),
-        Do::Cut(by) => change(disk, &path, |bytes| bytes.truncate(bytes.len() - by)),
-        Do::Zero(at, count) => change(disk, &path, |bytes| bytes[*at..at + count].fill(0)),
-        Do::Extend(with) => change(disk, &path, |bytes| bytes.extend_from_slice(with)),
-        Do::Text(text) => disk.set_content(&path, text.as_bytes()),
-        Do::Remove => disk.remove_file(&path).unwrap(),
-        Do::Copy => disk.set_content(&path, &content(&neighbour(-1))),
-        Do::Swap => {
+        Damage::Flip(at) => change(disk, &path, |bytes| bytes[*at] ^= 0x10),
+        Damage::Set(at, with) => {
+            change(disk, &path, |bytes| bytes[*at..*at + with.len()].copy_from_slice(with))
+        }
+        Damage::Cut(by) => change(disk, &path, |bytes| bytes.truncate(bytes.len() - by)),
+        Damage::Zero(at, count) => change(disk, &path, |bytes| bytes[*at..at + count].fill(0)),
+        Damage::Extend(with) => change(disk, &path, |bytes| bytes.extend_from_slice(with)),
+        Damage::Text(text) => disk.set_content(&path, text.as_bytes()),
+        Damage::Remove => disk.remove_file(&path).unwrap(),
+        Damage::Copy => disk.set_content(&path, &content(&neighbour(-1))),
+        Damage::Swap => {
             let (mine, other) = (content(&path), content(&neighbour(1)));
             disk.set_content(&path, &other);
             disk.set_content(&neighbour(1), &mine);
@@ -180,68 +184,68 @@ pub(crate) fn plant(disk: &MemoryDisk, at: &At, action: &Do) -> PathBuf {
 }
 
 /// Returns the corruptions to test, one at a time.
-pub(crate) fn corruptions() -> Vec<(At, Do)> {
+pub(crate) fn corruptions() -> Vec<(Target, Damage)> {
     let mut all = Vec::new();
     let mut plant = |at, action| all.push((at, action));
-    let log = |n| At::File("plain-0", ".log", n);
+    let log = |n| Target::File("plain-0", ".log", n);
     // Each field of the batch header, the records, and the boundary between batches.
     for byte in [0, 7, 8, 11, 12, 15, 16, 17, 20, 22, 23, 26, 28, 35, 42, 50, 52, 56, 60, 61, 65, 80, 90] {
-        plant(log(1), Do::Flip(byte));
+        plant(log(1), Damage::Flip(byte));
     }
-    plant(log(0), Do::Cut(1));
-    plant(log(1), Do::Cut(95));
-    plant(log(2), Do::Zero(0, 61));
-    plant(log(1), Do::Zero(200, 300));
-    plant(log(1), Do::Extend(b"more"));
+    plant(log(0), Damage::Cut(1));
+    plant(log(1), Damage::Cut(95));
+    plant(log(2), Damage::Zero(0, 61));
+    plant(log(1), Damage::Zero(200, 300));
+    plant(log(1), Damage::Extend(b"more"));
     plant(
         log(3),
-        Do::Extend(b"more than a header's length, at the end of a log that was closed cleanly, is wrong"),
+        Damage::Extend(b"more than a header's length, at the end of a log that was closed cleanly, is wrong"),
     );
-    plant(log(1), Do::Remove);
-    plant(log(1), Do::Swap);
-    plant(log(1), Do::Copy);
+    plant(log(1), Damage::Remove);
+    plant(log(1), Damage::Swap);
+    plant(log(1), Damage::Copy);
     for kind in [".index", ".timeindex"] {
-        let index = |n| At::File("plain-0", kind, n);
-        plant(index(1), Do::Flip(3));
-        plant(index(1), Do::Flip(7));
-        plant(index(1), Do::Cut(1));
-        plant(index(1), Do::Zero(8, 8));
-        plant(index(1), Do::Extend(&[0x7f; 24]));
-        plant(index(1), Do::Remove);
-        plant(index(1), Do::Swap);
-        plant(index(2), Do::Copy);
+        let index = |n| Target::File("plain-0", kind, n);
+        plant(index(1), Damage::Flip(3));
+        plant(index(1), Damage::Flip(7));
+        plant(index(1), Damage::Cut(1));
+        plant(index(1), Damage::Zero(8, 8));
+        plant(index(1), Damage::Extend(&[0x7f; 24]));
+        plant(index(1), Damage::Remove);
+        plant(index(1), Damage::Swap);
+        plant(index(2), Damage::Copy);
     }
-    let aborted = |n| At::File("txn-0", ".txnindex", n);
-    plant(aborted(0), Do::Flip(1));
-    plant(aborted(0), Do::Set(10, &[0x7f]));
-    plant(aborted(0), Do::Set(18, &[0x7f]));
-    plant(aborted(0), Do::Cut(7));
-    plant(aborted(0), Do::Swap);
-    let snapshot = |n| At::File("txn-0", ".snapshot", n);
-    plant(snapshot(0), Do::Flip(1));
-    plant(snapshot(0), Do::Flip(30));
-    plant(snapshot(0), Do::Cut(10));
-    plant(snapshot(0), Do::Swap);
-    let epochs = || At::File("txn-0", "leader-epoch-checkpoint", 0);
-    plant(epochs(), Do::Text("0\n2\n0 0\n3 21\n"));
-    plant(epochs(), Do::Text("0\n2\n3 0\n0 20\n"));
-    plant(epochs(), Do::Text("0\n3\n0 0\n3 20\n"));
-    plant(epochs(), Do::Text("0\n3\n0 0\n3 20\n4 1000\n"));
-    plant(epochs(), Do::Text("not a checkpoint"));
-    plant(epochs(), Do::Remove);
-    let metadata = || At::File("txn-0", "partition.metadata", 0);
-    plant(metadata(), Do::Text("version: 0\ntopic_id: AAAAAAAAAAAAAAAAAAAAAA"));
-    plant(metadata(), Do::Text(""));
-    plant(metadata(), Do::Remove);
+    let aborted = |n| Target::File("txn-0", ".txnindex", n);
+    plant(aborted(0), Damage::Flip(1));
+    plant(aborted(0), Damage::Set(10, &[0x7f]));
+    plant(aborted(0), Damage::Set(18, &[0x7f]));
+    plant(aborted(0), Damage::Cut(7));
+    plant(aborted(0), Damage::Swap);
+    let snapshot = |n| Target::File("txn-0", ".snapshot", n);
+    plant(snapshot(0), Damage::Flip(1));
+    plant(snapshot(0), Damage::Flip(30));
+    plant(snapshot(0), Damage::Cut(10));
+    plant(snapshot(0), Damage::Swap);
+    let epochs = || Target::File("txn-0", "leader-epoch-checkpoint", 0);
+    plant(epochs(), Damage::Text("0\n2\n0 0\n3 21\n"));
+    plant(epochs(), Damage::Text("0\n2\n3 0\n0 20\n"));
+    plant(epochs(), Damage::Text("0\n3\n0 0\n3 20\n"));
+    plant(epochs(), Damage::Text("0\n3\n0 0\n3 20\n4 1000\n"));
+    plant(epochs(), Damage::Text("not a checkpoint"));
+    plant(epochs(), Damage::Remove);
+    let metadata = || Target::File("txn-0", "partition.metadata", 0);
+    plant(metadata(), Damage::Text("version: 0\ntopic_id: AAAAAAAAAAAAAAAAAAAAAA"));
+    plant(metadata(), Damage::Text(""));
+    plant(metadata(), Damage::Remove);
     for name in [RECOVERY_POINTS, HIGH_WATERMARKS, LOG_STARTS] {
-        plant(At::Root(name), Do::Text("0\n1\nplain 0 1000\n"));
-        plant(At::Root(name), Do::Text("0\n1\nplain 0 -7\n"));
-        plant(At::Root(name), Do::Text("0\n2\nplain 0 7\n"));
+        plant(Target::Root(name), Damage::Text("0\n1\nplain 0 1000\n"));
+        plant(Target::Root(name), Damage::Text("0\n1\nplain 0 -7\n"));
+        plant(Target::Root(name), Damage::Text("0\n2\nplain 0 7\n"));
     }
-    plant(At::Root("meta.properties"), Do::Text("version=7\n"));
-    plant(At::Root("meta.properties"), Do::Text("version=1\nnode.id=x\n"));
-    plant(At::Root("meta.properties"), Do::Text("version=1\ncluster.id=c\n"));
-    plant(At::Root("meta.properties"), Do::Remove);
+    plant(Target::Root("meta.properties"), Damage::Text("version=7\n"));
+    plant(Target::Root("meta.properties"), Damage::Text("version=1\nnode.id=x\n"));
+    plant(Target::Root("meta.properties"), Damage::Text("version=1\ncluster.id=c\n"));
+    plant(Target::Root("meta.properties"), Damage::Remove);
     all
 }
 
@@ -261,10 +265,10 @@ fn every_planted_corruption_is_found() {
 }
 
 #[test]
-fn directories_that_are_not_partitions_are_told() {
+fn foreign_and_empty_directories_are_reported() {
     let disk = healthy();
     disk.create_dir_all(&Path::new(DATA).join("photos")).unwrap();
     disk.create_dir_all(&Path::new(DATA).join("empty-0")).unwrap();
-    let told: Vec<_> = report(&disk).wrong().map(|finding| finding.path.clone()).collect();
-    assert_eq!(told, ["empty-0", "photos"].map(|name| Path::new(DATA).join(name)));
+    let reported: Vec<_> = report(&disk).wrong().map(|finding| finding.path.clone()).collect();
+    assert_eq!(reported, ["empty-0", "photos"].map(|name| Path::new(DATA).join(name)));
 }

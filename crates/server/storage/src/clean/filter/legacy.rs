@@ -12,25 +12,27 @@ use wire::compress::{Compression, Decompressors};
 use wire::legacy::{LegacyEntry, LegacyMessage};
 use wire::rebuild::emptied;
 
-use super::{Filter, Kept, RECORDS_BYTES_MAX};
+use super::{Filter, FilterResult, RECORDS_BYTES_MAX};
 
 /// The position of the attributes byte.
 const ATTRIBUTES: usize = 17;
 
 impl Filter<'_> {
-    pub(super) fn keep_legacy(&mut self, bytes: &[u8], out: &mut Vec<u8>) -> Result<Kept, String> {
+    pub(super) fn filter_legacy(&mut self, bytes: &[u8], out: &mut Vec<u8>) -> Result<FilterResult, String> {
         let (entry, messages) = messages_of(bytes, &mut self.decompressors)?;
         let count = messages.len();
-        let stay = self.legacy_tombstones_stay;
+        let retain_tombstones = self.retain_legacy_tombstones;
         let kept: Vec<LegacyMessage> = messages
             .into_iter()
-            .filter(|it| self.stays(it.offset, it.key.as_deref(), it.value.is_some() || stay))
+            .filter(|it| {
+                self.retains_record(it.offset, it.key.as_deref(), it.value.is_some() || retain_tombstones)
+            })
             .collect();
         if kept.len() == count {
-            return Ok(Kept::Whole);
+            return Ok(FilterResult::Unchanged);
         }
         if kept.is_empty() && entry.offset().next() != self.limit {
-            return Ok(Kept::Nothing);
+            return Ok(FilterResult::Deleted);
         }
         let compression = Attributes(i16::from(bytes[ATTRIBUTES])).compression();
         let compression = compression.map_err(|id| format!("unknown compression type id: {id}"))?;
@@ -50,16 +52,16 @@ impl Filter<'_> {
             );
         }
         if kept.is_empty() {
-            out.extend_from_slice(&header_alone(builder, entry.timestamp()));
+            out.extend_from_slice(&empty_batch(builder, entry.timestamp()));
         } else {
             out.extend_from_slice(&builder.finish_with(&mut self.compressors));
         }
-        Ok(Kept::Changed)
+        Ok(FilterResult::Rewritten)
     }
 }
 
 /// Returns an empty batch that preserves the last offset of the cleaned range.
-fn header_alone(mut builder: BatchBuilder, timestamp: i64) -> Vec<u8> {
+fn empty_batch(mut builder: BatchBuilder, timestamp: i64) -> Vec<u8> {
     builder.append(timestamp, None, None, &[]);
     let bytes = builder.finish();
     emptied(&Batch::parse(&bytes).expect("it was built just now"))

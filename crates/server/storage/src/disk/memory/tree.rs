@@ -23,22 +23,22 @@ pub(super) struct Tree {
 
 #[derive(Clone)]
 enum Inode {
-    File(Content),
-    Dir(Names),
+    File(FileContent),
+    Dir(DirContent),
 }
 
 #[derive(Clone, Default)]
-struct Content {
-    present: Vec<u8>,
+struct FileContent {
+    current: Vec<u8>,
     synced: Vec<u8>,
-    /// The range in which `present` and `synced` may differ.
+    /// The range in which `current` and `synced` may differ.
     dirty: Range<usize>,
     modified: WallTime,
 }
 
 #[derive(Clone, Default)]
-struct Names {
-    present: BTreeMap<String, InodeId>,
+struct DirContent {
+    current: BTreeMap<String, InodeId>,
     synced: BTreeMap<String, InodeId>,
     /// The unsynced changes in order; each is atomic.
     changes: Vec<Change>,
@@ -52,14 +52,14 @@ struct Change {
 
 impl Default for Tree {
     fn default() -> Self {
-        Self { inodes: vec![Inode::Dir(Names::default())] }
+        Self { inodes: vec![Inode::Dir(DirContent::default())] }
     }
 }
 
 impl Tree {
     pub(super) fn open(&mut self, path: &Path, mode: OpenMode, wall: WallTime) -> io::Result<InodeId> {
         let (dir, name) = self.parent(path)?;
-        if let Some(&id) = self.names(dir)?.present.get(&name) {
+        if let Some(&id) = self.names(dir)?.current.get(&name) {
             if mode == OpenMode::Truncate {
                 self.set_len(id, 0, wall)?;
             }
@@ -71,7 +71,7 @@ impl Tree {
         if matches!(mode, OpenMode::Read | OpenMode::Write) {
             return Err(io::ErrorKind::NotFound.into());
         }
-        let id = self.add(Inode::File(Content { modified: wall, ..Content::default() }));
+        let id = self.add(Inode::File(FileContent { modified: wall, ..FileContent::default() }));
         self.names(dir)?.change(Change { removed: None, added: Some((name, id)) });
         Ok(id)
     }
@@ -81,8 +81,8 @@ impl Tree {
         let (mut used, mut pending) = (0, vec![ROOT]);
         while let Some(id) = pending.pop() {
             match &self.inodes[id.0] {
-                Inode::File(content) => used += content.present.len() as u64,
-                Inode::Dir(names) => pending.extend(names.present.values()),
+                Inode::File(content) => used += content.current.len() as u64,
+                Inode::Dir(names) => pending.extend(names.current.values()),
             }
         }
         used
@@ -91,7 +91,7 @@ impl Tree {
     pub(super) fn rename(&mut self, from: &Path, to: &Path) -> io::Result<()> {
         let (from_dir, from_name) = self.parent(from)?;
         let (to_dir, to_name) = self.parent(to)?;
-        let id = *self.names(from_dir)?.present.get(&from_name).ok_or(io::ErrorKind::NotFound)?;
+        let id = *self.names(from_dir)?.current.get(&from_name).ok_or(io::ErrorKind::NotFound)?;
         if from_dir == to_dir {
             self.names(to_dir)?.change(Change { removed: Some(from_name), added: Some((to_name, id)) });
         } else {
@@ -103,9 +103,9 @@ impl Tree {
 
     pub(super) fn remove(&mut self, path: &Path, dir: bool) -> io::Result<()> {
         let (parent, name) = self.parent(path)?;
-        let id = *self.names(parent)?.present.get(&name).ok_or(io::ErrorKind::NotFound)?;
+        let id = *self.names(parent)?.current.get(&name).ok_or(io::ErrorKind::NotFound)?;
         match &self.inodes[id.0] {
-            Inode::Dir(names) if dir && !names.present.is_empty() => {
+            Inode::Dir(names) if dir && !names.current.is_empty() => {
                 return Err(io::ErrorKind::DirectoryNotEmpty.into());
             }
             Inode::Dir(_) if !dir => return Err(io::ErrorKind::IsADirectory.into()),
@@ -118,9 +118,9 @@ impl Tree {
 
     pub(super) fn list(&mut self, dir: &Path) -> io::Result<Vec<DirEntry>> {
         let id = self.find(dir)?;
-        let present = self.names(id)?.present.clone();
+        let current = self.names(id)?.current.clone();
         let is_dir = |id: InodeId| matches!(self.inodes[id.0], Inode::Dir(_));
-        Ok(present
+        Ok(current
             .into_iter()
             .map(|(name, id)| DirEntry { name, is_dir: is_dir(id), is_link: false })
             .collect())
@@ -130,7 +130,7 @@ impl Tree {
         let id = self.find(path)?;
         Ok(match &self.inodes[id.0] {
             Inode::File(content) => {
-                Metadata { length: content.present.len() as u64, modified: content.modified, is_dir: false }
+                Metadata { length: content.current.len() as u64, modified: content.modified, is_dir: false }
             }
             Inode::Dir(_) => Metadata { length: 0, modified: WallTime(0), is_dir: true },
         })
@@ -139,10 +139,10 @@ impl Tree {
     pub(super) fn create_dir_all(&mut self, dir: &Path) -> io::Result<()> {
         let mut at = ROOT;
         for name in parts(dir)? {
-            at = match self.names(at)?.present.get(&name) {
+            at = match self.names(at)?.current.get(&name) {
                 Some(&id) => id,
                 None => {
-                    let id = self.add(Inode::Dir(Names::default()));
+                    let id = self.add(Inode::Dir(DirContent::default()));
                     self.names(at)?.change(Change { removed: None, added: Some((name, id)) });
                     id
                 }
@@ -154,7 +154,7 @@ impl Tree {
     pub(super) fn sync_dir(&mut self, dir: &Path) -> io::Result<()> {
         let id = self.find(dir)?;
         let names = self.names(id)?;
-        names.synced = names.present.clone();
+        names.synced = names.current.clone();
         names.changes.clear();
         Ok(())
     }
@@ -169,10 +169,10 @@ impl Tree {
     }
 
     pub(super) fn read(&self, id: InodeId, buffer: &mut [u8], position: u64) -> usize {
-        let present = &self.content(id).present;
-        let start = usize::try_from(position).unwrap_or(usize::MAX).min(present.len());
-        let count = buffer.len().min(present.len() - start);
-        buffer[..count].copy_from_slice(&present[start..start + count]);
+        let current = &self.content(id).current;
+        let start = usize::try_from(position).unwrap_or(usize::MAX).min(current.len());
+        let count = buffer.len().min(current.len() - start);
+        buffer[..count].copy_from_slice(&current[start..start + count]);
         count
     }
 
@@ -180,17 +180,17 @@ impl Tree {
         let content = self.content_mut(id);
         let start = usize::try_from(position).expect("a test's files are small");
         let end = start + bytes.len();
-        let old = content.present.len();
+        let old = content.current.len();
         if end > old {
-            content.present.resize(end, 0);
+            content.current.resize(end, 0);
         }
-        content.present[start..end].copy_from_slice(bytes);
+        content.current[start..end].copy_from_slice(bytes);
         content.touch(start.min(old)..end, wall);
     }
 
     /// Returns the number of bytes by which a write would extend the file.
     pub(super) fn bytes_beyond(&self, id: InodeId, position: u64, length: usize) -> usize {
-        (position as usize + length).saturating_sub(self.content(id).present.len())
+        (position as usize + length).saturating_sub(self.content(id).current.len())
     }
 
     pub(super) fn set_len(&mut self, id: InodeId, length: u64, wall: WallTime) -> io::Result<()> {
@@ -198,8 +198,8 @@ impl Tree {
         let Inode::File(content) = &mut self.inodes[id.0] else {
             return Err(io::ErrorKind::IsADirectory.into());
         };
-        let old = content.present.len();
-        content.present.resize(length, 0);
+        let old = content.current.len();
+        content.current.resize(length, 0);
         content.touch(old.min(length)..old.max(length), wall);
         Ok(())
     }
@@ -210,40 +210,40 @@ impl Tree {
 
     pub(super) fn sync(&mut self, id: InodeId) {
         let content = self.content_mut(id);
-        content.synced.resize(content.present.len(), 0);
-        let dirty = content.dirty.start..content.dirty.end.min(content.present.len());
+        content.synced.resize(content.current.len(), 0);
+        let dirty = content.dirty.start..content.dirty.end.min(content.current.len());
         if dirty.start < dirty.end {
-            content.synced[dirty.clone()].copy_from_slice(&content.present[dirty]);
+            content.synced[dirty.clone()].copy_from_slice(&content.current[dirty]);
         }
         content.dirty = 0..0;
     }
 
     pub(super) fn len(&self, id: InodeId) -> u64 {
-        self.content(id).present.len() as u64
+        self.content(id).current.len() as u64
     }
 
     pub(super) fn crash(&mut self, crash: Crash) {
-        let mut draw = Draw(match crash {
+        let mut rng = SplitMix(match crash {
             Crash::Torn(seed) => seed,
             _ => 0,
         });
         for inode in &mut self.inodes {
             match (crash, inode) {
-                (Crash::KeepAll, Inode::File(content)) => content.synced.clone_from(&content.present),
-                (Crash::KeepAll, Inode::Dir(names)) => names.synced.clone_from(&names.present),
+                (Crash::KeepAll, Inode::File(content)) => content.synced.clone_from(&content.current),
+                (Crash::KeepAll, Inode::Dir(names)) => names.synced.clone_from(&names.current),
                 (Crash::LoseUnsynced, _) => {}
-                (Crash::Torn(_), Inode::File(content)) => content.tear(&mut draw),
-                (Crash::Torn(_), Inode::Dir(names)) => names.tear(&mut draw),
+                (Crash::Torn(_), Inode::File(content)) => content.tear(&mut rng),
+                (Crash::Torn(_), Inode::Dir(names)) => names.tear(&mut rng),
             }
         }
         for inode in &mut self.inodes {
             match inode {
                 Inode::File(content) => {
-                    content.present.clone_from(&content.synced);
+                    content.current.clone_from(&content.synced);
                     content.dirty = 0..0;
                 }
                 Inode::Dir(names) => {
-                    names.present.clone_from(&names.synced);
+                    names.current.clone_from(&names.synced);
                     names.changes.clear();
                 }
             }
@@ -256,11 +256,11 @@ impl Tree {
         let mut dirs = vec![ROOT];
         while let Some(dir) = dirs.pop() {
             let Inode::Dir(names) = &self.inodes[dir.0] else { unreachable!("only directories are pushed") };
-            names.present.len().hash(&mut hasher);
-            for (name, id) in &names.present {
+            names.current.len().hash(&mut hasher);
+            for (name, id) in &names.current {
                 name.hash(&mut hasher);
                 match &self.inodes[id.0] {
-                    Inode::File(content) => content.present.hash(&mut hasher),
+                    Inode::File(content) => content.current.hash(&mut hasher),
                     Inode::Dir(_) => dirs.push(*id),
                 }
             }
@@ -276,7 +276,7 @@ impl Tree {
     fn find(&mut self, path: &Path) -> io::Result<InodeId> {
         let mut at = ROOT;
         for name in parts(path)? {
-            at = *self.names(at)?.present.get(&name).ok_or(io::ErrorKind::NotFound)?;
+            at = *self.names(at)?.current.get(&name).ok_or(io::ErrorKind::NotFound)?;
         }
         Ok(at)
     }
@@ -286,26 +286,26 @@ impl Tree {
         let name = names.pop().ok_or(io::ErrorKind::InvalidInput)?;
         let mut at = ROOT;
         for name in names {
-            at = *self.names(at)?.present.get(&name).ok_or(io::ErrorKind::NotFound)?;
+            at = *self.names(at)?.current.get(&name).ok_or(io::ErrorKind::NotFound)?;
         }
         Ok((at, name))
     }
 
-    fn names(&mut self, id: InodeId) -> io::Result<&mut Names> {
+    fn names(&mut self, id: InodeId) -> io::Result<&mut DirContent> {
         match &mut self.inodes[id.0] {
             Inode::Dir(names) => Ok(names),
             Inode::File(_) => Err(io::ErrorKind::NotADirectory.into()),
         }
     }
 
-    fn content(&self, id: InodeId) -> &Content {
+    fn content(&self, id: InodeId) -> &FileContent {
         match &self.inodes[id.0] {
             Inode::File(content) => content,
             Inode::Dir(_) => unreachable!("only files are opened"),
         }
     }
 
-    fn content_mut(&mut self, id: InodeId) -> &mut Content {
+    fn content_mut(&mut self, id: InodeId) -> &mut FileContent {
         match &mut self.inodes[id.0] {
             Inode::File(content) => content,
             Inode::Dir(_) => unreachable!("only files are opened"),
@@ -313,7 +313,7 @@ impl Tree {
     }
 }
 
-impl Content {
+impl FileContent {
     fn touch(&mut self, range: Range<usize>, wall: WallTime) {
         self.modified = wall;
         self.dirty = if self.dirty.is_empty() {
@@ -325,38 +325,38 @@ impl Content {
 
     /// Simulates torn writes: picks a length between the synced and the current one, and keeps either the new
     /// or the old bytes of each sector (zeros if there were none).
-    fn tear(&mut self, draw: &mut Draw) {
-        let (old, new) = (self.synced.len(), self.present.len());
+    fn tear(&mut self, rng: &mut SplitMix) {
+        let (old, new) = (self.synced.len(), self.current.len());
         if self.dirty.is_empty() && old == new {
             return;
         }
-        let length = match draw.below(4) {
+        let length = match rng.below(4) {
             0 => old,
             1 | 2 => new,
-            _ => old.min(new) + draw.below(old.abs_diff(new) as u64 + 1) as usize,
+            _ => old.min(new) + rng.below(old.abs_diff(new) as u64 + 1) as usize,
         };
         // Half of the crashes lose few sectors, so that damage near the end of a file is often the first.
-        let odds = [2, 16][draw.below(2) as usize];
+        let odds = [2, 16][rng.below(2) as usize];
         self.synced.resize(length, 0);
         let mut sector = self.dirty.start / SECTOR_SIZE * SECTOR_SIZE;
         while sector < length.min(new) {
             let end = (sector + SECTOR_SIZE).min(length).min(new);
-            if draw.below(odds) != 0 {
-                self.synced[sector..end].copy_from_slice(&self.present[sector..end]);
+            if rng.below(odds) != 0 {
+                self.synced[sector..end].copy_from_slice(&self.current[sector..end]);
             }
             sector += SECTOR_SIZE;
         }
     }
 }
 
-impl Names {
+impl DirContent {
     fn change(&mut self, change: Change) {
-        change.apply(&mut self.present);
+        change.apply(&mut self.current);
         self.changes.push(change);
     }
 
-    fn tear(&mut self, draw: &mut Draw) {
-        let kept = draw.below(self.changes.len() as u64 + 1) as usize;
+    fn tear(&mut self, rng: &mut SplitMix) {
+        let kept = rng.below(self.changes.len() as u64 + 1) as usize;
         for change in &self.changes[..kept] {
             change.apply(&mut self.synced);
         }
@@ -375,9 +375,9 @@ impl Change {
 }
 
 /// A SplitMix64 generator.
-struct Draw(u64);
+struct SplitMix(u64);
 
-impl Draw {
+impl SplitMix {
     fn below(&mut self, bound: u64) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut mixed = self.0;

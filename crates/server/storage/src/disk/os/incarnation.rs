@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_directory_has_one_as_long_as_the_kernel_runs() {
+    fn a_directorys_incarnation_is_stable() {
         let dir = tempfile::tempdir().unwrap();
         let Some(first) = of(dir.path()).unwrap() else {
             testkit::unsupported("this kernel does not number its mounts once and for all");

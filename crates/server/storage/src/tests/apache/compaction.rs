@@ -17,9 +17,9 @@ const NAME: &str = "compacted";
 /// Each round is compacted once by both.
 const ROUNDS: i32 = 4;
 
-struct Unhurried;
+struct Unthrottled;
 
-impl Pace for Unhurried {
+impl Pace for Unthrottled {
     fn go_on(&mut self, _: usize) -> bool {
         true
     }
@@ -104,8 +104,8 @@ fn compact(log: &mut Log) {
     let plan = log.reader().cleanable(at.wall).unwrap().unwrap();
     let (_, plan) = dirtiest([((), plan)]).expect("it is due");
     let memory = CleanMemory { map_bytes: 128 << 20, load_factor: 0.9, io_bytes: 512 << 10 };
-    let mut round = log.clean_job(&plan, at).unwrap().map(memory, &mut Unhurried).unwrap();
-    while let Some(cleaned) = round.next_segment(&mut Unhurried).unwrap() {
+    let mut round = log.clean_job(&plan, at).unwrap().map(memory, &mut Unthrottled).unwrap();
+    while let Some(cleaned) = round.next_segment(&mut Unthrottled).unwrap() {
         assert!(log.swap(cleaned.sync().unwrap(), at).unwrap());
     }
     assert!(log.cleaned(round.finish().unwrap()));
@@ -117,7 +117,7 @@ fn shape(log: &Log) -> Vec<String> {
     for segment in log.segments().iter() {
         lines.push(format!("segment {} {:?}", segment.base(), segment.aborted().unwrap()));
         let mut scan = segment.scan(0, segment.size()).unwrap();
-        while let Some((_, bytes)) = segment.step(scan.next_whole()).unwrap() {
+        while let Some((_, bytes)) = segment.step(scan.next_verified()).unwrap() {
             let batch = Batch::parse(bytes).unwrap();
             let attributes: Attributes = batch.attributes();
             if attributes.has_delete_horizon() || attributes.is_compressed() {
@@ -169,7 +169,7 @@ fn await_compaction(data: &Path, end: i64) {
 }
 
 #[test]
-fn both_keep_the_same() {
+fn kafka_and_ottla_compact_alike() {
     let Some(script) = testkit::oracle() else { return };
     let dir = tempfile::tempdir().unwrap();
     let apache = Apache { script, dir: dir.path().to_owned(), port: 21_194 };

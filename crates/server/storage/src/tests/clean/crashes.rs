@@ -7,7 +7,7 @@ use super::*;
 use crate::disk::memory::{Crash, Fault};
 use crate::disk::recorder::RecorderDisk;
 use crate::log_dir::LogDir;
-use crate::tests::faults::told;
+use crate::tests::faults::describe_failure;
 
 const COUNT: i64 = 33;
 /// Sizes that yield several output segments, and only one. A crash can undo the renames of the last.
@@ -94,7 +94,7 @@ fn compact(dir: &LogDir, log: &mut Log, at: i64) -> Result<(), CleanError> {
     if plan.is_first {
         dir.write_first_dirty(&[log.checkpoint()])?;
     }
-    let mut round = job.map(MEMORY, &mut Unhurried)?;
+    let mut round = job.map(MEMORY, &mut Unthrottled)?;
     swap_all(log, &mut round, at)?;
     assert!(log.cleaned(round.finish()?));
     dir.write_first_dirty(&[log.checkpoint()])?;
@@ -105,7 +105,7 @@ fn read(log: &Log) -> Vec<(i64, (String, Option<String>))> {
     let mut found: Vec<(i64, _)> = Vec::new();
     for segment in log.segments().iter() {
         let mut scan = segment.scan(0, segment.size()).unwrap();
-        while let Some((_, bytes)) = segment.step(scan.next_whole()).unwrap() {
+        while let Some((_, bytes)) = segment.step(scan.next_verified()).unwrap() {
             let whole = Bytes::copy_from_slice(bytes);
             for record in Records::new(&whole, &mut Decompressors::new(), 1 << 20).unwrap() {
                 let record = record.unwrap();
@@ -198,7 +198,7 @@ fn every_single_fault_leaves_a_log_that_opens() {
         if let Err(CleanError::Failed(failed)) =
             run(disk.shared(), SEGMENT_BYTES[0], &mut |end| durable = end)
         {
-            all.insert(told(&failed));
+            all.insert(describe_failure(&failed));
         }
         disk.crash(if at % 3 == 0 { Crash::KeepAll } else { Crash::LoseUnsynced });
         check(&disk, durable, &format!("{error:?} at operation {at}"));

@@ -189,7 +189,7 @@ impl World {
         let mut found = BTreeMap::new();
         for segment in self.log.segments().iter() {
             let mut scan = segment.scan(0, segment.size()).unwrap();
-            while let Some((at, bytes)) = segment.step(scan.next_whole()).unwrap() {
+            while let Some((at, bytes)) = segment.step(scan.next_verified()).unwrap() {
                 if at.last_offset >= end {
                     return found;
                 }

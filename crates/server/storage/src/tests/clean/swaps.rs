@@ -28,8 +28,8 @@ fn small() -> LogConfig {
 /// Returns a cleaned segment that is ready to be swapped in.
 fn ready(log: &mut Log) -> (CleanedSegment, crate::clean::CleanRound) {
     let plan = log.reader().cleanable(now(50).wall).unwrap().unwrap();
-    let mut round = log.clean_job(&plan, now(50)).unwrap().map(MEMORY, &mut Unhurried).unwrap();
-    (round.next_segment(&mut Unhurried).unwrap().unwrap().sync().unwrap(), round)
+    let mut round = log.clean_job(&plan, now(50)).unwrap().map(MEMORY, &mut Unthrottled).unwrap();
+    (round.next_segment(&mut Unthrottled).unwrap().unwrap().sync().unwrap(), round)
 }
 
 fn temporary(disk: &MemoryDisk) -> Vec<PathBuf> {
@@ -38,7 +38,7 @@ fn temporary(disk: &MemoryDisk) -> Vec<PathBuf> {
 }
 
 #[test]
-fn a_log_that_has_changed_takes_no_result() {
+fn a_swap_is_rejected_after_the_log_changed() {
     let check = |name: &str, change: fn(&mut Log)| {
         let disk = disk();
         let mut log = log(&disk, small());
@@ -78,7 +78,7 @@ fn what_is_not_synced_is_not_compacted() {
     log.roll(now(60)).unwrap();
     let plan = log.reader().cleanable(now(100).wall).unwrap().unwrap();
     assert_eq!(plan.first_uncleanable, Offset(60));
-    let mut round = log.clean_job(&plan, now(100)).unwrap().map(MEMORY, &mut Unhurried).unwrap();
+    let mut round = log.clean_job(&plan, now(100)).unwrap().map(MEMORY, &mut Unthrottled).unwrap();
     swap_all(&mut log, &mut round, now(100)).unwrap();
     assert!(log.cleaned(round.finish().unwrap()));
     assert_eq!(log.reader().first_dirty(), Some(synced));
@@ -91,13 +91,13 @@ fn a_closed_log_ends_its_compaction() {
     let (cleaned, mut round) = ready(&mut log);
     drop(cleaned);
     log.close(now(51)).unwrap();
-    let ended = round.next_segment(&mut Unhurried);
+    let ended = round.next_segment(&mut Unthrottled);
     assert!(matches!(ended, Err(CleanError::Aborted)), "{:?}", ended.err());
     assert_eq!(temporary(&disk), Vec::<PathBuf>::new());
 }
 
 #[test]
-fn a_pace_ends_it() {
+fn the_throttle_can_abort_a_compaction() {
     struct Ended;
     impl Pace for Ended {
         fn go_on(&mut self, _: usize) -> bool {
@@ -132,7 +132,7 @@ fn a_reader_from_before_the_swap_reads_to_its_end() {
         log.release_idle();
         log.release_idle();
         assert!(log.swap(cleaned, now(50)).unwrap());
-        let Some(next) = round.next_segment(&mut Unhurried).unwrap() else { break };
+        let Some(next) = round.next_segment(&mut Unthrottled).unwrap() else { break };
         cleaned = next.sync().unwrap();
     }
     assert!(log.cleaned(round.finish().unwrap()));
@@ -140,7 +140,7 @@ fn a_reader_from_before_the_swap_reads_to_its_end() {
     assert_eq!(records_of(&piece.to_bytes().unwrap())[0].0, 0);
     for (segment, size) in before.iter().zip(sizes) {
         let mut scan = segment.scan(0, size).unwrap();
-        while segment.step(scan.next_whole()).unwrap().is_some() {}
+        while segment.step(scan.next_verified()).unwrap().is_some() {}
         segment.find(segment.base(), size).unwrap();
     }
     let offsets: Vec<i64> = read_all(&reader, 300).iter().map(|(offset, _)| *offset).collect();

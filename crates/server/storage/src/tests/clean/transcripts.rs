@@ -2,23 +2,23 @@
 
 use super::*;
 
-struct Play {
+struct Transcript {
     disk: MemoryDisk,
     log: Log,
     time: i64,
     memory: CleanMemory,
     /// The outcome of the last `clean`, unless it succeeded.
-    said: Option<String>,
+    outcome: Option<String>,
 }
 
-impl Play {
-    fn word(&mut self, line: &str) {
+impl Transcript {
+    fn run_line(&mut self, line: &str) {
         let words: Vec<&str> = line.split_whitespace().collect();
         let number = |at: usize| words[at].parse::<i64>().unwrap();
         match words[0] {
             "roll" => self.log.roll(now(self.time)).unwrap(),
             "clean" => {
-                self.said = match clean_with(&mut self.log, now(number(1)), self.memory) {
+                self.outcome = match clean_with(&mut self.log, now(number(1)), self.memory) {
                     Ok(Some(_)) => None,
                     Ok(None) => Some("nothing due".into()),
                     Err(error) => Some(error.to_string()),
@@ -52,20 +52,20 @@ impl Play {
         self.time += 1;
         let mut builder = BatchBuilder::new(Compression::None);
         let mut records: Vec<(Option<&str>, Option<&str>)> = Vec::new();
-        for word in words {
-            match word.split('/').collect::<Vec<_>>()[..] {
+        for run_line in words {
+            match run_line.split('/').collect::<Vec<_>>()[..] {
                 [producer, epoch, sequence] => {
                     let id = ProducerId(producer[1..].parse().unwrap());
                     let (epoch, sequence) = (epoch.parse().unwrap(), sequence.parse().unwrap());
                     builder = builder.producer(id, ProducerEpoch(epoch), Sequence(sequence));
                 }
-                _ if *word == "zstd" => {
+                _ if *run_line == "zstd" => {
                     builder = BatchBuilder::new(Compression::with_default_level(CompressionType::Zstd));
                 }
-                _ if *word == "t" => builder = builder.transactional(true),
+                _ if *run_line == "t" => builder = builder.transactional(true),
                 _ => {
                     let (key, value) =
-                        word.split_once('=').map_or((*word, None), |(key, value)| (key, Some(value)));
+                        run_line.split_once('=').map_or((*run_line, None), |(key, value)| (key, Some(value)));
                     records.push(((!key.is_empty()).then_some(key), value));
                 }
             }
@@ -101,12 +101,12 @@ impl Play {
 fn check(input: &str, expect: &[&str]) {
     let disk = disk();
     let log = Log::create(spec(disk.shared(), compacted()), now(0)).unwrap();
-    let mut play = Play { disk, log, time: 0, memory: MEMORY, said: None };
+    let mut transcript = Transcript { disk, log, time: 0, memory: MEMORY, outcome: None };
     for line in input.split(';').map(str::trim).filter(|line| !line.is_empty()) {
-        play.word(line);
+        transcript.run_line(line);
     }
-    let mut found = listed(&play.log);
-    found.extend(play.said);
+    let mut found = listed(&transcript.log);
+    found.extend(transcript.outcome);
     assert_eq!(found, expect, "{input}");
 }
 
@@ -158,7 +158,7 @@ fn the_last_batch_of_a_live_producer_stays() {
 }
 
 #[test]
-fn aborted_records_go_and_markers_follow_them() {
+fn aborted_records_are_deleted_before_their_markers() {
     let one = "p7/0/0 t a=1; abort 7; p8/0/0 t b=1; commit 8; c=1; roll; clean 10;";
     check(one, &["0: 0-0() c1-1(1) 2-2(2:b=1) c3-3(3) 4-4(4:c=1)"]);
     // This pass still sees producer 7's empty batch, so its marker is retained. Producer 8's last batch is
@@ -182,7 +182,7 @@ fn aborted_records_go_and_markers_follow_them() {
 }
 
 #[test]
-fn transactions_go_on_from_segment_to_segment() {
+fn transactions_span_segments() {
     check(
         "p7/0/0 t a=1; roll; p7/0/1 t a=2; b=1; roll; abort 7; p7/0/2 c=1; roll; clean 10",
         &["0: 2-2(2:b=1) c3-3(3) 4-4(4:c=1)"],

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use wire::compress::Decompressors;
 
-use super::partition::{self, Trust};
+use super::partition::{self, RecoveryHints};
 use super::{Fault, Report, Severity, segment};
 use crate::checkpoint::{self, LOG_STARTS, Offsets, RECOVERY_POINTS, read_offsets};
 use crate::clean_shutdown;
@@ -48,8 +48,8 @@ pub(super) fn verify(disk: &dyn Disk, dir: &Path, report: &mut Report) -> Result
         }
         let Some(topic_partition) = partition_of(&path, &entry.name, report) else { continue };
         let at = |name| checkpoints[name].get(&topic_partition).copied();
-        let trust = Trust { clean, recovery_point: at(RECOVERY_POINTS), log_start: at(LOG_STARTS) };
-        let found = partition::verify(disk, &path, trust, &mut decompressors, report)?;
+        let hints = RecoveryHints { clean, recovery_point: at(RECOVERY_POINTS), log_start: at(LOG_STARTS) };
+        let found = partition::verify(disk, &path, hints, &mut decompressors, report)?;
         if let Some(id) = found.topic_id
             && topic_partition.topic != METADATA_TOPIC
         {

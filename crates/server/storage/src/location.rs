@@ -13,12 +13,12 @@ use crate::error::{Error, IoContext};
 
 /// The disk and the partition directory, shared by a log, its segments and its readers. The directory is
 /// renamed when the partition is deleted or moved.
-pub(crate) struct Home {
+pub(crate) struct LogLocation {
     disk: Arc<dyn Disk>,
     dir: Mutex<Arc<Path>>,
 }
 
-impl Home {
+impl LogLocation {
     pub(crate) fn new(disk: Arc<dyn Disk>, dir: PathBuf) -> Arc<Self> {
         Arc::new(Self { disk, dir: Mutex::new(dir.into()) })
     }
@@ -68,7 +68,7 @@ impl LazyFile {
     /// allow writes.
     pub(crate) fn get(
         &self,
-        home: &Home,
+        location: &LogLocation,
         kind: FileKind,
         base: Offset,
         mode: OpenMode,
@@ -78,9 +78,9 @@ impl LazyFile {
         if let Some(file) = &slot.file {
             return Ok(file.clone());
         }
-        let file = home.disk().open(&home.path(kind, base), mode)?;
+        let file = location.disk().open(&location.path(kind, base), mode)?;
         slot.file = Some(file.clone());
-        if let Some(cache) = home.disk().file_cache()
+        if let Some(cache) = location.disk().file_cache()
             && !std::mem::replace(&mut slot.is_cached, true)
         {
             cache.insert(&self.0);

@@ -23,8 +23,8 @@ impl Segment {
         if !self.has_aborts.load(Ordering::Acquire) {
             return Ok(Vec::new());
         }
-        let path = self.home.path(FileKind::TransactionIndex, self.base);
-        let bytes = read_file(self.home.disk(), &path).context("read", &path)?;
+        let path = self.location.path(FileKind::TransactionIndex, self.base);
+        let bytes = read_file(self.location.disk(), &path).context("read", &path)?;
         // The file is missing if the segment was deleted or compacted. Fail, so that a reader with a stale
         // view does not return aborted records as committed.
         let bytes = bytes.ok_or(io::ErrorKind::NotFound.into()).context("read", &path)?;
@@ -42,8 +42,8 @@ impl Segment {
             let whole = file.len()? / ABORTED_SIZE as u64 * ABORTED_SIZE as u64;
             file.write_at(&mut [IoSlice::new(&bytes)], whole)
         };
-        let path = self.home.path(FileKind::TransactionIndex, self.base);
-        self.home.disk().open(&path, OpenMode::Create).and_then(write).context("write", &path)?;
+        let path = self.location.path(FileKind::TransactionIndex, self.base);
+        self.location.disk().open(&path, OpenMode::Create).and_then(write).context("write", &path)?;
         self.set_has_aborts();
         Ok(())
     }
@@ -73,8 +73,8 @@ impl Segment {
     /// Removes the transaction index.
     pub(crate) fn reset_aborted(&self) -> Result<(), Error> {
         if self.has_aborts.swap(false, Ordering::AcqRel) {
-            let path = self.home.path(FileKind::TransactionIndex, self.base);
-            remove_if_there(self.home.disk(), &path).context("remove", &path)?;
+            let path = self.location.path(FileKind::TransactionIndex, self.base);
+            remove_if_there(self.location.disk(), &path).context("remove", &path)?;
         }
         Ok(())
     }
@@ -84,7 +84,7 @@ impl Segment {
         if !self.has_aborts.load(Ordering::Acquire) {
             return Ok(None);
         }
-        let path = self.home.path(FileKind::TransactionIndex, self.base);
-        self.home.disk().open(&path, OpenMode::Write).map(Some).context("open", &path)
+        let path = self.location.path(FileKind::TransactionIndex, self.base);
+        self.location.disk().open(&path, OpenMode::Write).map(Some).context("open", &path)
     }
 }

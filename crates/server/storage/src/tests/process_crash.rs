@@ -35,14 +35,14 @@ fn indexes(log: &Log) -> (usize, usize) {
 }
 
 #[test]
-fn index_entries_that_were_only_in_memory_are_made_again() {
+fn buffered_index_entries_are_rebuilt() {
     for batches in [0, 1, 511, 513, 1023, 1024, 1025, BATCHES] {
         let disk = disk();
         let before = log(&disk, batches);
         let (expect, producers) = (indexes(&before), before.producers().clone());
         drop(before);
         disk.crash(Crash::KeepAll);
-        let mut log = open(&disk, config(), KILLED, now(0));
+        let mut log = open(&disk, config(), PROCESS_CRASH, now(0));
         assert_eq!(log.ends().log_end, Offset(batches));
         assert_eq!(log.ends().durable_end, Offset(0), "nothing was synced");
         assert_eq!(indexes(&log), expect, "{batches}");
@@ -61,7 +61,7 @@ fn index_entries_that_were_only_in_memory_are_made_again() {
 }
 
 #[test]
-fn what_cannot_be_torn_is_not_read() {
+fn only_the_last_batch_is_verified() {
     let disk = disk();
     drop(log(&disk, BATCHES));
     disk.crash(Crash::KeepAll);
@@ -74,17 +74,17 @@ fn what_cannot_be_torn_is_not_read() {
         disk.set_content(&path(FileKind::Log), &bytes);
         open(&disk, config(), recovery, now(0)).ends().log_end.0
     };
-    assert_eq!(end_with(700, CRASHED), 700);
+    assert_eq!(end_with(700, POWER_LOSS), 700);
     assert_eq!(
-        end_with(700, KILLED),
+        end_with(700, PROCESS_CRASH),
         BATCHES,
         "it is no torn end, and its checksum is for those who read it"
     );
-    assert_eq!(end_with(BATCHES - 1, KILLED), BATCHES - 1, "the last batch is checked");
+    assert_eq!(end_with(BATCHES - 1, PROCESS_CRASH), BATCHES - 1, "the last batch is checked");
 }
 
 #[test]
-fn a_torn_batch_is_cut_off_and_the_log_goes_on() {
+fn a_torn_batch_is_truncated() {
     let disk = disk();
     drop(log(&disk, BATCHES));
     disk.crash(Crash::KeepAll);
@@ -92,7 +92,7 @@ fn a_torn_batch_is_cut_off_and_the_log_goes_on() {
     for torn in [1, 30, whole.len() / BATCHES as usize - 1] {
         let disk = disk.copy();
         disk.set_content(&path(FileKind::Log), &whole[..whole.len() - torn]);
-        let mut log = open(&disk, config(), KILLED, now(0));
+        let mut log = open(&disk, config(), PROCESS_CRASH, now(0));
         assert_eq!(log.ends().log_end, Offset(BATCHES - 1), "{torn}");
         append(&mut log, now(0), idempotent(1, 0, BATCHES as i32 - 1, &[(0, "again")])).unwrap();
         assert_eq!(read_all(&log.reader(), 1 << 20).len() as i64, BATCHES, "{torn}");
@@ -100,7 +100,7 @@ fn a_torn_batch_is_cut_off_and_the_log_goes_on() {
 }
 
 #[test]
-fn an_index_that_does_not_fit_is_not_believed() {
+fn an_inconsistent_index_is_rebuilt() {
     let disk = disk();
     let before = log(&disk, BATCHES);
     let expect = indexes(&before);
@@ -112,7 +112,7 @@ fn an_index_that_does_not_fit_is_not_believed() {
         let disk = disk.copy();
         disk.set_content(&path(FileKind::OffsetIndex), index);
         disk.set_content(&path(FileKind::Log), &log_bytes[..log_length]);
-        let log = open(&disk, config(), KILLED, now(0));
+        let log = open(&disk, config(), PROCESS_CRASH, now(0));
         assert_eq!(log.ends().log_end, Offset(end));
         if end == BATCHES {
             assert_eq!(indexes(&log), expect);
@@ -131,7 +131,7 @@ fn an_index_that_does_not_fit_is_not_believed() {
 }
 
 #[test]
-fn snapshots_inside_of_a_segment_bound_what_is_walked() {
+fn periodic_snapshots_bound_the_replay() {
     let disk = disk();
     let mut log = Log::create(spec(disk.shared(), config()), now(0)).unwrap();
     let value = "v".repeat(4100);
@@ -143,7 +143,7 @@ fn snapshots_inside_of_a_segment_bound_what_is_walked() {
     assert_eq!(two.len(), 2, "{two:?}");
     drop(log);
     disk.crash(Crash::KeepAll);
-    let log = open(&disk, config(), KILLED, now(0));
+    let log = open(&disk, config(), PROCESS_CRASH, now(0));
     assert_eq!(log.producers(), &producers, "all of the last five batches are known, as a retry needs it");
     drop(log);
     // With corrupt snapshots, replay yields the same producer state.
@@ -156,13 +156,13 @@ fn snapshots_inside_of_a_segment_bound_what_is_walked() {
                 b"x",
             );
         }
-        let log = open(&disk, config(), KILLED, now(0));
+        let log = open(&disk, config(), PROCESS_CRASH, now(0));
         assert_eq!(log.producers().to_snapshot(), producers.to_snapshot());
     }
     // Simulate a crash between creating and writing the latest snapshot.
     let unwritten = Path::new(DATA).join("t-0").join(FileKind::ProducerSnapshot.name(two[1]));
     disk.set_content(&unwritten, b"");
-    let mut log = open(&disk, config(), KILLED, now(0));
+    let mut log = open(&disk, config(), PROCESS_CRASH, now(0));
     assert_eq!(log.snapshots, two[..1]);
     assert_eq!(read_file(&disk, &unwritten).unwrap(), None, "nobody takes it for damage later");
     log.roll(now(0)).unwrap();
@@ -170,7 +170,7 @@ fn snapshots_inside_of_a_segment_bound_what_is_walked() {
 }
 
 #[test]
-fn what_kafka_preallocated_for_a_log_goes_when_it_is_closed() {
+fn preallocated_indexes_are_trimmed_on_close() {
     for batches in [0, 3] {
         let disk = disk();
         drop(log(&disk, batches));
@@ -178,7 +178,7 @@ fn what_kafka_preallocated_for_a_log_goes_when_it_is_closed() {
         for kind in [FileKind::OffsetIndex, FileKind::TimeIndex] {
             disk.set_content(&path(kind), &[0; 960]);
         }
-        let log = open(&disk, config(), KILLED, now(0));
+        let log = open(&disk, config(), PROCESS_CRASH, now(0));
         let (offsets, times) = indexes(&log);
         log.close(now(0)).unwrap();
         for (kind, expect) in [(FileKind::OffsetIndex, offsets), (FileKind::TimeIndex, times)] {

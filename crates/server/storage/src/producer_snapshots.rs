@@ -10,12 +10,12 @@ use crate::disk::{OpenMode, remove_if_there};
 use crate::error::{Error, IoContext};
 use crate::log::Log;
 
-/// A periodic snapshot is due after both this many bytes and [`BATCHES_BETWEEN`] batches, which bounds the
-/// header scan after a process crash. Large batches are cheap to scan, and creating a file can stall appends
-/// on a busy disk, so both are required. The last two snapshots are kept; recovery loads the latest valid
-/// one.
-const BYTES_BETWEEN: u64 = 16 << 20;
-const BATCHES_BETWEEN: u64 = 4096;
+/// A periodic snapshot is due after both this many bytes and [`SNAPSHOT_INTERVAL_BATCHES`] batches, which
+/// bounds the header scan after a process crash. Large batches are cheap to scan, and creating a file can
+/// stall appends on a busy disk, so both are required. The last two snapshots are kept; recovery loads the
+/// latest valid one.
+const SNAPSHOT_INTERVAL_BYTES: u64 = 16 << 20;
+const SNAPSHOT_INTERVAL_BATCHES: u64 = 4096;
 
 impl Log {
     /// Writes a producer snapshot at the log end offset, unless one exists.
@@ -27,10 +27,10 @@ impl Log {
     }
 
     /// Writes a producer snapshot if the active segment has grown enough since the last.
-    pub(crate) fn take_producer_snapshot_now_and_then(&mut self) -> Result<(), Error> {
+    pub(crate) fn maybe_take_periodic_snapshot(&mut self) -> Result<(), Error> {
         let size = self.active.segment.size();
-        let is_due = size >= self.active.snapshot_at + BYTES_BETWEEN
-            && self.active.batches_since_snapshot >= BATCHES_BETWEEN;
+        let is_due = size >= self.active.snapshot_at + SNAPSHOT_INTERVAL_BYTES
+            && self.active.batches_since_snapshot >= SNAPSHOT_INTERVAL_BATCHES;
         if !is_due {
             return Ok(());
         }
@@ -46,13 +46,13 @@ impl Log {
             return Ok(());
         }
         // No fsync here: a torn snapshot fails its CRC, and recovery replays from the previous one.
-        let path = self.home.path(FileKind::ProducerSnapshot, end);
-        let file = self.home.disk().open(&path, OpenMode::Truncate).context("create", &path)?;
+        let path = self.location.path(FileKind::ProducerSnapshot, end);
+        let file = self.location.disk().open(&path, OpenMode::Truncate).context("create", &path)?;
         file.write_at(&mut [IoSlice::new(&self.producers.to_snapshot())], 0).context("write", &path)?;
         self.producers.advance(end);
         self.snapshots.push(end);
         self.durability.snapshots.push(end);
-        self.durability.names_changed = true;
+        self.durability.dir_changed = true;
         Ok(())
     }
 
@@ -63,15 +63,15 @@ impl Log {
     }
 
     /// Removes the snapshots that match the predicate.
-    pub(crate) fn remove_snapshots(&mut self, goes: impl Fn(Offset) -> bool) -> Result<(), Error> {
-        for snapshot in self.snapshots.iter().filter(|snapshot| goes(**snapshot)) {
-            let path = self.home.path(FileKind::ProducerSnapshot, *snapshot);
-            remove_if_there(self.home.disk(), &path).context("remove", &path)?;
+    pub(crate) fn remove_snapshots(&mut self, matches: impl Fn(Offset) -> bool) -> Result<(), Error> {
+        for snapshot in self.snapshots.iter().filter(|snapshot| matches(**snapshot)) {
+            let path = self.location.path(FileKind::ProducerSnapshot, *snapshot);
+            remove_if_there(self.location.disk(), &path).context("remove", &path)?;
             // The removal must become durable: a restored snapshot could reflect truncated batches.
-            self.durability.names_changed = true;
+            self.durability.dir_changed = true;
         }
-        self.snapshots.retain(|snapshot| !goes(*snapshot));
-        self.durability.snapshots.retain(|snapshot| !goes(*snapshot));
+        self.snapshots.retain(|snapshot| !matches(*snapshot));
+        self.durability.snapshots.retain(|snapshot| !matches(*snapshot));
         Ok(())
     }
 }

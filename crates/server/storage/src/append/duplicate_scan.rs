@@ -1,0 +1,42 @@
+//! Duplicate detection for batches that are older than the producer snapshot's entry.
+//!
+//! After a restart a producer retries its unacknowledged batches, but a snapshot stores only its last batch.
+//! When a sequence number goes backwards, the log is scanned for the earlier batches, once per producer.
+
+use wire::batch::Batch;
+
+use crate::error::Error;
+use crate::log::Log;
+use crate::producers::{BatchEntry, ProducerBatch};
+
+impl Log {
+    /// Reloads the producer's batches that precede its cached ones, and returns the one that `retried`
+    /// duplicates.
+    pub(super) fn find_duplicate_in_log(
+        &mut self,
+        retried: &ProducerBatch,
+    ) -> Result<Option<BatchEntry>, Error> {
+        let Some(range) = self.producers.duplicate_scan_range(retried) else { return Ok(None) };
+        let mut found = Vec::new();
+        let segments = self.segments();
+        let first = segments.partition_point(|segment| segment.base() <= range.start).saturating_sub(1);
+        for segment in segments[first..].iter().take_while(|segment| segment.base() < range.end) {
+            let size = segment.size();
+            let position = segment.find(range.start, size)?.map_or(size, |batch| batch.position);
+            let mut scan = segment.scan(position, size)?;
+            while let Some((at, bytes)) = segment.step(scan.next_for_replay())? {
+                if at.base_offset >= range.end {
+                    break;
+                }
+                let batch = Batch::parse_header(bytes).ok().filter(|batch| !batch.attributes().is_control());
+                let written = batch.and_then(|batch| ProducerBatch::of(&batch));
+                let is_same_producer = |one: &ProducerBatch| {
+                    (one.producer_id, one.producer_epoch) == (retried.producer_id, retried.producer_epoch)
+                };
+                found.extend(written.filter(is_same_producer).map(|one| one.entry()));
+            }
+        }
+        self.producers.prepend_batches(retried.producer_id, &found);
+        Ok(self.producers.duplicate(retried))
+    }
+}
