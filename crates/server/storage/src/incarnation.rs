@@ -80,7 +80,7 @@ mod tests {
             let (disk, dir) = (MemoryDisk::new(), Path::new("/d"));
             disk.create_dir_all(dir).unwrap();
             disk.sync_dir(Path::new("/")).unwrap();
-            assert_eq!(read(&disk, dir).unwrap(), None, "nobody was here before");
+            assert_eq!(read(&disk, dir).unwrap(), None, "a new directory has no incarnation");
             let kept = Incarnation { epoch: Some(BrokerEpoch(17)), ids: vec![Uuid::from_u128(5)] };
             let kept = kept.followed_by(Uuid::from_u128(6));
             write(&disk, dir, &kept).unwrap();

@@ -252,7 +252,7 @@ impl LogDir {
         config: Arc<LogConfig>,
         now: Now,
     ) -> Result<Log, Error> {
-        assert!(self.is_marker_removed, "the clean mark goes before a log may be written");
+        assert!(self.is_marker_removed, "`begin` must remove the clean shutdown marker first");
         let spec = LogSpec {
             disk: self.disk.clone(),
             dir: partition.path.clone(),

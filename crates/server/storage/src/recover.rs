@@ -147,7 +147,7 @@ impl LogLoader {
         match Epochs::read(self.location.disk(), &path) {
             Ok(epochs) => self.epochs = epochs,
             Err(Error::Corrupt { path, reason, .. }) => {
-                tracing::warn!(path = %path.display(), reason, "made anew from the log's batches");
+                tracing::warn!(path = %path.display(), reason, "rebuilding the corrupt leader epoch checkpoint");
                 self.recovery.clean = false;
                 self.recovery.kept = false;
                 self.recovery.recovery_point = Offset::ZERO;
@@ -186,7 +186,7 @@ impl LogLoader {
                 continue;
             }
             if index < first_unflushed {
-                tracing::warn!(log = %self.location.dir().display(), %base, "indexes are made anew");
+                tracing::warn!(log = %self.location.dir().display(), %base, "rebuilding invalid indexes");
             }
             let recovered = self.recover(&segment, limit)?;
             let is_last = recovered.valid_bytes < size || self.has_lost_tail(&recovered, limit);
@@ -276,7 +276,7 @@ impl LogLoader {
         for base in bases.rev() {
             tracing::error!(
                 log = %self.location.dir().display(), %base,
-                "segment removed because what comes before it is damaged"
+                "removing a segment that follows a corrupt one"
             );
             for kind in FileKind::ALL {
                 self.remove(kind, base)?;
@@ -299,7 +299,7 @@ impl LogLoader {
         if log_start > log_end {
             tracing::warn!(
                 log = %self.location.dir().display(), %log_start, %log_end,
-                "the log ends before its start: it is emptied"
+                "log end offset is below the log start offset; truncating fully"
             );
             let bases: Vec<_> = self.segments.drain(..).map(|segment| segment.base()).collect();
             self.drop_segments(bases.into_iter())?;
@@ -359,7 +359,7 @@ impl LogLoader {
     fn resume(&mut self, last: &Arc<Segment>) -> Result<(ActiveSegment, Offset), Error> {
         match resume(last, self.now) {
             Err(error @ Error::Corrupt { .. }) if self.producers.is_none() => {
-                tracing::error!(%error, "damaged although the log was stopped cleanly");
+                tracing::error!(%error, "corrupt active segment after a clean shutdown");
                 let segment = self.segments.pop().expect("it is the last");
                 let recovered = self.recover(&segment, None)?;
                 self.quarantine_committed(&segment, &recovered, &[])?;

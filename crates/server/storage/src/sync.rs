@@ -23,7 +23,7 @@ use crate::log::Log;
 use crate::segment::Segment;
 
 /// The fsyncs that make everything below `up_to` durable. It may run on any thread.
-#[must_use = "what is not run is not durable, and no other job is given out"]
+#[must_use = "the log creates no other job until this one has run"]
 pub struct SyncJob {
     location: Arc<LogLocation>,
     files: Vec<SyncFile>,
@@ -63,7 +63,7 @@ impl SyncFile {
 }
 
 /// The result of a [`SyncJob`], to be passed to [`Log::synced`].
-#[must_use = "the log must hear of it"]
+#[must_use = "pass it to `Log::synced`"]
 pub struct Synced {
     location: Arc<LogLocation>,
     up_to: Offset,

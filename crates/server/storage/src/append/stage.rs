@@ -139,7 +139,7 @@ impl Log {
             }
             let (base, last) = (batch.base_offset(), batch.last_offset());
             if base < next || last < base || last.0 == i64::MAX {
-                let reason = format!("batch [{base}, {last}] does not go on at {next}");
+                let reason = format!("batch [{base}, {last}] does not follow log end offset {next}");
                 return Err(AppendRefusal::because(ErrorCode::UNKNOWN_SERVER_ERROR, reason));
             }
             next = last.next();
@@ -169,7 +169,7 @@ impl Log {
     ) -> Appended {
         let view = header.view();
         let (first_offset, last_offset) = (view.base_offset(), view.last_offset());
-        assert!(first_offset >= self.next_offset, "offsets never go back");
+        assert!(first_offset >= self.next_offset, "a batch must not start below the log end offset");
         let epoch = view.partition_leader_epoch();
         if is_new_epoch(self.latest_epoch, epoch) && self.reader.epochs().assign(epoch, first_offset) {
             self.latest_epoch = Some(epoch);

@@ -235,7 +235,7 @@ impl CleanRound {
     /// # Panics
     /// If a group has not been cleaned yet.
     pub fn finish(self) -> Result<CleanDone, CleanError> {
-        assert!(self.groups.len() == 0, "what was not compacted is not clean");
+        assert!(self.groups.len() == 0, "every group must be cleaned first");
         let dir = self.job.location.dir();
         self.job.location.disk().sync_dir(&dir).context("sync", &dir)?;
         Ok(CleanDone { up_to: self.map_end, cancelled: self.job.cancelled })

@@ -63,7 +63,7 @@ impl Drop for CleanedSegment {
         if !self.is_swapped
             && let Err(error) = self.segment.remove_files(suffix::CLEANED)
         {
-            tracing::warn!(%error, "left over; the next start removes it");
+            tracing::warn!(%error, "cannot remove a .cleaned file; the next startup removes it");
         }
     }
 }

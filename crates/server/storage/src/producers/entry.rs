@@ -200,12 +200,16 @@ impl ProducerEntry {
             return Ok(());
         }
         if batch.producer_epoch != self.epoch {
-            return if batch.base_sequence.0 == 0 { Ok(()) } else { refused("begins a new epoch not at 0") };
+            return if batch.base_sequence.0 == 0 {
+                Ok(())
+            } else {
+                refused("is not 0 in a new producer epoch")
+            };
         }
         let next = match self.last_batch() {
             Some(last) if last.last_sequence.0 >= 0 => last.last_sequence.advanced(1),
             _ => Sequence(0),
         };
-        if batch.base_sequence == next { Ok(()) } else { refused("does not go on") }
+        if batch.base_sequence == next { Ok(()) } else { refused("is out of order") }
     }
 }

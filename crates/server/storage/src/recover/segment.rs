@@ -100,7 +100,7 @@ pub(super) fn recover_segment(
             Some(Err(reason)) => {
                 tracing::warn!(
                     segment = %segment.path().display(), position = valid_bytes, bytes = size - valid_bytes, reason,
-                    "the end of the segment is cut off"
+                    "truncating the segment at an invalid batch"
                 );
                 break;
             }
@@ -224,7 +224,7 @@ pub(super) fn recover_tail(config: &LogConfig, segment: &Arc<Segment>, now: Now)
     if position < size {
         tracing::warn!(
             segment = %segment.path().display(), position, bytes = size - position,
-            "the end of the segment was being written when the process ended, and is cut off"
+            "truncating a batch that was partially written when the process died"
         );
         segment.truncate(position, end)?;
     }

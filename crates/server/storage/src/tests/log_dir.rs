@@ -63,7 +63,7 @@ fn the_clean_shutdown_marker_is_removed_at_startup() {
     disk.crash(Crash::LoseUnsynced);
     drop(dir);
     let dir = LogDir::open(disk.shared(), DATA).unwrap();
-    assert_eq!(dir.clean_shutdown(), None, "the mark was gone for good before a log was opened");
+    assert_eq!(dir.clean_shutdown(), None, "the marker's removal was durable");
 }
 
 #[test]
@@ -79,7 +79,7 @@ fn directory_creation_is_durable_after_a_failed_attempt() {
         let disk = MemoryDisk::new();
         disk.plan(Fault::Once { at, error: io::ErrorKind::Other });
         let first = LogDir::open(disk.shared(), path);
-        assert!(first.is_err(), "operation {at} failed, and nobody was told");
+        assert!(first.is_err(), "operation {at} failed without an error");
         let mut dir = LogDir::open(disk.shared(), path).unwrap();
         dir.format(MetaProperties::new("c", NodeId(1), DirectoryId::LOST)).unwrap();
         drop(dir);
@@ -164,7 +164,11 @@ fn fast_recovery_needs_an_earlier_recovery_in_the_same_boot() {
         dir.open_log(&found, None, Arc::new(small_config()), now(0)).unwrap().ends().log_end.0
     };
     assert_eq!(end(true, Crash::KeepAll, DirKind::Current, false), 5, "only its end is looked at");
-    assert_eq!(end(false, Crash::KeepAll, DirKind::Current, false), 1, "nobody opened it in this life");
+    assert_eq!(
+        end(false, Crash::KeepAll, DirKind::Current, false),
+        1,
+        "it was not recovered since this boot"
+    );
     assert_eq!(end(true, Crash::LoseUnsynced, DirKind::Current, false), 1, "the machine went down");
     assert_eq!(end(true, Crash::KeepAll, DirKind::Current, true), 1, "it is elsewhere");
     assert_eq!(end(true, Crash::KeepAll, DirKind::Future, false), 1, "a start does not open it");

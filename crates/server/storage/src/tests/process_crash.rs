@@ -75,11 +75,7 @@ fn only_the_last_batch_is_verified() {
         open(&disk, config(), recovery, now(0)).ends().log_end.0
     };
     assert_eq!(end_with(700, POWER_LOSS), 700);
-    assert_eq!(
-        end_with(700, PROCESS_CRASH),
-        BATCHES,
-        "it is no torn end, and its checksum is for those who read it"
-    );
+    assert_eq!(end_with(700, PROCESS_CRASH), BATCHES, "a batch before the tail is not verified");
     assert_eq!(end_with(BATCHES - 1, PROCESS_CRASH), BATCHES - 1, "the last batch is checked");
 }
 
@@ -164,7 +160,7 @@ fn periodic_snapshots_bound_the_replay() {
     disk.set_content(&unwritten, b"");
     let mut log = open(&disk, config(), PROCESS_CRASH, now(0));
     assert_eq!(log.snapshots, two[..1]);
-    assert_eq!(read_file(&disk, &unwritten).unwrap(), None, "nobody takes it for damage later");
+    assert_eq!(read_file(&disk, &unwritten).unwrap(), None, "the empty snapshot is deleted");
     log.roll(now(0)).unwrap();
     assert_eq!(log.snapshots, [Offset(count.into())], "those of a closed segment go");
 }

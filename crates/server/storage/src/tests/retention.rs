@@ -82,7 +82,7 @@ fn deleted_files_are_unlinked_after_their_delay() {
     log.remove_deleted_files(now(61_000)).unwrap();
     assert_eq!(log.next_removal_at(), None);
     assert_eq!(deleted(&disk), 0);
-    assert_eq!(records_of(&held.to_bytes().unwrap()).len(), 2, "who still reads can finish");
+    assert_eq!(records_of(&held.to_bytes().unwrap()).len(), 2, "an in-flight read can finish");
     append(&mut log, now(0), batch(&[(0, "x")])).unwrap();
     assert_eq!(read_all(&reader, 1000), [(9, "x".to_owned())]);
 }

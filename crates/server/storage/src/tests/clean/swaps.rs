@@ -227,5 +227,5 @@ fn aborted_transactions_are_known_on_both_sides_of_a_swap() {
     clean(&mut log, now(50)).unwrap().unwrap();
     assert_eq!(aborted(&log), 1, "the first pass has seen its data");
     assert_eq!(log.segments().len(), 2);
-    assert!(old.aborted().is_err(), "whoever still sees the old segment must look again");
+    assert!(old.aborted().is_err(), "a reader with a stale view must retry");
 }
