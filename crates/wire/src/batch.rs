@@ -1,4 +1,4 @@
-//! A record batch of magic 2 as a view over its bytes, and the walk over batches that stand one after another.
+//! A zero-copy view of a record batch of magic 2, and an iterator over consecutive batches.
 //!
 //! ```text
 //!  0        8      12     16 17   21 23    27       35       43       51 53    57    61
@@ -7,11 +7,11 @@
 //!  |offset  |length|epoch |a|32c |tr|offset|time-   |time-   |id      |oc|seq- |of   |
 //!  |        |      |      |g|    |ib|delta |stamp   |stamp   |        |h |uence|recs |
 //!  +--------+------+------+-+----+--+------+--------+--------+--------+--+-----+-----+--------
-//!           |<- batch length counts from here ----------------------------------------------->
-//!                             |<- the checksum covers from here ------------------------------>
+//!                  |<- batch length counts from here ---------------------------------------->
+//!                                |<- the checksum covers from here -------------------------->
 //! ```
-//! All numbers are big endian. Invariant: a [`Batch`] always has its 61 bytes of header and a sane length and magic;
-//! everything else in it is as untrusted as its source. The records may be absent (a scan reads headers alone).
+//! All integers are big-endian. A [`Batch`] always has its 61-byte header and a valid length and magic; every
+//! other field is untrusted. The records may be absent, because a scan can read only the headers.
 
 use std::fmt;
 
@@ -24,15 +24,15 @@ mod header;
 pub use attributes::{Attributes, TimestampType};
 pub use header::{BatchHeader, stamp};
 
-/// Bytes of a header, base offset and length included.
+/// The size of a batch header, including the base offset and length fields.
 pub const BATCH_HEADER_SIZE: usize = 61;
-/// Bytes before those that the length field counts: base offset and length.
+/// The size of the base offset and length fields, which the length does not count.
 pub const LOG_OVERHEAD: usize = 12;
-/// Bytes that every format shares, up to and with the magic.
+/// The size of the prefix that all message formats share, including the magic byte.
 pub const HEADER_SIZE_UP_TO_MAGIC: usize = 17;
 /// The smallest length field of any format: a magic-0 message without key and value.
 const MIN_LENGTH: i32 = 14;
-/// "No timestamp".
+/// The timestamp of a record that has none.
 pub const NO_TIMESTAMP: i64 = -1;
 
 pub(crate) const BASE_OFFSET: usize = 0;
@@ -52,45 +52,46 @@ pub(crate) const RECORD_COUNT: usize = 57;
 /// Why bytes are not a batch of magic 2.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum BatchError {
-    /// The bytes end inside the batch: a torn tail, or a fetch that was cut at its size limit.
+    /// The input ends inside the batch: a torn write, or a fetch truncated at its size limit.
     #[error("batch ends early: {needed} bytes needed, {left} left")]
     Torn {
-        /// Bytes that the batch (or what is known of it) needs from its begin.
+        /// The bytes needed, from the start of the batch.
         needed: usize,
-        /// Bytes that are there.
+        /// The bytes available.
         left: usize,
     },
-    /// The length field is smaller than the least that its format needs.
+    /// The length field is below the format's minimum, or overflows.
     #[error("invalid batch length {0}")]
     InvalidLength(i32),
     /// A message set of magic 0 or 1; see [`crate::legacy`].
     #[error("message format of magic {0}")]
     LegacyMagic(i8),
-    /// A magic that no format has.
+    /// An unknown magic byte.
     #[error("unknown magic {0}")]
     UnknownMagic(i8),
 }
 
-/// What every format has in its first 17 bytes, enough to find the next entry of a log.
+/// The first 17 bytes, which all message formats share. They suffice to find the next entry of a log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogEntry {
     /// Magic 2: the offset of the first record. Magic 0 and 1: of the last one.
     pub offset: Offset,
-    /// All its bytes, those before the length field's range included.
+    /// The total size, including the offset and length fields.
     pub size: usize,
     /// 0, 1 or 2.
     pub magic: i8,
 }
 
 impl LogEntry {
-    /// Reads the first 17 bytes; the rest may be absent.
+    /// Parses the first 17 bytes; the rest may be absent.
     ///
     /// # Errors
-    /// All of [`BatchError`] but `LegacyMagic`.
+    /// Any [`BatchError`] except `LegacyMagic`.
     #[inline]
     pub fn peek(bytes: &[u8]) -> Result<Self, BatchError> {
         let Some(prefix) = bytes.first_chunk::<HEADER_SIZE_UP_TO_MAGIC>() else {
-            // Kafka looks at the length as soon as it is there, so that a lie is corrupt rather than torn.
+            // Like Kafka, check the length as soon as it is available, so that an invalid one is corrupt
+            // rather than torn.
             if let Some(length) = bytes.get(LENGTH..LOG_OVERHEAD) {
                 check_length(be_i32(length), MIN_LENGTH)?;
             }
@@ -129,10 +130,10 @@ macro_rules! field {
 }
 
 impl<'a> Batch<'a> {
-    /// The whole batch at the begin of `bytes`; what follows it is left alone.
+    /// Parses the complete batch at the start of `bytes`, ignoring what follows it.
     ///
     /// # Errors
-    /// `Torn` when its last byte is not there; others when it is no batch of magic 2.
+    /// `Torn` if the batch is incomplete; another variant if it is not a batch of magic 2.
     #[inline]
     pub fn parse(bytes: &'a [u8]) -> Result<Self, BatchError> {
         let batch = Self::parse_header(bytes)?;
@@ -142,10 +143,10 @@ impl<'a> Batch<'a> {
         Ok(batch)
     }
 
-    /// The batch at the begin of `bytes`, of which only the first 61 bytes need to be there.
+    /// Parses the batch at the start of `bytes`, of which only the 61-byte header is required.
     ///
     /// # Errors
-    /// `Torn` when fewer are there; others when it is no batch of magic 2.
+    /// `Torn` if the header is incomplete; another variant if it is not a batch of magic 2.
     #[inline]
     pub fn parse_header(bytes: &'a [u8]) -> Result<Self, BatchError> {
         let entry = LogEntry::peek(bytes)?;
@@ -167,65 +168,66 @@ impl<'a> Batch<'a> {
     }
 
     field! {
-        /// The offset of the first record (of what was the first, after compaction).
+        /// Returns the base offset. Compaction preserves it even if it removes the first record.
         base_offset: Offset = i64 at BASE_OFFSET;
-        /// The epoch of the leader that appended it, -1 from a client.
+        /// Returns the epoch of the leader that appended the batch; a producer sends -1.
         partition_leader_epoch: LeaderEpoch = i32 at PARTITION_LEADER_EPOCH;
-        /// The checksum that it claims.
+        /// Returns the stored CRC-32C.
         crc: u32 = u32 at CRC;
-        /// Last offset minus base offset; compaction keeps it.
+        /// Returns the last offset minus the base offset. Compaction preserves it.
         last_offset_delta: i32 = i32 at LAST_OFFSET_DELTA;
-        /// What the records' timestamp deltas add to, in ms; a delete horizon when the attributes say so.
+        /// Returns the base of the timestamp deltas in ms, which is the delete horizon if that attribute is
+        /// set.
         base_timestamp: i64 = i64 at BASE_TIMESTAMP;
-        /// The greatest timestamp of its records in ms, or the time of the append.
+        /// Returns the largest record timestamp in ms, or the log append time.
         max_timestamp: i64 = i64 at MAX_TIMESTAMP;
-        /// The producer, [`ProducerId::NONE`] when it is not idempotent.
+        /// Returns the producer id; [`ProducerId::NONE`] if the producer is not idempotent.
         producer_id: ProducerId = i64 at PRODUCER_ID;
-        /// The producer's epoch.
+        /// Returns the producer epoch.
         producer_epoch: ProducerEpoch = i16 at PRODUCER_EPOCH;
-        /// The sequence of the first record.
+        /// Returns the sequence number of the first record.
         base_sequence: Sequence = i32 at BASE_SEQUENCE;
-        /// How many records it says to have; 0 is legal on disk, after compaction.
+        /// Returns the declared number of records. Compaction can leave 0.
         record_count: i32 = i32 at RECORD_COUNT;
     }
 
-    /// The flags.
+    /// Returns the attributes.
     #[inline]
     pub fn attributes(&self) -> Attributes {
         Attributes(i16::from_be_bytes([self.header[ATTRIBUTES], self.header[ATTRIBUTES + 1]]))
     }
 
-    /// The length field: bytes after it.
+    /// Returns the length field: the number of bytes after it.
     #[inline]
     pub fn length(&self) -> i32 {
         be_i32(&self.header[LENGTH..])
     }
 
-    /// All its bytes, header and present or absent records together.
+    /// Returns the batch's total size according to its header.
     #[inline]
     pub fn size(&self) -> usize {
         LOG_OVERHEAD + self.length() as usize
     }
 
-    /// The format version: always 2.
+    /// Returns the message format version, which is always 2.
     #[inline]
     pub fn magic(&self) -> i8 {
         self.header[MAGIC] as i8
     }
 
-    /// The offset of the last record.
+    /// Returns the offset of the last record.
     #[inline]
     pub fn last_offset(&self) -> Offset {
         Offset(self.base_offset().0.wrapping_add(i64::from(self.last_offset_delta())))
     }
 
-    /// The offset after the last record: where the next batch may start.
+    /// Returns the offset after the last record.
     #[inline]
     pub fn next_offset(&self) -> Offset {
         Offset(self.last_offset().0.wrapping_add(1))
     }
 
-    /// The sequence of the last record, [`Sequence::NONE`] without a producer's sequence.
+    /// Returns the sequence number of the last record; [`Sequence::NONE`] if the batch has none.
     pub fn last_sequence(&self) -> Sequence {
         match self.base_sequence() {
             sequence if sequence.0 < 0 => Sequence::NONE,
@@ -233,7 +235,7 @@ impl<'a> Batch<'a> {
         }
     }
 
-    /// When compaction may drop its tombstones or marker, in ms (KIP-534).
+    /// Returns the time in ms from which compaction may delete the batch's tombstones or marker (KIP-534).
     pub fn delete_horizon(&self) -> Option<i64> {
         self.attributes().has_delete_horizon().then(|| self.base_timestamp())
     }
@@ -244,25 +246,25 @@ impl<'a> Batch<'a> {
         self.producer_id().0 > ProducerId::NONE.0
     }
 
-    /// The bytes after the header: records, compressed as one block when the attributes say so. Shorter than the
-    /// batch when only the header was parsed.
+    /// Returns the bytes after the header: the records, compressed as one block if the attributes name a
+    /// codec. They may be incomplete after [`Batch::parse_header`].
     #[inline]
     pub fn payload(&self) -> &'a [u8] {
         self.payload
     }
 
-    /// Whether all its bytes are there.
+    /// Returns whether the payload is complete.
     #[inline]
     pub fn is_whole(&self) -> bool {
         self.payload.len() == self.size() - BATCH_HEADER_SIZE
     }
 
-    /// Computes the checksum over the bytes and compares. False when the records are absent.
+    /// Verifies the CRC. Returns false if the payload is incomplete.
     pub fn is_crc_valid(&self) -> bool {
         self.is_whole() && crate::crc::crc32c_of_two(&self.header[ATTRIBUTES..], self.payload) == self.crc()
     }
 
-    /// A copy of the header, for stamping.
+    /// Returns a copy of the header, in which the offset and epoch can be set.
     #[inline]
     pub fn header(&self) -> BatchHeader {
         BatchHeader::new(*self.header)
@@ -288,26 +290,26 @@ impl fmt::Debug for Batch<'_> {
     }
 }
 
-/// Where a walk over batches stopped before the end of the bytes, and why.
+/// Where and why iteration over batches stopped before the end of the input.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error("at position {position}: {reason}")]
 pub struct InvalidTail {
-    /// Bytes before it, all of them whole batches.
+    /// The length of the prefix of complete batches.
     pub position: usize,
-    /// What is wrong there.
+    /// The error at that position.
     #[source]
     pub reason: BatchError,
 }
 
 impl InvalidTail {
-    /// Whether the bytes merely end too early.
+    /// Returns whether the input merely ends inside a batch.
     pub fn is_torn(&self) -> bool {
         matches!(self.reason, BatchError::Torn { .. })
     }
 }
 
-/// Whole batches that stand one after another; the first that is not whole or no batch ends the walk with an error.
-/// Checksums are not looked at.
+/// An iterator over consecutive batches. It ends with an error at the first incomplete or invalid one, and
+/// does not verify CRCs.
 #[derive(Clone, Debug)]
 pub struct Batches<'a> {
     bytes: &'a [u8],
@@ -316,12 +318,12 @@ pub struct Batches<'a> {
 }
 
 impl<'a> Batches<'a> {
-    /// The walk over `bytes` from their begin.
+    /// Returns an iterator over the batches in `bytes`.
     pub fn new(bytes: &'a [u8]) -> Self {
         Self { bytes, position: 0, ended: false }
     }
 
-    /// Where the next batch starts; after an error, where the invalid tail starts.
+    /// Returns the position of the next batch, or after an error that of the invalid tail.
     pub fn position(&self) -> usize {
         self.position
     }
@@ -350,7 +352,7 @@ impl<'a> Iterator for Batches<'a> {
 
 #[inline]
 fn check_length(length: i32, least: i32) -> Result<(), BatchError> {
-    // The upper bound keeps size() within 31 bits, as Kafka's own arithmetic needs it.
+    // The upper bound keeps `size()` within an `i32`, as Kafka requires.
     if length < least || length > i32::MAX - LOG_OVERHEAD as i32 {
         return Err(BatchError::InvalidLength(length));
     }

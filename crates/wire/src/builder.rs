@@ -1,7 +1,7 @@
-//! Making a batch: records go in one by one, the bytes of a batch of magic 2 come out.
+//! Builds a record batch of magic 2 from individual records.
 //!
-//! Invariant: what comes out is valid by [`Batch`](crate::batch::Batch)'s own reading: right length, checksum, record
-//! count, offset deltas in ascending order, and a max timestamp that is that of its records.
+//! The result has a correct length, CRC, record count and max timestamp, and increasing offset deltas.
+//! Checked by `what_is_built_is_read`.
 
 use base::ids::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence};
 use bytes::Bytes;
@@ -14,7 +14,7 @@ use crate::crc::crc32c;
 use crate::record::{RecordHeader, body_size, put_record};
 use crate::varint::varint_size;
 
-/// A batch being filled. Starts as what a plain producer sends: base offset 0, no leader epoch, no producer id.
+/// A batch under construction. It defaults to base offset 0, no leader epoch and no producer id.
 #[derive(Clone, Debug)]
 pub struct BatchBuilder {
     compression: Compression,
@@ -28,17 +28,17 @@ pub struct BatchBuilder {
     max_timestamp: i64,
     last_offset_delta: i32,
     record_count: i32,
-    /// Uncompressed, and behind room for the header so that an uncompressed batch needs no copy.
+    /// Space for the header, then the uncompressed records, so that an uncompressed batch needs no copy.
     bytes: Vec<u8>,
 }
 
 impl BatchBuilder {
-    /// An empty one.
+    /// Returns an empty builder.
     pub fn new(compression: Compression) -> Self {
         Self::with_capacity(compression, 0)
     }
 
-    /// An empty one with room for `capacity` bytes of uncompressed batch, header included.
+    /// Returns an empty builder with `capacity` bytes for the uncompressed batch, including the header.
     pub fn with_capacity(compression: Compression, capacity: usize) -> Self {
         let mut bytes = Vec::with_capacity(capacity.max(BATCH_HEADER_SIZE));
         bytes.resize(BATCH_HEADER_SIZE, 0);
@@ -58,7 +58,7 @@ impl BatchBuilder {
         }
     }
 
-    /// Sets the offset of the first record; a producer leaves it 0, a leader knows it.
+    /// Sets the base offset. A producer leaves it at 0.
     pub fn base_offset(mut self, base_offset: Offset) -> Self {
         self.base_offset = base_offset;
         self
@@ -70,30 +70,31 @@ impl BatchBuilder {
         self
     }
 
-    /// Sets who wrote it and the sequence of its first record; markers have no sequence.
+    /// Sets the producer id, epoch and base sequence. Transaction markers have no sequence.
     pub fn producer(mut self, id: ProducerId, epoch: ProducerEpoch, base_sequence: Sequence) -> Self {
         (self.producer_id, self.producer_epoch, self.base_sequence) = (id, epoch, base_sequence);
         self
     }
 
-    /// Changes the sequence alone, as a producer does that numbers its batches only when they are sent.
+    /// Sets only the base sequence, for a producer that assigns it at send time.
     pub fn set_base_sequence(&mut self, base_sequence: Sequence) {
         self.base_sequence = base_sequence;
     }
 
-    /// Says whether it is part of a transaction.
+    /// Sets the transactional flag.
     pub fn transactional(mut self, transactional: bool) -> Self {
         self.attributes = self.attributes.with_transactional(transactional);
         self
     }
 
-    /// Says whether its records are control records.
+    /// Sets the control flag.
     pub fn control(mut self, control: bool) -> Self {
         self.attributes = self.attributes.with_control(control);
         self
     }
 
-    /// Says that timestamps are the time of the append, in ms, whatever records bring along.
+    /// Sets the timestamp type to `LogAppendTime` with the time `now` in ms. Record timestamps are then
+    /// ignored.
     pub fn log_append_time(mut self, now: i64) -> Self {
         self.attributes = self.attributes.with_timestamp_type(TimestampType::LogAppendTime);
         (self.base_timestamp, self.max_timestamp) = (now, now);
@@ -114,7 +115,7 @@ impl BatchBuilder {
     /// Adds a record at base offset plus `offset_delta`, as compaction does: offsets may have gaps.
     ///
     /// # Panics
-    /// When the delta is not above the last one.
+    /// If the delta is not above the previous record's.
     pub fn append_at(
         &mut self,
         offset_delta: i32,
@@ -141,7 +142,7 @@ impl BatchBuilder {
         timestamp.wrapping_sub(self.base_timestamp)
     }
 
-    /// Records so far.
+    /// Returns the number of records so far.
     pub fn record_count(&self) -> i32 {
         self.record_count
     }
@@ -151,12 +152,12 @@ impl BatchBuilder {
         self.record_count == 0
     }
 
-    /// Bytes of the batch so far, header included, without compression: an upper bound for any codec that helps.
+    /// Returns the batch's uncompressed size so far, including the header.
     pub fn uncompressed_size(&self) -> usize {
         self.bytes.len()
     }
 
-    /// Bytes that a record would add before compression; `timestamp` as in [`Self::append`].
+    /// Returns the uncompressed size that the batch would have after appending this record.
     pub fn size_with(
         &self,
         timestamp: i64,
@@ -170,15 +171,15 @@ impl BatchBuilder {
         self.bytes.len() + varint_size(body as i32) + body
     }
 
-    /// The finished batch. Contexts are made and thrown away; see [`Self::finish_with`].
+    /// Returns the finished batch, using temporary codec contexts. [`Self::finish_with`] reuses them.
     pub fn finish(self) -> Bytes {
         self.finish_with(&mut Compressors::new())
     }
 
-    /// The finished batch, compressed with reused contexts.
+    /// Returns the finished batch, compressed with the given contexts.
     ///
     /// # Panics
-    /// When there is no record: such a batch is refused everywhere.
+    /// If there are no records; brokers reject such a batch.
     pub fn finish_with(mut self, compressors: &mut Compressors) -> Bytes {
         assert!(self.record_count > 0, "a batch has records");
         let mut bytes = if self.compression == Compression::None {

@@ -1,4 +1,4 @@
-//! The codecs of record batches: their names and ids, and how to run them.
+//! The compression codecs of record batches.
 
 use std::fmt;
 use std::str::FromStr;
@@ -32,22 +32,22 @@ pub enum CompressionType {
 }
 
 impl CompressionType {
-    /// All of them, by id.
+    /// All codecs, ordered by id.
     pub const ALL: [Self; 5] = [Self::None, Self::Gzip, Self::Snappy, Self::Lz4, Self::Zstd];
 
-    /// The codec of this id, or the id when there is none.
+    /// Returns the codec with this id, or the id if it is unknown.
     #[inline]
     pub fn from_id(id: u8) -> Result<Self, u8> {
         Self::ALL.get(usize::from(id)).copied().ok_or(id)
     }
 
-    /// The id in a batch's attributes.
+    /// Returns the id used in a batch's attributes.
     #[inline]
     pub fn id(self) -> u8 {
         self as u8
     }
 
-    /// The name in configs.
+    /// Returns the name used in configs.
     pub fn name(self) -> &'static str {
         match self {
             Self::None => "none",
@@ -96,7 +96,7 @@ pub enum Compression {
 }
 
 impl Compression {
-    /// The codec with Kafka's default level.
+    /// Returns the codec with Kafka's default level.
     pub fn with_default_level(compression: CompressionType) -> Self {
         match compression {
             CompressionType::None => Self::None,
@@ -107,7 +107,7 @@ impl Compression {
         }
     }
 
-    /// The codec without its level.
+    /// Returns the codec without its level.
     pub fn compression_type(self) -> CompressionType {
         match self {
             Self::None => CompressionType::None,

@@ -1,12 +1,12 @@
-//! Control records: what brokers write among the data, and consumers never see.
+//! Control records: transaction markers and KRaft records, which consumers do not return to applications.
 //!
 //! ```text
 //! key:   version i16 = 0 | type i16
 //! value: of a transaction marker: version i16 = 0 | coordinator epoch i32
-//!        of the quorum's records:  the message itself, whose first field is its version (`protocol` has them)
+//!        of a KRaft record: the message itself, which starts with its version (see `protocol`)
 //! ```
-//! A transaction marker stands alone in its batch, which carries the producer's id and epoch, no sequence, and the
-//! transactional bit besides the control bit.
+//! A transaction marker is the only record of its batch. That batch has the producer id and epoch, no
+//! sequence, and both the transactional and the control flag.
 
 use base::ids::{ProducerEpoch, ProducerId, Sequence};
 use bytes::Bytes;
@@ -14,7 +14,7 @@ use bytes::Bytes;
 use crate::builder::BatchBuilder;
 use crate::compress::Compression;
 
-/// What a control record says, by the type in its key.
+/// The type of a control record, stored in its key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum ControlRecordType {
     /// The producer's transaction is aborted.
@@ -33,13 +33,13 @@ pub enum ControlRecordType {
     KRaftVoters,
 }
 
-/// A key or value that is no control record's.
+/// A malformed control record key or value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("malformed control record: {0}")]
 pub struct MalformedControlRecord(&'static str);
 
 impl ControlRecordType {
-    /// All of them, by number.
+    /// All types, ordered by id.
     pub const ALL: [Self; 7] = [
         Self::Abort,
         Self::Commit,
@@ -50,21 +50,21 @@ impl ControlRecordType {
         Self::KRaftVoters,
     ];
 
-    /// The number in the key.
+    /// Returns the type id stored in the key.
     pub fn id(self) -> i16 {
         self as i16
     }
 
-    /// The record's key.
+    /// Returns the record key for this type.
     pub fn key(self) -> [u8; 4] {
         let [high, low] = self.id().to_be_bytes();
         [0, 0, high, low]
     }
 
-    /// The type that a key names; `None` for one that this version does not know, which readers pass over.
+    /// Parses a key. Returns `None` for an unknown type, which readers skip.
     ///
     /// # Errors
-    /// When the key is too short or its version negative. Later versions only add to the end.
+    /// The key is too short or its version is negative. Later versions may only append fields.
     pub fn of_key(key: &[u8]) -> Result<Option<Self>, MalformedControlRecord> {
         let Some(&[v0, v1, high, low]) = key.first_chunk() else {
             return Err(MalformedControlRecord("key of less than four bytes"));
@@ -85,21 +85,22 @@ impl ControlRecordType {
 /// The value of a transaction marker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EndTxnMarker {
-    /// The epoch of the transaction coordinator that decided; a lower one than before is fenced.
+    /// The transaction coordinator's epoch. A marker with a lower epoch than the producer's last marker is
+    /// fenced.
     pub coordinator_epoch: i32,
 }
 
 impl EndTxnMarker {
-    /// The record's value.
+    /// Returns the encoded record value.
     pub fn value(self) -> [u8; 6] {
         let [a, b, c, d] = self.coordinator_epoch.to_be_bytes();
         [0, 0, a, b, c, d]
     }
 
-    /// Reads a value; what later versions add is passed over.
+    /// Parses a record value, ignoring fields that later versions append.
     ///
     /// # Errors
-    /// When it is too short or its version negative.
+    /// The value is too short or its version is negative.
     pub fn of_value(value: &[u8]) -> Result<Self, MalformedControlRecord> {
         let Some(&[v0, v1, a, b, c, d]) = value.first_chunk() else {
             return Err(MalformedControlRecord("marker value of less than six bytes"));
@@ -111,12 +112,12 @@ impl EndTxnMarker {
     }
 }
 
-/// A builder for control records: uncompressed always, timestamps in ms as given. Keys are [`ControlRecordType::key`].
+/// Returns a builder for an uncompressed control batch. Record keys come from [`ControlRecordType::key`].
 pub fn control_batch() -> BatchBuilder {
     BatchBuilder::new(Compression::None).control(true)
 }
 
-/// The batch that ends a producer's transaction in a partition, to be stamped by the log.
+/// Returns a transaction marker batch. The log assigns its offset and leader epoch.
 pub fn end_txn_batch(
     timestamp: i64,
     producer_id: ProducerId,

@@ -18,11 +18,11 @@ pub fn crc32c_of_two(head: &[u8], tail: &[u8]) -> u32 {
     digest.finalize() as u32
 }
 
-/// The checksum after some bytes at the front were replaced by as many others, without reading what follows them.
+/// Returns the CRC after a prefix was replaced by another of the same length, without reading the rest.
 ///
-/// `crc` covers the old front and `unchanged` further bytes; `old_front` and `new_front` are the checksums of the
-/// fronts alone. Works because CRCs are linear: the difference of two inputs of one length is a CRC of its own, and
-/// shifting it behind `unchanged` zero bytes is a multiplication by a power of x instead of a pass over the bytes.
+/// `crc` covers the old prefix and `unchanged` further bytes; `old_front` and `new_front` are the CRCs of the
+/// two prefixes. CRCs are linear, so the result differs from `crc` by the prefixes' difference shifted over
+/// `unchanged` zero bytes, which is a multiplication by a power of x.
 pub fn crc32c_with_front_replaced(crc: u32, old_front: u32, new_front: u32, unchanged: u64) -> u32 {
     let mut difference = old_front ^ new_front;
     let mut bytes = unchanged;
@@ -43,7 +43,7 @@ const POLYNOMIAL: u32 = 0x82f6_3b78;
 
 /// `x^(8·2^k)` for each k: a shift by 1, 2, 4 … bytes. Enough for lengths of 40 bits.
 const POWERS: [u32; 40] = {
-    // x⁸, from x in its own bit order.
+    // x⁸ in reflected bit order.
     let mut power = 1 << (31 - 8);
     let mut powers = [0; 40];
     let mut k = 0;
@@ -55,13 +55,13 @@ const POWERS: [u32; 40] = {
     powers
 };
 
-/// The product of two polynomials over bits, modulo the checksum's.
+/// Multiplies two polynomials over GF(2), modulo the CRC polynomial.
 const fn multiply(a: u32, mut b: u32) -> u32 {
     let mut product = 0;
     let mut bit = 32;
     while bit > 0 {
         bit -= 1;
-        // All ones or zero instead of a branch that nothing could predict.
+        // A mask avoids an unpredictable branch.
         product ^= b & 0u32.wrapping_sub(a >> bit & 1);
         b = b >> 1 ^ POLYNOMIAL & 0u32.wrapping_sub(b & 1);
     }

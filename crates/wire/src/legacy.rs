@@ -1,4 +1,5 @@
-//! Messages of magic 0 and 1, which old logs on disk still hold. They are read, never written, and refused on the wire.
+//! Message formats v0 and v1, which old logs may still hold. They are read, never written, and rejected in
+//! Produce.
 //!
 //! ```text
 //! 0       8      12    16 17 18        26 (magic 1)
@@ -7,8 +8,9 @@
 //! +-------+------+-----+--+--+---------+------------+-----+--------------+-------+
 //!                      |<- the checksum (zlib's, not CRC-32C) covers from here ->
 //! ```
-//! Attributes: compression type in bits 2–0, timestamp type in bit 3. A compressed message is a wrapper: its value is a
-//! set of such messages. The wrapper has the offset of the last one in it; in magic 1 those inside count from 0.
+//! Attributes: compression type in bits 2–0, timestamp type in bit 3. A compressed message is a wrapper whose
+//! value is a message set. The wrapper has the last inner message's offset; in magic 1 the inner offsets are
+//! relative.
 
 use base::ids::Offset;
 use bytes::Bytes;
@@ -22,7 +24,7 @@ const ATTRIBUTES: usize = 17;
 const AFTER_ATTRIBUTES: usize = 18;
 const MALFORMED: RecordsError = RecordsError::Malformed("a message is shorter than its fields");
 
-/// A message or a wrapper, with all its bytes.
+/// A log entry of magic 0 or 1: a message or a compressed wrapper.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LegacyEntry {
     bytes: Bytes,
@@ -47,10 +49,10 @@ pub struct LegacyMessage {
 }
 
 impl LegacyEntry {
-    /// The entry at the begin of `bytes`.
+    /// Parses the entry at the start of `bytes`.
     ///
     /// # Errors
-    /// `Malformed` when it is not whole, not of magic 0 or 1, or its fields do not fit into it.
+    /// `Malformed` if it is incomplete, has another magic, or its fields do not match its size.
     pub fn parse(bytes: &Bytes) -> Result<Self, RecordsError> {
         let entry = LogEntry::peek(bytes).map_err(|error| match error {
             BatchError::Torn { .. } => MALFORMED,
@@ -77,27 +79,27 @@ impl LegacyEntry {
         Ok(Self { bytes, offset: entry.offset, magic: entry.magic, timestamp, key, value })
     }
 
-    /// Its offset; of a wrapper, that of the last message in it.
+    /// Returns the entry's offset, which for a wrapper is that of its last message.
     pub fn offset(&self) -> Offset {
         self.offset
     }
 
-    /// 0 or 1.
+    /// Returns the magic byte, 0 or 1.
     pub fn magic(&self) -> i8 {
         self.magic
     }
 
-    /// All its bytes, offset and size included.
+    /// Returns the entry's total size, including the offset and size fields.
     pub fn size(&self) -> usize {
         self.bytes.len()
     }
 
-    /// The timestamp in ms; of a wrapper, the greatest in it. [`NO_TIMESTAMP`] in magic 0.
+    /// Returns the timestamp in ms, which for a wrapper is the largest; [`NO_TIMESTAMP`] in magic 0.
     pub fn timestamp(&self) -> i64 {
         self.timestamp
     }
 
-    /// What the timestamp means; `None` in magic 0.
+    /// Returns the timestamp type; `None` in magic 0.
     pub fn timestamp_type(&self) -> Option<TimestampType> {
         (self.magic == 1).then(|| self.attributes().timestamp_type())
     }
@@ -107,16 +109,16 @@ impl LegacyEntry {
         self.attributes().is_compressed()
     }
 
-    /// Computes the checksum over the bytes and compares.
+    /// Verifies the entry's CRC-32.
     pub fn is_crc_valid(&self) -> bool {
-        let crc = u32::from_be_bytes(*self.bytes[CRC..].first_chunk().expect("peeked at"));
+        let crc = u32::from_be_bytes(*self.bytes[CRC..].first_chunk().expect("`peek` checked the length"));
         crc == crc_fast::crc32_iso_hdlc(&self.bytes[MAGIC..])
     }
 
-    /// The message itself, or those that it wraps, of at most `limit` bytes when decompressed.
+    /// Returns the entry's message, or a wrapper's messages, decompressed to at most `limit` bytes.
     ///
     /// # Errors
-    /// Those of decompression; `Malformed` when what is wrapped is no set of plain messages of the same magic.
+    /// Decompression failed, or the wrapper does not hold uncompressed messages of its own magic.
     pub fn messages(
         &self,
         decompressors: &mut Decompressors,
@@ -147,7 +149,7 @@ impl LegacyEntry {
 pub struct LegacyMessages {
     bytes: Bytes,
     magic: i8,
-    /// What is added to the offsets inside: 0 in magic 0, where they are those of the log.
+    /// The base of the inner offsets; 0 in magic 0, where they are absolute.
     base_offset: i64,
     append_time: Option<i64>,
     single: Option<LegacyMessage>,
@@ -201,7 +203,7 @@ impl Iterator for LegacyMessages {
     }
 }
 
-/// The offset of the last whole entry.
+/// Returns the offset of a message set's last entry.
 fn last_offset(set: &Bytes) -> Result<Offset, RecordsError> {
     let (mut rest, mut last) = (&set[..], None);
     while !rest.is_empty() {
@@ -213,7 +215,7 @@ fn last_offset(set: &Bytes) -> Result<Offset, RecordsError> {
     last.ok_or(RecordsError::Malformed("a wrapper without messages"))
 }
 
-/// A byte string after its length; any negative length is null.
+/// Reads a length-prefixed byte string. Any negative length means null.
 fn field(bytes: &Bytes, at: &mut usize) -> Result<Option<Bytes>, RecordsError> {
     let rest = bytes.get(*at..).ok_or(MALFORMED)?;
     let length = i32::from_be_bytes(*rest.first_chunk().ok_or(MALFORMED)?);

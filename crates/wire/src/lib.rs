@@ -1,6 +1,7 @@
-//! Bytes and what they mean: primitives of the wire, record batches, compression, checksums.
+//! Kafka's binary formats: protocol primitives, record batches, compression and checksums.
 //!
-//! Pure: nothing here knows a message, a file or a socket. Input of any kind yields a value or an error, never a panic.
+//! The crate defines no API messages and opens no files or sockets. Malformed input yields an error, never a
+//! panic.
 
 pub mod batch;
 pub mod builder;

@@ -1,10 +1,10 @@
-//! What is being written: one growing buffer, with pieces that live elsewhere inserted between its bytes.
+//! The encoder's output: a growing buffer, with large payloads and file ranges spliced in without copying.
 //!
 //! ```text
 //! memory   | header, fields … | more fields … | tags |
 //! pieces             ^ at 57: File(1 MiB)      ^ at 91: Memory(128 KiB)
 //! ```
-//! Invariant: the total length is known at any moment, and every piece's place is at most the memory's length.
+//! Invariant: the total length is always known, and each piece's position is within the buffer.
 
 use std::io;
 
@@ -13,7 +13,7 @@ use bytes::{Bytes, BytesMut};
 
 use crate::piece::Piece;
 
-/// Pieces of memory up to this size are copied rather than kept apart: a copy is cheaper than one more I/O vector.
+/// In-memory pieces up to this size are copied, which is cheaper than another I/O vector.
 const COPY_LIMIT: usize = 2048;
 
 /// Why a message cannot be written.
@@ -24,7 +24,7 @@ pub enum EncodeError {
     UnsupportedVersion {
         /// The message.
         message: &'static str,
-        /// The version asked for.
+        /// The requested version.
         version: i16,
     },
     /// A field that must not be dropped has a value, but the version has no such field.
@@ -34,7 +34,7 @@ pub enum EncodeError {
         message: &'static str,
         /// The field.
         field: &'static str,
-        /// The version asked for.
+        /// The requested version.
         version: i16,
     },
     /// A null that the version cannot carry.
@@ -44,7 +44,7 @@ pub enum EncodeError {
         message: &'static str,
         /// The field.
         field: &'static str,
-        /// The version asked for.
+        /// The requested version.
         version: i16,
     },
     /// A string longer than 32,767 bytes or an array or byte string longer than 2 GiB.
@@ -69,17 +69,17 @@ pub struct Output {
 }
 
 impl Output {
-    /// An empty one.
+    /// Returns an empty output.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// An empty one with room for `capacity` bytes of memory.
+    /// Returns an empty output whose buffer has `capacity` bytes.
     pub fn with_capacity(capacity: usize) -> Self {
         Self { memory: Vec::with_capacity(capacity), ..Self::default() }
     }
 
-    /// Bytes written, pieces included.
+    /// Returns the number of bytes written, including pieces.
     pub fn len(&self) -> usize {
         self.memory.len() + self.pieces_length
     }
@@ -101,7 +101,7 @@ impl Output {
         self.memory.push(value);
     }
 
-    /// Writes a truth value as one byte.
+    /// Writes a boolean as one byte.
     #[inline]
     pub fn put_bool(&mut self, value: bool) {
         self.memory.push(u8::from(value));
@@ -146,7 +146,8 @@ impl Output {
         self.throttle_end = self.memory.len();
     }
 
-    /// Raises the throttle time of the response, if it has one, to at least `ms`. Returns the time that was written before.
+    /// Raises the throttle time of the response, if it has one, to at least `ms`. Returns the time that was
+    /// written before.
     pub fn raise_throttle_time(&mut self, ms: i32) -> i32 {
         let Some(field) = self.memory[..self.throttle_end].last_chunk_mut() else { return 0 };
         let before = i32::from_be_bytes(*field);
@@ -178,7 +179,7 @@ impl Output {
         self.memory.extend_from_slice(value.as_bytes());
     }
 
-    /// Writes an unsigned number in groups of seven bits, lowest first.
+    /// Writes an unsigned varint.
     #[inline]
     pub fn put_uvarint(&mut self, mut value: u32) {
         while value >= 0x80 {
@@ -188,13 +189,13 @@ impl Output {
         self.memory.push(value as u8);
     }
 
-    /// Writes a zigzag-coded number of 32 bits.
+    /// Writes a zigzag varint.
     #[inline]
     pub fn put_varint(&mut self, value: i32) {
         self.put_uvarint(((value << 1) ^ (value >> 31)) as u32);
     }
 
-    /// Writes a zigzag-coded number of 64 bits.
+    /// Writes a zigzag varlong.
     #[inline]
     pub fn put_varlong(&mut self, value: i64) {
         let mut raw = ((value << 1) ^ (value >> 63)) as u64;
@@ -211,7 +212,7 @@ impl Output {
         self.memory.extend_from_slice(bytes);
     }
 
-    /// Writes a piece without a length; a large one is kept apart instead of copied.
+    /// Writes a piece without a length prefix. A large piece or a file range is referenced, not copied.
     pub fn put_piece(&mut self, piece: Piece) {
         match piece {
             Piece::Memory(bytes) if bytes.len() <= COPY_LIMIT => self.memory.extend_from_slice(&bytes),
@@ -222,15 +223,15 @@ impl Output {
         }
     }
 
-    /// Leaves room for the length of what follows, and says where that begins: for [`Output::finish_sized`].
+    /// Reserves a length prefix, and returns the position to pass to [`Output::finish_sized`].
     #[inline]
     pub fn begin_sized(&mut self) -> usize {
         self.memory.push(0);
         self.memory.len()
     }
 
-    /// Puts the length of what was written since `begin`, no piece being among it, before it as an unsigned number in
-    /// groups of seven bits.
+    /// Fills in the unsigned varint length of what was written since `begin`, which must not include a
+    /// referenced piece.
     #[inline]
     pub fn finish_sized(&mut self, begin: usize) {
         debug_assert!(self.pieces.last().is_none_or(|(place, _)| *place < begin));
@@ -244,13 +245,13 @@ impl Output {
         self.memory.splice(begin - 1..begin, number.memory);
     }
 
-    /// Overwrites four bytes that were written at memory position `at` before any piece was put.
+    /// Overwrites the four bytes at buffer position `at`, which must precede all referenced pieces.
     pub fn patch_i32(&mut self, at: usize, value: i32) {
         debug_assert!(self.pieces.first().is_none_or(|(place, _)| *place >= at + 4));
         self.memory[at..at + 4].copy_from_slice(&value.to_be_bytes());
     }
 
-    /// The bytes written, in order, as pieces that are not empty.
+    /// Returns the output as a sequence of non-empty pieces.
     pub fn into_pieces(self) -> Vec<Piece> {
         let mut memory = Bytes::from(self.memory);
         let mut pieces = Vec::with_capacity(2 * self.pieces.len() + 1);
@@ -266,13 +267,13 @@ impl Output {
         pieces
     }
 
-    /// The bytes written, none of which may be in a piece that is kept apart.
+    /// Returns the bytes written. Panics if the output has a referenced piece.
     pub fn memory(&self) -> &[u8] {
         assert!(self.pieces.is_empty(), "all bytes lie in memory");
         &self.memory
     }
 
-    /// Forgets what was written, and keeps the room for it.
+    /// Clears the output, keeping the buffer's capacity.
     pub fn clear(&mut self) {
         self.memory.clear();
         self.pieces.clear();
@@ -280,7 +281,7 @@ impl Output {
         self.pieces_length = 0;
     }
 
-    /// All bytes in one buffer; reads pieces that are files.
+    /// Returns the output in one buffer, reading any file ranges.
     ///
     /// # Errors
     /// Those of [`Piece::to_bytes`].

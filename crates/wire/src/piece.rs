@@ -1,7 +1,7 @@
-//! Where outgoing bytes are: in memory, or still in a file.
+//! Outgoing data, either in memory or as a range of a file.
 //!
-//! A fetch answers with ranges of segment files that the kernel sends to the socket without passing through this
-//! process. The length of a piece is known before its first byte is sent.
+//! A fetch response refers to ranges of segment files, which the kernel sends to the socket with zero copy. A
+//! piece's length is known before it is sent.
 
 use std::fmt;
 use std::io;
@@ -15,7 +15,7 @@ pub trait RangeFile: Send + Sync {
     /// Reads at most `buffer.len()` bytes at `position`; 0 means end of file.
     fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize>;
 
-    /// The descriptor to send from, when the file is one of the operating system.
+    /// Returns the file descriptor for zero-copy sends, if the file has one.
     fn descriptor(&self) -> Option<BorrowedFd<'_>>;
 }
 
@@ -34,7 +34,7 @@ impl FileRange {
     /// Reads the whole range.
     ///
     /// # Errors
-    /// The file's own, or `UnexpectedEof` when it has become shorter than the range.
+    /// The read failed, or the file is now shorter than the range (`UnexpectedEof`).
     pub fn read(&self) -> io::Result<Bytes> {
         let mut bytes = vec![0; self.length];
         let mut filled = 0;
@@ -58,7 +58,7 @@ pub enum Piece {
 }
 
 impl Piece {
-    /// Its length in bytes.
+    /// Returns the piece's length in bytes.
     pub fn len(&self) -> usize {
         match self {
             Self::Memory(bytes) => bytes.len(),
@@ -71,7 +71,7 @@ impl Piece {
         self.len() == 0
     }
 
-    /// Its bytes; reads the file if need be.
+    /// Returns the piece's bytes, reading them if it is a file range.
     ///
     /// # Errors
     /// Those of [`FileRange::read`].

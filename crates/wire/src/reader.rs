@@ -1,43 +1,42 @@
 //! A cursor over one shared buffer that reads the protocol's primitive types.
 //!
-//! Invariant: a failed read leaves the cursor where it was asked from or later, never out of bounds; byte strings come
-//! out as slices of the same buffer, so that nothing is copied. Every length is checked against the bytes left before
-//! anything is allocated.
+//! A failed read may advance the cursor, but never out of bounds. Byte strings are returned as slices of the
+//! buffer, without copying. Every length is checked against the remaining bytes before anything is allocated.
 
 use base::uuid::Uuid;
 use bytes::Bytes;
 use thiserror::Error;
 
-/// Why bytes could not be read as what they should be.
+/// Why decoding failed.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum DecodeError {
     /// The buffer ends inside a value.
     #[error("buffer ends: {needed} more bytes needed at position {position}, {left} left")]
     UnexpectedEnd {
-        /// Where the value starts, in bytes from the buffer's begin.
+        /// The value's position in the buffer.
         position: usize,
         /// Bytes that the value needs.
         needed: usize,
-        /// Bytes that are there.
+        /// The bytes available.
         left: usize,
     },
     /// A variable-length number has more bytes than its type allows.
     #[error("variable-length number at position {0} is too long")]
     VarintTooLong(usize),
-    /// A length or count below what null needs.
+    /// A negative length or count other than the -1 that means null, or an oversized string length.
     #[error("invalid length {length} of {field} at position {position}")]
     InvalidLength {
         /// The field or type.
         field: &'static str,
         /// The value found.
         length: i64,
-        /// Where it stands.
+        /// The position in the buffer.
         position: usize,
     },
-    /// A null where the type or version has none.
+    /// A null in a field that is not nullable in this version.
     #[error("{0} must not be null")]
     UnexpectedNull(&'static str),
-    /// A string that is not UTF-8. [`Reader`] never says so: it reads strings as Java does.
+    /// A string that is not UTF-8. [`Reader`] never returns this: like Java, it replaces invalid sequences.
     #[error("string at position {0} is not UTF-8")]
     InvalidUtf8(usize),
     /// More elements than the bytes left can hold, or than Kafka allows.
@@ -45,9 +44,9 @@ pub enum DecodeError {
     TooManyElements {
         /// The array.
         field: &'static str,
-        /// What it claims.
+        /// The declared number of elements.
         count: usize,
-        /// What is possible.
+        /// The largest possible number.
         limit: usize,
     },
     /// A version that the message does not have.
@@ -55,10 +54,10 @@ pub enum DecodeError {
     UnsupportedVersion {
         /// The message.
         message: &'static str,
-        /// The version asked for.
+        /// The requested version.
         version: i16,
     },
-    /// An api key or record type that nobody knows.
+    /// An unknown API key or record type.
     #[error("unknown {kind} {key}")]
     UnknownKey {
         /// What kind of key it is.
@@ -66,7 +65,7 @@ pub enum DecodeError {
         /// The key.
         key: i64,
     },
-    /// Any other broken rule; the text names the field and the value.
+    /// Any other violation; the text names the field and the value.
     #[error("{0}")]
     Invalid(String),
 }
@@ -79,10 +78,10 @@ pub struct Reader {
     allowance: usize,
 }
 
-/// Bytes that decoding may allocate for collections, beside a multiple of the buffer's length.
+/// The fixed part of the allocation budget for collections, in bytes.
 const ALLOWANCE_BASE: usize = 48 * 1024;
 
-/// Bytes that decoding may allocate for collections per byte of the buffer. Strings come on top, once their length.
+/// The allocation budget for collections per input byte. Strings are not counted against it.
 const ALLOWANCE_FACTOR: usize = 15;
 
 macro_rules! fixed {
@@ -106,20 +105,20 @@ macro_rules! fixed {
 }
 
 impl Reader {
-    /// A cursor at the begin of `buffer`.
+    /// Returns a cursor at the start of `buffer`.
     pub fn new(buffer: Bytes) -> Self {
         let allowance = buffer.len().saturating_mul(ALLOWANCE_FACTOR).saturating_add(ALLOWANCE_BASE);
         Self { buffer, position: 0, allowance }
     }
 
-    /// Bytes that may still be allocated for collections. A count alone bounds them badly: an empty string takes one
-    /// byte here and 24 in memory.
+    /// Returns the remaining allocation budget for collections, in bytes. Bounding element counts is not
+    /// enough: an empty string takes one byte on the wire and 24 in memory.
     #[inline]
     pub fn allowance(&self) -> usize {
         self.allowance
     }
 
-    /// Takes `bytes` off the allowance.
+    /// Deducts `bytes` from the allocation budget.
     #[inline]
     pub fn spend(&mut self, bytes: usize) {
         self.allowance = self.allowance.saturating_sub(bytes);
@@ -180,7 +179,7 @@ impl Reader {
         }
     }
 
-    /// An unsigned number of at most 32 bits in groups of seven, lowest first.
+    /// Reads an unsigned varint of at most 32 bits.
     #[inline]
     pub fn uvarint(&mut self) -> Result<u32, DecodeError> {
         let start = self.position;
@@ -196,14 +195,14 @@ impl Reader {
         Err(DecodeError::VarintTooLong(start))
     }
 
-    /// A zigzag-coded number of at most 32 bits.
+    /// Reads a zigzag varint.
     #[inline]
     pub fn varint(&mut self) -> Result<i32, DecodeError> {
         let raw = self.uvarint()?;
         Ok(((raw >> 1) as i32) ^ -((raw & 1) as i32))
     }
 
-    /// A zigzag-coded number of at most 64 bits.
+    /// Reads a zigzag varlong.
     #[inline]
     pub fn varlong(&mut self) -> Result<i64, DecodeError> {
         let start = self.position;
@@ -228,7 +227,7 @@ impl Reader {
         Ok(bytes)
     }
 
-    /// Passes over `length` bytes.
+    /// Skips `length` bytes.
     pub fn skip(&mut self, length: usize) -> Result<(), DecodeError> {
         if length > self.remaining() {
             return Err(self.end(length));
@@ -290,8 +289,8 @@ impl Reader {
         }
     }
 
-    /// Bytes that are no UTF-8, as a terminal of another encoding sends them, become U+FFFD as in Java: so a topic's name is
-    /// refused with the error of a name, and the connection goes on.
+    /// Reads a string, replacing invalid UTF-8 with U+FFFD as Java does. A topic name in another encoding is
+    /// thus rejected as an invalid name, and the connection stays open.
     fn utf8(&mut self, length: usize) -> Result<String, DecodeError> {
         if length > self.remaining() {
             return Err(self.end(length));

@@ -1,12 +1,12 @@
-//! A batch made from some of another's records, as compaction does.
+//! Rebuilds a batch from a subset of its records, for compaction.
 //!
 //! ```text
-//! base offset 10, last offset delta 5     r10 r11 r12 r13 r14 r15
-//! base offset 10, last offset delta 5         r11         r14         what is kept has its offset and its timestamp
-//! base offset 10, last offset delta 5                                 nothing is: the header tells of its producer
+//! base offset 10, last offset delta 5   r10 r11 r12 r13 r14 r15   the original
+//! base offset 10, last offset delta 5       r11         r14       offsets and timestamps are preserved
+//! base offset 10, last offset delta 5                             empty: only the producer state remains
 //! ```
-//! Invariant: base and last offset, producer, sequence, leader epoch, codec and kind of timestamp are the original's, so
-//! that neither the sequences of its producer nor the offsets of the log show a hole that was not there.
+//! Invariant: the base and last offsets, producer fields, leader epoch and timestamp type are preserved, so
+//! that no gap appears in the producer's sequence numbers. The codec is too, except in an empty batch.
 
 use crate::batch::{
     ATTRIBUTES, Attributes, BASE_TIMESTAMP, Batch, CRC, LENGTH, LOG_OVERHEAD, MAX_TIMESTAMP, NO_TIMESTAMP,
@@ -17,11 +17,12 @@ use crate::crc::crc32c;
 use crate::record::RecordView;
 use crate::varint::{put_varint, put_varlong, varint_size, varlong_size};
 
-/// Appends the batch with only `records` of it, in their order. With a delete horizon (KIP-534), in ms, that takes the
-/// place of the base timestamp. Levels of codecs are their defaults: a batch does not say with which it was made.
+/// Appends to `out` a copy of the batch with only `records`. A delete horizon (KIP-534), in ms, replaces the
+/// base timestamp. The codec's default level is used, because a batch does not record its level.
 ///
 /// # Panics
-/// When there are no records (see [`emptied`]), or the batch names no codec: somebody read its records.
+/// If `records` is empty (see [`emptied`]), or the codec is unknown, in which case no record could have been
+/// read.
 pub fn rebuilt(
     batch: &Batch<'_>,
     records: &[RecordView<'_>],
@@ -29,7 +30,7 @@ pub fn rebuilt(
     compressors: &mut Compressors,
     out: &mut Vec<u8>,
 ) {
-    let first = records.first().expect("a batch without records is emptied");
+    let first = records.first().expect("use `emptied` for a batch without records");
     let base_timestamp = delete_horizon.unwrap_or(first.timestamp);
     let compression = batch.attributes().compression().expect("records of an unknown codec cannot be read");
     let start = out.len();
@@ -53,7 +54,7 @@ pub fn rebuilt(
     describe(&mut out[start..], attributes, (base_timestamp, max_timestamp), count);
 }
 
-/// The batch without its records.
+/// Returns an uncompressed copy of the batch without records.
 pub fn emptied(batch: &Batch<'_>) -> Vec<u8> {
     let mut bytes = batch.header().as_bytes().to_vec();
     let attributes = kept_attributes(batch).with_compression(CompressionType::None);
@@ -69,7 +70,7 @@ fn kept_attributes(batch: &Batch<'_>) -> Attributes {
         .with_control(attributes.is_control())
 }
 
-/// Bytes of a record before its key's length, at most.
+/// The maximum size of a record's fields before the key length.
 const PREFIX_MAX: usize = 5 + 1 + 10 + 5;
 
 fn put_all(out: &mut Vec<u8>, batch: &Batch<'_>, records: &[RecordView<'_>], base_timestamp: i64) {
@@ -88,7 +89,7 @@ fn put(out: &mut Vec<u8>, batch: &Batch<'_>, record: &RecordView<'_>, base_times
     out.extend_from_slice(record.body);
 }
 
-/// Corrects what the header says of the bytes behind it.
+/// Updates the header's length, attributes, timestamps, record count and CRC.
 fn describe(bytes: &mut [u8], attributes: Attributes, timestamps: (i64, i64), count: i32) {
     let length = i32::try_from(bytes.len() - LOG_OVERHEAD).expect("a batch is shorter than 2 GiB");
     bytes[LENGTH..][..4].copy_from_slice(&length.to_be_bytes());

@@ -3,7 +3,8 @@
 //! ```text
 //! length varint | attributes i8 = 0 | timestamp delta varlong | offset delta varint
 //!   | key length varint (-1 null) | key | value length varint (-1 null) | value
-//!   | header count varint | per header: key length varint | key (UTF-8) | value length varint (-1 null) | value
+//!   | header count varint | per header: key length varint | key (UTF-8)
+//!                                       | value length varint (-1 null) | value
 //! ```
 //! The length counts the bytes after it; all numbers are zigzag-coded.
 
@@ -20,7 +21,7 @@ pub use view::{RecordView, RecordViews};
 
 use crate::varint::{put_varint, put_varlong, varint_size, varlong_size};
 
-/// An application's annotation of a record (KIP-82).
+/// A record header (KIP-82).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecordHeader {
     /// UTF-8; the same key may occur more than once.
@@ -36,7 +37,7 @@ impl RecordHeader {
     }
 }
 
-/// Bytes of the record after its length field.
+/// Returns a record's encoded size, excluding its length field.
 pub fn body_size(
     timestamp_delta: i64,
     offset_delta: i32,

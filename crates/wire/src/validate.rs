@@ -1,15 +1,16 @@
-//! What a leader makes of a batch that a client wants to append: take it as it is, rewrite it, or refuse it with the
-//! code and words that Apache Kafka 4.3.0 uses. A pure function of the bytes, the topic's rules and the time.
+//! The leader's validation of a produced batch (Kafka's `LogValidator`): accepts it unchanged, rewrites it,
+//! or rejects it with Apache Kafka 4.3.0's error code and message. It is a pure function of the bytes, the
+//! topic configs and the time.
 //!
 //! ```text
 //! request bytes ── only_batch ──► Batch ── validate ──► Accepted { header, rewritten payload? }
 //!                     │                       │
 //!                     └──────── Refused ◄─────┘
 //! ```
-//! Order matters, because a batch can be wrong in several ways and only one answer is given: base offset, size,
-//! checksum, codec, counts, kind of batch, then every record. Uncompressed records are walked in place. Compressed ones
-//! are walked through a window of fixed size; a batch that stays compressed as it is is read leniently, as Kafka reads
-//! it there. What the partition's log knows (offsets, producer state) is not looked at.
+//! A batch can be invalid in several ways but gets one error, so the order of the checks matters: base
+//! offset, size, CRC, codec, counts, batch type, then each record. Uncompressed records are read in place,
+//! and compressed ones through a fixed window. As in Kafka, a batch that keeps its codec is read in lenient
+//! mode. The log checks offsets and producer state later.
 
 use base::error_code::ErrorCode;
 use base::ids::PartitionIndex;
@@ -28,16 +29,16 @@ pub use request::only_batch;
 
 use records::Checks;
 
-/// What the topic's configs ask of a batch.
+/// The topic configs that apply to validation.
 #[derive(Clone, Debug)]
 pub struct AppendRules<'a> {
     /// The topic's name, for messages.
     pub topic: &'a str,
     /// The partition, for messages.
     pub partition: PartitionIndex,
-    /// `max.message.bytes`: the greatest batch, header included.
+    /// `max.message.bytes`: the largest batch size, including the header.
     pub max_message_bytes: usize,
-    /// `segment.bytes`: what a batch must fit into.
+    /// `segment.bytes`: a batch must fit into one segment.
     pub segment_bytes: usize,
     /// `message.timestamp.type`.
     pub timestamp_type: TimestampType,
@@ -49,8 +50,8 @@ pub struct AppendRules<'a> {
     pub compression: Option<Compression>,
     /// Whether `cleanup.policy` has `compact`, so that every record needs a key.
     pub compacted: bool,
-    /// Takes the header's word for what is in a compressed batch that need not be rewritten. Not Kafka's way: a client
-    /// can then store records without keys, or with timestamps that make retention and time lookups wrong.
+    /// Skips record validation for a compressed batch that needs no rewrite. Kafka never does: a client can
+    /// then store records without keys, or with timestamps that break retention and lookups by time.
     pub trust_headers: bool,
 }
 
@@ -68,22 +69,22 @@ pub struct Scratch {
 pub struct Accepted {
     /// The header to be written. Unchanged bytes unless a timestamp or the payload had to change.
     pub header: BatchHeader,
-    /// What is written after the header instead of the client's bytes; `None` when those stay.
+    /// The payload to write instead of the client's; `None` if it is unchanged.
     pub rewritten: Option<Vec<u8>>,
-    /// How many offsets it takes.
+    /// The number of records, and so of offsets.
     pub record_count: i32,
-    /// The greatest timestamp in ms, the time of the append if the topic says so, or -1.
+    /// The largest timestamp in ms, the log append time if the topic uses it, or -1.
     pub max_timestamp: i64,
-    /// Which record, counted from 0, is the first to have it.
+    /// The index of the first record with that timestamp.
     pub index_of_max_timestamp: i32,
-    /// What the answer reports, when the topic's timestamps are the times of appends.
+    /// The response's log append time, if the topic uses `LogAppendTime`.
     pub log_append_time: Option<i64>,
 }
 
-/// Decides about a client's batch.
+/// Validates a client's batch.
 ///
 /// # Errors
-/// The refusal to answer with.
+/// The error for the Produce response.
 pub fn validate(
     batch: &Batch<'_>,
     rules: &AppendRules<'_>,
@@ -105,7 +106,7 @@ pub fn validate(
     Ok(accepted)
 }
 
-/// All that the header alone tells, and the checksum.
+/// Checks the header fields and the CRC, and returns the codec.
 fn check_envelope(batch: &Batch<'_>, rules: &AppendRules<'_>) -> Result<CompressionType, Box<Refused>> {
     if batch.base_offset().0 != 0 {
         return Err(Refused::of(ErrorCode::INVALID_RECORD));
@@ -126,7 +127,7 @@ fn check_envelope(batch: &Batch<'_>, rules: &AppendRules<'_>) -> Result<Compress
     if valid { Ok(compression) } else { Err(Refused::of(ErrorCode::INVALID_RECORD)) }
 }
 
-/// The verdict on a batch whose records were all looked at.
+/// Builds the result for a batch whose records passed all checks.
 fn conclude(
     header: BatchHeader,
     rewritten: Option<Vec<u8>>,

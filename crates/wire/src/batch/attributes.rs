@@ -7,7 +7,7 @@
 
 use crate::compress::CompressionType;
 
-/// The two bytes as they stand in the header; unused bits are kept.
+/// The raw attributes field. Unused bits are preserved.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub struct Attributes(pub i16);
 
@@ -28,7 +28,7 @@ const CONTROL: i16 = 1 << 5;
 const DELETE_HORIZON: i16 = 1 << 6;
 
 impl Attributes {
-    /// The codec of the records, or its unknown id (5, 6 or 7).
+    /// Returns the compression codec, or its id if that is unknown (5, 6 or 7).
     #[inline]
     pub fn compression(self) -> Result<CompressionType, u8> {
         CompressionType::from_id((self.0 & COMPRESSION) as u8)
@@ -40,7 +40,7 @@ impl Attributes {
         self.0 & COMPRESSION != 0
     }
 
-    /// What the timestamps mean.
+    /// Returns the timestamp type.
     #[inline]
     pub fn timestamp_type(self) -> TimestampType {
         if self.0 & LOG_APPEND_TIME != 0 { TimestampType::LogAppendTime } else { TimestampType::CreateTime }
@@ -58,33 +58,34 @@ impl Attributes {
         self.0 & CONTROL != 0
     }
 
-    /// Whether the base timestamp is a delete horizon (KIP-534): when compaction may drop the batch's tombstones.
+    /// Returns whether the base timestamp is the delete horizon of the batch's tombstones or marker
+    /// (KIP-534).
     #[inline]
     pub fn has_delete_horizon(self) -> bool {
         self.0 & DELETE_HORIZON != 0
     }
 
-    /// With this codec.
+    /// Returns a copy with the codec set.
     pub fn with_compression(self, compression: CompressionType) -> Self {
         Self(self.0 & !COMPRESSION | i16::from(compression.id()))
     }
 
-    /// With this meaning of the timestamps.
+    /// Returns a copy with the timestamp type set.
     pub fn with_timestamp_type(self, timestamp_type: TimestampType) -> Self {
         self.with(LOG_APPEND_TIME, timestamp_type == TimestampType::LogAppendTime)
     }
 
-    /// As part of a transaction, or not.
+    /// Returns a copy with the transactional flag set or cleared.
     pub fn with_transactional(self, transactional: bool) -> Self {
         self.with(TRANSACTIONAL, transactional)
     }
 
-    /// As a control batch, or not.
+    /// Returns a copy with the control flag set or cleared.
     pub fn with_control(self, control: bool) -> Self {
         self.with(CONTROL, control)
     }
 
-    /// With the base timestamp meaning a delete horizon, or not.
+    /// Returns a copy with the delete horizon flag set or cleared.
     pub fn with_delete_horizon(self, delete_horizon: bool) -> Self {
         self.with(DELETE_HORIZON, delete_horizon)
     }

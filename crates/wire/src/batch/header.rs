@@ -1,8 +1,8 @@
-//! An owned copy of a batch's 61-byte header that can be stamped, while the records stay where they are.
+//! An owned, modifiable copy of a batch's 61-byte header, so that the records need not be copied.
 //!
-//! A leader writes `[stamped header][the client's bytes from 61 on]`: nothing of the payload is copied, and what is
-//! stamped in the common case (base offset, leader epoch) stands outside the checksum. A change of the timestamps is
-//! inside it, but the new checksum follows from the old one without reading the records again.
+//! A leader writes the modified header followed by the client's payload. The fields that it always sets, base
+//! offset and leader epoch, are outside the CRC. The timestamps are inside, but the new CRC is derived from
+//! the old one without rereading the records.
 
 use base::ids::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence};
 
@@ -12,7 +12,7 @@ use super::{
 };
 use crate::crc::{crc32c, crc32c_of_two, crc32c_with_front_replaced};
 
-/// The header. Its length field still counts the records that are not here.
+/// A batch header. Its length field still includes the payload.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct BatchHeader {
     bytes: [u8; BATCH_HEADER_SIZE],
@@ -23,24 +23,24 @@ impl BatchHeader {
         Self { bytes }
     }
 
-    /// The 61 bytes, to be written before the batch's bytes from 61 on.
+    /// Returns the 61 bytes to write before the payload.
     pub fn as_bytes(&self) -> &[u8; BATCH_HEADER_SIZE] {
         &self.bytes
     }
 
-    /// The same bytes as a view; [`Batch::payload`] of it is empty.
+    /// Returns a view of the header, with an empty [`Batch::payload`].
     pub fn view(&self) -> Batch<'_> {
         Batch::of_header(&self.bytes)
     }
 
-    /// Sets what the leader assigns at append. The checksum does not cover it.
+    /// Sets the base offset and the leader epoch, which the CRC does not cover.
     pub fn stamp(&mut self, base_offset: Offset, partition_leader_epoch: LeaderEpoch) {
         stamp(&mut self.bytes, base_offset, partition_leader_epoch);
     }
 
-    /// Sets timestamp type and max timestamp and corrects the checksum, which must have been right before.
+    /// Sets the timestamp type and max timestamp, and updates the CRC, which must be valid.
     ///
-    /// Does nothing when both are so already, so that the bytes of a well-behaved producer reach the disk unchanged.
+    /// Does nothing if both already match, so that a correct producer's bytes are stored unchanged.
     pub fn set_max_timestamp(&mut self, timestamp_type: TimestampType, max_timestamp: i64) {
         let view = self.view();
         if view.attributes().timestamp_type() == timestamp_type && view.max_timestamp() == max_timestamp {
@@ -53,8 +53,8 @@ impl BatchHeader {
         });
     }
 
-    /// Sets who wrote it and corrects the checksum, which must have been right before: a producer that starts a new
-    /// epoch sends what it has again under that epoch.
+    /// Sets the producer id, epoch and base sequence, and updates the CRC, which must be valid. A producer
+    /// does this to retry its batches after an epoch bump.
     pub fn set_producer(&mut self, id: ProducerId, epoch: ProducerEpoch, base_sequence: Sequence) {
         self.change(|bytes| {
             bytes[PRODUCER_ID..][..8].copy_from_slice(&id.0.to_be_bytes());
@@ -63,7 +63,7 @@ impl BatchHeader {
         });
     }
 
-    /// Changes bytes from the attributes on and corrects the checksum.
+    /// Modifies fields that the CRC covers, and updates it.
     fn change(&mut self, change: impl FnOnce(&mut [u8])) {
         let (crc, payload_length) = (self.view().crc(), self.view().size() - BATCH_HEADER_SIZE);
         let old_front = crc32c(&self.bytes[ATTRIBUTES..]);
@@ -73,7 +73,7 @@ impl BatchHeader {
         self.bytes[CRC..][..4].copy_from_slice(&crc.to_be_bytes());
     }
 
-    /// Makes it the header of another payload with as many records, numbered without gaps.
+    /// Updates the header for a new payload with the same record count and contiguous offsets.
     pub(crate) fn describe(
         &mut self,
         attributes: Attributes,
@@ -98,10 +98,10 @@ impl std::fmt::Debug for BatchHeader {
     }
 }
 
-/// Sets base offset and leader epoch of the batch at the begin of `bytes`, in place.
+/// Sets the base offset and leader epoch of the batch at the start of `bytes`, in place.
 ///
 /// # Panics
-/// When there are fewer bytes than a header has.
+/// If `bytes` is shorter than a header.
 pub fn stamp(bytes: &mut [u8], base_offset: Offset, partition_leader_epoch: LeaderEpoch) {
     assert!(bytes.len() >= BATCH_HEADER_SIZE, "only a parsed batch is stamped");
     bytes[BASE_OFFSET..][..8].copy_from_slice(&base_offset.0.to_be_bytes());

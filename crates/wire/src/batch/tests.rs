@@ -71,7 +71,7 @@ fn what_is_no_batch_says_why() {
     check(|b| b[16] = 3, BatchError::UnknownMagic(3));
     check(|b| b[16] = 0xff, BatchError::UnknownMagic(-1));
     check(|b| b[16] = 1, BatchError::LegacyMagic(1));
-    // A length that is already wrong is not taken for a torn tail, as long as it can be seen.
+    // An invalid length is reported as such, not as a torn tail.
     let mut short = sample(1)[..12].to_vec();
     short[8..12].copy_from_slice(&length(3));
     assert_eq!(LogEntry::peek(&short), Err(BatchError::InvalidLength(3)));

@@ -1,11 +1,11 @@
-//! Compression as a stream: bytes go in piece by piece, compressed bytes are appended to a `Vec`.
+//! Streaming compression into a `Vec`.
 //!
-//! Contexts and tables are kept in a [`Compressors`] that its owner reuses from batch to batch, because making them
-//! anew costs more than compressing a small batch.
+//! A [`Compressors`] keeps contexts and tables between batches, because creating them costs more than
+//! compressing a small batch.
 
 use super::{Compression, gzip, lz4, snappy, zstd};
 
-/// The reusable state of all codecs; each is made when first used.
+/// The reusable state of all codecs, each created on first use.
 #[derive(Default)]
 pub struct Compressors {
     gzip: Option<gzip::Encoder>,
@@ -26,13 +26,13 @@ enum Codec<'c> {
 }
 
 impl Compressors {
-    /// None made yet.
+    /// Returns a value with no contexts allocated yet.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Starts a stream whose output is appended to `out`. `size` is how many bytes will be written in all, when that
-    /// is known: it makes zstd smaller and faster.
+    /// Starts a stream whose output is appended to `out`. `size` is the total input size, if known; it
+    /// improves zstd's speed and ratio.
     pub fn start(
         &mut self,
         compression: Compression,
@@ -73,7 +73,7 @@ impl Compressors {
 }
 
 impl Compressor<'_> {
-    /// Takes more input; output may follow now or later.
+    /// Compresses more input. Some of the output may be buffered.
     pub fn write(&mut self, input: &[u8], out: &mut Vec<u8>) {
         match &mut self.0 {
             Codec::None => out.extend_from_slice(input),
@@ -84,7 +84,7 @@ impl Compressor<'_> {
         }
     }
 
-    /// Appends all that is left.
+    /// Ends the stream and appends the remaining output.
     pub fn finish(self, out: &mut Vec<u8>) {
         match self.0 {
             Codec::None => {}

@@ -1,8 +1,8 @@
-//! Decompression as a stream over bytes in memory: what comes out goes into a buffer of the caller's size.
+//! Streaming decompression from memory into the caller's buffer.
 //!
-//! Invariant: memory does not depend on what the input claims to be. The states of all codecs together take below 4 MiB,
-//! most of it pages that are touched only by large blocks. A snappy block may take a few times its compressed bytes and a
-//! zstd frame the window that it asks for, at most 128 MiB as in Kafka; both are given back at once.
+//! Memory use does not follow the sizes that the input declares. All codec states together take less than 4
+//! MiB, mostly pages that only large blocks touch. The exceptions are freed after the stream: a snappy block
+//! may take a few times its compressed size, and a zstd frame its window, at most 128 MiB as in Kafka.
 
 use super::window::Window;
 use super::{CompressionType, gzip, lz4, snappy, zstd};
@@ -10,18 +10,18 @@ use super::{CompressionType, gzip, lz4, snappy, zstd};
 /// Why compressed bytes could not be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DecompressError {
-    /// They are not what the codec writes.
+    /// The input is not valid for the codec.
     #[error("corrupt {0}: {1}")]
     Corrupt(CompressionType, &'static str),
-    /// They end too early.
+    /// The input is truncated.
     #[error("{0} ends early")]
     Truncated(CompressionType),
-    /// There is more in them than the caller allows, in bytes.
+    /// The output exceeds the caller's limit, given in bytes.
     #[error("more than {0} bytes uncompressed")]
     TooLarge(usize),
 }
 
-/// The reusable state of all codecs; each is made when first used.
+/// The reusable state of all codecs, each created on first use.
 #[derive(Default)]
 pub struct Decompressors {
     gzip: Option<gzip::Decoder>,
@@ -29,7 +29,7 @@ pub struct Decompressors {
     lz4: lz4::Decoder,
     window: Option<Window>,
     zstd: Option<zstd::Decoder>,
-    /// What a cursor over records reads ahead into; see [`crate::record`].
+    /// The read-ahead buffer of a record cursor; see [`crate::record`].
     pub(crate) ahead: Vec<u8>,
 }
 
@@ -39,7 +39,7 @@ pub struct Decompressor<'d> {
     input: &'d [u8],
     /// How much of the input is consumed.
     at: usize,
-    /// What every further read answers: the end, or the error that was met.
+    /// The result of every further read, after the end of the stream or an error.
     ended: Option<Result<usize, DecompressError>>,
 }
 
@@ -52,7 +52,7 @@ enum Codec<'d> {
 }
 
 impl Decompressors {
-    /// None made yet.
+    /// Returns a value with no contexts allocated yet.
     pub fn new() -> Self {
         Self::default()
     }
@@ -62,7 +62,7 @@ impl Decompressors {
         self.start_with_buffer(compression, input).0
     }
 
-    /// The same, and the read-ahead buffer beside it.
+    /// Like [`Self::start`], but also returns the read-ahead buffer.
     pub(crate) fn start_with_buffer<'d>(
         &'d mut self,
         compression: CompressionType,
@@ -95,7 +95,8 @@ impl Decompressors {
         (Decompressor { codec, input, at: 0, ended: None }, &mut self.ahead)
     }
 
-    /// All of `input` at once, at most `limit` bytes. Memory grows with what is there, not with what is claimed.
+    /// Decompresses all of `input` to at most `limit` bytes. The buffer grows with the actual output, not a
+    /// declared size.
     ///
     /// # Errors
     /// Those of [`Decompressor::read`], and `TooLarge`.
@@ -108,7 +109,7 @@ impl Decompressors {
         self.start(compression, input).read_to_end(limit)
     }
 
-    /// Whether no context above what is kept is held.
+    /// Returns whether no oversized context or window is retained.
     #[cfg(test)]
     pub(crate) fn is_small(&self) -> bool {
         let zstd = self.zstd.as_ref().is_some_and(zstd::Decoder::is_oversized);
@@ -125,7 +126,7 @@ impl Decompressors {
 }
 
 impl Decompressor<'_> {
-    /// All that is left, at most `limit` bytes.
+    /// Returns the remaining output, at most `limit` bytes.
     ///
     /// # Errors
     /// Those of [`Decompressor::read`], and `TooLarge`.
@@ -134,7 +135,7 @@ impl Decompressor<'_> {
         let mut out = Vec::new();
         loop {
             let filled = out.len();
-            // One byte above the limit is asked for, to see that it is exceeded.
+            // Read one byte beyond the limit, to detect that it is exceeded.
             out.resize((filled + filled.max(STEP)).min(limit.saturating_add(1)), 0);
             let count = self.read(&mut out[filled..])?;
             out.truncate(filled + count);
@@ -147,15 +148,15 @@ impl Decompressor<'_> {
         }
     }
 
-    /// Fills the front of `out` and says how much of it; 0 is the end (or an empty `out`).
+    /// Decompresses into `out` and returns the number of bytes written; 0 at the end, or if `out` is empty.
     ///
     /// # Errors
-    /// When the input is not what the codec writes, or ends early. What was read before stays good.
+    /// The input is corrupt or truncated.
     pub fn read(&mut self, out: &mut [u8]) -> Result<usize, DecompressError> {
         if out.is_empty() {
             return Ok(0);
         }
-        // Codecs need not stand being asked again after their end.
+        // The decoders must not be called again after the end or an error.
         if let Some(ended) = self.ended {
             return ended;
         }
@@ -178,7 +179,7 @@ impl Decompressor<'_> {
             Codec::Snappy(decoder, window) => decoder.read(self.input, &mut self.at, window, out),
             Codec::Lz4(decoder, window) => decoder.read(self.input, &mut self.at, window, out),
             Codec::Zstd(decoder) => {
-                let decoder = decoder.as_mut().expect("start has put it there");
+                let decoder = decoder.as_mut().expect("`start` created the decoder");
                 decoder.read(self.input, &mut self.at, out)
             }
         }

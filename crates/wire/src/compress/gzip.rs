@@ -1,8 +1,8 @@
 //! Gzip (RFC 1952) around raw deflate streams.
 //!
 //! ```text
-//! 1f 8b | 08 | flags | mtime 4 | xfl | os | [extra] [name] [comment] [crc 2] | deflate … | crc32 4 | length 4 |
-//!                                                                                         little endian
+//! 1f 8b | 08 | flags | mtime 4 | xfl | os | [extra] [name] [comment] [crc 2] | deflate …
+//!   | crc32 4 | length 4        little endian
 //! ```
 //! The framing is done here and not by the library so that one deflate state serves all batches.
 
@@ -11,9 +11,9 @@ use flate2::{Compress, Decompress, FlushCompress, FlushDecompress, Status};
 
 use super::{CompressionType, DecompressError};
 
-/// What Java's own writer puts: deflate, no flags, no time, unknown operating system.
+/// The header that Java writes: deflate, no flags, no time, unknown operating system.
 const HEADER: [u8; 10] = [0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 0, 0xff];
-/// Room offered to the deflater at a time.
+/// The output space reserved for each deflate call.
 const STEP: usize = 16 * 1024;
 
 /// A deflate state that is reused.
@@ -175,7 +175,7 @@ impl Decoder {
     }
 }
 
-/// Bytes of the member header at the begin of `input`.
+/// Returns the length of the member header at the start of `input`.
 fn header_length(input: &[u8]) -> Result<usize, DecompressError> {
     const HEADER_CRC: u8 = 2;
     const EXTRA: u8 = 4;

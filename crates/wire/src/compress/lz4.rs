@@ -1,7 +1,7 @@
-//! The LZ4 frame format, as far as Kafka speaks it.
+//! The subset of the LZ4 frame format that Kafka uses.
 //!
 //! ```text
-//! magic 04 22 4d 18 | FLG | BD | [content size 8] | HC | block … | end mark 00 00 00 00 | [content checksum 4]
+//! magic 04 22 4d 18 | FLG | BD | [content size 8] | HC | block … | end mark 0 (u32) | [content checksum 4]
 //! FLG: version 01 in bits 7–6, independent blocks 5, block checksums 4, content size 3, content checksum 2
 //! BD:  greatest block size in bits 6–4: 4 = 64 KiB … 7 = 4 MiB
 //! HC:  second byte of the xxHash32 over FLG, BD and content size
@@ -19,9 +19,9 @@ const VERSION: u8 = 0b0100_0000;
 const INDEPENDENT: u8 = 0b0010_0000;
 /// The top bit of a block's length: its bytes are stored as they are.
 const STORED: u32 = 1 << 31;
-/// Uncompressed bytes of a block, as Java's writer makes them.
+/// The uncompressed block size, as in Kafka's Java writer.
 const BLOCK: usize = 64 * 1024;
-/// The BD byte for them.
+/// The BD byte for that size.
 const BLOCK_SIZE_ID: u8 = 4 << 4;
 
 /// A hash table and a block being filled, reused.
@@ -95,8 +95,8 @@ const CONTENT_SIZE: u8 = 0b0000_1000;
 const CONTENT_CHECKSUM: u8 = 0b0000_0100;
 const RESERVED: u8 = 0b0000_0011;
 
-/// Where a frame is. Takes what Kafka's reader takes: one frame of independent blocks without a dictionary; content
-/// size and content checksum are passed over, and so is whatever follows the frame.
+/// The state of a frame decoder. Like Kafka's, it accepts one frame of independent blocks without a
+/// dictionary, and ignores the content size, the content checksum and any trailing bytes.
 #[derive(Default)]
 pub(super) struct Decoder {
     place: Place,
@@ -107,10 +107,10 @@ pub(super) struct Decoder {
     /// Where the current block's bytes end in the input.
     block_end: usize,
     stored: bool,
-    /// Uncompressed bytes that the block may still become.
+    /// The uncompressed bytes that the block may still produce.
     block_left: usize,
     literals: usize,
-    /// The length of the copy that follows the literals, minus the least, as its token says.
+    /// The token's match length, which excludes the minimum of 4.
     token_copy: usize,
     copy: usize,
     offset: usize,
@@ -208,7 +208,7 @@ impl Decoder {
         self.stored = field & STORED != 0;
         let length = (field & !STORED) as usize;
         if length > self.block_limit {
-            return Err(CORRUPT("block above its greatest size"));
+            return Err(CORRUPT("block exceeds the maximum block size"));
         }
         let block = input[*at..].get(..length).ok_or(TRUNCATED)?;
         self.block_end = *at + length;
@@ -219,7 +219,7 @@ impl Decoder {
             }
         }
         if !self.stored && self.block_limit <= HISTORY {
-            // The usual size: the library decodes the whole block at once, and faster than can be done in steps.
+            // For blocks up to `HISTORY`, the library's one-shot decoder is faster than streaming.
             let decoded = window.whole_block(self.block_limit, |out| decompress_into(block, out));
             decoded.map_err(|_| CORRUPT("invalid block"))?;
             *at = self.block_end + self.checksum_length();
@@ -286,12 +286,12 @@ impl Decoder {
 
     fn spend(&mut self, bytes: usize) -> Result<(), DecompressError> {
         self.block_left =
-            self.block_left.checked_sub(bytes).ok_or(CORRUPT("block above its greatest size"))?;
+            self.block_left.checked_sub(bytes).ok_or(CORRUPT("block exceeds the maximum block size"))?;
         Ok(())
     }
 }
 
-/// A length whose nibble 15 is continued by bytes, each of which 255 is continued too.
+/// Reads a length. A nibble of 15 is extended by the following bytes, up to the first that is not 255.
 #[inline]
 fn length(nibble: usize, block: &[u8], at: &mut usize) -> Result<usize, DecompressError> {
     let mut length = nibble;

@@ -5,14 +5,15 @@
 //! chunk: length i32 | one raw snappy block
 //! raw block: uncompressed length, uvarint | literals and copies
 //! ```
-//! Some clients send one raw block without any framing; Java's reader takes that too, so it is read here as well.
+//! Some clients send one raw block without any framing; Java's reader takes that too, so it is read here as
+//! well.
 
 use super::window::{HISTORY, InvalidOffset, Window};
 use super::{CompressionType, DecompressError};
 
 /// The first bytes of the framing.
 const MAGIC: [u8; 8] = [0x82, b'S', b'N', b'A', b'P', b'P', b'Y', 0];
-/// Uncompressed bytes of a chunk, as Java's writer makes them.
+/// The uncompressed chunk size, as in the Java writer.
 const CHUNK: usize = 32 * 1024;
 
 /// A hash table and a chunk being filled, reused.
@@ -78,21 +79,23 @@ impl PutChunk for snap::raw::Encoder {
 const CORRUPT: fn(&'static str) -> DecompressError =
     |what| DecompressError::Corrupt(CompressionType::Snappy, what);
 const TRUNCATED: DecompressError = DecompressError::Truncated(CompressionType::Snappy);
-/// A block that claims at most so many times its compressed bytes may take that much memory: few real ones claim more.
+/// The largest declared compression ratio for which a block is decoded in one piece. Few real blocks exceed
+/// it.
 const RATIO: usize = 8;
-/// Magic and two versions, which nobody checks.
+/// The size of the magic and the two version fields, which are ignored.
 const FRAMING: usize = 16;
 
-/// Where a stream is. The library's own decoder would allocate what a block claims, up to 4 GiB; this one allows a block
-/// [`RATIO`] times its compressed bytes, and beyond that goes through a fixed window. The format lets copies reach back
-/// without limit; in the window, one from further back than its history is taken for corrupt.
+/// The state of a stream decoder. The library's decoder would allocate a block's declared size, up to 4 GiB.
+/// This one allocates at most [`RATIO`] times the compressed size, and streams larger blocks through a fixed
+/// window. There, a copy from beyond the window's history is treated as corrupt, although the format allows
+/// it.
 #[derive(Default)]
 pub(super) struct Decoder {
     framed: bool,
     started: bool,
     /// Where the current block's compressed bytes end.
     block_end: usize,
-    /// Uncompressed bytes that the block still owes.
+    /// The block's declared uncompressed bytes that are not yet decoded.
     owed: u64,
     literals: usize,
     copy: usize,
@@ -118,7 +121,7 @@ impl Decoder {
             }
             if *at == self.block_end && self.literals == 0 && self.copy == 0 {
                 if self.owed != 0 {
-                    return Err(CORRUPT("block shorter than it says"));
+                    return Err(CORRUPT("block shorter than its declared length"));
                 }
                 if !self.start_block(input, at, window)? {
                     return Ok(0);
@@ -128,7 +131,7 @@ impl Decoder {
         }
     }
 
-    /// False at the end of the stream.
+    /// Starts the next block. Returns false at the end of the stream.
     fn start_block(
         &mut self,
         input: &[u8],
@@ -181,7 +184,8 @@ impl Decoder {
         Err(CORRUPT("length of more than five bytes"))
     }
 
-    /// The library decodes a block at once, and faster than can be done in steps; one that claims too much is started.
+    /// Decodes a block in one piece, which is faster, or starts streaming it if its declared size is too
+    /// large.
     fn decode_or_start(
         &mut self,
         block: &[u8],
@@ -247,7 +251,7 @@ impl Decoder {
         };
         match self.owed.checked_sub(length as u64) {
             Some(owed) => self.owed = owed,
-            None => return Err(CORRUPT("block longer than it says")),
+            None => return Err(CORRUPT("block longer than its declared length")),
         }
         Ok(())
     }

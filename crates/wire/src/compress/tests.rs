@@ -1,4 +1,4 @@
-//! Every codec against itself, against other implementations of its format, and against bytes that are wrong.
+//! Tests every codec by round trip, against other implementations, and with corrupt input.
 
 use std::io::{Read, Write};
 
@@ -31,7 +31,7 @@ fn mixed() -> impl Strategy<Value = Vec<u8>> {
     prop::collection::vec(part, 0..6).prop_map(|parts| parts.concat())
 }
 
-/// Incompressible, but made from one number.
+/// Returns incompressible bytes derived from a seed.
 fn noise(seed: u32, length: usize) -> Vec<u8> {
     let mut state = seed | 1;
     let mut next = || {
@@ -117,14 +117,14 @@ proptest! {
             frame[at] ^= 0x21;
             let _ = decompressors.decompress(compression, &frame, LIMIT);
             let _ = decompressors.decompress(compression, &frame[..at], LIMIT);
-            // What came before does no harm to what comes after.
+            // A failed stream does not affect the next one.
             let good = compress(compression, &input);
             prop_assert!(decompressors.decompress(compression, &good, LIMIT).unwrap() == input);
         }
     }
 }
 
-/// Reads as a caller does that looks once more, and once more.
+/// Reads to the end or an error, and asserts that two further reads return the same result.
 fn ask_after_the_end(compression: CompressionType, input: &[u8]) -> Result<usize, DecompressError> {
     let mut decompressors = Decompressors::new();
     let mut stream = decompressors.start(compression, input);
@@ -209,7 +209,7 @@ fn an_lz4_block_is_not_larger_than_its_frame_says() {
     check(1024 * 1024, false);
 }
 
-/// One raw snappy block: `literals`, and its first 60 bytes again.
+/// Returns a raw snappy block of `literals`, followed by a copy of their first 60 bytes.
 fn snappy_that_reaches_back(literals: &[u8]) -> Vec<u8> {
     let mut block = Vec::new();
     let mut length = literals.len() + 60;
@@ -241,7 +241,7 @@ fn a_snappy_block_reaches_back_to_its_begin() {
 #[test]
 fn a_large_zstd_context_is_given_back() {
     let mut frame = Vec::new();
-    // A window of 128 MiB by the header's word; little in it.
+    // `wide` declares a window of 128 MiB, but holds only a few bytes.
     Compressors::new().compress(Compression::Zstd(3), b"little", &mut frame);
     let wide = [&[0x28, 0xb5, 0x2f, 0xfd, 0, 17 << 3, 49, 0, 0][..], b"little"].concat();
     let mut decompressors = Decompressors::new();

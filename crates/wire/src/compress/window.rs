@@ -1,15 +1,15 @@
-//! The bytes that an LZ77 decoder (LZ4, Snappy) made last: output not taken yet, and history that copies refer to.
+//! The sliding window of an LZ77 decoder (LZ4, Snappy): unread output, and the history that copies refer to.
 //!
 //! ```text
 //! 0          floor        read          written      CAPACITY
-//! | older    | this block, taken | to be taken | room |
+//! | older    | this block, read | unread | free |
 //! ```
-//! Invariants: `floor ≤ written`, `read ≤ written ≤ CAPACITY`; when output slides out, at least the last megabyte stays.
-//! Memory is fixed, whatever the input claims; only for a block that is decoded whole is more taken, as much as its caller
-//! allows, and given back after it.
+//! Invariants: `floor ≤ written` and `read ≤ written`, and a slide keeps the last megabyte. The buffer's size
+//! is fixed, except that a block decoded in one piece may enlarge it to the caller's limit until the next
+//! reset.
 
-/// How far back a copy may reach. LZ4 can say 64 KiB; of Snappy's encoders Go's makes one block of a whole batch and
-/// reaches back as far as that goes. Pages that nothing was written to cost no memory.
+/// The largest copy distance. LZ4 needs 64 KiB, but Go's Snappy encoder makes one block of a whole batch and
+/// copies from anywhere in it. Untouched pages cost no memory.
 pub(super) const HISTORY: usize = 1024 * 1024;
 const CAPACITY: usize = 3 * HISTORY;
 const SIZE: usize = CAPACITY + STEP;
@@ -34,7 +34,7 @@ impl Window {
         Self { bytes: vec![0; SIZE], read: 0, written: 0, floor: 0 }
     }
 
-    /// Forgets everything, and gives back what a large block took.
+    /// Clears the window, and frees an enlarged buffer.
     pub(super) fn reset(&mut self) {
         (self.read, self.written, self.floor) = (0, 0, 0);
         if self.is_oversized() {
@@ -56,7 +56,8 @@ impl Window {
         }
     }
 
-    /// Lets `fill` write a whole block of at most `limit` bytes and say how long it is. All output must have been taken.
+    /// Decodes a whole block of at most `limit` bytes with `fill`, which returns its length. No output may be
+    /// unread.
     pub(super) fn whole_block<E>(
         &mut self,
         limit: usize,
@@ -65,14 +66,14 @@ impl Window {
         assert_eq!(self.read, self.written, "output would be lost");
         self.reset();
         if limit > SIZE {
-            // Fresh zeroes cost pages only where something is written.
+            // A fresh zeroed allocation commits pages only as they are written.
             self.bytes = vec![0; limit];
         }
         self.written = fill(&mut self.bytes[..limit])?;
         Ok(())
     }
 
-    /// Moves output into `out`; 0 when there is none.
+    /// Copies unread output into `out`, and returns its length.
     pub(super) fn take(&mut self, out: &mut [u8]) -> usize {
         let count = out.len().min(self.written - self.read);
         out[..count].copy_from_slice(&self.bytes[self.read..self.read + count]);
@@ -80,7 +81,8 @@ impl Window {
         count
     }
 
-    /// Whether nothing can be written before output is taken. Makes room first, when all was taken.
+    /// Returns whether output must be read before more can be written. Slides the window first if all of it
+    /// was read.
     pub(super) fn is_full(&mut self) -> bool {
         if self.written == CAPACITY && self.read == CAPACITY {
             let from = CAPACITY - HISTORY;
@@ -91,7 +93,7 @@ impl Window {
         self.written == CAPACITY
     }
 
-    /// Writes literals from the front of `input`, at most `length` and as many as there is room for; says how many.
+    /// Writes up to `length` literals from `input`, as space allows, and returns their number.
     #[inline]
     pub(super) fn literals(&mut self, input: &[u8], length: usize) -> usize {
         let count = length.min(CAPACITY - self.written);
@@ -104,7 +106,7 @@ impl Window {
         count
     }
 
-    /// Repeats what stands `offset` bytes back, at most `length` bytes and as many as there is room for.
+    /// Copies up to `length` bytes from `offset` bytes back, as space allows, and returns their number.
     #[inline]
     pub(super) fn repeat(&mut self, offset: usize, length: usize) -> Result<usize, InvalidOffset> {
         if offset == 0 || offset > self.written - self.floor || offset > HISTORY {
@@ -116,7 +118,7 @@ impl Window {
             let step = *self.bytes[from..].first_chunk::<STEP>().expect("room for a step beyond the end");
             self.bytes[to..to + STEP].copy_from_slice(&step);
         } else {
-            // What was copied so far has the same period: each round can take more of it.
+            // The copied bytes repeat with the same period, so each round can copy more.
             let mut done = 0;
             while done < count {
                 let part = (offset + done).min(count - done);

@@ -5,9 +5,9 @@ use zstd::zstd_safe::{DCtx, ResetDirective};
 
 use super::{CompressionType, DecompressError};
 
-/// The least room offered to the compressor at a time.
+/// The minimum output space for each compressor call.
 const STEP: usize = 4 * 1024;
-/// Memory is the only thing that a compressor with sane parameters can run out of.
+/// With valid parameters, compression can fail only by running out of memory.
 const INFALLIBLE: &str = "zstd compresses any bytes";
 
 /// A compression context that is reused.
@@ -58,10 +58,11 @@ fn room(out: &mut Vec<u8>, wish: usize) {
     }
 }
 
-/// A context above this size is not kept: levels up to 19 stay below it.
+/// A context above this size is freed after use. Levels up to 19 stay below it.
 const KEPT: usize = 9 * 1024 * 1024;
 
-/// A decompression context that is reused. Takes windows up to 128 MiB, the library's limit and so Kafka's.
+/// A reusable decompression context. It accepts windows up to 128 MiB, the library's limit and therefore
+/// Kafka's.
 pub(super) struct Decoder {
     context: DCtx<'static>,
     /// Whether the input read so far ends in the middle of a frame.

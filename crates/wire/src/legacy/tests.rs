@@ -13,7 +13,7 @@ fn message(
     LegacyMessage { offset: Offset(offset), timestamp, key: key.map(bytes), value: value.map(bytes) }
 }
 
-/// All messages of a log, as Apache wrote it.
+/// Returns all messages of a log.
 fn read(mut log: Bytes) -> Result<Vec<LegacyMessage>, RecordsError> {
     let mut messages = Vec::new();
     let mut decompressors = Decompressors::new();
@@ -58,7 +58,7 @@ fn broken_logs_are_errors() {
             let mut broken = log.to_vec();
             broken[position] ^= 0x41;
             let broken = Bytes::from(broken);
-            // Whatever it is, it is found out by the checksum if not before.
+            // Parsing or the CRC detects every change to the first entry.
             let valid = LegacyEntry::parse(&broken).is_ok_and(|entry| entry.is_crc_valid());
             let first = LegacyEntry::parse(&log).unwrap().size();
             assert!(!valid || position >= first, "{name} at {position}");

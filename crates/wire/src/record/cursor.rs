@@ -1,9 +1,9 @@
-//! The walk over a batch's records that keeps none of them: one pass, no allocation, compressed or not.
+//! A single-pass, allocation-free cursor over a batch's records, compressed or not.
 //!
-//! Bytes come from a slice or from a decompressor through a read-ahead of fixed size; keys, values and headers are
-//! passed over. Two ways of reading exist because Kafka has two. Strict: a record's length is a promise that the fields
-//! in it must fill exactly. Lenient (how its validator reads a compressed batch that it will store as it is): the
-//! length is not looked at.
+//! It reads from a slice, or from a decompressor through a fixed read-ahead buffer, and skips keys, values
+//! and headers. Like Kafka, it has two modes. In strict mode a record's fields must exactly fill its declared
+//! length. In lenient mode, which Kafka's validator uses for a compressed batch that it stores unchanged, the
+//! length is ignored.
 
 use std::ops::Range;
 
@@ -13,26 +13,26 @@ use thiserror::Error;
 use crate::batch::{Batch, TimestampType};
 use crate::compress::{CompressionType, DecompressError, Decompressor, Decompressors};
 
-/// Read ahead at a time.
+/// The size of the read-ahead buffer.
 const AHEAD: usize = 16 * 1024;
 
-/// Uncompressed bytes of a batch beyond which reading stops: Kafka's sums of them are 31 bits wide. Memory does not
-/// depend on it, but a hostile batch could otherwise keep a thread busy for minutes.
+/// The limit on a batch's uncompressed size, which Kafka counts in an `int`. Memory use does not depend on
+/// it, but a decompression bomb could otherwise occupy a thread for minutes.
 const MOST: u64 = i32::MAX as u64;
 
 /// Why a batch's records could not be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum RecordsError {
-    /// A record, or their number, contradicts itself.
+    /// A record is malformed, or the record count is wrong.
     #[error("malformed records: {0}")]
     Malformed(&'static str),
-    /// A record's length is a number of more bytes than one may have.
-    #[error("record length of too many bytes")]
+    /// A record's length varint has too many bytes.
+    #[error("the record length varint has too many bytes")]
     InvalidLength,
-    /// The attributes name no codec; the id is given.
+    /// The attributes have this unknown codec id.
     #[error("unknown compression type id: {0}")]
     UnknownCompression(u8),
-    /// The codec found fault with its bytes.
+    /// Decompression failed.
     #[error(transparent)]
     Decompress(#[from] DecompressError),
 }
@@ -40,12 +40,12 @@ pub enum RecordsError {
 const ENDS: RecordsError = RecordsError::Malformed("the batch ends inside a record");
 const REMAINING: RecordsError = RecordsError::Malformed("bytes remain after the last record");
 
-/// What the walk tells of a record.
+/// A record's metadata, without its key, value and headers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecordHead {
-    /// Its offset; from a client, its place in the batch.
+    /// Its offset. In a producer's batch, this is its index.
     pub offset: Offset,
-    /// Its timestamp in ms, the batch's when that has the time of the append.
+    /// Its timestamp in ms; the batch's max timestamp with `LogAppendTime`.
     pub timestamp: i64,
     /// Bytes of the key; `None` for null.
     pub key_length: Option<u32>,
@@ -55,16 +55,16 @@ pub struct RecordHead {
     pub header_count: u32,
 }
 
-/// How much a record's own length counts.
+/// Whether a record's length field is enforced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reading {
-    /// Fields must fill it exactly.
+    /// The fields must exactly fill the declared length.
     Strict,
-    /// It is passed over.
+    /// The declared length is ignored.
     Lenient,
 }
 
-/// The walk. An iterator: ends after the batch's record count, or after the first error.
+/// An iterator over record metadata. It ends after the batch's record count, or after the first error.
 pub struct RecordCursor<'d> {
     source: AnySource<'d>,
     clock: Clock,
@@ -73,7 +73,7 @@ pub struct RecordCursor<'d> {
 }
 
 impl<'d> RecordCursor<'d> {
-    /// A walk over the records of a batch that is whole.
+    /// Returns a cursor over the records of a complete batch.
     ///
     /// # Errors
     /// `UnknownCompression`, or `Malformed` for a negative record count.
@@ -141,7 +141,7 @@ fn read_record(
     Ok(head)
 }
 
-/// How many records a batch says that it has.
+/// Returns a batch's declared record count, rejecting a negative one.
 pub(crate) fn count_of(batch: &Batch<'_>) -> Result<i32, RecordsError> {
     match batch.record_count() {
         ..0 => Err(RecordsError::Malformed("negative record count")),
@@ -149,7 +149,8 @@ pub(crate) fn count_of(batch: &Batch<'_>) -> Result<i32, RecordsError> {
     }
 }
 
-/// Reads a record at the begin of `bytes`, strictly; the last one must end with them. Its prefix, and its size.
+/// Strictly reads the record at the start of `bytes`, and returns its prefix and size. Nothing may follow the
+/// `last` record.
 pub(crate) fn read_in_memory(
     bytes: &[u8],
     last: bool,
@@ -168,7 +169,7 @@ pub(crate) fn expect_end(source: &mut impl Source) -> Result<(), RecordsError> {
     if source.ahead()?.is_empty() { Ok(()) } else { Err(REMAINING) }
 }
 
-/// What deltas are relative to.
+/// The bases for a batch's offset and timestamp deltas.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Clock {
     base_offset: i64,
@@ -186,7 +187,7 @@ impl Clock {
         }
     }
 
-    /// What the walk tells of a record with these fields.
+    /// Returns the metadata of a record with these fields.
     pub(crate) fn head(self, prefix: &Prefix, body: &Body) -> RecordHead {
         RecordHead {
             offset: self.offset(prefix.offset_delta),
@@ -210,11 +211,11 @@ impl Clock {
 
 /// Where records are read from, front to back.
 pub(crate) trait Source {
-    /// Bytes that come next: at least one, unless the end is reached.
+    /// Returns the next bytes: at least one, except at the end.
     fn ahead(&mut self) -> Result<&[u8], RecordsError>;
-    /// Passes over bytes that `ahead` has shown.
+    /// Consumes bytes that `ahead` returned.
     fn advance(&mut self, count: usize);
-    /// Bytes passed over so far.
+    /// Returns the number of bytes consumed.
     fn position(&self) -> u64;
 }
 
@@ -308,11 +309,11 @@ impl Source for Stream<'_> {
 /// The fields before the key.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Prefix {
-    /// What the length field promises; not negative in a strict reading.
+    /// The declared length; never negative in strict mode.
     pub(crate) length: i32,
     /// Where the bytes that the length counts start.
     pub(crate) start: u64,
-    /// Where the key's length stands.
+    /// The position of the key length field.
     pub(crate) end: u64,
     pub(crate) timestamp_delta: i64,
     pub(crate) offset_delta: i32,
@@ -326,7 +327,7 @@ pub(crate) struct Body {
     pub(crate) header_count: u32,
 }
 
-/// Told where the fields of a record stand, in the source's positions.
+/// Receives the positions of a record's fields in the source.
 pub(crate) trait Visitor {
     fn key(&mut self, _range: Option<Range<u64>>) {}
     fn value(&mut self, _range: Option<Range<u64>>) {}
@@ -407,7 +408,7 @@ fn length_of(range: &Option<Range<u64>>) -> Option<u32> {
     range.as_ref().map(|range| (range.end - range.start) as u32)
 }
 
-const TOO_LONG: RecordsError = RecordsError::Malformed("a number of too many bytes");
+const TOO_LONG: RecordsError = RecordsError::Malformed("a varint has too many bytes");
 
 #[inline]
 fn byte(source: &mut impl Source, end: u64) -> Result<u8, RecordsError> {
@@ -419,7 +420,7 @@ fn byte(source: &mut impl Source, end: u64) -> Result<u8, RecordsError> {
     Ok(byte)
 }
 
-/// A byte string that any negative length makes null, as Kafka reads it.
+/// Skips a length-prefixed byte string and returns its range. As in Kafka, any negative length means null.
 #[inline]
 pub(crate) fn nullable(source: &mut impl Source, end: u64) -> Result<Option<Range<u64>>, RecordsError> {
     let length = varint(source, end)?;
@@ -448,16 +449,16 @@ fn pass_over(source: &mut impl Source, mut left: usize) -> Result<(), RecordsErr
     Ok(())
 }
 
-/// Where the fields of a record without headers stand in its bytes.
+/// The field positions of a record without headers.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PlainRecord {
-    /// Bytes of all of it.
+    /// The record's total size.
     pub(crate) size: usize,
     pub(crate) timestamp_delta: i32,
     pub(crate) offset_delta: i32,
-    /// Where the key's length stands.
+    /// The position of the key length field.
     pub(crate) body: usize,
-    /// Where the key stands, if there is one.
+    /// The position of the key, if there is one.
     pub(crate) key: usize,
     /// Negative for null.
     pub(crate) key_length: i32,
@@ -465,15 +466,15 @@ pub(crate) struct PlainRecord {
     pub(crate) value_length: i32,
 }
 
-/// The record at the begin of `bytes`, if it is whole, without headers, and fills its length exactly: nearly every record,
-/// read in a few nanoseconds. Anything else, right or wrong, is left to the full reading, which agrees with this one on such
-/// a record in both ways of reading.
+/// The fast path, which covers nearly all records: parses the record at the start of `bytes` if it is
+/// complete, has no headers and exactly fills its length. Returns `None` for anything else, valid or not. The
+/// general parser gives the same result in both modes.
 #[inline]
 pub(crate) fn plain_record(bytes: &[u8]) -> Option<PlainRecord> {
     let mut at = 0;
     let length = usize::try_from(short(bytes, &mut at)?).ok()?;
     let bytes = bytes.get(..at + length)?;
-    // The attributes say nothing.
+    // Record attributes are unused.
     at += 1;
     let timestamp_delta = short(bytes, &mut at)?;
     let offset_delta = short(bytes, &mut at)?;
@@ -497,7 +498,7 @@ pub(crate) fn plain_record(bytes: &[u8]) -> Option<PlainRecord> {
     })
 }
 
-/// A number of at most three bytes.
+/// Reads a zigzag varint of at most three bytes.
 #[inline]
 fn short(bytes: &[u8], at: &mut usize) -> Option<i32> {
     let [b0, rest @ ..] = bytes.get(*at..)? else { return None };
@@ -524,7 +525,7 @@ fn signed(raw: u32) -> i32 {
     (raw >> 1) as i32 ^ -((raw & 1) as i32)
 }
 
-/// How many bytes a number of 32 bits may have, and one of 64.
+/// The maximum sizes of a varint and a varlong.
 const VARINT: usize = 5;
 const VARLONG: usize = 10;
 
@@ -539,7 +540,7 @@ fn varlong(source: &mut impl Source, end: u64) -> Result<i64, RecordsError> {
     Ok((raw >> 1) as i64 ^ -((raw & 1) as i64))
 }
 
-/// A number of at most `MOST` groups of seven bits. Nearly all numbers of a batch have one byte, some two.
+/// Reads an unsigned varint of at most `MOST` bytes, with fast paths for one and two bytes.
 #[inline]
 fn number<const MOST: usize>(source: &mut impl Source, end: u64) -> Result<u64, RecordsError> {
     let left = end - source.position();
@@ -556,7 +557,7 @@ fn number<const MOST: usize>(source: &mut impl Source, end: u64) -> Result<u64, 
     }
 }
 
-/// What falls out of a type's width at the top is dropped, as Kafka does.
+/// Reads a varint of any length up to `most`. As in Kafka, bits beyond the type's width are dropped.
 fn long_number(source: &mut impl Source, end: u64, most: usize) -> Result<u64, RecordsError> {
     let mut raw: u64 = 0;
     for group in 0..most {

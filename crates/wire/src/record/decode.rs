@@ -1,7 +1,7 @@
-//! Records with their bytes, for those who want them: consumers, coordinators, tools.
+//! Decodes records with their keys, values and headers, for consumers, coordinators and tools.
 //!
-//! An uncompressed batch is not copied: keys, values and headers are slices of its buffer. A compressed one is
-//! decompressed once, within a limit, and they are slices of that.
+//! An uncompressed batch is not copied: keys, values and headers are slices of its buffer. A compressed one
+//! is decompressed once, within a limit, and they are slices of that.
 
 use std::ops::Range;
 
@@ -20,15 +20,15 @@ pub struct Record {
     pub offset: Offset,
     /// Its timestamp in ms, or [`crate::batch::NO_TIMESTAMP`].
     pub timestamp: i64,
-    /// Decides its partition, and what compaction takes for the same.
+    /// The key, which determines the partition and the record's identity in compaction.
     pub key: Option<Bytes>,
-    /// Null deletes the key from a compacted topic.
+    /// The value. Null is a tombstone, which deletes the key from a compacted topic.
     pub value: Option<Bytes>,
-    /// Annotations, in order.
+    /// The headers, in order.
     pub headers: RecordHeaders,
 }
 
-/// The headers of a record, as they stand in it: taken apart when asked for.
+/// A record's encoded headers, decoded on demand.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct RecordHeaders {
     /// Known to hold `count` headers and nothing else.
@@ -37,7 +37,7 @@ pub struct RecordHeaders {
 }
 
 impl RecordHeaders {
-    /// How many there are.
+    /// Returns the number of headers.
     pub fn len(&self) -> usize {
         self.count as usize
     }
@@ -47,12 +47,13 @@ impl RecordHeaders {
         self.count == 0
     }
 
-    /// Each in turn.
+    /// Returns the headers in order.
     pub fn iter(&self) -> impl Iterator<Item = RecordHeader> {
         let mut source = Memory::new(&self.bytes);
         (0..self.count).map(move |_| {
-            let mut field =
-                || nullable(&mut source, u64::MAX).expect("they were walked when the record was read");
+            let mut field = || {
+                nullable(&mut source, u64::MAX).expect("the headers were validated when the record was read")
+            };
             let key = field().expect("a header has a key");
             RecordHeader {
                 key: slice(&self.bytes, key),
@@ -61,7 +62,7 @@ impl RecordHeaders {
         })
     }
 
-    /// The value of the last header with this key, which is the one that counts; `Some(None)` when it is null.
+    /// Returns the value of the last header with this key; `Some(None)` if that value is null.
     pub fn last(&self, key: &str) -> Option<Option<Bytes>> {
         self.iter().filter(|header| header.key == key.as_bytes()).last().map(|header| header.value)
     }
@@ -80,12 +81,13 @@ pub struct Records {
 }
 
 impl Records {
-    /// The records of the batch at the begin of `bytes`, of at most `limit` bytes when decompressed.
+    /// Returns the records of the batch at the start of `bytes`, decompressed to at most `limit` bytes.
     ///
     /// # Errors
-    /// `Malformed` when there is no whole batch; those of decompression.
+    /// The batch is incomplete or invalid, or decompression failed.
     pub fn new(bytes: &Bytes, decompressors: &mut Decompressors, limit: usize) -> Result<Self, RecordsError> {
-        let batch = Batch::parse(bytes).map_err(|_| RecordsError::Malformed("no whole batch"))?;
+        let batch =
+            Batch::parse(bytes).map_err(|_| RecordsError::Malformed("incomplete or invalid batch"))?;
         let compression = batch.attributes().compression().map_err(RecordsError::UnknownCompression)?;
         let left = count_of(&batch)?;
         let clock = Clock::of(&batch);

@@ -11,7 +11,7 @@ use crate::goldens::golden;
 const NOW: i64 = 1_700_000_000_000;
 const LIMIT: usize = 1 << 22;
 
-/// What a test says of a record: timestamp, key, value, headers.
+/// A record's timestamp, key, value and headers.
 type Plain = (i64, Option<Vec<u8>>, Option<Vec<u8>>, Vec<(Vec<u8>, Option<Vec<u8>>)>);
 
 fn read(batch: &Bytes) -> Result<Vec<(Offset, Plain)>, RecordsError> {
@@ -76,7 +76,7 @@ fn batches_that_apache_made_are_read() {
             }
         }
     }
-    // The time of the append is that of the batch, whatever the deltas say.
+    // With `LogAppendTime`, the timestamp deltas are ignored.
     let times = heads(&golden("appended"), Reading::Strict).unwrap();
     assert!(times.iter().all(|record| record.timestamp == NOW + 99));
 }
@@ -146,7 +146,7 @@ fn a_compressed_batch_has_a_limit() {
     let bytes = golden("large zstd");
     let result = Records::new(&bytes, &mut Decompressors::new(), 100_000).err();
     assert_eq!(result, Some(crate::compress::DecompressError::TooLarge(100_000).into()));
-    // The walk that keeps nothing needs none.
+    // The cursor does not buffer records, so it needs no limit.
     let lengths =
         heads(&bytes, Reading::Lenient).unwrap().iter().map(|head| head.value_length).collect::<Vec<_>>();
     assert_eq!(lengths, [Some(60_000); 3]);
@@ -200,7 +200,7 @@ proptest! {
         prop_assert_eq!(read(&bytes).unwrap(), expect);
     }
 
-    /// One reads most records by a shorter way than the other.
+    /// `RecordViews` has a fast path that `Records` lacks.
     #[test]
     fn views_say_what_records_say(at in 57..108usize, change in 0..=255u8) {
         let mut bytes = golden(&format!("three {}", CompressionType::None)).to_vec();

@@ -1,4 +1,5 @@
-//! Records as slices of the bytes that their batch was read into: for those who look at keys and copy what they keep.
+//! Borrowed views of records, for callers such as the log cleaner that inspect keys and copy the records they
+//! retain.
 
 use base::ids::Offset;
 
@@ -6,18 +7,19 @@ use super::cursor::{Clock, RecordsError, Visitor, count_of, plain_record, read_i
 use crate::batch::Batch;
 use std::ops::Range;
 
-/// A record whose bytes are somebody else's.
+/// A record borrowed from its batch's buffer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecordView<'a> {
     /// Its offset.
     pub offset: Offset,
-    /// Its timestamp in ms, the batch's when that has the time of the append.
+    /// Its timestamp in ms; the batch's max timestamp with `LogAppendTime`.
     pub timestamp: i64,
     /// Its key.
     pub key: Option<&'a [u8]>,
     /// Whether its value is not null.
     pub has_value: bool,
-    /// The encoded record from the key's length on: what does not depend on where the record stands.
+    /// The encoded record from the key length on, which is independent of the batch's base offset and
+    /// timestamp.
     pub body: &'a [u8],
 }
 

@@ -1,4 +1,4 @@
-//! The checks of single records, and the walk over a batch that stays as it is.
+//! Per-record validation, and the path for batches whose payload is stored unchanged.
 
 use base::error_code::ErrorCode;
 use base::time::WallTime;
@@ -7,11 +7,11 @@ use super::{Accepted, AppendRules, RecordError, Refused, Scratch, conclude};
 use crate::batch::{Batch, NO_TIMESTAMP, TimestampType};
 use crate::record::{Reading, RecordCursor, RecordHead};
 
-/// What the records of a batch were found to be, one by one.
+/// Accumulates the results of the per-record checks.
 pub(super) struct Checks<'a> {
     rules: &'a AppendRules<'a>,
     now: i64,
-    /// Whether the batch says that its timestamps are times of appends, which no producer may.
+    /// Whether the batch has the timestamp type `LogAppendTime`, which a producer must not set.
     claims_append_time: bool,
     reading: Reading,
     count: i32,
@@ -20,8 +20,8 @@ pub(super) struct Checks<'a> {
     /// Whether offsets are 0, 1, 2 … as a producer must number them.
     in_order: bool,
     errors: Vec<RecordError>,
-    /// Errors beyond this many are counted, but not described: no more are kept than the bytes of an uncompressed batch
-    /// of this size could be wrong in, whatever a compressed one unfolds to.
+    /// Errors beyond this many are only counted. The limit follows the payload's size on the wire, so that a
+    /// highly compressed batch cannot cause a huge response.
     errors_limit: usize,
     error_count: usize,
     code: ErrorCode,
@@ -50,12 +50,12 @@ impl<'a> Checks<'a> {
         }
     }
 
-    /// The time of the append, if the topic's records have that.
+    /// Returns the log append time, if the topic uses `LogAppendTime`.
     pub(super) fn log_append_time(&self) -> Option<i64> {
         (self.rules.timestamp_type == TimestampType::LogAppendTime).then_some(self.now)
     }
 
-    /// Looks at the next record.
+    /// Checks the next record.
     #[inline]
     pub(super) fn record(&mut self, record: &RecordHead) {
         let index = self.count;
@@ -75,7 +75,7 @@ impl<'a> Checks<'a> {
         }
     }
 
-    /// Kafka's sums wrap, and so do these.
+    /// Returns whether a timestamp is within the configured bounds. The arithmetic wraps, as Kafka's does.
     fn is_in_range(&self, timestamp: i64) -> bool {
         let age = self.now.wrapping_sub(timestamp);
         age <= self.rules.timestamp_before_max_ms && age.wrapping_neg() <= self.rules.timestamp_after_max_ms
@@ -133,7 +133,7 @@ impl<'a> Checks<'a> {
         }
     }
 
-    /// The refusal, if any record was wrong.
+    /// Returns the rejection if any record was invalid.
     pub(super) fn errors(&mut self) -> Result<(), Box<Refused>> {
         if self.error_count == 0 {
             return Ok(());
@@ -158,7 +158,7 @@ fn describe(error: &RecordError) -> String {
     format!("RecordError(batchIndex={}, message='{}')", error.batch_index, error.message)
 }
 
-/// Looks at all records of a batch whose payload is kept.
+/// Validates all records of a batch whose payload is stored unchanged.
 pub(super) fn walk(
     batch: &Batch<'_>,
     rules: &AppendRules<'_>,
@@ -174,13 +174,13 @@ pub(super) fn walk(
     }
     checks.errors()?;
     if compressed && !checks.in_order {
-        // Kafka sets out to rewrite such a batch, but has skipped the keys and values by then, and gives up.
+        // Kafka tries to rewrite such a batch, but fails because it has skipped the keys and values.
         return Err(Refused::of(ErrorCode::UNKNOWN_SERVER_ERROR));
     }
     keep(batch, checks)
 }
 
-/// Believes the header: its max timestamp is checked as if it were that of a record.
+/// Validates only the header, checking its max timestamp like a record's.
 pub(super) fn trust_header(
     batch: &Batch<'_>,
     rules: &AppendRules<'_>,

@@ -1,42 +1,42 @@
-//! The answer to a batch that is not taken.
+//! The error response for a rejected batch.
 
 use base::error_code::ErrorCode;
 
 use crate::compress::DecompressError;
 use crate::record::RecordsError;
 
-/// Why a batch is refused, as a Produce answer says it.
+/// Why a batch is rejected, in the terms of a Produce response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refused {
     /// The partition's error code.
     pub code: ErrorCode,
-    /// The partition's error message, for answers that have one (version 8 on).
+    /// The partition's error message (Produce version 8 and later).
     pub message: Option<String>,
-    /// What is wrong with which record, for answers that have it (version 8 on).
+    /// The per-record errors (Produce version 8 and later).
     pub record_errors: Vec<RecordError>,
-    /// Whether Kafka answers so for every partition of the request, because it stumbles over the bytes before it looks
-    /// at partitions one by one.
+    /// Whether Kafka returns this error for every partition of the request, because it fails before it
+    /// handles them individually.
     pub whole_request: bool,
-    /// Whether the answer tells the log start offset; otherwise it says -1.
+    /// Whether the response carries the log start offset; otherwise it carries -1.
     pub tells_log_start_offset: bool,
 }
 
-/// What is wrong with one record.
+/// The error of one record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecordError {
-    /// Its place in the batch, from 0.
+    /// The record's index in the batch.
     pub batch_index: i32,
-    /// In words.
+    /// The error message.
     pub message: String,
 }
 
 impl Refused {
-    /// A code alone, from where the partition's log is known.
+    /// Returns a rejection with an error code, whose response carries the log start offset.
     pub(super) fn of(code: ErrorCode) -> Box<Self> {
         Box::new(Self { tells_log_start_offset: true, ..*Self::without_log_start(code) })
     }
 
-    /// A code alone.
+    /// Returns a rejection with an error code, whose response has the log start offset -1.
     pub(super) fn without_log_start(code: ErrorCode) -> Box<Self> {
         Box::new(Self {
             code,
@@ -47,12 +47,13 @@ impl Refused {
         })
     }
 
-    /// A code for all partitions of the request.
+    /// Returns a rejection for all partitions of the request.
     pub(super) fn whole_request(code: ErrorCode, message: Option<String>) -> Box<Self> {
         Box::new(Self { message, whole_request: true, ..*Self::without_log_start(code) })
     }
 
-    /// Records that could not be read. Kafka has no code of its own for bytes that a codec does not understand.
+    /// Returns the rejection for unreadable records. Kafka has no specific error code for a decompression
+    /// failure.
     pub(super) fn unreadable(error: RecordsError, compressed: bool) -> Box<Self> {
         match error {
             RecordsError::InvalidLength if !compressed => Self::of(ErrorCode::UNKNOWN_SERVER_ERROR),

@@ -1,4 +1,4 @@
-//! The bytes of a Produce request's partition, before its topic is looked at: exactly one batch of magic 2.
+//! Checks that a partition's data in a Produce request is exactly one batch of magic 2.
 
 use base::error_code::ErrorCode;
 
@@ -8,13 +8,13 @@ use crate::compress::CompressionType;
 
 /// The first version of Produce that may carry zstd (KIP-110).
 const FIRST_ZSTD_VERSION: i16 = 7;
-/// Up to here a header must be there for Kafka to see whether a transaction has the batch.
+/// The header bytes that Kafka reads to check whether a batch is transactional.
 const UP_TO_PRODUCER_ID: usize = 51;
 
-/// The one batch that `records` must consist of. Bytes after it that could be the begin of another one are dropped.
+/// Returns the single batch in `records`. A trailing partial batch is ignored.
 ///
 /// # Errors
-/// The refusal to answer with, some of them for the whole request.
+/// The error for the response, which may apply to the whole request.
 pub fn only_batch(records: &[u8], version: i16) -> Result<Batch<'_>, Box<Refused>> {
     let invalid = || Refused::without_log_start(ErrorCode::INVALID_RECORD);
     let broken = || Refused::whole_request(ErrorCode::UNKNOWN_SERVER_ERROR, None);
@@ -42,7 +42,8 @@ pub fn only_batch(records: &[u8], version: i16) -> Result<Batch<'_>, Box<Refused
         return Err(broken());
     }
     Batch::parse(&records[..first.size]).map_err(|_| {
-        // Shorter than a header: found when the checksum is about to be computed, after the base offset was looked at.
+        // The batch is shorter than a header. Kafka detects that at the CRC check, after it checks the base
+        // offset.
         match first.offset.0 {
             0 => Refused::without_log_start(ErrorCode::CORRUPT_MESSAGE),
             _ => Refused::of(ErrorCode::INVALID_RECORD),
@@ -54,7 +55,7 @@ enum Next {
     Entry(LogEntry),
     End,
     Corrupt(String),
-    /// A length whose sum with the bytes before it does not fit into 31 bits.
+    /// The length plus the offset and length fields overflows an `i32`.
     Overflow,
 }
 
@@ -72,7 +73,7 @@ fn next(bytes: &[u8]) -> Next {
     }
 }
 
-/// The codec's id, of a batch that may be shorter than a header but never than its attributes.
+/// Returns a batch's codec id. The batch may be shorter than a header, but always includes the attributes.
 fn compression(batch: &[u8]) -> u8 {
     batch[crate::batch::ATTRIBUTES + 1] & 7
 }

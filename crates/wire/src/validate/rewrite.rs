@@ -1,7 +1,7 @@
-//! Writing a batch anew, because the topic asks for another codec: offsets become 0, 1, 2 …
+//! Recompresses a batch for a topic with another codec, renumbering its offset deltas from 0.
 //!
-//! Records stream from the old codec into the new one. What is held at any time is the read-ahead, the codecs' own
-//! windows, and output up to the greatest batch that the topic takes.
+//! Records stream from the old codec into the new one. Memory is bounded by the read-ahead buffer, the
+//! codecs' windows and `max.message.bytes` of output.
 
 use base::error_code::ErrorCode;
 use base::time::WallTime;
@@ -49,7 +49,7 @@ pub(super) fn rewrite(
     conclude(header, Some(payload), checks)
 }
 
-/// Flags that have no meaning in a client's batch are not carried over.
+/// Returns the new header. Flags that are meaningless in a client's batch are cleared.
 fn header(
     batch: &Batch<'_>,
     timestamp_type: TimestampType,
@@ -87,7 +87,8 @@ impl Rewriter<'_, '_> {
         expect_end(source)
     }
 
-    /// Reads one record and writes it with its new offset and timestamp deltas. The bytes from the key on are copied.
+    /// Reads one record and writes it with its new offset and timestamp deltas. The bytes from the key on are
+    /// copied.
     fn record(&mut self, source: &mut impl Source, index: i32) -> Result<RecordHead, RecordsError> {
         let prefix = read_prefix(source, Reading::Strict)?;
         let timestamp = self.clock.timestamp(prefix.timestamp_delta);
@@ -95,7 +96,7 @@ impl Rewriter<'_, '_> {
             self.base_timestamp = timestamp;
         }
         let delta = timestamp.wrapping_sub(self.base_timestamp);
-        // Negative when the prefix alone is longer than promised, which the body's reading finds out.
+        // Negative if the prefix alone exceeds the declared length, which `read_body` then rejects.
         let rest = i64::from(prefix.length) - (source.position() - prefix.start) as i64;
         let length = (1 + varlong_size(delta) + varint_size(index)) as i64 + rest;
         let mut head = Vec::with_capacity(24);
@@ -110,7 +111,7 @@ impl Rewriter<'_, '_> {
     }
 }
 
-/// A source whose bytes go into the new batch as they are passed over.
+/// A source that copies the bytes it consumes into the new batch.
 struct Tee<'s, 'o, 'c, S> {
     source: &'s mut S,
     sink: &'s mut Sink<'o, 'c>,
@@ -122,7 +123,7 @@ impl<S: Source> Source for Tee<'_, '_, '_, S> {
     }
 
     fn advance(&mut self, count: usize) {
-        let ahead = self.source.ahead().expect("what was shown is still there");
+        let ahead = self.source.ahead().expect("`ahead` already returned these bytes");
         self.sink.write(&ahead[..count]);
         self.source.advance(count);
     }
@@ -136,7 +137,7 @@ impl<S: Source> Source for Tee<'_, '_, '_, S> {
 struct Sink<'o, 'c> {
     compressor: Compressor<'c>,
     out: &'o mut Vec<u8>,
-    /// Gathers small writes, which are dear for compressors.
+    /// Buffers small writes, which are expensive for compressors.
     pending: Vec<u8>,
     limit: usize,
     is_over: bool,
@@ -159,7 +160,7 @@ impl Sink<'_, '_> {
         self.is_over = self.out.len() > self.limit;
     }
 
-    /// False when there is more than the limit.
+    /// Ends the stream. Returns false if the output exceeds the limit.
     fn finish(mut self) -> bool {
         if !self.is_over {
             self.compressor.write(&self.pending, self.out);

@@ -1,4 +1,5 @@
-//! Every kind of bad batch against what Apache Kafka 4.3.0 answered, as recorded by `testdata/produce/record.py`.
+//! Compares the validation of invalid batches with Apache Kafka 4.3.0's responses, recorded by
+//! `testdata/produce/record.py`.
 
 use std::io::Read;
 
@@ -11,7 +12,7 @@ use crate::record::{Record, Records};
 
 const ANSWERS: &str = include_str!("../../testdata/produce/answers.txt");
 
-/// Where the answer differs on purpose.
+/// The cases in which Ottla's response deliberately differs.
 const DIFFERENT: &[(&str, &str)] = &[
     // Kafka allocates what a record's length claims before it reads the record, and runs out of memory.
     ("length greatest", "lz4"),
@@ -33,7 +34,7 @@ struct Answer {
 
 fn answers() -> impl Iterator<Item = Answer> {
     let lines = ANSWERS.lines().filter(|line| !line.starts_with('#'));
-    // Null records break Kafka's request handler; what is closed there is the broker's to decide.
+    // Null records make Kafka's request handler fail; the broker crate handles that case.
     lines.filter(|line| !line.starts_with("null records\t")).map(answer)
 }
 
@@ -106,7 +107,7 @@ fn rules(topic: &'static str) -> AppendRules<'static> {
 }
 
 impl Answer {
-    /// What the broker's clock said: its answer tells, in one place or another, whenever it matters.
+    /// Infers the broker's clock from its response, which reveals it whenever it matters.
     fn now(&self, rules: &AppendRules<'_>) -> WallTime {
         if self.log_append_time >= 0 {
             return WallTime(self.log_append_time);
@@ -164,7 +165,7 @@ impl Answer {
             assert_eq!(bytes, self.stored, "{}", self.title());
             return;
         }
-        // Two compressors need not make the same bytes of the same records.
+        // Two compressors may produce different bytes for the same records.
         let described = |batch: &Batch<'_>| {
             let (attributes, producer) = (batch.attributes(), batch.producer_id());
             let times = (batch.base_timestamp(), batch.max_timestamp());
@@ -182,7 +183,8 @@ impl Answer {
 /// A header with its key as text.
 type TextHeader = (String, Option<Bytes>);
 
-/// Kafka reads header keys as text when it rewrites, and replaces what is none.
+/// Decodes records with header keys as text, because Kafka replaces invalid UTF-8 in them when it rewrites a
+/// batch.
 fn records(bytes: &Bytes) -> Vec<(Record, Vec<TextHeader>)> {
     let records = Records::new(bytes, &mut Decompressors::new(), 1 << 20).unwrap();
     let text = |key: &Bytes| String::from_utf8_lossy(key).into_owned();
@@ -204,7 +206,7 @@ fn answers_are_those_of_apache_kafka() {
                 && answer.topic == *topic
                 && answer.code == ErrorCode::UNKNOWN_SERVER_ERROR
         };
-        // Transactions are looked at between the two steps, by those who know them.
+        // The broker authorizes transactional batches between `only_batch` and `validate`.
         let transactional = answer.code == ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED;
         if !DIFFERENT.iter().any(different) && !transactional {
             answer.check(&mut scratch);
@@ -256,11 +258,11 @@ fn a_trusted_header_is_all_that_is_looked_at() {
         let accepted = decide(&bytes, &trusting("compact")).unwrap();
         assert_eq!((accepted.record_count, accepted.max_timestamp), (3, 1_000_000));
         assert_eq!(accepted.header.as_bytes()[..], bytes[..61]);
-        // A header can still be wrong by itself.
+        // The header's own timestamp is still checked.
         let future = keyless(compression, 3, 1_000_000 + 3_600_001, b"value");
         assert_eq!(decide(&future, &trusting("plain")).unwrap_err().code, ErrorCode::INVALID_TIMESTAMP);
     }
-    // Uncompressed records cost next to nothing, and are looked at always.
+    // Uncompressed records are cheap to check, so they always are.
     let bytes = keyless(CompressionType::None, 3, 1_000_000, b"value");
     assert_eq!(decide(&bytes, &trusting("compact")).unwrap_err().code, ErrorCode::INVALID_RECORD);
 }
