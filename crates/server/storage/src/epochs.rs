@@ -96,6 +96,10 @@ impl Epochs {
         }
         let kept = self.entries.partition_point(|entry| entry.epoch < epoch && entry.start < start);
         self.entries.truncate(kept);
+        assert!(
+            self.entries.last().is_none_or(|last| last.epoch < epoch && last.start < start),
+            "leader epochs and their start offsets must strictly increase"
+        );
         self.entries.push(EpochStart { epoch, start });
         true
     }

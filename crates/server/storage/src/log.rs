@@ -272,6 +272,7 @@ impl Log {
 
     /// Publishes the current offsets to readers.
     pub(crate) fn publish(&mut self) {
+        assert!(self.ends.high_watermark <= self.ends.log_end, "high watermark above the log end offset");
         self.ends.last_stable = self.producers.last_stable(self.ends.high_watermark);
         let mut view = self.reader.view();
         view.ends = self.ends;
@@ -280,6 +281,11 @@ impl Log {
 
     /// Publishes a new segment list and the current offsets, and clears the cache of recent batches.
     pub(crate) fn publish_segments(&mut self, segments: Vec<Arc<Segment>>) {
+        assert!(self.ends.high_watermark <= self.ends.log_end, "high watermark above the log end offset");
+        assert!(
+            segments.last().is_some_and(|last| Arc::ptr_eq(last, &self.active.segment)),
+            "the segment list must end with the active segment"
+        );
         self.ends.last_stable = self.producers.last_stable(self.ends.high_watermark);
         let mut view = self.reader.view();
         view.ends = self.ends;

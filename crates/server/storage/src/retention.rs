@@ -158,6 +158,7 @@ impl Log {
         }
         let segments = self.segments();
         let (expired, kept) = segments.split_at(count);
+        assert!(kept[0].base() <= self.ends.high_watermark, "retention must not delete uncommitted records");
         self.publish_segments(kept.to_vec());
         self.move_log_start(kept[0].base())?;
         for segment in expired {

@@ -86,7 +86,8 @@ impl Log {
     }
 
     fn try_roll_at(&mut self, base: Offset, now: Now) -> Result<(), Error> {
-        debug_assert!(self.staged.is_empty() && base >= self.ends.log_end);
+        assert!(self.staged.is_empty(), "staged batches must be written before a roll");
+        assert!(base >= self.ends.log_end, "a new segment must not overlap the log");
         self.finish_segment_indexes()?;
         self.take_producer_snapshot_at(base)?;
         let closed_base = self.active.segment.base();

@@ -214,6 +214,7 @@ impl Log {
     }
 
     fn job(&mut self, with_active: bool) -> Option<SyncJob> {
+        assert!(!self.durability.in_flight, "at most one sync job may be in flight");
         match self.make_job(with_active) {
             Ok(job) => {
                 self.durability.in_flight = true;

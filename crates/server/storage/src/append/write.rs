@@ -32,6 +32,11 @@ impl Log {
     }
 
     fn write(&mut self, staged: &StagedBatches, now: Now) -> Result<(), Error> {
+        assert!(
+            staged.batches.first().is_some_and(|first| first.base_offset >= self.ends.log_end)
+                && staged.batches.last().is_some_and(|last| last.last_offset.next() == self.next_offset),
+            "staged batches must lie between the log end offset and the next offset"
+        );
         // Persist a leader epoch before its first record: a follower may query it as soon as the record is
         // visible.
         self.write_epochs()?;

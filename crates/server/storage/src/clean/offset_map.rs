@@ -41,6 +41,7 @@ impl OffsetMap {
         if self.slots.is_empty() {
             return records.is_empty();
         }
+        assert!(self.used < self.slots.len(), "a probe needs a free slot to terminate");
         // Prefetch: these slots are rarely cached. Here the cache misses overlap; in `put` they would be
         // serial.
         black_box(records.iter().fold(0, |sum, (digest, _)| sum ^ self.slots[self.first_slot(*digest)][2]));

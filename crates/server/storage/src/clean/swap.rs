@@ -98,6 +98,9 @@ impl Log {
         replaced: Vec<Arc<crate::segment::Segment>>,
         now: Now,
     ) -> Result<(), Error> {
+        assert_eq!(cleaned.base(), cleaned.sources[0].base(), "compaction must preserve the base offset");
+        let is_unflushed = |source| self.durability.closed.iter().any(|closed| Arc::ptr_eq(closed, source));
+        debug_assert!(!cleaned.sources.iter().any(is_unflushed), "only fsynced segments may be compacted");
         // Only the first source's name is reused. A reader that misses one of the others retries.
         for (index, source) in cleaned.sources.iter().enumerate() {
             if index == 0 || !self.location.is_short_of_descriptors() {
