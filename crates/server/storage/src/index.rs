@@ -7,7 +7,8 @@
 //! Most lookups hit the newest entries, and recovery rebuilds or completes the index of an unflushed segment,
 //! so entries are written in blocks. A lookup holds the lock only to search the tail, not the file.
 //!
-//! Invariant: keys strictly increase across the file and the tail.
+//! Invariant: keys strictly increase across the file and the tail (`a_healthy_directory_has_no_finding`). It
+//! is not asserted, because a corrupt file can break it.
 
 use std::io::{self, IoSlice};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -111,7 +112,6 @@ impl<E: Entry> Index<E> {
     /// Appends an entry whose key is greater than all before it.
     pub(crate) fn append(&self, location: &LogLocation, base: Offset, entry: E) -> io::Result<()> {
         let mut state = self.lock_loaded(location, base)?;
-        debug_assert!(state.last.is_none_or(|last| last.key() < entry.key()));
         state.tail.push(entry);
         state.last = Some(entry);
         if state.tail.len() >= TAIL_ENTRIES_MAX {

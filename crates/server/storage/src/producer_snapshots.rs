@@ -41,7 +41,6 @@ impl Log {
     }
 
     pub(crate) fn take_producer_snapshot_at(&mut self, end: Offset) -> Result<(), Error> {
-        debug_assert!(self.producers.end() <= end);
         if self.snapshots.last() >= Some(&end) || (end == Offset::ZERO && self.producers.is_empty()) {
             return Ok(());
         }

@@ -183,3 +183,34 @@ fn preallocated_indexes_are_trimmed_on_close() {
         }
     }
 }
+
+#[test]
+fn a_corrupt_last_index_entry_does_not_stop_appends() {
+    let disk = disk();
+    log(&disk, 10).close(now(0)).unwrap();
+    // A far too large offset in the last entry passes the sanity check.
+    let mut index = read_file(&disk, &path(FileKind::OffsetIndex)).unwrap().unwrap();
+    let last_entry = index.len() - 8;
+    index[last_entry] = 0x7f;
+    disk.set_content(&path(FileKind::OffsetIndex), &index);
+    let mut log = open(&disk, config(), Recovery { recovery_point: Offset(10), ..Recovery::NEW }, now(0));
+    for n in 10..20 {
+        append(&mut log, now(0), idempotent(1, 0, n, &[(0, "x")])).unwrap();
+    }
+    assert_eq!(read_all(&log.reader(), 1).len(), 20);
+}
+
+#[test]
+fn a_corrupt_offset_delta_in_the_replay_does_not_stop_a_shutdown() {
+    let disk = disk();
+    drop(log(&disk, BATCHES));
+    disk.crash(Crash::KeepAll);
+    // Producer state replay does not verify CRCs, so it sees a last offset far beyond the log end offset.
+    const LAST_OFFSET_DELTA: usize = 23;
+    let mut bytes = read_file(&disk, &path(FileKind::Log)).unwrap().unwrap();
+    let batch_size = bytes.len() / BATCHES as usize;
+    bytes[700 * batch_size + LAST_OFFSET_DELTA] = 0x7f;
+    disk.set_content(&path(FileKind::Log), &bytes);
+    let log = open(&disk, config(), PROCESS_CRASH, now(0));
+    assert_eq!(log.close(now(0)).unwrap().recovery_point, Offset(BATCHES));
+}
