@@ -102,6 +102,12 @@ impl Log {
             }
         }
         future.copy_from(&source, 0, now)?;
+        // A corrupt base offset, which the CRC does not cover, can make the copy end elsewhere.
+        let (copied_end, log_end) = (future.ends.log_end, self.ends.log_end);
+        if copied_end != log_end {
+            let reason = format!("its copy ends at offset {copied_end} instead of {log_end}");
+            return Err(MoveError::Source(Error::corrupt(&self.location.dir(), 0, reason)));
+        }
         future.copy_state_from(self, now).map_err(MoveError::Target)?;
         let dir = future.location.dir().with_file_name(self.topic_partition.dir_name());
         future.location.rename(&dir).map_err(MoveError::Target)?;

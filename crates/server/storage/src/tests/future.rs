@@ -178,3 +178,21 @@ fn every_crash_state_has_the_replica_with_all_that_was_durable() {
     println!("{count} crash states of a move, {both} with the replica in both directories");
     assert!(count > 150 && both > 0, "{count} {both}");
 }
+
+#[test]
+fn a_corrupt_base_offset_in_the_source_fails_the_move() {
+    let memory = MemoryDisk::new();
+    let disk = memory.shared();
+    let _dirs = open_both(&disk);
+    let mut log = Log::create(spec_in(&disk, DIRS[0], DirKind::Current), now(0)).unwrap();
+    append(&mut log, now(0), batch(&[(0, "a"), (0, "b"), (0, "c")])).unwrap();
+    // The CRC does not cover the base offset, so the copy accepts a batch that ends beyond the source.
+    let path = log.segments()[0].path();
+    let mut bytes = crate::disk::read_file(&memory, &path).unwrap().unwrap();
+    bytes[7] = 1;
+    memory.set_content(&path, &bytes);
+    let future = Log::create_future(spec_in(&disk, DIRS[1], DirKind::Future), &log.reader(), now(0)).unwrap();
+    let moved = log.replace_by(future, &Path::new(DIRS[0]).join(name(DirKind::Deleted)), now(0));
+    assert!(matches!(moved, Err(MoveError::Source(Error::Corrupt { .. }))), "{moved:?}");
+    assert_eq!((&*log.dir(), log.ends().log_end), (Path::new("/a/t-0"), Offset(3)));
+}
