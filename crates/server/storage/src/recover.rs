@@ -147,7 +147,7 @@ impl LogLoader {
         match Epochs::read(self.location.disk(), &path) {
             Ok(epochs) => self.epochs = epochs,
             Err(Error::Corrupt { path, reason, .. }) => {
-                tracing::warn!(path = %path.display(), reason, "rebuilding the corrupt leader epoch checkpoint");
+                tracing::warn!(path = %path.display(), reason, "rebuilding the leader epoch checkpoint");
                 self.recovery.clean = false;
                 self.recovery.kept = false;
                 self.recovery.recovery_point = Offset::ZERO;
