@@ -1,13 +1,16 @@
-//! Moving a log to another directory of its node while it is written (`AlterReplicaLogDirs`).
+//! Future replicas: moving a live log to another log directory of its broker (`AlterReplicaLogDirs`).
 //!
 //! ```text
-//!  /a/orders-3                     written and read all the while
-//!  /b/orders-3.<32 hex>-future     create_future ─► copy_from … copy_from ─┐ until little is missing
-//!                                                                          ▼
-//!  owner of /a/orders-3:  replace_by: the rest is copied ─► all is synced ─► /b/…-future → /b/orders-3 ─► /a/orders-3 → /a/…-delete
+//! /a/orders-3                   keeps serving appends and reads
+//! /b/orders-3.<32 hex>-future   create_future ─► copy_from … copy_from, until nearly caught up
+//! replace_by, on the owner:     copy the rest ─► fsync ─► rename /b/…-future to /b/orders-3
+//!                               ─► rename /a/orders-3 to /a/…-delete
 //! ```
-//! Invariants: readers and producers notice nothing, for offsets, ends and the state of producers stay; a directory without
-//! a suffix holds all that was ever acknowledged; a crash leaves the old one, both with the same content, or the new one.
+//! Invariants:
+//! - Offsets, the high watermark, the producer state and existing readers carry over
+//!   (`a_move_preserves_offsets_producers_and_readers`).
+//! - A directory without a suffix holds all durable records. A crash leaves the old one, the new one, or both
+//!   (`every_crash_state_has_the_replica_with_all_that_was_durable`).
 
 use std::path::Path;
 
@@ -20,53 +23,55 @@ use crate::error::Error;
 use crate::log::{Log, LogSpec};
 use crate::read::{LogReader, ReadError};
 
-/// Every epoch: what is copied was taken by the log that it is copied from.
+/// Disables the leader epoch check: the source log has already accepted these batches.
 const ANY_EPOCH: LeaderEpoch = LeaderEpoch(i32::MAX);
-/// How much is copied at a time by the owner of the log that is replaced.
-const REST_BYTES: usize = 1 << 20;
+/// The bytes per step in the final catch-up, which runs on the log's owner.
+const CATCH_UP_BYTES: usize = 1 << 20;
 
-/// Why a log could not be moved. It goes on where it is.
+/// Why a log could not be moved. It stays in its current directory.
 #[derive(Debug, thiserror::Error)]
 pub enum MoveError {
-    /// The log that is moved cannot be read.
+    /// The source log cannot be read.
     #[error("the replica that is moved: {0}")]
     Source(Error),
-    /// The directory that it is moved to failed.
+    /// The destination directory failed.
     #[error("the directory it is moved to: {0}")]
     Target(Error),
 }
 
 impl Log {
-    /// Makes the log that is to replace the one of `source`; `spec.dir` ends in `-future`.
+    /// Creates the future replica of `source`. `spec.dir` ends in `-future`.
     ///
     /// # Errors
-    /// The disk failed, or the directory is there already.
+    /// An I/O operation failed, or the directory already exists.
     pub fn create_future(spec: LogSpec, source: &LogReader, now: Now) -> Result<Self, Error> {
         let mut future = Self::create(spec, now)?;
-        // What is compacted later is copied as it was: it is dirty here.
+        // Records that the source compacts after this point may be copied uncompacted, so they stay dirty
+        // here.
         future.first_dirty = source.first_dirty();
         Ok(future)
     }
 
-    /// Appends what follows in `source`, at most `max_bytes` but always one batch if there is any; how many bytes.
+    /// Copies the next batches from `source`: at most `max_bytes`, but at least one batch unless `max_bytes`
+    /// is 0. Returns the number of bytes read.
     ///
     /// # Errors
     /// One of the two disks failed, or what was read cannot be appended.
     pub fn copy_from(&mut self, source: &LogReader, max_bytes: usize, now: Now) -> Result<usize, MoveError> {
-        self.follow_cut(source, now)?;
+        self.truncate_to_source(source, now)?;
         let ends = source.ends();
         if self.ends.log_end < ends.local_log_start
             && let Some(start) = source.local_start(now).map_err(MoveError::Source)?
         {
             self.start_after_remote(&start, true, now).map_err(MoveError::Target)?;
         }
-        let bytes = self.next_of(source, max_bytes)?;
+        let bytes = self.read_next(source, max_bytes)?;
         if let Some(bytes) = &bytes {
             let base = first_offset(bytes).unwrap_or(self.ends.log_end);
             if self.size_bytes() == 0 && base != self.ends.log_end {
                 self.truncate_fully_and_start_at(base, now).map_err(MoveError::Target)?;
             }
-            self.take_copy(bytes.clone(), source, now)?;
+            self.append_copy(bytes.clone(), source, now)?;
         }
         self.set_high_watermark(ends.high_watermark);
         let log_start = ends.log_start.min(self.ends.high_watermark);
@@ -74,12 +79,12 @@ impl Log {
         Ok(bytes.map_or(0, |bytes| bytes.len()))
     }
 
-    /// Puts `future` in the place of this log: what is still missing is copied, all of it is made durable, the directories
-    /// get their names, that of this log becoming `set_aside`. The shared side stays the same one.
+    /// Replaces this log with `future`: copies the remaining batches, fsyncs them, and renames both
+    /// directories, this log's to `set_aside`. Existing [`LogReader`]s stay valid.
     ///
     /// # Errors
-    /// It was not replaced, and goes on where it is. An error of [`MoveError::Source`] that comes of the last renaming is
-    /// only told by the returned value, because then it was.
+    /// The outer error means that the log was not replaced. The inner error means that it was, but that
+    /// renaming the old directory failed.
     pub fn replace_by(
         &mut self,
         mut future: Self,
@@ -90,26 +95,34 @@ impl Log {
         self.write_staged(now).map_err(MoveError::Source)?;
         let source = self.reader.clone();
         while future.ends.log_end < self.ends.log_end {
-            if future.copy_from(&source, REST_BYTES, now)? == 0 && future.ends.log_end < self.ends.log_end {
+            if future.copy_from(&source, CATCH_UP_BYTES, now)? == 0 && future.ends.log_end < self.ends.log_end
+            {
                 let reason = format!("nothing at offset {} before the log's end", future.ends.log_end);
-                return Err(MoveError::Source(Error::corrupt(&self.home.dir(), 0, reason)));
+                return Err(MoveError::Source(Error::corrupt(&self.location.dir(), 0, reason)));
             }
         }
         future.copy_from(&source, 0, now)?;
-        future.take_state_of(self, now).map_err(MoveError::Target)?;
-        let dir = future.home.dir().with_file_name(self.topic_partition.dir_name());
-        future.home.rename(&dir).map_err(MoveError::Target)?;
-        // From here on the new directory counts, also after a crash.
-        let old = self.become_log(future);
-        Ok(old.home.rename(set_aside))
+        // A corrupt base offset, which the CRC does not cover, can make the copy end elsewhere.
+        let (copied_end, log_end) = (future.ends.log_end, self.ends.log_end);
+        if copied_end != log_end {
+            let reason = format!("its copy ends at offset {copied_end} instead of {log_end}");
+            return Err(MoveError::Source(Error::corrupt(&self.location.dir(), 0, reason)));
+        }
+        future.copy_state_from(self, now).map_err(MoveError::Target)?;
+        let dir = future.location.dir().with_file_name(self.topic_partition.dir_name());
+        future.location.rename(&dir).map_err(MoveError::Target)?;
+        // The new directory is now the current replica, also after a crash.
+        let old = self.replace_with(future);
+        Ok(old.location.rename(set_aside))
     }
 
     pub(crate) fn size_bytes(&self) -> u64 {
         self.segments().iter().map(|segment| segment.size()).sum()
     }
 
-    /// The source may have been cut and written anew since it was copied.
-    fn follow_cut(&mut self, source: &LogReader, now: Now) -> Result<(), MoveError> {
+    /// Truncates this replica to where it diverges from the source, which may have been truncated since the
+    /// last copy.
+    fn truncate_to_source(&mut self, source: &LogReader, now: Now) -> Result<(), MoveError> {
         let common = self.reader.latest_epoch().and_then(|epoch| source.end_offset_for_epoch(epoch));
         let end = common.map_or(self.ends.log_end, |(_, end)| end).min(source.ends().log_end);
         if end < self.ends.log_end {
@@ -118,8 +131,8 @@ impl Log {
         Ok(())
     }
 
-    /// The batches that follow in the source; `None` if there are none.
-    fn next_of(&self, source: &LogReader, max_bytes: usize) -> Result<Option<Bytes>, MoveError> {
+    /// Reads the source's next batches; `None` if there are none.
+    fn read_next(&self, source: &LogReader, max_bytes: usize) -> Result<Option<Bytes>, MoveError> {
         let (from, ends) = (self.ends.log_end.max(source.ends().log_start), source.ends());
         if from >= ends.log_end || max_bytes == 0 {
             return Ok(None);
@@ -136,7 +149,7 @@ impl Log {
         records.to_bytes().map(Some).map_err(|error| MoveError::Source(failed(error)))
     }
 
-    fn take_copy(&mut self, bytes: Bytes, source: &LogReader, now: Now) -> Result<(), MoveError> {
+    fn append_copy(&mut self, bytes: Bytes, source: &LogReader, now: Now) -> Result<(), MoveError> {
         if let Err(refusal) = self.stage_replicated(now, ANY_EPOCH, bytes) {
             return Err(match self.check_online() {
                 Err(error) => MoveError::Target(error),
@@ -146,8 +159,8 @@ impl Log {
         self.write_staged(now).map_err(MoveError::Target)
     }
 
-    /// Takes over what the records alone do not tell, and makes everything durable.
-    fn take_state_of(&mut self, source: &Self, now: Now) -> Result<(), Error> {
+    /// Copies the state that the batches do not carry, and makes this log durable.
+    fn copy_state_from(&mut self, source: &Self, now: Now) -> Result<(), Error> {
         debug_assert_eq!(self.ends.log_end, source.ends.log_end);
         self.config = source.config.clone();
         self.latest_epoch = source.latest_epoch;
@@ -164,13 +177,13 @@ impl Log {
         Ok(())
     }
 
-    /// Goes on as `future`, for the same readers; what this log was.
-    fn become_log(&mut self, future: Self) -> Self {
+    /// Replaces this log with `future`, keeping the reader and the producer state. Returns the old log.
+    fn replace_with(&mut self, future: Self) -> Self {
         let segments = future.segments().to_vec();
         let reader = self.reader.clone();
         let mut old = std::mem::replace(self, future);
         std::mem::swap(&mut self.producers, &mut old.producers);
-        reader.move_home(self.home.clone());
+        reader.set_location(self.location.clone());
         self.reader = reader;
         self.publish_segments(segments);
         old

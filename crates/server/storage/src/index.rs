@@ -1,12 +1,14 @@
-//! A sorted list of fixed-size entries: its older part in a file, its newest in memory.
+//! The offset and time indexes: sorted fixed-size entries, with the newest buffered in memory.
 //!
 //! ```text
 //! 00000000000000000000.index   | e0 | e1 | e2 | … | e511 |     memory  e512 … e530
 //!                              <---- in_file entries ---->             <-- tail -->
 //! ```
-//! The newest entries are the ones asked for most, and an index is trusted only after a clean stop or once its closed
-//! segment was synced; so entries reach the file in blocks. Invariant: keys strictly increase through file and tail.
-//! A lookup takes the lock only to look at the tail; it searches the file without it.
+//! Most lookups hit the newest entries, and recovery rebuilds or completes the index of an unflushed segment,
+//! so entries are written in blocks. A lookup holds the lock only to search the tail, not the file.
+//!
+//! Invariant: keys strictly increase across the file and the tail (`a_healthy_directory_has_no_finding`). It
+//! is not asserted, because a corrupt file can break it.
 
 use std::io::{self, IoSlice};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -15,7 +17,7 @@ use base::ids::Offset;
 
 use crate::directory::FileKind;
 use crate::disk::{File, OpenMode, read_full};
-use crate::home::{Home, LazyFile};
+use crate::location::{LazyFile, LogLocation};
 
 pub(crate) use self::offset::OffsetEntry;
 pub(crate) use self::time::TimeEntry;
@@ -26,15 +28,15 @@ mod offset;
 mod time;
 mod transaction;
 
-/// Entries that gather in memory before they are written to the file together.
+/// The number of buffered entries that triggers a write.
 const TAIL_ENTRIES_MAX: usize = 512;
 
-/// Entries that a search reads together in the end.
+/// The number of entries that the last step of a binary search reads at once.
 const BLOCK_ENTRIES: usize = 128;
-/// Bytes of the largest kind of entry.
+/// The size of the largest entry type in bytes.
 const ENTRY_SIZE_MAX: usize = 12;
 
-/// How an entry stands in its file.
+/// The file format of an index entry.
 pub(crate) trait Entry: Copy {
     const KIND: FileKind;
     const SIZE: usize;
@@ -51,33 +53,33 @@ pub(crate) type TimeIndex = Index<TimeEntry>;
 /// One index of one segment.
 pub(crate) struct Index<E> {
     file: LazyFile,
-    state: Mutex<State<E>>,
+    state: Mutex<IndexState<E>>,
 }
 
-struct State<E> {
-    /// Whole entries in the file; `None` until somebody asked.
+struct IndexState<E> {
+    /// The number of entries in the file; `None` until they are first counted.
     in_file: Option<usize>,
-    /// The file is there.
+    /// The file exists.
     exists: bool,
-    /// It was made, and nobody was told of its name yet.
+    /// The file was created since the last flush, so its directory needs an fsync.
     is_new: bool,
-    /// The file goes on after its entries, with Kafka's preallocated zeros.
+    /// The entries are followed by zeros, which Kafka preallocated.
     padded: bool,
-    /// Nobody has looked at the file, because there can be nothing of use in it: it is emptied before the first entry.
-    unseen: bool,
+    /// The file belongs to an empty segment and was never read. It is truncated before the first write.
+    is_unread: bool,
     tail: Vec<E>,
     /// The newest entry, if it is known.
     last: Option<E>,
 }
 
-impl<E> State<E> {
+impl<E> IndexState<E> {
     fn new(in_file: Option<usize>) -> Self {
         Self {
             in_file,
             exists: in_file.is_none(),
             is_new: false,
             padded: false,
-            unseen: false,
+            is_unread: false,
             tail: Vec::new(),
             last: None,
         }
@@ -85,67 +87,66 @@ impl<E> State<E> {
 }
 
 impl<E: Entry> Index<E> {
-    /// The index of a new segment. The file need not be there until entries are written.
+    /// Returns the index of a new segment. Its file is created by the first write.
     pub(crate) fn empty() -> Self {
-        Self { file: LazyFile::default(), state: Mutex::new(State::new(Some(0))) }
+        Self { file: LazyFile::default(), state: Mutex::new(IndexState::new(Some(0))) }
     }
 
-    /// The index of a new segment whose file is there and empty, under whatever name.
+    /// Returns the index of a new segment, backed by an open, empty file with any name.
     pub(crate) fn new_in(file: Arc<dyn File>) -> Self {
-        let state = State { exists: true, ..State::new(Some(0)) };
+        let state = IndexState { exists: true, ..IndexState::new(Some(0)) };
         Self { file: LazyFile::of(file), state: Mutex::new(state) }
     }
 
-    /// The index of a segment without batches. Whatever the file holds, if it `exists`, is none of its entries.
+    /// Returns the index of an empty segment. If the file `exists`, its content is ignored.
     pub(crate) fn of_empty_segment(exists: bool) -> Self {
-        let state = State { exists, unseen: exists, ..State::new(Some(0)) };
+        let state = IndexState { exists, is_unread: exists, ..IndexState::new(Some(0)) };
         Self { file: LazyFile::default(), state: Mutex::new(state) }
     }
 
-    /// The index whose entries are all in its file.
+    /// Returns an index whose entries are loaded lazily from its file.
     pub(crate) fn in_file() -> Self {
-        Self { file: LazyFile::default(), state: Mutex::new(State::new(None)) }
+        Self { file: LazyFile::default(), state: Mutex::new(IndexState::new(None)) }
     }
 
     /// Appends an entry whose key is greater than all before it.
-    pub(crate) fn append(&self, home: &Home, base: Offset, entry: E) -> io::Result<()> {
-        let mut state = self.counted(home, base)?;
-        debug_assert!(state.last.is_none_or(|last| last.key() < entry.key()));
+    pub(crate) fn append(&self, location: &LogLocation, base: Offset, entry: E) -> io::Result<()> {
+        let mut state = self.lock_loaded(location, base)?;
         state.tail.push(entry);
         state.last = Some(entry);
         if state.tail.len() >= TAIL_ENTRIES_MAX {
-            self.write_tail(&mut state, home, base)?;
+            self.write_tail(&mut state, location, base)?;
         }
         Ok(())
     }
 
-    /// Whether the next entry takes those in memory along to the file.
-    pub(crate) fn writes_with_next(&self) -> bool {
+    /// Returns whether the next append writes the tail to the file.
+    pub(crate) fn next_append_writes(&self) -> bool {
         self.lock().tail.len() + 1 >= TAIL_ENTRIES_MAX
     }
 
-    /// Writes what is only in memory to the file, which is there afterwards even if the index is empty. Whether it was made
-    /// since the last call, so that its name is to be synced.
-    pub(crate) fn flush(&self, home: &Home, base: Offset) -> io::Result<bool> {
-        self.write(home, base)?;
+    /// Writes the tail, and creates the file even for an empty index. Returns whether the file was created
+    /// since the last call, so that the directory needs an fsync.
+    pub(crate) fn flush(&self, location: &LogLocation, base: Offset) -> io::Result<bool> {
+        self.write(location, base)?;
         Ok(std::mem::take(&mut self.lock().is_new))
     }
 
-    /// Writes what is only in memory to the file.
-    pub(crate) fn write(&self, home: &Home, base: Offset) -> io::Result<()> {
-        let mut state = self.counted(home, base)?;
-        self.write_tail(&mut state, home, base)
+    /// Writes the tail to the file.
+    pub(crate) fn write(&self, location: &LogLocation, base: Offset) -> io::Result<()> {
+        let mut state = self.lock_loaded(location, base)?;
+        self.write_tail(&mut state, location, base)
     }
 
-    /// The file, for a sync.
-    pub(crate) fn handle(&self, home: &Home, base: Offset) -> io::Result<Arc<dyn File>> {
-        self.open(home, base, OpenMode::Create)
+    /// Returns the file handle, for an fsync.
+    pub(crate) fn handle(&self, location: &LogLocation, base: Offset) -> io::Result<Arc<dyn File>> {
+        self.open(location, base, OpenMode::Create)
     }
 
-    /// The entry with the greatest key that is not above `key`.
-    pub(crate) fn floor(&self, home: &Home, base: Offset, key: E::Key) -> io::Result<Option<E>> {
+    /// Returns the entry with the greatest key at or below `key`.
+    pub(crate) fn floor(&self, location: &LogLocation, base: Offset, key: E::Key) -> io::Result<Option<E>> {
         let count = {
-            let state = self.counted(home, base)?;
+            let state = self.lock_loaded(location, base)?;
             let above = state.tail.partition_point(|entry| entry.key() <= key);
             if above > 0 {
                 return Ok(Some(state.tail[above - 1]));
@@ -155,8 +156,8 @@ impl<E: Entry> Index<E> {
         if count == 0 {
             return Ok(None);
         }
-        let file = self.open(home, base, OpenMode::Read)?;
-        // Everything below `low` is not above the key, everything from `high` on is.
+        let file = self.open(location, base, OpenMode::Read)?;
+        // Entries below `low` are at or below the key; entries from `high` on are above it.
         let (mut low, mut high) = (0, count);
         let mut floor = None;
         while high - low > BLOCK_ENTRIES {
@@ -166,7 +167,7 @@ impl<E: Entry> Index<E> {
                     floor = Some(entry);
                     low = middle + 1;
                 }
-                // An entry that is gone was cut off since the count was taken.
+                // A missing entry was truncated after the count was taken.
                 _ => high = middle,
             }
         }
@@ -176,26 +177,31 @@ impl<E: Entry> Index<E> {
         Ok(entries.take_while(|entry| entry.key() <= key).last().or(floor))
     }
 
-    /// The newest entry.
-    pub(crate) fn last(&self, home: &Home, base: Offset) -> io::Result<Option<E>> {
-        Ok(self.counted(home, base)?.last)
+    /// Returns the last entry.
+    pub(crate) fn last(&self, location: &LogLocation, base: Offset) -> io::Result<Option<E>> {
+        Ok(self.lock_loaded(location, base)?.last)
     }
 
-    /// Bytes of all entries.
-    pub(crate) fn size_bytes(&self, home: &Home, base: Offset) -> io::Result<usize> {
-        let state = self.counted(home, base)?;
+    /// Returns the size of all entries in bytes.
+    pub(crate) fn size_bytes(&self, location: &LogLocation, base: Offset) -> io::Result<usize> {
+        let state = self.lock_loaded(location, base)?;
         Ok((state.in_file.unwrap_or(0) + state.tail.len()) * E::SIZE)
     }
 
     /// Keeps only entries for which `keep` holds; it must hold for a prefix.
-    pub(crate) fn truncate(&self, home: &Home, base: Offset, keep: impl Fn(&E) -> bool) -> io::Result<()> {
-        let mut state = self.counted(home, base)?;
+    pub(crate) fn truncate(
+        &self,
+        location: &LogLocation,
+        base: Offset,
+        keep: impl Fn(&E) -> bool,
+    ) -> io::Result<()> {
+        let mut state = self.lock_loaded(location, base)?;
         let kept = state.tail.partition_point(&keep);
         state.tail.truncate(kept);
         if state.tail.is_empty() {
             let mut count = state.in_file.unwrap_or(0);
             if count > 0 {
-                let file = self.open(home, base, OpenMode::Create)?;
+                let file = self.open(location, base, OpenMode::Create)?;
                 let (mut low, mut high) = (0, count);
                 while low < high {
                     let middle = low + (high - low) / 2;
@@ -220,36 +226,42 @@ impl<E: Entry> Index<E> {
         Ok(())
     }
 
-    /// Forgets all entries, without looking at what the file holds. One that is empty is not even opened.
-    pub(crate) fn reset(&self, home: &Home, base: Offset) -> io::Result<()> {
+    /// Removes all entries without reading the file. An empty file is not opened.
+    pub(crate) fn reset(&self, location: &LogLocation, base: Offset) -> io::Result<()> {
         let mut state = self.lock();
-        if !home.disk().metadata(&home.path(E::KIND, base)).is_ok_and(|found| found.length == 0) {
-            self.open(home, base, OpenMode::Create)?.set_len(0)?;
+        if !location.disk().metadata(&location.path(E::KIND, base)).is_ok_and(|found| found.length == 0) {
+            self.open(location, base, OpenMode::Create)?.set_len(0)?;
         }
-        *state = State { exists: true, ..State::new(Some(0)) };
+        *state = IndexState { exists: true, ..IndexState::new(Some(0)) };
         Ok(())
     }
 
-    /// Cuts off what nobody has looked at yet: Kafka preallocates the index of an empty segment too, and does not cut it when
-    /// it is killed.
-    pub(crate) fn empty_unseen(&self, home: &Home, base: Offset) -> io::Result<()> {
+    /// Truncates the unread file of an empty segment. Kafka preallocates it, and does not trim it when
+    /// killed.
+    pub(crate) fn truncate_unread(&self, location: &LogLocation, base: Offset) -> io::Result<()> {
         let mut state = self.lock();
-        if state.unseen && home.disk().metadata(&home.path(E::KIND, base))?.length > 0 {
-            self.open(home, base, OpenMode::Create)?.set_len(0)?;
+        if state.is_unread && location.disk().metadata(&location.path(E::KIND, base))?.length > 0 {
+            self.open(location, base, OpenMode::Create)?.set_len(0)?;
         }
-        state.unseen = false;
+        state.is_unread = false;
         Ok(())
     }
 
-    /// Whether the file can be what it should be: of whole entries, the last not below the first. One that is not there
-    /// can only be that of a segment whose first entries were not written yet, if `may_be_missing`.
-    pub(crate) fn is_sane(&self, home: &Home, base: Offset, may_be_missing: bool) -> io::Result<bool> {
-        let path = home.path(E::KIND, base);
-        let length = match home.disk().metadata(&path) {
+    /// Sanity-checks the file: its length is a multiple of the entry size, and its last key is above its
+    /// first. A missing file passes only with `may_be_missing`, for a segment whose entries were all still in
+    /// memory.
+    pub(crate) fn is_sane(
+        &self,
+        location: &LogLocation,
+        base: Offset,
+        may_be_missing: bool,
+    ) -> io::Result<bool> {
+        let path = location.path(E::KIND, base);
+        let length = match location.disk().metadata(&path) {
             Ok(found) => found.length,
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 if may_be_missing {
-                    *self.lock() = State::new(Some(0));
+                    *self.lock() = IndexState::new(Some(0));
                 }
                 return Ok(may_be_missing);
             }
@@ -259,21 +271,21 @@ impl<E: Entry> Index<E> {
             return Ok(false);
         }
         if length == 0 {
-            // Most partitions of a large node are idle: their indexes are not even opened.
-            *self.lock() = State { exists: true, ..State::new(Some(0)) };
+            // Most partitions of a large broker are idle, so avoid opening their indexes.
+            *self.lock() = IndexState { exists: true, ..IndexState::new(Some(0)) };
             return Ok(true);
         }
         if length == E::SIZE as u64 {
-            // Nothing to compare it with.
+            // A single entry cannot be out of order.
             return Ok(true);
         }
         let mut state = self.lock();
-        self.count(&mut state, home, base, Some(length))?;
+        self.count(&mut state, location, base, Some(length))?;
         let (Some(last), Some(count)) = (state.last, state.in_file) else { return Ok(true) };
         if count == 1 {
             return Ok(true);
         }
-        let file = self.open(home, base, OpenMode::Read)?;
+        let file = self.open(location, base, OpenMode::Read)?;
         let first: Option<E> = read_entry(&*file, base, 0)?;
         Ok(first.is_some_and(|first| first.key() < last.key()))
     }
@@ -290,21 +302,27 @@ impl<E: Entry> Index<E> {
         self.file.release();
     }
 
-    fn lock(&self) -> MutexGuard<'_, State<E>> {
+    fn lock(&self) -> MutexGuard<'_, IndexState<E>> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The state, with the entries of the file counted and the newest known.
-    fn counted(&self, home: &Home, base: Offset) -> io::Result<MutexGuard<'_, State<E>>> {
+    /// Locks the state, loading the entry count and the last entry if necessary.
+    fn lock_loaded(&self, location: &LogLocation, base: Offset) -> io::Result<MutexGuard<'_, IndexState<E>>> {
         let mut state = self.lock();
-        self.count(&mut state, home, base, None)?;
+        self.count(&mut state, location, base, None)?;
         Ok(state)
     }
 
-    /// Counts the entries of the file, `length` bytes long if somebody knows, unless that was done.
-    fn count(&self, state: &mut State<E>, home: &Home, base: Offset, length: Option<u64>) -> io::Result<()> {
+    /// Counts the file's entries unless that is done. `length` is the file's length, if the caller knows it.
+    fn count(
+        &self,
+        state: &mut IndexState<E>,
+        location: &LogLocation,
+        base: Offset,
+        length: Option<u64>,
+    ) -> io::Result<()> {
         if state.in_file.is_none() {
-            let file = self.open(home, base, OpenMode::Read)?;
+            let file = self.open(location, base, OpenMode::Read)?;
             let length = length.map_or_else(|| file.len(), Ok)?;
             let (count, last, padded) = entries_of(&*file, base, length)?;
             state.last = last;
@@ -314,20 +332,20 @@ impl<E: Entry> Index<E> {
         Ok(())
     }
 
-    fn open(&self, home: &Home, base: Offset, mode: OpenMode) -> io::Result<Arc<dyn File>> {
-        // One handle serves reading and writing, whichever comes first.
+    fn open(&self, location: &LogLocation, base: Offset, mode: OpenMode) -> io::Result<Arc<dyn File>> {
+        // The handle is cached and later used for writes too.
         let mode = if mode == OpenMode::Read { OpenMode::Write } else { mode };
-        self.file.get(home, E::KIND, base, mode)
+        self.file.get(location, E::KIND, base, mode)
     }
 
-    fn write_tail(&self, state: &mut State<E>, home: &Home, base: Offset) -> io::Result<()> {
+    fn write_tail(&self, state: &mut IndexState<E>, location: &LogLocation, base: Offset) -> io::Result<()> {
         if state.exists && !state.padded && state.tail.is_empty() {
             return Ok(());
         }
         let in_file = state.in_file.unwrap_or(0);
-        let file = self.open(home, base, OpenMode::Create)?;
+        let file = self.open(location, base, OpenMode::Create)?;
         state.is_new |= !std::mem::replace(&mut state.exists, true);
-        if std::mem::take(&mut state.padded) | std::mem::take(&mut state.unseen) {
+        if std::mem::take(&mut state.padded) | std::mem::take(&mut state.is_unread) {
             file.set_len((in_file * E::SIZE) as u64)?;
         }
         if !state.tail.is_empty() {
@@ -341,9 +359,9 @@ impl<E: Entry> Index<E> {
     }
 }
 
-/// How many entries a file has, the newest of them, and whether more follows them. Kafka preallocates the index of the
-/// active segment and cuts it when it is closed; after a crash of Kafka the rest is zeros, which no real entry but the first
-/// can be.
+/// Returns a file's entry count, its last entry, and whether padding follows. Kafka preallocates the active
+/// segment's index and trims it on close, so its crash leaves trailing zeros. Only the first real entry can
+/// be all zeros, and ignoring that one is harmless.
 fn entries_of<E: Entry>(file: &dyn File, base: Offset, length: u64) -> io::Result<(usize, Option<E>, bool)> {
     let whole = usize::try_from(length).unwrap_or(usize::MAX) / E::SIZE;
     let entry = |at: usize| -> io::Result<Option<E>> {

@@ -1,17 +1,21 @@
-//! Opening a log, and repairing what a crash left of it.
+//! Log loading and recovery (Kafka's `LogLoader`).
 //!
 //! ```text
-//! 1  leftovers      .deleted and .cleaned go; a complete .swap replaces the segments it was made from
-//! 2  segments       .log files in order; an index without its .log goes
-//! 3  clean stop     indexes are believed after a look at them; the log end follows from the last few headers
-//!    crash          from the segment of the recovery point on, every batch is checked and both indexes are made anew;
-//!                   at the first damage the log is cut, and all later segments go
-//!    killed         the machine went on, so only the end of the last segment may be torn: its headers are walked from the
-//!                   last index entry on, and the last batch is checked; if anything is odd, as after a crash
-//! 4  the rest       epochs and snapshots beyond the new end go; producer state from the newest snapshot and a replay
+//! 1  temporary files  delete .deleted and .cleaned files; complete interrupted .swap renames
+//! 2  segments         list the .log files; delete orphaned indexes
+//! 3  clean shutdown   sanity-check the indexes; find the log end offset from the last batch headers
+//!    power loss       from the recovery point's segment on, verify every batch and rebuild the indexes;
+//!                     truncate at the first invalid batch and remove all later segments
+//!    process crash    only the last segment's tail can be torn: scan its headers from the last index entry
+//!                     and verify the last batch; on any inconsistency, recover as after a power loss
+//! 4  derived state    truncate leader epochs and snapshots to the log end offset; load the latest
+//!                     producer snapshot and replay the batches after it
 //! ```
-//! Invariant: the log that comes out holds whole batches with ascending offsets, and nothing below the recovery point was
-//! looked at in vain: it was synced before that point was written down.
+//! Invariants:
+//! - Recovered segments hold only complete batches with increasing offsets
+//!   (`a_torn_tail_is_truncated_at_every_byte`, `a_damaged_segment_ends_the_log`).
+//! - Segments below the recovery point were fsynced before it was checkpointed, and are verified only if
+//!   their indexes fail the sanity check (`recovery_starts_at_the_recovery_point`).
 
 use std::io;
 use std::sync::Arc;
@@ -24,8 +28,8 @@ use crate::directory::{FileKind, TopicPartition};
 use crate::disk::remove_if_there;
 use crate::epochs::{self, Epochs};
 use crate::error::{Error, IoContext};
-use crate::home::Home;
-use crate::log::{Active, Log, LogSpec, Parts, Recovery};
+use crate::location::LogLocation;
+use crate::log::{ActiveSegment, Log, LogParts, LogSpec, Recovery};
 use crate::partition_metadata;
 use crate::producers::Producers;
 use crate::quarantine;
@@ -41,13 +45,13 @@ mod segment;
 use self::leftovers::FoundSegment;
 pub(crate) use self::producers::load_producers;
 pub(crate) use self::segment::resume;
-use self::segment::{Recovered, recover_segment, take_over_tail};
+use self::segment::{RecoveredSegment, recover_segment, recover_tail};
 
 impl Log {
-    /// Makes a log that was not there before.
+    /// Creates a new, empty log.
     ///
     /// # Errors
-    /// The disk failed, or the directory is there already.
+    /// An I/O operation failed, or the directory already exists.
     pub fn create(spec: LogSpec, now: Now) -> Result<Self, Error> {
         match spec.disk.metadata(&spec.dir) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
@@ -62,38 +66,38 @@ impl Log {
         Ok(log)
     }
 
-    /// Opens a log, repairing what a crash left.
+    /// Opens a log, and recovers it if the shutdown was unclean.
     ///
     /// # Errors
-    /// The disk failed, or the directory is that of another topic of the same name.
+    /// An I/O operation failed, or `partition.metadata` has another topic id.
     pub fn open(spec: LogSpec, recovery: Recovery, now: Now) -> Result<Self, Error> {
         let names = leftovers::list(&*spec.disk, &spec.dir)?;
         Self::load(spec, names, recovery, now)
     }
 
-    /// Notes in `partition.metadata` whose log it is, if that was not known.
+    /// Persists the topic id in `partition.metadata`, unless the log already has one.
     ///
     /// # Errors
-    /// The disk failed: the log is offline for good.
+    /// An I/O operation failed: the log is permanently offline.
     pub fn assign_topic_id(&mut self, id: TopicId) -> Result<(), Error> {
         if self.topic_id.is_none() {
-            let path = self.home.dir().join(partition_metadata::FILE_NAME);
-            partition_metadata::write(self.home.disk(), &path, id).map_err(|error| self.fail(error))?;
+            let path = self.location.dir().join(partition_metadata::FILE_NAME);
+            partition_metadata::write(self.location.disk(), &path, id).map_err(|error| self.fail(error))?;
             self.topic_id = Some(id);
         }
         Ok(())
     }
 
-    /// Opens a log with these files.
+    /// Loads a log whose directory contains the files `names`.
     fn load(mut spec: LogSpec, names: Vec<String>, recovery: Recovery, now: Now) -> Result<Self, Error> {
-        let home = Home::new(spec.disk.clone(), spec.dir.clone());
+        let location = LogLocation::new(spec.disk.clone(), spec.dir.clone());
         let has_topic_id = names.iter().any(|name| name == partition_metadata::FILE_NAME);
         spec.topic_id = check_topic_id(&spec, has_topic_id)?;
         let has_epochs = names.iter().any(|name| name == epochs::FILE_NAME);
         let has_log_start = names.iter().any(|name| name == crate::remote::log_start::FILE_NAME);
-        let found = leftovers::clear(&home, names)?;
-        let mut loading = Loading {
-            home,
+        let found = leftovers::clear(&location, names)?;
+        let mut loading = LogLoader {
+            location,
             name: spec.topic_partition.clone(),
             config: spec.config.clone(),
             recovery,
@@ -110,19 +114,19 @@ impl Log {
         }
         loading.load_segments(&found.segments)?;
         let mut log = loading.finish(spec)?;
-        // The recovery point may pass what they were found in before anything is appended.
+        // Persist rebuilt epochs now: the recovery point may pass their segments before the next append.
         log.write_epochs()?;
         if has_log_start {
             log.load_log_start()?;
         }
-        log.set_earlier_aside(recovery.log_start.max(log.stored_log_start));
+        log.save_remote_prefix(recovery.log_start.max(log.stored_log_start));
         Ok(log)
     }
 }
 
-/// A log while it is being opened.
-struct Loading {
-    home: Arc<Home>,
+/// The state of a log during loading.
+struct LogLoader {
+    location: Arc<LogLocation>,
     name: TopicPartition,
     config: Arc<LogConfig>,
     recovery: Recovery,
@@ -131,19 +135,19 @@ struct Loading {
     snapshots: Vec<Offset>,
     epochs: Epochs,
     epochs_changed: bool,
-    /// The state after the last recovered segment, once one was recovered.
+    /// The producer state at the end of the previous segment, if that was recovered.
     producers: Option<Producers>,
     durability: Durability,
 }
 
-impl Loading {
-    /// A checkpoint that cannot be read is made anew from the batches.
+impl LogLoader {
+    /// Reads the leader epoch checkpoint. A corrupt one forces full recovery, which rebuilds it.
     fn read_epochs(&mut self) -> Result<(), Error> {
-        let path = self.home.dir().join(epochs::FILE_NAME);
-        match Epochs::read(self.home.disk(), &path) {
+        let path = self.location.dir().join(epochs::FILE_NAME);
+        match Epochs::read(self.location.disk(), &path) {
             Ok(epochs) => self.epochs = epochs,
             Err(Error::Corrupt { path, reason, .. }) => {
-                tracing::warn!(path = %path.display(), reason, "made anew from the log's batches");
+                tracing::warn!(path = %path.display(), reason, "rebuilding the leader epoch checkpoint");
                 self.recovery.clean = false;
                 self.recovery.kept = false;
                 self.recovery.recovery_point = Offset::ZERO;
@@ -154,9 +158,9 @@ impl Loading {
     }
 
     fn load_segments(&mut self, found: &[FoundSegment]) -> Result<(), Error> {
-        let suspect = match self.recovery.clean {
+        let first_unflushed = match self.recovery.clean {
             true => found.len(),
-            // The recovery point is in the last segment that does not begin after it.
+            // Recovery starts at the segment that contains the recovery point.
             false => found
                 .partition_point(|segment| segment.base <= self.recovery.recovery_point)
                 .saturating_sub(1),
@@ -164,33 +168,34 @@ impl Loading {
         for (index, FoundSegment { base, size, kinds }) in found.iter().enumerate() {
             let (base, size) = (*base, *size);
             if size > i32::MAX as u64 {
-                let path = self.home.path(FileKind::Log, base);
+                let path = self.location.path(FileKind::Log, base);
                 return Err(Error::corrupt(&path, size, "larger than any segment can be (2147483647 bytes)"));
             }
-            let segment = Arc::new(Segment::existing(self.home.clone(), base, size, kinds));
+            let segment = Arc::new(Segment::existing(self.location.clone(), base, size, kinds));
             let limit = found.get(index + 1).map(|next| next.base);
-            if index < suspect && segment.indexes_are_sane(false)? {
+            if index < first_unflushed && segment.indexes_are_sane(false)? {
                 self.segments.push(segment);
-                // What a recovered segment before this one left goes on here: it is replayed once all are there.
+                // Skipping this segment makes the recovered producer state stale; it is replayed at the end.
                 self.producers = None;
                 continue;
             }
-            let is_kept = self.recovery.kept && self.take_over(&segment, limit.is_none())?;
-            if is_kept {
+            let is_trusted =
+                self.recovery.kept && self.recover_after_process_crash(&segment, limit.is_none())?;
+            if is_trusted {
                 self.segments.push(segment);
                 continue;
             }
-            if index < suspect {
-                tracing::warn!(log = %self.home.dir().display(), %base, "indexes are made anew");
+            if index < first_unflushed {
+                tracing::warn!(log = %self.location.dir().display(), %base, "rebuilding invalid indexes");
             }
             let recovered = self.recover(&segment, limit)?;
-            let is_last = recovered.valid_bytes < size || self.has_lost_end(&recovered, limit);
+            let is_last = recovered.valid_bytes < size || self.has_lost_tail(&recovered, limit);
             if is_last {
                 let later: Vec<Offset> = found[index + 1..].iter().map(|segment| segment.base).collect();
                 self.quarantine_committed(&segment, &recovered, &later)?;
-                // First for good what comes later: a crash in between must not leave it behind a hole.
+                // Durably remove the later segments first, so that a crash in between cannot leave a gap.
                 self.drop_segments(later.into_iter())?;
-                cut(&segment, &recovered)?;
+                truncate_invalid_tail(&segment, &recovered)?;
                 self.segments.push(segment);
                 return Ok(());
             }
@@ -199,34 +204,34 @@ impl Loading {
         Ok(())
     }
 
-    /// Takes a segment as it is that was written before the process crashed, but for what the crash may have torn at the
-    /// end of the last one. False if it is not as it should be: then it is read as a whole.
-    fn take_over(&mut self, segment: &Arc<Segment>, is_last: bool) -> Result<bool, Error> {
+    /// Recovers a segment after a process crash: trusts its batches, and repairs only the last segment's
+    /// tail. Returns false if it is inconsistent and needs full recovery.
+    fn recover_after_process_crash(&mut self, segment: &Arc<Segment>, is_last: bool) -> Result<bool, Error> {
         let is_sane = segment.indexes_are_sane(is_last)?;
-        if !is_sane || (is_last && !take_over_tail(&self.config, segment, self.now)?) {
+        if !is_sane || (is_last && !recover_tail(&self.config, segment, self.now)?) {
             return Ok(false);
         }
         self.producers = None;
         let unsynced = &mut self.durability;
         unsynced.closed.push(segment.clone());
-        unsynced.names_changed = true;
+        unsynced.dir_changed = true;
         Ok(true)
     }
 
-    /// Whether batches between this segment and the next are missing: the disk kept the next one's name and lost the end
-    /// of this one at the border of a batch. In a compacted log such gaps are the rule and say nothing.
-    fn has_lost_end(&self, recovered: &Recovered, limit: Option<Offset>) -> bool {
+    /// Returns whether offsets are missing before the next segment: a crash kept that file but lost this
+    /// one's tail at a batch boundary. A compacted log has such gaps normally, so they prove nothing there.
+    fn has_lost_tail(&self, recovered: &RecoveredSegment, limit: Option<Offset>) -> bool {
         !self.recovery.clean
             && !self.config.cleanup_policy.compact
             && self.recovery.first_dirty.is_none()
             && limit.is_some_and(|limit| recovered.end < limit)
     }
 
-    fn recover(&mut self, segment: &Arc<Segment>, limit: Option<Offset>) -> Result<Recovered, Error> {
+    fn recover(&mut self, segment: &Arc<Segment>, limit: Option<Offset>) -> Result<RecoveredSegment, Error> {
         let mut producers = match self.producers.take() {
             Some(producers) => producers,
             None => load_producers(
-                &self.home,
+                &self.location,
                 &self.config,
                 &self.segments,
                 &self.snapshots,
@@ -244,15 +249,15 @@ impl Loading {
         }
         self.producers = Some(producers);
         self.durability.closed.push(segment.clone());
-        self.durability.names_changed = true;
+        self.durability.dir_changed = true;
         Ok(recovered)
     }
 
-    /// Keeps what follows a corrupt batch, unless it is an uncommitted tail that a power loss tore.
+    /// Quarantines the data from a corrupt batch on, unless it is an uncommitted tail torn by a power loss.
     fn quarantine_committed(
         &self,
         segment: &Segment,
-        recovered: &Recovered,
+        recovered: &RecoveredSegment,
         later: &[Offset],
     ) -> Result<(), Error> {
         let is_torn_tail = !self.recovery.kept && recovered.end >= self.recovery.high_watermark;
@@ -260,25 +265,25 @@ impl Loading {
             return Ok(());
         }
         let tail = (segment, (recovered.valid_bytes, recovered.end));
-        let dir = quarantine::keep(&self.home, &self.name, Some(tail), later, self.now)?;
+        let dir = quarantine::move_to_quarantine(&self.location, &self.name, Some(tail), later, self.now)?;
         tracing::error!(partition = %self.name, offset = %recovered.end, quarantine = %dir.display(), "truncating at a corrupt batch");
         Ok(())
     }
 
-    /// Removes segments after a damaged one, newest first, so that a crash meanwhile leaves no hole.
+    /// Removes segments newest first, so that a crash in between leaves no gap.
     fn drop_segments(&mut self, bases: impl DoubleEndedIterator<Item = Offset>) -> Result<(), Error> {
         let mut dropped = false;
         for base in bases.rev() {
             tracing::error!(
-                log = %self.home.dir().display(), %base,
-                "segment removed because what comes before it is damaged"
+                log = %self.location.dir().display(), %base,
+                "removing a segment that follows a corrupt one"
             );
             for kind in FileKind::ALL {
                 self.remove(kind, base)?;
             }
             dropped = true;
         }
-        if dropped { self.sync_names() } else { Ok(()) }
+        if dropped { self.sync_dir() } else { Ok(()) }
     }
 
     fn finish(mut self, spec: LogSpec) -> Result<Log, Error> {
@@ -293,8 +298,8 @@ impl Loading {
         let mut log_start = self.recovery.log_start.max(first_base);
         if log_start > log_end {
             tracing::warn!(
-                log = %self.home.dir().display(), %log_start, %log_end,
-                "the log ends before its start: it is emptied"
+                log = %self.location.dir().display(), %log_start, %log_end,
+                "log end offset is below the log start offset; truncating fully"
             );
             let bases: Vec<_> = self.segments.drain(..).map(|segment| segment.base()).collect();
             self.drop_segments(bases.into_iter())?;
@@ -310,16 +315,16 @@ impl Loading {
         let active = match active {
             Some(active) => active,
             None => {
-                let segment = Arc::new(Segment::create(self.home.clone(), log_end)?);
-                self.durability.names_changed = true;
+                let segment = Arc::new(Segment::create(self.location.clone(), log_end)?);
+                self.durability.dir_changed = true;
                 self.segments.push(segment.clone());
-                Active::new(segment, self.now.wall)
+                ActiveSegment::new(segment, self.now.wall)
             }
         };
-        // The active segment is synced as such.
+        // The active segment is fsynced separately.
         self.durability.closed.retain(|segment| segment.base() != active.segment.base());
-        // First: the only entry may stand at the end of the log.
-        self.find_first_epochs(log_start)?;
+        // Rebuild before truncating: the only entry may start at the log end offset.
+        self.rebuild_leading_epochs(log_start)?;
         self.epochs_changed |= self.epochs.truncate_from_end(log_end);
         self.epochs_changed |= self.epochs.truncate_from_start(self.recovery.log_start);
         self.drop_snapshots(log_end)?;
@@ -327,8 +332,9 @@ impl Loading {
         Ok(self.assemble(spec, active, producers, log_start, log_end))
     }
 
-    /// Rebuilds epochs from batch headers: the checkpoint is missing, or a crash brought back records below the log start.
-    fn find_first_epochs(&mut self, log_start: Offset) -> Result<(), Error> {
+    /// Rebuilds epochs from batch headers: the checkpoint is missing, or a crash brought back records below
+    /// the log start.
+    fn rebuild_leading_epochs(&mut self, log_start: Offset) -> Result<(), Error> {
         let first = self.epochs.entries().first().map(|entry| entry.start);
         let first = match first {
             None => Offset(i64::MAX),
@@ -348,15 +354,16 @@ impl Loading {
         Ok(())
     }
 
-    /// The state to go on with in the last segment. A clean stop leaves none that is damaged, but somebody else may.
-    fn resume(&mut self, last: &Arc<Segment>) -> Result<(Active, Offset), Error> {
+    /// Restores the append state of the active segment. If it was corrupted after a clean shutdown, recovers
+    /// it first.
+    fn resume(&mut self, last: &Arc<Segment>) -> Result<(ActiveSegment, Offset), Error> {
         match resume(last, self.now) {
             Err(error @ Error::Corrupt { .. }) if self.producers.is_none() => {
-                tracing::error!(%error, "damaged although the log was stopped cleanly");
+                tracing::error!(%error, "corrupt active segment after a clean shutdown");
                 let segment = self.segments.pop().expect("it is the last");
                 let recovered = self.recover(&segment, None)?;
                 self.quarantine_committed(&segment, &recovered, &[])?;
-                cut(&segment, &recovered)?;
+                truncate_invalid_tail(&segment, &recovered)?;
                 self.segments.push(segment);
                 resume(last, self.now)
             }
@@ -373,14 +380,14 @@ impl Loading {
             return Ok(producers);
         }
         if self.recovery.clean && self.snapshots.is_empty() {
-            // Kafka stops with a snapshot: without one there were no producers.
+            // A clean shutdown writes a snapshot, so without one there were no producers.
             return Ok(Producers::starting_at(log_end));
         }
         let last = self.segments.last().expect("a log has a segment").clone();
         let mut aborted = Vec::new();
         let range = log_start..log_end;
         let producers = load_producers(
-            &self.home,
+            &self.location,
             &self.config,
             &self.segments,
             &self.snapshots,
@@ -394,19 +401,19 @@ impl Loading {
         Ok(producers)
     }
 
-    /// A process that ended while it took its newest snapshot may have made the file and not written it.
+    /// Deletes the latest snapshot if it is empty: the process died between creating and writing it.
     fn drop_unwritten_snapshot(&mut self) -> Result<(), Error> {
         let Some(newest) = self.snapshots.last().copied() else { return Ok(()) };
-        let path = self.home.path(FileKind::ProducerSnapshot, newest);
-        if self.home.disk().metadata(&path).context("look at", &path)?.length > 0 {
+        let path = self.location.path(FileKind::ProducerSnapshot, newest);
+        if self.location.disk().metadata(&path).context("look at", &path)?.length > 0 {
             return Ok(());
         }
         self.remove(FileKind::ProducerSnapshot, newest)?;
         self.snapshots.pop();
-        self.sync_names()
+        self.sync_dir()
     }
 
-    /// Snapshots beyond the log end were made of what is gone.
+    /// Deletes the snapshots above the log end offset, which reflect truncated batches.
     fn drop_snapshots(&mut self, log_end: Offset) -> Result<(), Error> {
         if self.snapshots.last().is_none_or(|newest| *newest <= log_end) {
             return Ok(());
@@ -415,37 +422,38 @@ impl Loading {
             self.remove(FileKind::ProducerSnapshot, snapshot)?;
         }
         self.snapshots.retain(|snapshot| *snapshot <= log_end);
-        self.sync_names()
+        self.sync_dir()
     }
 
-    /// If another crash brought back what was removed, it would go on after what is appended meanwhile.
-    fn sync_names(&self) -> Result<(), Error> {
-        let dir = self.home.dir();
-        self.home.disk().sync_dir(&dir).context("sync", &dir)
+    /// Fsyncs the directory. Otherwise another crash could restore removed files after newly appended
+    /// records.
+    fn sync_dir(&self) -> Result<(), Error> {
+        let dir = self.location.dir();
+        self.location.disk().sync_dir(&dir).context("sync", &dir)
     }
 
     fn remove(&self, kind: FileKind, base: Offset) -> Result<(), Error> {
-        let path = self.home.path(kind, base);
-        remove_if_there(self.home.disk(), &path).context("remove", &path)
+        let path = self.location.path(kind, base);
+        remove_if_there(self.location.disk(), &path).context("remove", &path)
     }
 
     fn assemble(
         mut self,
         spec: LogSpec,
-        active: Active,
+        active: ActiveSegment,
         producers: Producers,
         log_start: Offset,
         log_end: Offset,
     ) -> Log {
-        // A node opens all its logs and then uses few of them.
+        // A broker opens all its logs at startup, but uses few of them at a time.
         self.segments.iter().for_each(|segment| segment.release());
         let durable_end =
             if self.recovery.clean { log_end } else { self.recovery.recovery_point.min(log_end) };
-        self.durability.waiting_since = (durable_end < log_end).then_some(self.now.mono);
+        self.durability.unflushed_since = (durable_end < log_end).then_some(self.now.mono);
         let high_watermark = self.recovery.high_watermark.clamp(log_start, log_end);
-        Parts {
+        LogParts {
             spec,
-            home: self.home,
+            location: self.location,
             segments: self.segments,
             active,
             ends: Ends {
@@ -468,18 +476,19 @@ impl Loading {
     }
 }
 
-/// Cuts off what is damaged.
-fn cut(segment: &Segment, recovered: &Recovered) -> Result<(), Error> {
+/// Truncates the segment to its valid bytes.
+fn truncate_invalid_tail(segment: &Segment, recovered: &RecoveredSegment) -> Result<(), Error> {
     if recovered.valid_bytes < segment.size() {
         segment.truncate(recovered.valid_bytes, recovered.end)?;
     }
     Ok(())
 }
 
-/// The id in `partition.metadata`, if the file is there; written down if it was not known.
-fn check_topic_id(spec: &LogSpec, is_there: bool) -> Result<Option<TopicId>, Error> {
+/// Checks the topic id against `partition.metadata`, writing the file if it is missing. Returns the log's
+/// topic id.
+fn check_topic_id(spec: &LogSpec, exists: bool) -> Result<Option<TopicId>, Error> {
     let path = spec.dir.join(partition_metadata::FILE_NAME);
-    let found = if is_there { partition_metadata::read(&*spec.disk, &path)? } else { None };
+    let found = if exists { partition_metadata::read(&*spec.disk, &path)? } else { None };
     match (found, spec.topic_id) {
         (Some(found), Some(expected)) if found != expected => Err(Error::Refused {
             path,

@@ -1,6 +1,7 @@
 //! Verifies the batches of an open log, and overwrites corrupt ones with another replica's.
 //!
-//! A batch's CRC does not cover its offset, length or leader epoch. These are checked against its neighbours and the log's epochs.
+//! A batch's CRC does not cover its offset, length or leader epoch. These are checked against its neighbours
+//! and the log's epochs.
 
 use std::io::{self, IoSlice};
 use std::path::PathBuf;
@@ -46,14 +47,15 @@ pub struct Corruption {
 pub enum Patched {
     /// The log is intact at that offset now.
     Repaired,
-    /// The other replica has intact records there, but they do not fit: the logs were compacted differently, or the damage is larger.
+    /// The other replica has intact records there, but they do not fit: the logs were compacted differently,
+    /// or the damage is larger.
     DoesNotFit,
     /// The other replica has no intact copy.
     NoCopy,
 }
 
-/// A segment as the view shows it.
-struct Bounded {
+/// A segment with its size and end offset, copied from the view.
+struct SegmentBounds {
     segment: Arc<Segment>,
     size: u64,
     /// The next segment's base offset, or the log end.
@@ -66,14 +68,14 @@ impl LogReader {
     /// A concurrent truncation can look like corruption: the log's owner confirms a finding.
     ///
     /// # Errors
-    /// The disk failed, or the segment was deleted meanwhile.
+    /// An I/O operation failed, or the segment was deleted meanwhile.
     pub fn scrub(&self, from: Offset, max_bytes: usize) -> Result<Scrubbed, Error> {
         let ends = self.ends();
         let from = from.max(ends.local_log_start);
         if from >= ends.log_end {
             return Ok(Scrubbed { bytes: 0, next: None, corruption: None });
         }
-        let part = self.bounded(from);
+        let part = self.segment_bounds(from);
         let mut scrubbed =
             self.verify(&part, part.segment.scan_near(from.plus(-1), part.size)?, from, max_bytes)?;
         if scrubbed
@@ -89,7 +91,8 @@ impl LogReader {
         Ok(scrubbed)
     }
 
-    /// Returns the newest segment with records whose file is gone from `disk`, and whether it is the active one.
+    /// Returns the newest segment with records whose file is gone from `disk`, and whether it is the active
+    /// one.
     ///
     /// A concurrent deletion or compaction looks the same for a moment: the caller confirms a finding later.
     pub fn removed_segment(&self, disk: &dyn Disk) -> Option<(PathBuf, bool)> {
@@ -101,16 +104,16 @@ impl LogReader {
         Some((segments[index].path(), index + 1 == segments.len()))
     }
 
-    fn bounded(&self, offset: Offset) -> Bounded {
+    fn segment_bounds(&self, offset: Offset) -> SegmentBounds {
         let view = self.view();
         let index = view.segment_of(offset);
         let limit = view.segments.get(index + 1).map_or(view.ends.log_end, |next| next.base());
-        Bounded { segment: view.segments[index].clone(), size: view.size_of(index), limit }
+        SegmentBounds { segment: view.segments[index].clone(), size: view.size_of(index), limit }
     }
 
     fn verify(
         &self,
-        part: &Bounded,
+        part: &SegmentBounds,
         mut scan: Scan,
         from: Offset,
         max_bytes: usize,
@@ -119,7 +122,7 @@ impl LogReader {
         // Set while the previous batch follows a gap: if the next one overlaps it, its offset was too large.
         let mut after_gap = None;
         let ((offset, position), reason) = loop {
-            let batch = match scan.next_whole().map_err(|source| part.segment.read_failed(source))? {
+            let batch = match scan.next_verified().map_err(|source| part.segment.read_failed(source))? {
                 Step::End => return Ok(Scrubbed { bytes, next: Some(part.limit), corruption: None }),
                 Step::Bad(bad) => break ((next, bad.position), bad.reason),
                 Step::Batch((batch, _)) => batch,
@@ -157,18 +160,19 @@ impl LogReader {
 }
 
 impl Log {
-    /// Where a follower truncates in place of `offset`: before a gap that precedes it, unless the log is compacted.
+    /// Returns the offset to which a follower truncates instead of `offset`: the start of an offset gap that
+    /// precedes it, unless the log is compacted.
     ///
     /// A corrupt base offset leaves such a gap, and the records that belong there must be fetched again.
     ///
     /// # Errors
-    /// The disk failed.
+    /// An I/O operation failed.
     pub fn before_gap(&self, offset: Offset) -> Result<Offset, Error> {
         let ends = self.reader.ends();
         if self.config.cleanup_policy.compact || offset <= ends.local_log_start || offset >= ends.log_end {
             return Ok(offset);
         }
-        let Bounded { segment, size, .. } = self.reader.bounded(offset);
+        let SegmentBounds { segment, size, .. } = self.reader.segment_bounds(offset);
         let (mut scan, mut next) = (segment.scan_near(offset.plus(-1), size)?, segment.base());
         while let Step::Batch(batch) = scan.next_header().map_err(|source| segment.read_failed(source))? {
             if batch.last_offset >= offset {
@@ -178,18 +182,19 @@ impl Log {
         }
         Ok(offset)
     }
-    /// Overwrites the corrupt batches at `offset` with `copy`, which another replica returned for that offset.
+    /// Overwrites the corrupt batches at `offset` with `copy`, which another replica returned for that
+    /// offset.
     ///
-    /// Equal offsets and leader epochs prove that the records are the same. The bytes are written only if they end exactly where
-    /// the following batch or the segment's end is.
+    /// Equal offsets and leader epochs prove that the records are the same. The bytes are written only if
+    /// they end exactly where the following batch or the segment's end is.
     ///
     /// # Errors
-    /// The disk failed.
+    /// An I/O operation failed.
     pub fn patch(&mut self, offset: Offset, copy: &[u8]) -> Result<Patched, Error> {
         self.check_online()?;
         let found = self.reader.scrub(offset, 0)?.corruption.filter(|found| found.offset == offset);
         let Some(Corruption { position, .. }) = found else { return Ok(Patched::Repaired) };
-        let Bounded { segment, size, limit } = self.reader.bounded(offset);
+        let SegmentBounds { segment, size, limit } = self.reader.segment_bounds(offset);
         let (mut length, mut next, mut outcome) = (0, offset, Patched::NoCopy);
         for batch in Batches::new(copy).map_while(Result::ok) {
             let is_same = self.reader.epoch_of(batch.last_offset()) == Some(batch.partition_leader_epoch());

@@ -1,4 +1,4 @@
-//! What a batch must be to be appended by a leader.
+//! Batch validation on the leader.
 
 use std::cell::RefCell;
 
@@ -12,32 +12,31 @@ use super::{AppendRefusal, Origin, RecordError};
 use crate::config::LogConfig;
 use crate::directory::TopicPartition;
 
-/// A batch as it will be written, but for its offset and epoch.
-pub(super) struct Validated {
+/// A batch in its final form, except for its base offset and leader epoch.
+pub(super) struct ValidatedBatch {
     pub(super) header: BatchHeader,
     /// The bytes after the header.
     pub(super) payload: Bytes,
 }
 
 thread_local! {
-    /// Codecs' contexts and buffers. They hold nothing from one batch to the next, and a thread that owns thousands of
-    /// logs needs them once.
+    /// Codec contexts and buffers. They keep no state between batches, so all logs of a thread share them.
     static SCRATCH: RefCell<Scratch> = RefCell::default();
 }
 
-/// A client's batch is validated as Kafka does; one that this node made itself needs to be whole and not too large.
+/// Applies Kafka's full validation to a client's batch. Internal batches get only the size and CRC checks.
 pub(super) fn validate(
     log: &TopicPartition,
     config: &LogConfig,
     now: Now,
     bytes: &Bytes,
     origin: Origin,
-) -> Result<Validated, AppendRefusal> {
+) -> Result<ValidatedBatch, AppendRefusal> {
     let batch = Batch::parse(bytes)
         .map_err(|error| AppendRefusal::because(ErrorCode::CORRUPT_MESSAGE, error.to_string()))?;
     let payload = bytes.slice(BATCH_HEADER_SIZE..batch.size());
     if origin == Origin::Client {
-        return validate_clients(log, config, now, &batch, payload);
+        return validate_client_batch(log, config, now, &batch, payload);
     }
     if batch.size() > config.max_message_bytes as usize {
         let reason = format!("batch of {} bytes, at most {}", batch.size(), config.max_message_bytes);
@@ -52,16 +51,16 @@ pub(super) fn validate(
     if is_coordinator && config.message_timestamp_type == TimestampType::LogAppendTime {
         header.set_max_timestamp(TimestampType::LogAppendTime, now.wall.0);
     }
-    Ok(Validated { header, payload })
+    Ok(ValidatedBatch { header, payload })
 }
 
-fn validate_clients(
+fn validate_client_batch(
     log: &TopicPartition,
     config: &LogConfig,
     now: Now,
     batch: &Batch<'_>,
     payload: Bytes,
-) -> Result<Validated, AppendRefusal> {
+) -> Result<ValidatedBatch, AppendRefusal> {
     let rules = AppendRules {
         topic: &log.topic,
         partition: log.partition,
@@ -77,7 +76,7 @@ fn validate_clients(
     let accepted =
         SCRATCH.with_borrow_mut(|scratch| wire::validate::validate(batch, &rules, now.wall, scratch));
     let accepted = accepted.map_err(|refused| AppendRefusal::from(*refused))?;
-    Ok(Validated { header: accepted.header, payload: accepted.rewritten.map_or(payload, Bytes::from) })
+    Ok(ValidatedBatch { header: accepted.header, payload: accepted.rewritten.map_or(payload, Bytes::from) })
 }
 
 impl From<Refused> for AppendRefusal {

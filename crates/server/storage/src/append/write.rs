@@ -1,21 +1,22 @@
-//! Writing what was staged.
+//! Writes staged batches to the active segment.
 
 use std::io::IoSlice;
 
 use base::time::Now;
 
-use super::{Staged, StagedBatch};
+use super::{StagedBatch, StagedBatches};
 use crate::error::Error;
 use crate::log::Log;
 
-/// Batches whose buffers fit on the stack; more take an allocation.
-const FEW: usize = 8;
+/// The number of batches whose I/O slices fit on the stack; more need an allocation.
+const STACK_BATCHES: usize = 8;
 
 impl Log {
-    /// Writes everything staged with one system call, then publishes the new log end.
+    /// Writes all staged batches with one vectored write, then publishes the new log end offset.
     ///
     /// # Errors
-    /// The disk failed: the log is offline for good, and what was staged is not acknowledged.
+    /// An I/O operation failed: the log is permanently offline, and the staged batches must not be
+    /// acknowledged.
     pub fn write_staged(&mut self, now: Now) -> Result<(), Error> {
         if self.staged.is_empty() {
             return Ok(());
@@ -30,13 +31,19 @@ impl Log {
         written.map_err(|error| self.fail(error))
     }
 
-    fn write(&mut self, staged: &Staged, now: Now) -> Result<(), Error> {
-        // An epoch is known before its first record is: a follower may ask for it at once.
+    fn write(&mut self, staged: &StagedBatches, now: Now) -> Result<(), Error> {
+        assert!(
+            staged.batches.first().is_some_and(|first| first.base_offset >= self.ends.log_end)
+                && staged.batches.last().is_some_and(|last| last.last_offset.next() == self.next_offset),
+            "staged batches must lie between the log end offset and the next offset"
+        );
+        // Persist a leader epoch before its first record: a follower may query it as soon as the record is
+        // visible.
         self.write_epochs()?;
         let start = self.active.segment.size();
         let file = self.active.segment.opened()?;
-        if staged.batches.len() <= FEW {
-            let mut slices = [IoSlice::new(&[]); 2 * FEW];
+        if staged.batches.len() <= STACK_BATCHES {
+            let mut slices = [IoSlice::new(&[]); 2 * STACK_BATCHES];
             fill(&mut slices, &staged.batches);
             file.write_at(&mut slices[..2 * staged.batches.len()], start)
         } else {
@@ -52,16 +59,16 @@ impl Log {
         self.active.segment.set_size(end);
         self.active.batches_since_snapshot += staged.batches.len() as u64;
         self.ends.log_end = self.next_offset;
-        self.durability.waiting_since.get_or_insert(now.mono);
+        self.durability.unflushed_since.get_or_insert(now.mono);
         self.publish_written(staged, start, end);
-        self.take_producer_snapshot_now_and_then()
+        self.maybe_take_periodic_snapshot()
     }
 
-    /// Index entries and the largest timestamp, batch by batch as Kafka makes them.
-    fn index(&mut self, staged: &Staged, start: u64) -> Result<(), Error> {
+    /// Updates the indexes and the largest timestamp batch by batch, as Kafka does.
+    fn index(&mut self, staged: &StagedBatches, start: u64) -> Result<(), Error> {
         let mut position = start;
         for batch in &staged.batches {
-            self.active.note(
+            self.active.track_batch(
                 batch.max_timestamp,
                 batch.last_offset,
                 position,
@@ -73,7 +80,7 @@ impl Log {
         Ok(())
     }
 
-    fn publish_written(&mut self, staged: &Staged, start: u64, end: u64) {
+    fn publish_written(&mut self, staged: &StagedBatches, start: u64, end: u64) {
         self.ends.last_stable = self.producers.last_stable(self.ends.high_watermark);
         let mut view = self.reader.view();
         view.ends = self.ends;
@@ -86,7 +93,7 @@ impl Log {
     }
 }
 
-/// Two buffers for each batch: its stamped header, and what follows it.
+/// Fills in two slices per batch: the stamped header and the payload.
 fn fill<'a>(slices: &mut [IoSlice<'a>], batches: &'a [StagedBatch]) {
     for (pair, batch) in slices.chunks_exact_mut(2).zip(batches) {
         pair[0] = IoSlice::new(batch.header.as_bytes());

@@ -1,4 +1,4 @@
-//! Writing the segment that takes the place of a group.
+//! Writes the `.cleaned` segment that replaces a group of segments.
 
 use std::io::IoSlice;
 use std::path::PathBuf;
@@ -7,52 +7,52 @@ use std::sync::Arc;
 use base::ids::Offset;
 use base::time::WallTime;
 
-use super::{Cancelled, CleanError};
+use super::{CancelToken, CleanError};
 use crate::directory::{FileKind, suffix, with_suffix};
 use crate::disk::File;
 use crate::error::{Error, IoContext};
-use crate::home::Home;
 use crate::index::AbortedTransaction;
-use crate::log::Active;
+use crate::location::LogLocation;
+use crate::log::ActiveSegment;
 use crate::segment::Segment;
 
 /// A segment being written. Its files are removed when it is dropped.
-pub(super) struct Output {
-    home: Arc<Home>,
+pub(super) struct CleanedSegmentWriter {
+    location: Arc<LogLocation>,
     file: Arc<dyn File>,
-    active: Active,
+    active: ActiveSegment,
     result: CleanedSegment,
     index_interval_bytes: u32,
     buffer: Vec<u8>,
     buffer_bytes: usize,
-    /// Bytes with those that are still in the buffer.
+    /// The segment's size, including buffered bytes.
     size: u64,
 }
 
-/// A segment that is complete.
+/// A cleaned segment that is fully written but not yet fsynced.
 pub struct UnsyncedSegment {
-    home: Arc<Home>,
+    location: Arc<LogLocation>,
     file: Arc<dyn File>,
     result: CleanedSegment,
 }
 
-/// A segment that is complete and durable under a name of its own. [`crate::log::Log::swap`] puts it in the place of
-/// those that it was made from; dropped before, it is gone.
+/// A fsynced segment with the `.cleaned` suffix, which [`crate::log::Log::swap`] substitutes for its source
+/// segments. Dropping it before the swap deletes its files.
 pub struct CleanedSegment {
     pub(super) segment: Arc<Segment>,
     pub(super) sources: Vec<Arc<Segment>>,
-    pub(super) cancelled: Cancelled,
-    /// Its files have other names by now.
+    pub(super) cancelled: CancelToken,
+    /// The swap has begun to rename its files, so dropping it must not delete them.
     pub(super) is_swapped: bool,
 }
 
 impl CleanedSegment {
-    /// Where it begins.
+    /// Returns the segment's base offset.
     pub fn base(&self) -> Offset {
         self.segment.base()
     }
 
-    /// Its bytes.
+    /// Returns the segment's size in bytes.
     pub fn bytes(&self) -> u64 {
         self.segment.size()
     }
@@ -63,24 +63,24 @@ impl Drop for CleanedSegment {
         if !self.is_swapped
             && let Err(error) = self.segment.remove_files(suffix::CLEANED)
         {
-            tracing::warn!(%error, "left over; the next start removes it");
+            tracing::warn!(%error, "cannot remove a .cleaned file; the next startup removes it");
         }
     }
 }
 
-impl Output {
+impl CleanedSegmentWriter {
     pub(super) fn create(
-        home: &Arc<Home>,
+        location: &Arc<LogLocation>,
         sources: Vec<Arc<Segment>>,
-        cancelled: Cancelled,
+        cancelled: CancelToken,
         index_interval_bytes: u32,
         buffer_bytes: usize,
     ) -> Result<Self, Error> {
-        let segment = Arc::new(Segment::create_cleaned(home.clone(), sources[0].base())?);
+        let segment = Arc::new(Segment::create_cleaned(location.clone(), sources[0].base())?);
         Ok(Self {
-            home: home.clone(),
+            location: location.clone(),
             file: segment.opened()?,
-            active: Active::new(segment.clone(), WallTime::default()),
+            active: ActiveSegment::new(segment.clone(), WallTime::default()),
             result: CleanedSegment { segment, sources, cancelled, is_swapped: false },
             index_interval_bytes,
             buffer: Vec::new(),
@@ -89,20 +89,25 @@ impl Output {
         })
     }
 
-    /// What is not written yet. A batch that is appended to it is to be [noted](Self::note) before the next.
+    /// Returns the write buffer. Call [`Self::commit_batch`] after each batch appended to it.
     pub(super) fn buffer(&mut self) -> &mut Vec<u8> {
         &mut self.buffer
     }
 
-    /// Takes the batch of so many bytes with which the buffer ends.
-    pub(super) fn note(&mut self, size: usize, max_timestamp: i64, last_offset: Offset) -> Result<(), Error> {
+    /// Indexes the batch of `size` bytes at the end of the buffer, and flushes the buffer if it is full.
+    pub(super) fn commit_batch(
+        &mut self,
+        size: usize,
+        max_timestamp: i64,
+        last_offset: Offset,
+    ) -> Result<(), Error> {
         let bytes = size as u64;
-        self.active.note(max_timestamp, last_offset, self.size, bytes, self.index_interval_bytes)?;
+        self.active.track_batch(max_timestamp, last_offset, self.size, bytes, self.index_interval_bytes)?;
         self.size += bytes;
         if self.buffer.len() >= self.buffer_bytes { self.flush() } else { Ok(()) }
     }
 
-    /// Completes it.
+    /// Writes the remaining batches and the indexes.
     pub(super) fn finish(mut self, aborted: &[AbortedTransaction]) -> Result<UnsyncedSegment, Error> {
         self.flush()?;
         let segment = &self.active.segment;
@@ -111,10 +116,10 @@ impl Output {
         segment.index_time(timestamp, offset)?;
         segment.flush_indexes()?;
         segment.write_cleaned_aborts(aborted)?;
-        // What is judged by the time of writing must not grow younger.
-        let youngest = self.result.sources.last().expect("a group has a segment").modified()?;
-        self.file.set_modified(youngest).context("set the time of", &self.path())?;
-        Ok(UnsyncedSegment { home: self.home, file: self.file, result: self.result })
+        // Keep the last source's modification time: retention and legacy tombstone expiry depend on it.
+        let modified = self.result.sources.last().expect("a group has a segment").modified()?;
+        self.file.set_modified(modified).context("set the time of", &self.path())?;
+        Ok(UnsyncedSegment { location: self.location, file: self.file, result: self.result })
     }
 
     fn flush(&mut self) -> Result<(), Error> {
@@ -128,24 +133,24 @@ impl Output {
     }
 
     fn path(&self) -> PathBuf {
-        path(&self.home, self.result.base())
+        path(&self.location, self.result.base())
     }
 }
 
 impl UnsyncedSegment {
-    /// Waits until it is durable. The job need not wait with its next one.
+    /// Fsyncs the segment, its indexes and the directory. The job may clean the next group meanwhile.
     ///
     /// # Errors
-    /// The disk failed.
+    /// An I/O operation failed.
     pub fn sync(self) -> Result<CleanedSegment, CleanError> {
-        self.file.sync_data().context("sync", &path(&self.home, self.result.base()))?;
+        self.file.sync_data().context("sync", &path(&self.location, self.result.base()))?;
         self.result.segment.sync_cleaned_indexes()?;
-        let dir = self.home.dir();
-        self.home.disk().sync_dir(&dir).context("sync", &dir)?;
+        let dir = self.location.dir();
+        self.location.disk().sync_dir(&dir).context("sync", &dir)?;
         Ok(self.result)
     }
 }
 
-fn path(home: &Home, base: Offset) -> PathBuf {
-    with_suffix(&home.path(FileKind::Log, base), suffix::CLEANED)
+fn path(location: &LogLocation, base: Offset) -> PathBuf {
+    with_suffix(&location.path(FileKind::Log, base), suffix::CLEANED)
 }

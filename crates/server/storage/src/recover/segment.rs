@@ -1,5 +1,5 @@
-//! Recovering one segment by reading all of it, taking one over from a process that crashed, and resuming one that was
-//! closed well.
+//! Segment recovery: a full scan, a tail repair after a process crash, and reopening an intact active
+//! segment.
 
 use std::sync::Arc;
 
@@ -10,24 +10,25 @@ use super::producers::apply;
 use crate::config::LogConfig;
 use crate::epochs::Epochs;
 use crate::error::Error;
-use crate::log::Active;
+use crate::log::ActiveSegment;
 use crate::producers::Producers;
-use crate::scan::{BatchAt, Step};
+use crate::scan::{BatchInfo, Step};
 use crate::segment::Segment;
 
-/// What the recovery of a segment did.
-pub(super) struct Recovered {
-    /// Bytes that it should have: what follows is damaged.
+/// The result of recovering a segment.
+pub(super) struct RecoveredSegment {
+    /// The length of the valid prefix.
     pub(super) valid_bytes: u64,
     /// One past its last record.
     pub(super) end: Offset,
     pub(super) epochs_changed: bool,
-    /// The offset of the last accepted batch if it follows a gap and the next batch overlaps it: that offset is corrupt.
+    /// The offset of the last accepted batch if it follows a gap and the next batch overlaps it: that offset
+    /// is corrupt.
     pub(super) corrupt_offset: Option<Offset>,
 }
 
-/// Checks every batch of a segment and makes its indexes anew, up to the first that is damaged. Batches must end below
-/// `limit`, where the next segment begins.
+/// Verifies a segment's batches up to the first invalid one, and rebuilds its indexes. Batches must end below
+/// `limit`, the next segment's base offset.
 pub(super) fn recover_segment(
     config: &LogConfig,
     segment: &Arc<Segment>,
@@ -35,19 +36,19 @@ pub(super) fn recover_segment(
     producers: &mut Producers,
     epochs: &mut Epochs,
     now: Now,
-) -> Result<Recovered, Error> {
+) -> Result<RecoveredSegment, Error> {
     segment.reset_indexes()?;
     let size = segment.size();
     if size == 0 {
         segment.flush_indexes()?;
-        return Ok(Recovered {
+        return Ok(RecoveredSegment {
             valid_bytes: 0,
             end: segment.base(),
             epochs_changed: false,
             corrupt_offset: None,
         });
     }
-    let mut active = Active::new(segment.clone(), now.wall);
+    let mut active = ActiveSegment::new(segment.clone(), now.wall);
     let mut scan = segment.scan(0, size)?;
     let mut next = segment.base();
     let mut epochs_changed = false;
@@ -56,9 +57,9 @@ pub(super) fn recover_segment(
     let mut aborted = Vec::new();
     let (mut after_gap, mut corrupt_offset) = (None, None);
     loop {
-        let found = match scan.next_whole() {
+        let found = match scan.next_verified() {
             Ok(Step::End) => None,
-            Ok(Step::Batch((at, bytes))) => match out_of_place(&at, next, segment.base(), limit) {
+            Ok(Step::Batch((at, bytes))) => match check_offsets(&at, next, segment.base(), limit) {
                 Some(reason) => {
                     corrupt_offset = after_gap.filter(|_| at.base_offset < next);
                     Some(Err(reason))
@@ -72,14 +73,15 @@ pub(super) fn recover_segment(
             None => break,
             Some(Ok((at, completed))) => {
                 aborted.extend(completed.and_then(|completed| completed.aborted()));
-                active.note(
+                active.track_batch(
                     at.max_timestamp,
                     at.last_offset,
                     at.position,
                     at.size as u64,
                     config.index_interval_bytes,
                 )?;
-                // The CRC does not cover the epoch. Epochs never fall, so a lower one shows that the last was corrupt.
+                // The CRC does not cover the leader epoch. Epochs never decrease, so a lower one shows that
+                // the previous batch's was corrupt.
                 if let Some(before) = before_last_epoch.take_if(|_| {
                     (0..epochs.latest().map_or(0, |latest| latest.0)).contains(&at.leader_epoch.0)
                 }) {
@@ -98,7 +100,7 @@ pub(super) fn recover_segment(
             Some(Err(reason)) => {
                 tracing::warn!(
                     segment = %segment.path().display(), position = valid_bytes, bytes = size - valid_bytes, reason,
-                    "the end of the segment is cut off"
+                    "truncating the segment at an invalid batch"
                 );
                 break;
             }
@@ -108,12 +110,12 @@ pub(super) fn recover_segment(
     segment.index_time(timestamp, offset)?;
     segment.flush_indexes()?;
     segment.append_aborted(&aborted)?;
-    Ok(Recovered { valid_bytes, end: next, epochs_changed, corrupt_offset })
+    Ok(RecoveredSegment { valid_bytes, end: next, epochs_changed, corrupt_offset })
 }
 
-/// Why a batch cannot stand where it does.
-fn out_of_place(at: &BatchAt, next: Offset, base: Offset, limit: Option<Offset>) -> Option<String> {
-    // Wrappers of formats 0 and 1 only have their last offset.
+/// Returns an error message if a batch's offsets are out of order or outside its segment's range.
+fn check_offsets(at: &BatchInfo, next: Offset, base: Offset, limit: Option<Offset>) -> Option<String> {
+    // A wrapper of magic 0 or 1 has only its last offset, which serves as the base offset here.
     if at.base_offset < next {
         return Some(format!("batch at offset {} after offset {}", at.base_offset, next.0 - 1));
     }
@@ -124,9 +126,9 @@ fn out_of_place(at: &BatchAt, next: Offset, base: Offset, limit: Option<Offset>)
     Some(format!("batch ends at offset {}, the next segment begins at {limit}", at.last_offset))
 }
 
-impl Active {
-    /// What the indexes say of a segment that has batches.
-    fn taking_up(segment: &Arc<Segment>, now: Now) -> Result<Self, Error> {
+impl ActiveSegment {
+    /// Returns the append state with the largest timestamp from the time index.
+    fn from_time_index(segment: &Arc<Segment>, now: Now) -> Result<Self, Error> {
         let mut active = Self::new(segment.clone(), now.wall);
         if let Some(entry) = segment.last_time()? {
             active.max_timestamp = (entry.timestamp, entry.offset);
@@ -134,8 +136,8 @@ impl Active {
         Ok(active)
     }
 
-    /// Counts a batch that the indexes have, or that does not get an entry.
-    fn pass(&mut self, at: &BatchAt) {
+    /// Accounts for a batch without adding index entries.
+    fn track_unindexed(&mut self, at: &BatchInfo) {
         if at.max_timestamp > self.max_timestamp.0 {
             self.max_timestamp = (at.max_timestamp, at.last_offset);
         }
@@ -143,15 +145,19 @@ impl Active {
     }
 }
 
-/// The state to append to a segment that is whole, and where it ends.
-pub(crate) fn resume(segment: &Arc<Segment>, now: Now) -> Result<(Active, Offset), Error> {
+/// Returns the append state and the end offset of an intact segment.
+pub(crate) fn resume(segment: &Arc<Segment>, now: Now) -> Result<(ActiveSegment, Offset), Error> {
     if segment.size() == 0 {
-        return Ok((Active::new(segment.clone(), now.wall), segment.base()));
+        return Ok((ActiveSegment::new(segment.clone(), now.wall), segment.base()));
     }
     let mut active = match segment.last_indexed()? {
-        Some(_) => Active { index_bytes: segment.index_bytes()?, ..Active::taking_up(segment, now)? },
-        // All headers are read, and say what the time index does: most logs of a large node are that small.
-        None => Active::new(segment.clone(), now.wall),
+        Some(_) => ActiveSegment {
+            index_bytes: segment.index_bytes()?,
+            ..ActiveSegment::from_time_index(segment, now)?
+        },
+        // The scan below covers every batch, so the time index is not needed. Most logs of a large broker are
+        // this small.
+        None => ActiveSegment::new(segment.clone(), now.wall),
     };
     let mut end = segment.base();
     let mut scan = segment.scan_tail(segment.size())?;
@@ -159,7 +165,7 @@ pub(crate) fn resume(segment: &Arc<Segment>, now: Now) -> Result<(Active, Offset
         if batch.position == 0 {
             active.first_timestamp = Some(batch.max_timestamp);
         }
-        active.pass(&batch);
+        active.track_unindexed(&batch);
         end = batch.next_offset();
     }
     if active.first_timestamp.is_none() {
@@ -168,19 +174,19 @@ pub(crate) fn resume(segment: &Arc<Segment>, now: Now) -> Result<(Active, Offset
     Ok((active, end))
 }
 
-/// Brings the end of the last segment in order after a crash of the process alone: index entries that were only in its
-/// memory are made again from the headers, and a batch of which only a part was written is cut off. False if something is
-/// there that no interrupted write leaves: the segment must be read.
-pub(super) fn take_over_tail(config: &LogConfig, segment: &Arc<Segment>, now: Now) -> Result<bool, Error> {
+/// Repairs the active segment after a process crash: rebuilds the index entries that were only in memory, and
+/// truncates a partially written batch. Returns false on damage that an interrupted write cannot explain;
+/// then the segment needs full recovery.
+pub(super) fn recover_tail(config: &LogConfig, segment: &Arc<Segment>, now: Now) -> Result<bool, Error> {
     let size = segment.size();
     if size == 0 {
-        segment.empty_unseen_indexes()?;
+        segment.truncate_unread_indexes()?;
         return Ok(true);
     }
-    let mut active = Active::taking_up(segment, now)?;
+    let mut active = ActiveSegment::from_time_index(segment, now)?;
     let indexed = segment.last_indexed()?;
     let mut scan = segment.scan(indexed.map_or(0, |entry| u64::from(entry.position)).min(size), size)?;
-    let mut last: Option<BatchAt> = None;
+    let mut last: Option<BatchInfo> = None;
     loop {
         let at = match scan.next_header().map_err(|source| segment.read_failed(source))? {
             Step::Batch(at) => at,
@@ -189,14 +195,14 @@ pub(super) fn take_over_tail(config: &LogConfig, segment: &Arc<Segment>, now: No
             Step::End => break,
         };
         let next = last.map_or(segment.base(), |last| last.next_offset());
-        if out_of_place(&at, next, segment.base(), None).is_some() {
+        if check_offsets(&at, next, segment.base(), None).is_some() {
             return Ok(false);
         }
         match indexed {
-            // Kafka's entry may stand for a few batches that were written together.
-            Some(entry) if at.last_offset <= entry.offset => active.pass(&at),
+            // An entry written by Kafka may cover several batches of one append.
+            Some(entry) if at.last_offset <= entry.offset => active.track_unindexed(&at),
             Some(_) if last.is_none() => return Ok(false),
-            _ => active.note(
+            _ => active.track_batch(
                 at.max_timestamp,
                 at.last_offset,
                 at.position,
@@ -211,14 +217,14 @@ pub(super) fn take_over_tail(config: &LogConfig, segment: &Arc<Segment>, now: No
     }
     let (position, end) = last.map_or((0, segment.base()), |last| (last.end(), last.next_offset()));
     if let Some(last) = last
-        && !matches!(segment.step(segment.scan(last.position, last.end())?.next_whole()), Ok(Some(_)))
+        && !matches!(segment.step(segment.scan(last.position, last.end())?.next_verified()), Ok(Some(_)))
     {
         return Ok(false);
     }
     if position < size {
         tracing::warn!(
             segment = %segment.path().display(), position, bytes = size - position,
-            "the end of the segment was being written when the process ended, and is cut off"
+            "truncating a batch that was partially written when the process died"
         );
         segment.truncate(position, end)?;
     }

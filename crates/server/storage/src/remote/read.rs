@@ -1,4 +1,5 @@
-//! Reads remote segments from what is cached of them. Nothing waits: a read that misses says so, and is repeated after the download.
+//! Reads remote segments from a cache, without blocking. On a cache miss the caller downloads the data and
+//! retries.
 
 use std::sync::Arc;
 
@@ -16,9 +17,9 @@ use crate::error::Error;
 use crate::index::AbortedTransaction;
 use crate::read::time::first_in_batch;
 use crate::read::{LogReader, ReadError, TimestampOffset};
-use crate::scan::BatchAt;
+use crate::scan::BatchInfo;
 
-/// The bytes that a search by timestamp looks at in one step.
+/// The bytes that a timestamp lookup scans in one step.
 const SEARCH_BYTES: usize = 128 << 10;
 
 /// The cache of downloaded, verified parts.
@@ -34,7 +35,7 @@ pub trait Source {
         chunk: u32,
     ) -> Option<Bytes>;
 
-    /// The parts that were asked for so far are not needed any more.
+    /// Releases the parts requested so far.
     fn advance(&mut self) {}
 }
 
@@ -42,7 +43,7 @@ pub trait Source {
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum Miss {
-    /// The source lacks something.
+    /// A required index or chunk is not cached.
     NotCached,
     /// No known remote segment has this offset.
     Hole(Offset),
@@ -52,13 +53,13 @@ pub enum Miss {
     Local(Error),
 }
 
-/// What a read found.
+/// The result of a remote read.
 #[derive(Debug, Default)]
 #[non_exhaustive]
 pub struct RemoteRead {
     /// Batches from the one that contains the offset; `None` if the first does not fit.
     pub records: Option<Piece>,
-    /// The aborted transactions with records among them, if they were asked for.
+    /// The aborted transactions that overlap the records, if requested.
     pub aborted: Vec<AbortedTransaction>,
     /// The segment that was read, and the position in it where the next read begins.
     pub next: Option<(Span, u64)>,
@@ -73,13 +74,13 @@ pub struct RemoteReader<'a> {
 }
 
 /// Whole batches of one segment.
-struct Batches {
+struct RemoteBatches {
     bytes: Bytes,
-    headers: Vec<BatchAt>,
+    headers: Vec<BatchInfo>,
 }
 
 /// A segment's `.log`, as far as it is cached.
-struct Object<'a> {
+struct CachedLogObject<'a> {
     segment: &'a Arc<RemoteSegment>,
     indexes: &'a Arc<SegmentIndexes>,
     source: &'a mut dyn Source,
@@ -112,7 +113,8 @@ impl<'a> RemoteReader<'a> {
                 return self.read_local(from, up_to, (max_bytes, min_one_batch), with_aborted);
             }
             let span = self.remote.find(&self.history, from).ok_or(Miss::Hole(from))?;
-            let Some(Batches { bytes, headers }) = self.batches(&span, up_to, (max_bytes, min_one_batch))?
+            let Some(RemoteBatches { bytes, headers }) =
+                self.batches(&span, up_to, (max_bytes, min_one_batch))?
             else {
                 // An earlier compaction removed the segment's last records.
                 from = span.end;
@@ -129,7 +131,8 @@ impl<'a> RemoteReader<'a> {
         Ok(RemoteRead::default())
     }
 
-    /// The first record from `cursor` on whose timestamp is at least `timestamp`, in either tier. A repeated call continues at `cursor`.
+    /// The first record from `cursor` on whose timestamp is at least `timestamp`, in either tier. A repeated
+    /// call continues at `cursor`.
     ///
     /// # Errors
     /// Why the search must be repeated, or cannot succeed.
@@ -165,7 +168,7 @@ impl<'a> RemoteReader<'a> {
                 None
             };
             *cursor = span.end;
-            let Some(Batches { bytes, headers }) = batches else { continue };
+            let Some(RemoteBatches { bytes, headers }) = batches else { continue };
             for batch in &headers {
                 let at = (batch.position - headers[0].position) as usize;
                 if batch.max_timestamp >= timestamp
@@ -225,11 +228,11 @@ impl<'a> RemoteReader<'a> {
         span: &Span,
         up_to: Offset,
         (max_bytes, min_one_batch): (usize, bool),
-    ) -> Result<Option<Batches>, Miss> {
+    ) -> Result<Option<RemoteBatches>, Miss> {
         let segment = &span.segment;
         let indexes = self.source.indexes(segment).ok_or(Miss::NotCached)?;
         let mut object =
-            Object { segment, indexes: &indexes, source: self.source, current: Default::default() };
+            CachedLogObject { segment, indexes: &indexes, source: self.source, current: Default::default() };
         let Some(first) = object.seek(span.start)?.filter(|first| first.base_offset < span.end) else {
             return Ok(None);
         };
@@ -252,15 +255,16 @@ impl<'a> RemoteReader<'a> {
             }
             headers.push(batch);
         }
-        let bytes = object.bytes(first.position, headers.last().map_or(first.position, BatchAt::end))?;
+        let bytes = object.bytes(first.position, headers.last().map_or(first.position, BatchInfo::end))?;
         for batch in headers.iter().filter(|_| !indexes.has_checksums()) {
             check_crc(batch, &bytes[(batch.position - first.position) as usize..][..batch.size])
                 .map_err(|reason| Miss::Corrupt(segment.id, reason))?;
         }
-        Ok(Some(Batches { bytes, headers }))
+        Ok(Some(RemoteBatches { bytes, headers }))
     }
 
-    /// The aborted transactions with records in `[from, end)`. Their markers may be in later segments of either tier.
+    /// The aborted transactions with records in `[from, end)`. Their markers may be in later segments of
+    /// either tier.
     fn aborted(&mut self, from: Offset, end: Offset) -> Result<Vec<AbortedTransaction>, Miss> {
         let (mut found, mut at) = (Vec::new(), from);
         loop {
@@ -292,9 +296,9 @@ impl<'a> RemoteReader<'a> {
     }
 }
 
-impl Object<'_> {
+impl CachedLogObject<'_> {
     /// The first batch that ends at or after `offset`.
-    fn seek(&mut self, offset: Offset) -> Result<Option<BatchAt>, Miss> {
+    fn seek(&mut self, offset: Offset) -> Result<Option<BatchInfo>, Miss> {
         let floor = self.indexes.offset_floor(offset);
         let mut found = self.header(floor.map_or(0, |entry| entry.position.into()), self.segment.start)?;
         if floor.is_some_and(|entry| found.is_none_or(|batch| batch.last_offset > entry.offset)) {
@@ -309,14 +313,14 @@ impl Object<'_> {
         Ok(found)
     }
 
-    fn header(&mut self, position: u64, next: Offset) -> Result<Option<BatchAt>, Miss> {
+    fn header(&mut self, position: u64, next: Offset) -> Result<Option<BatchInfo>, Miss> {
         if position >= self.segment.size {
             return Ok(None);
         }
         let end = (position + BATCH_HEADER_SIZE as u64).min(self.segment.size);
         let parsed = match self.in_current(position, end) {
-            Some(range) => BatchAt::parse(&self.current.1[range], position),
-            None => BatchAt::parse(&self.bytes(position, end)?, position),
+            Some(range) => BatchInfo::parse(&self.current.1[range], position),
+            None => BatchInfo::parse(&self.bytes(position, end)?, position),
         };
         let checked = parsed
             .map_err(|error| error.to_string())
@@ -340,7 +344,7 @@ impl Object<'_> {
         Ok(if slices.len() == 1 { slices.remove(0) } else { slices.concat().into() })
     }
 
-    /// Asks for every chunk of the range, so that all missing ones are downloaded together.
+    /// Requests every chunk of the range, so that all missing ones are downloaded together.
     fn slices(&mut self, start: u64, end: u64) -> Result<Vec<Bytes>, Miss> {
         let slices: Vec<Option<Bytes>> = (self.indexes.chunk_of(start)..=self.indexes.chunk_of(end - 1))
             .map(|chunk| {

@@ -1,4 +1,5 @@
-//! Reads a closed segment for its upload, verifying every batch: a corrupt copy would outlive the intact replicas.
+//! Reads a closed segment for its upload, verifying every batch: a corrupt copy would outlive the intact
+//! replicas.
 //!
 //! The indexes are rebuilt on the way, sparser than local ones, so that a first remote read downloads little.
 
@@ -20,7 +21,7 @@ use crate::epochs::{EpochStart, Epochs};
 use crate::error::Error;
 use crate::index::{Entry, OffsetEntry, TimeEntry};
 use crate::read::LogReader;
-use crate::scan::{BatchAt, is_crc_valid};
+use crate::scan::{BatchInfo, is_crc_valid};
 use crate::segment::Segment;
 
 /// The most bytes between two index entries.
@@ -50,7 +51,7 @@ impl LogReader {
     /// Describes the upload of a closed segment.
     ///
     /// # Errors
-    /// The disk failed, or the segment is gone.
+    /// An I/O operation failed, or the segment is gone.
     pub fn describe_upload(
         &self,
         local: &LocalSegment,
@@ -72,7 +73,7 @@ impl LogReader {
     /// Begins to read a segment that [`LogReader::describe_upload`] described.
     ///
     /// # Errors
-    /// The disk failed, or the segment is gone.
+    /// An I/O operation failed, or the segment is gone.
     pub fn begin_upload(
         &self,
         segment: Arc<RemoteSegment>,
@@ -118,10 +119,11 @@ impl LogReader {
 }
 
 impl SegmentUpload {
-    /// The next part of the `.log` object: whole chunks, at least `min_size` bytes unless it is the last. `None` after the last.
+    /// The next part of the `.log` object: whole chunks, at least `min_size` bytes unless it is the last.
+    /// `None` after the last.
     ///
     /// # Errors
-    /// The disk failed, or a batch is corrupt.
+    /// An I/O operation failed, or a batch is corrupt.
     pub fn next_part(&mut self, min_size: u64) -> Result<Option<Bytes>, Error> {
         let start = self.returned;
         let end = (start + min_size.max(1).next_multiple_of(self.chunk_size)).min(self.segment.size);
@@ -138,7 +140,7 @@ impl SegmentUpload {
                     false => self.read(position, last),
                 }
             };
-            let batch = BatchAt::parse(&bytes(BATCH_HEADER_SIZE as u64)?, position)
+            let batch = BatchInfo::parse(&bytes(BATCH_HEADER_SIZE as u64)?, position)
                 .map_err(|error| self.local.corrupt(position, error.to_string()))?;
             let whole = bytes(batch.size as u64)?;
             check_batch(&self.segment, &batch, self.next.1)
@@ -171,7 +173,7 @@ impl SegmentUpload {
         range.read().map_err(|error| self.local.read_failed(error))
     }
 
-    fn index(&mut self, batch: &BatchAt) {
+    fn index(&mut self, batch: &BatchInfo) {
         if batch.max_timestamp > self.newest.0.timestamp {
             self.newest.0 = TimeEntry { timestamp: batch.max_timestamp, offset: batch.last_offset };
         }
@@ -193,9 +195,10 @@ impl SegmentUpload {
     }
 }
 
-/// Checks the fields of a batch header that its checksum does not cover. `next` is the offset after the batch before.
-pub(super) fn check_batch(segment: &RemoteSegment, batch: &BatchAt, next: Offset) -> Result<(), String> {
-    let BatchAt { base_offset: base, last_offset: last, leader_epoch, .. } = *batch;
+/// Checks the fields of a batch header that its checksum does not cover. `next` is the offset after the batch
+/// before.
+pub(super) fn check_batch(segment: &RemoteSegment, batch: &BatchInfo, next: Offset) -> Result<(), String> {
+    let BatchInfo { base_offset: base, last_offset: last, leader_epoch, .. } = *batch;
     if base < next || last < base || last >= segment.end || batch.end() > segment.size {
         return Err(format!(
             "a batch of offsets [{base}, {last}] and {} bytes does not fit after offset {next}",
@@ -211,7 +214,7 @@ pub(super) fn check_batch(segment: &RemoteSegment, batch: &BatchAt, next: Offset
     }
 }
 
-pub(super) fn check_crc(batch: &BatchAt, bytes: &[u8]) -> Result<(), String> {
+pub(super) fn check_crc(batch: &BatchInfo, bytes: &[u8]) -> Result<(), String> {
     is_crc_valid(bytes, batch.magic)
         .then_some(())
         .ok_or_else(|| format!("the checksum of the batch at offset {} does not match", batch.base_offset))

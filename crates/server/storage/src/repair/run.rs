@@ -1,4 +1,4 @@
-//! Carrying out a plan.
+//! Executes a repair plan.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::IoSlice;
@@ -19,19 +19,19 @@ use crate::log::{Checkpoint, Log, LogSpec, Recovery};
 use crate::partition_metadata;
 use crate::verify::Fault;
 
-/// What a repair did.
+/// The result of a repair.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Repaired {
-    /// Where what was changed is kept, in the order of the changes.
+    /// The paths of the backups, in the order of the changes.
     pub copies: Vec<PathBuf>,
-    /// What is not in the logs any more, one sentence each.
+    /// One sentence for each loss of data.
     pub lost: Vec<String>,
 }
 
-/// Carries out `plan` in the directory `dir`, which the caller has locked; copies go into the directory `kept`.
+/// Executes `plan` in `dir`, which the caller has locked. Backups go to the directory `kept`.
 ///
 /// # Errors
-/// The disk failed: the directory is left without its clean mark, and may be repaired again.
+/// An I/O operation failed: the directory has no clean shutdown marker, and may be repaired again.
 pub fn repair(
     disk: Arc<dyn Disk>,
     dir: &Path,
@@ -42,20 +42,21 @@ pub fn repair(
     if plan.to_repair() == 0 {
         return Ok(Repaired::default());
     }
-    let keeping = KeepingDisk::new(disk, dir, kept);
-    let mut repair = Repair { disk: keeping.clone(), dir, now, gone: BTreeSet::new(), lost: Vec::new() };
-    let mark = dir.join(clean_shutdown::FILE_NAME);
-    let marked = read_file(&keeping, &mark).context("read", &mark)?;
-    clean_shutdown::remove(&keeping, dir)?;
+    let backup_disk = KeepingDisk::new(disk, dir, kept);
+    let mut repair =
+        Repair { disk: backup_disk.clone(), dir, now, moved_away: BTreeSet::new(), lost: Vec::new() };
+    let marker_path = dir.join(clean_shutdown::FILE_NAME);
+    let marker = read_file(&backup_disk, &marker_path).context("read", &marker_path)?;
+    clean_shutdown::remove(&backup_disk, dir)?;
     let mut logs: BTreeMap<PathBuf, Vec<&Remedy>> = BTreeMap::new();
     for (finding, remedy) in &plan.steps {
         match repair.step(&finding.path, remedy)? {
-            Done::Whole => {}
-            Done::LogOf(path) => logs.entry(path.to_owned()).or_default().push(remedy),
+            StepResult::Complete => {}
+            StepResult::NeedsRecovery(path) => logs.entry(path.to_owned()).or_default().push(remedy),
         }
-        // A log may have been taken to begin where the checkpoint said.
+        // The invalid entry may have determined the log's offsets, so recover that log too.
         if let Fault::CheckpointEntry(partition) = &finding.fault
-            && keeping.metadata(&dir.join(partition.dir_name())).is_ok()
+            && backup_disk.metadata(&dir.join(partition.dir_name())).is_ok()
         {
             logs.entry(dir.join(partition.dir_name())).or_default();
         }
@@ -70,36 +71,36 @@ pub fn repair(
     for name in checkpoint::ALL {
         repair.checkpoint(name, &[], &closed)?;
     }
-    // Every log is as it was left by the clean stop, or was closed just now.
-    if let Some(marked) = marked {
-        replace_file(&keeping, &mark, &marked).context("write", &mark)?;
+    // Restore the marker: every log is either untouched since the clean shutdown or was just closed.
+    if let Some(marker) = marker {
+        replace_file(&backup_disk, &marker_path, &marker).context("write", &marker_path)?;
     }
-    Ok(Repaired { copies: keeping.copies(), lost: repair.lost })
+    Ok(Repaired { copies: backup_disk.copies(), lost: repair.lost })
 }
 
 struct Repair<'a> {
     disk: KeepingDisk,
     dir: &'a Path,
     now: Now,
-    /// Partitions that were set aside.
-    gone: BTreeSet<TopicPartition>,
+    /// Partitions that were moved to the backup directory.
+    moved_away: BTreeSet<TopicPartition>,
     lost: Vec<String>,
 }
 
-enum Done<'a> {
-    Whole,
-    /// The log in this directory is to be opened.
-    LogOf(&'a Path),
+enum StepResult<'a> {
+    Complete,
+    /// The log in this directory needs recovery.
+    NeedsRecovery(&'a Path),
 }
 
 impl Repair<'_> {
-    /// Does what concerns one file alone.
-    fn step<'a>(&mut self, path: &'a Path, remedy: &Remedy) -> Result<Done<'a>, Error> {
+    /// Applies the part of a remedy that affects only one file.
+    fn step<'a>(&mut self, path: &'a Path, remedy: &Remedy) -> Result<StepResult<'a>, Error> {
         let parent = path.parent().unwrap_or(path);
         match remedy {
-            Remedy::Wait | Remedy::Ask(_) | Remedy::Checkpoint => return Ok(Done::Whole),
-            Remedy::Recover => return Ok(Done::LogOf(path)),
-            Remedy::Cut { .. } => return Ok(Done::LogOf(parent)),
+            Remedy::Wait | Remedy::Ask(_) | Remedy::Checkpoint => return Ok(StepResult::Complete),
+            Remedy::Recover => return Ok(StepResult::NeedsRecovery(path)),
+            Remedy::Cut { .. } => return Ok(StepResult::NeedsRecovery(parent)),
             Remedy::Identify(meta) => meta.write(&self.disk, self.dir)?,
             Remedy::WriteTopicId(id) => partition_metadata::write(&self.disk, path, *id)?,
             Remedy::SetAside => self.set_aside(path)?,
@@ -109,20 +110,20 @@ impl Repair<'_> {
                 let bytes = epoch.0.to_be_bytes();
                 file.write_at(&mut [IoSlice::new(&bytes)], position + EPOCH_AT).context("write", path)?;
                 file.sync_data().context("sync", path)?;
-                return Ok(Done::LogOf(parent));
+                return Ok(StepResult::NeedsRecovery(parent));
             }
             Remedy::MakeAnew => {
                 remove_if_there(&self.disk, path).context("remove", path)?;
-                return Ok(Done::LogOf(parent));
+                return Ok(StepResult::NeedsRecovery(parent));
             }
         }
-        Ok(Done::Whole)
+        Ok(StepResult::Complete)
     }
 
     fn set_aside(&mut self, path: &Path) -> Result<(), Error> {
         if self.disk.metadata(path).context("look at", path)?.is_dir {
             self.disk.set_aside(path).context("set aside", path)?;
-            self.gone.extend(partition_of(path));
+            self.moved_away.extend(partition_of(path));
             self.lost.push(format!("{} is set aside", path.display()));
         } else {
             self.disk.remove_file(path).context("set aside", path)?;
@@ -130,11 +131,11 @@ impl Repair<'_> {
         sync_parent(&self.disk, path)
     }
 
-    /// Cuts a log if it must be, opens it as after a crash and closes it. `None` if it cannot be opened before the operator
-    /// has done something.
+    /// Truncates a log if required, then recovers and closes it. Returns `None` if it was moved away or
+    /// cannot be opened without the operator's input.
     fn log(&mut self, path: &Path, remedies: &[&Remedy]) -> Result<Option<Checkpoint>, Error> {
         let Some(partition) = partition_of(path) else { return Ok(None) };
-        if self.gone.contains(&partition) {
+        if self.moved_away.contains(&partition) {
             return Ok(None);
         }
         match partition_metadata::read(&self.disk, &path.join(partition_metadata::FILE_NAME)) {
@@ -142,19 +143,20 @@ impl Repair<'_> {
             Err(Error::Corrupt { .. }) => return Ok(None),
             Err(error) => return Err(error),
         }
-        let cuts = remedies.iter().filter_map(|remedy| match remedy {
+        let truncations = remedies.iter().filter_map(|remedy| match remedy {
             Remedy::Cut { base, position, end } => Some((*base, *position, *end)),
             _ => None,
         });
-        if let Some((base, position, end)) = cuts.min() {
-            self.cut(path, base, position, end)?;
+        if let Some((base, position, end)) = truncations.min() {
+            self.truncate(path, base, position, end)?;
         }
         let of = |name| self.offsets(name).map(|offsets| offsets.get(&partition).copied());
         let recovery = Recovery {
             clean: false,
             log_start: of(LOG_STARTS)?.unwrap_or_default().max(Offset::ZERO),
             high_watermark: of(HIGH_WATERMARKS)?.unwrap_or_default().max(Offset::ZERO),
-            // Gaps between segments are no damage of which `verify` knows.
+            // Treat the log as compacted: `verify` accepts offset gaps between segments, so recovery must
+            // too.
             first_dirty: Some(of(FIRST_DIRTY)?.unwrap_or_default().max(Offset::ZERO)),
             ..Recovery::NEW
         };
@@ -168,8 +170,9 @@ impl Repair<'_> {
         Log::open(spec, recovery, self.now)?.close(self.now).map(Some)
     }
 
-    /// Later segments go first, newest before oldest, and for good, so that a crash meanwhile leaves no hole.
-    fn cut(&mut self, path: &Path, base: Offset, position: u64, end: Offset) -> Result<(), Error> {
+    /// Truncates a log. Later segments are durably removed first, newest first, so that a crash leaves no
+    /// gap.
+    fn truncate(&mut self, path: &Path, base: Offset, position: u64, end: Offset) -> Result<(), Error> {
         let all = bases(&self.disk, path).context("list", path)?;
         let later: Vec<Offset> = all.into_iter().filter(|it| *it > base).collect();
         for later in later.iter().rev() {
@@ -196,14 +199,14 @@ impl Repair<'_> {
         checkpoint::salvage_offsets(&self.disk, &self.dir.join(name))
     }
 
-    /// Writes a checkpoint anew if something in it was wrong, or the log that it speaks of was repaired.
+    /// Rewrites a checkpoint if it was invalid or one of its logs was repaired.
     fn checkpoint(&self, name: &str, faults: &[&Fault], closed: &[Checkpoint]) -> Result<(), Error> {
         let path = self.dir.join(name);
         let before = self.offsets(name)?;
         let mut offsets = before.clone();
         offsets.retain(|partition, offset| {
             offset.0 >= 0
-                && !self.gone.contains(partition)
+                && !self.moved_away.contains(partition)
                 && !faults.contains(&&Fault::CheckpointEntry(partition.clone()))
         });
         for log in closed {

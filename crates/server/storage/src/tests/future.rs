@@ -41,7 +41,7 @@ fn open_both(disk: &Arc<dyn Disk>) -> [LogDir; 2] {
     })
 }
 
-/// Writes, moves from the first directory to the second and writes on; every record is synced before the next.
+/// Appends, moves the log to the second directory, and appends again, with an fsync after each record.
 fn run(disk: &Arc<dyn Disk>, mark: &mut dyn FnMut(Offset)) -> Log {
     let _dirs = open_both(disk);
     let mut log = Log::create(spec_in(disk, DIRS[0], DirKind::Current), now(0)).unwrap();
@@ -58,14 +58,14 @@ fn run(disk: &Arc<dyn Disk>, mark: &mut dyn FnMut(Offset)) -> Log {
     }
     write(&mut log, 2);
     mark(sync(&mut log));
-    // What is written while a sync is under way and the log moves is durable after the move.
+    // The move makes a record durable even if its sync job is still in flight.
     write(&mut log, 1);
-    let under_way = log.sync_job().unwrap();
+    let in_flight = log.sync_job().unwrap();
     let set_aside = Path::new(DIRS[0]).join(name(DirKind::Deleted));
     log.replace_by(future, &set_aside, now(23)).unwrap().unwrap();
     mark(log.ends().durable_end);
     assert_eq!(log.ends().durable_end, log.ends().log_end);
-    log.synced(under_way.run(), now(23)).unwrap();
+    log.synced(in_flight.run(), now(23)).unwrap();
     for _ in 0..5 {
         write(&mut log, 1);
         mark(sync(&mut log));
@@ -75,7 +75,7 @@ fn run(disk: &Arc<dyn Disk>, mark: &mut dyn FnMut(Offset)) -> Log {
 }
 
 #[test]
-fn nobody_notices_a_move() {
+fn a_move_preserves_offsets_producers_and_readers() {
     let memory = MemoryDisk::new();
     let disk = memory.shared();
     let mut log = run(&disk, &mut |_| {});
@@ -94,7 +94,7 @@ fn nobody_notices_a_move() {
 }
 
 #[test]
-fn a_cut_source_is_followed() {
+fn a_future_replica_follows_a_truncation() {
     let disk = MemoryDisk::new().shared();
     let _dirs = open_both(&disk);
     let mut log = Log::create(spec_in(&disk, DIRS[0], DirKind::Current), now(0)).unwrap();
@@ -161,7 +161,7 @@ fn every_crash_state_has_the_replica_with_all_that_was_durable() {
             }
         }
         both += usize::from(logs.len() == 2);
-        // As a broker chooses when both are there.
+        // If both exist, a broker picks the longer log.
         let Some(log) = logs.iter().max_by_key(|log| log.ends().log_end) else {
             assert_eq!(state.mark, 0, "{what}: the replica is gone");
             return;
@@ -177,4 +177,22 @@ fn every_crash_state_has_the_replica_with_all_that_was_durable() {
     });
     println!("{count} crash states of a move, {both} with the replica in both directories");
     assert!(count > 150 && both > 0, "{count} {both}");
+}
+
+#[test]
+fn a_corrupt_base_offset_in_the_source_fails_the_move() {
+    let memory = MemoryDisk::new();
+    let disk = memory.shared();
+    let _dirs = open_both(&disk);
+    let mut log = Log::create(spec_in(&disk, DIRS[0], DirKind::Current), now(0)).unwrap();
+    append(&mut log, now(0), batch(&[(0, "a"), (0, "b"), (0, "c")])).unwrap();
+    // The CRC does not cover the base offset, so the copy accepts a batch that ends beyond the source.
+    let path = log.segments()[0].path();
+    let mut bytes = crate::disk::read_file(&memory, &path).unwrap().unwrap();
+    bytes[7] = 1;
+    memory.set_content(&path, &bytes);
+    let future = Log::create_future(spec_in(&disk, DIRS[1], DirKind::Future), &log.reader(), now(0)).unwrap();
+    let moved = log.replace_by(future, &Path::new(DIRS[0]).join(name(DirKind::Deleted)), now(0));
+    assert!(matches!(moved, Err(MoveError::Source(Error::Corrupt { .. }))), "{moved:?}");
+    assert_eq!((&*log.dir(), log.ends().log_end), (Path::new("/a/t-0"), Offset(3)));
 }

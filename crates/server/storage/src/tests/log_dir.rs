@@ -24,7 +24,7 @@ fn create(dir: &LogDir, name: &str) -> Log {
 }
 
 #[test]
-fn it_is_held_once() {
+fn the_directory_lock_is_exclusive() {
     let disk = disk();
     let held = LogDir::open(disk.shared(), DATA).unwrap();
     assert!(matches!(LogDir::open(disk.shared(), DATA), Err(Error::Locked(_))));
@@ -33,7 +33,7 @@ fn it_is_held_once() {
 }
 
 #[test]
-fn a_stop_is_clean_only_to_the_end() {
+fn the_clean_shutdown_marker_is_removed_at_startup() {
     let disk = disk();
     let mut dir = LogDir::open(disk.shared(), DATA).unwrap();
     assert!(dir.is_empty().unwrap());
@@ -63,11 +63,11 @@ fn a_stop_is_clean_only_to_the_end() {
     disk.crash(Crash::LoseUnsynced);
     drop(dir);
     let dir = LogDir::open(disk.shared(), DATA).unwrap();
-    assert_eq!(dir.clean_shutdown(), None, "the mark was gone for good before a log was opened");
+    assert_eq!(dir.clean_shutdown(), None, "the marker's removal was durable");
 }
 
 #[test]
-fn its_name_survives_whatever_failed_while_it_was_made() {
+fn directory_creation_is_durable_after_a_failed_attempt() {
     let path = "/srv/kafka/data";
     let operations = {
         let disk = MemoryDisk::new();
@@ -79,7 +79,7 @@ fn its_name_survives_whatever_failed_while_it_was_made() {
         let disk = MemoryDisk::new();
         disk.plan(Fault::Once { at, error: io::ErrorKind::Other });
         let first = LogDir::open(disk.shared(), path);
-        assert!(first.is_err(), "operation {at} failed, and nobody was told");
+        assert!(first.is_err(), "operation {at} failed without an error");
         let mut dir = LogDir::open(disk.shared(), path).unwrap();
         dir.format(MetaProperties::new("c", NodeId(1), DirectoryId::LOST)).unwrap();
         drop(dir);
@@ -128,11 +128,11 @@ fn a_damaged_checkpoint_counts_as_none() {
         disk.set_content(&Path::new(DATA).join(name), b"0\n1\n");
     }
     let dir = LogDir::open(disk.shared(), DATA).unwrap();
-    assert_eq!(dir.recovery(&TopicPartition::new("t", 0)), CRASHED);
+    assert_eq!(dir.recovery(&TopicPartition::new("t", 0)), POWER_LOSS);
 }
 
 #[test]
-fn only_what_was_opened_before_is_taken_over_unread() {
+fn fast_recovery_needs_an_earlier_recovery_in_the_same_boot() {
     let disk = disk();
     let mut dir = LogDir::open(disk.shared(), DATA).unwrap();
     dir.begin().unwrap();
@@ -164,7 +164,11 @@ fn only_what_was_opened_before_is_taken_over_unread() {
         dir.open_log(&found, None, Arc::new(small_config()), now(0)).unwrap().ends().log_end.0
     };
     assert_eq!(end(true, Crash::KeepAll, DirKind::Current, false), 5, "only its end is looked at");
-    assert_eq!(end(false, Crash::KeepAll, DirKind::Current, false), 1, "nobody opened it in this life");
+    assert_eq!(
+        end(false, Crash::KeepAll, DirKind::Current, false),
+        1,
+        "it was not recovered since this boot"
+    );
     assert_eq!(end(true, Crash::LoseUnsynced, DirKind::Current, false), 1, "the machine went down");
     assert_eq!(end(true, Crash::KeepAll, DirKind::Current, true), 1, "it is elsewhere");
     assert_eq!(end(true, Crash::KeepAll, DirKind::Future, false), 1, "a start does not open it");

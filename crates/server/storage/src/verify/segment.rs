@@ -1,4 +1,4 @@
-//! One segment: each batch in its place, with its checksum, its records and what the indexes say of it.
+//! Verifies one segment: each batch's offsets, CRC, records and index entries.
 
 use std::path::Path;
 
@@ -13,25 +13,25 @@ use super::{Fault, Report, Severity};
 use crate::directory::FileKind;
 use crate::disk::{Disk, File, OpenMode, read_full};
 use crate::error::{Error, IoContext};
-use crate::scan::{BadBatch, BatchAt, Scan, Step};
+use crate::scan::{BadBatch, BatchInfo, Scan, Step};
 
-/// Records of one batch may become this many bytes: what one batch of Kafka can hold.
+/// The limit on a batch's uncompressed size, as in Kafka.
 const RECORDS_LIMIT: usize = i32::MAX as usize;
 
-/// Where a segment lies in its log.
+/// A segment's offset range in its log.
 #[derive(Clone, Copy)]
 pub(super) struct Bounds {
     pub(super) base: Offset,
-    /// Where the next one begins, if it is not the last.
+    /// The next segment's base offset; `None` for the active segment.
     pub(super) next: Option<Offset>,
-    /// Its indexes are taken as they stand by the next start.
+    /// The next startup would not rebuild its indexes.
     pub(super) trusted: bool,
 }
 
-/// Is told each batch.
-pub(super) type OnBatch<'a> = dyn FnMut(&BatchAt, &mut Report) + 'a;
+/// A callback for each batch.
+pub(super) type OnBatch<'a> = dyn FnMut(&BatchInfo, &mut Report) + 'a;
 
-/// Walks a segment; gives the offset after it, or `None` when it cannot be read to its end.
+/// Verifies a segment. Returns its end offset, or `None` if it cannot be read to the end.
 pub(super) fn verify(
     disk: &dyn Disk,
     dir: &Path,
@@ -61,7 +61,7 @@ pub(super) fn verify(
     let mut scan = Scan::new(file.clone(), 0, length);
     let mut end = bounds.base;
     loop {
-        match scan.next_whole().context("read", &path)? {
+        match scan.next_verified().context("read", &path)? {
             Step::End => break,
             Step::Bad(bad) => {
                 let severity = severity_of(&*file, &bad, bounds, length).context("read", &path)?;
@@ -76,7 +76,7 @@ pub(super) fn verify(
             }
             Step::Batch((batch, bytes)) => {
                 report.batches += 1;
-                if let Some(what) = misplaced(&batch, end, bounds.next) {
+                if let Some(what) = check_offsets(&batch, end, bounds.next) {
                     report.add(
                         Fault::Batch { base: bounds.base, end },
                         Severity::Wrong,
@@ -104,7 +104,7 @@ pub(super) fn verify(
     Ok(Some(end))
 }
 
-/// Walks a snapshot of the metadata, which is batches too and begins and ends with control records.
+/// Verifies a metadata snapshot, whose first and last batches must be control batches.
 pub(super) fn snapshot(
     disk: &dyn Disk,
     path: &Path,
@@ -114,9 +114,9 @@ pub(super) fn snapshot(
     let file = disk.open(path, OpenMode::Read).context("open", path)?;
     let length = file.len().context("measure", path)?;
     let mut scan = Scan::new(file, 0, length);
-    let (mut end, mut ends_whole) = (Offset(0), false);
+    let (mut end, mut has_footer) = (Offset(0), false);
     loop {
-        match scan.next_whole().context("read", path)? {
+        match scan.next_verified().context("read", path)? {
             Step::End => break,
             Step::Bad(bad) => {
                 report.add(Fault::MetadataSnapshot, Severity::Wrong, path, Some(bad.position), bad.reason);
@@ -133,17 +133,17 @@ pub(super) fn snapshot(
                         "begins without the header of a snapshot",
                     );
                 }
-                if let Some(what) = misplaced(&batch, end, None) {
+                if let Some(what) = check_offsets(&batch, end, None) {
                     report.add(Fault::MetadataSnapshot, Severity::Wrong, path, Some(batch.position), what);
                 }
                 if let Err(what) = records(&batch, bytes, decompressors) {
                     report.add(Fault::MetadataSnapshot, Severity::Wrong, path, Some(batch.position), what);
                 }
-                (end, ends_whole) = (batch.next_offset(), control);
+                (end, has_footer) = (batch.next_offset(), control);
             }
         }
     }
-    if !ends_whole {
+    if !has_footer {
         report.add(
             Fault::MetadataSnapshot,
             Severity::Wrong,
@@ -155,8 +155,8 @@ pub(super) fn snapshot(
     Ok(())
 }
 
-/// Why a batch cannot stand where it does, if it cannot.
-fn misplaced(batch: &BatchAt, end: Offset, next: Option<Offset>) -> Option<String> {
+/// Returns an error message if a batch's offsets are out of order or outside its segment's range.
+fn check_offsets(batch: &BatchInfo, end: Offset, next: Option<Offset>) -> Option<String> {
     if batch.base_offset < end {
         return Some(format!("batch at offset {} comes after offset {end} was reached", batch.base_offset));
     }
@@ -165,8 +165,8 @@ fn misplaced(batch: &BatchAt, end: Offset, next: Option<Offset>) -> Option<Strin
     })
 }
 
-/// How many records a batch has, or what is wrong with them.
-fn records(at: &BatchAt, bytes: &[u8], decompressors: &mut Decompressors) -> Result<u64, String> {
+/// Verifies a batch's records and returns their number.
+fn records(at: &BatchInfo, bytes: &[u8], decompressors: &mut Decompressors) -> Result<u64, String> {
     if at.magic < 2 {
         return Ok(1);
     }
@@ -186,25 +186,25 @@ fn records(at: &BatchAt, bytes: &[u8], decompressors: &mut Decompressors) -> Res
         count += 1;
     }
     match i64::from(batch.record_count()) {
-        promised if promised == count => Ok(count as u64),
-        promised => Err(wrong(format!("{promised} records promised, {count} found"))),
+        declared if declared == count => Ok(count as u64),
+        declared => Err(wrong(format!("{declared} records promised, {count} found"))),
     }
 }
 
-/// At the end of the last segment a crash leaves a batch that is not whole, or room that was never written to. What stands
-/// before a whole batch was damaged later.
+/// Classifies an invalid batch. In an unflushed active segment, a crash can leave a torn last batch or
+/// trailing zeros. An invalid batch with other data after it is corruption.
 fn severity_of(file: &dyn File, bad: &BadBatch, bounds: Bounds, length: u64) -> std::io::Result<Severity> {
     if bounds.trusted || bounds.next.is_some() {
         return Ok(Severity::Wrong);
     }
     let mut head = [0; 17];
     let filled = read_full(file, &mut head, bad.position)?;
-    let claims = match wire::batch::LogEntry::peek(&head[..filled]) {
+    let declared_end = match wire::batch::LogEntry::peek(&head[..filled]) {
         Ok(entry) => bad.position.saturating_add(entry.size as u64),
         Err(wire::batch::BatchError::Torn { .. }) => length,
         Err(_) => 0,
     };
-    if claims >= length {
+    if declared_end >= length {
         return Ok(Severity::Left);
     }
     let mut rest = vec![0; 64 * 1024];

@@ -1,10 +1,10 @@
-//! A log that changes while it is compacted, readers that look at both sides of a swap, and what is on disk afterwards.
+//! Segment swaps: concurrent changes to the log, concurrent readers, and the resulting files.
 
 use super::*;
 use crate::directory::FileKind;
 use crate::disk::read_file;
 
-/// Values that show which record they are; 40 records of 4 keys.
+/// Returns a log of 40 records with 4 keys and distinct values.
 fn log(disk: &MemoryDisk, config: LogConfig) -> Log {
     let mut log = Log::create(spec(disk.shared(), config), now(0)).unwrap();
     for n in 0..40i64 {
@@ -25,11 +25,11 @@ fn small() -> LogConfig {
     LogConfig { segment_bytes: 500, ..compacted() }
 }
 
-/// A result that is ready to be swapped in.
+/// Returns a cleaned segment that is ready to be swapped in.
 fn ready(log: &mut Log) -> (CleanedSegment, crate::clean::CleanRound) {
     let plan = log.reader().cleanable(now(50).wall).unwrap().unwrap();
-    let mut round = log.clean_job(&plan, now(50)).unwrap().map(MEMORY, &mut Unhurried).unwrap();
-    (round.next_segment(&mut Unhurried).unwrap().unwrap().sync().unwrap(), round)
+    let mut round = log.clean_job(&plan, now(50)).unwrap().map(MEMORY, &mut Unthrottled).unwrap();
+    (round.next_segment(&mut Unthrottled).unwrap().unwrap().sync().unwrap(), round)
 }
 
 fn temporary(disk: &MemoryDisk) -> Vec<PathBuf> {
@@ -38,7 +38,7 @@ fn temporary(disk: &MemoryDisk) -> Vec<PathBuf> {
 }
 
 #[test]
-fn a_log_that_has_changed_takes_no_result() {
+fn a_swap_is_rejected_after_the_log_changed() {
     let check = |name: &str, change: fn(&mut Log)| {
         let disk = disk();
         let mut log = log(&disk, small());
@@ -78,7 +78,7 @@ fn what_is_not_synced_is_not_compacted() {
     log.roll(now(60)).unwrap();
     let plan = log.reader().cleanable(now(100).wall).unwrap().unwrap();
     assert_eq!(plan.first_uncleanable, Offset(60));
-    let mut round = log.clean_job(&plan, now(100)).unwrap().map(MEMORY, &mut Unhurried).unwrap();
+    let mut round = log.clean_job(&plan, now(100)).unwrap().map(MEMORY, &mut Unthrottled).unwrap();
     swap_all(&mut log, &mut round, now(100)).unwrap();
     assert!(log.cleaned(round.finish().unwrap()));
     assert_eq!(log.reader().first_dirty(), Some(synced));
@@ -91,13 +91,13 @@ fn a_closed_log_ends_its_compaction() {
     let (cleaned, mut round) = ready(&mut log);
     drop(cleaned);
     log.close(now(51)).unwrap();
-    let ended = round.next_segment(&mut Unhurried);
+    let ended = round.next_segment(&mut Unthrottled);
     assert!(matches!(ended, Err(CleanError::Aborted)), "{:?}", ended.err());
     assert_eq!(temporary(&disk), Vec::<PathBuf>::new());
 }
 
 #[test]
-fn a_pace_ends_it() {
+fn the_throttle_can_abort_a_compaction() {
     struct Ended;
     impl Pace for Ended {
         fn go_on(&mut self, _: usize) -> bool {
@@ -128,11 +128,11 @@ fn a_reader_from_before_the_swap_reads_to_its_end() {
     let piece = reader.read(Offset(0), Offset(40), 300, true).unwrap().records.unwrap();
     let (mut cleaned, mut round) = ready(&mut log);
     loop {
-        // Nobody has used the sources for a while.
+        // Close the idle source files.
         log.release_idle();
         log.release_idle();
         assert!(log.swap(cleaned, now(50)).unwrap());
-        let Some(next) = round.next_segment(&mut Unhurried).unwrap() else { break };
+        let Some(next) = round.next_segment(&mut Unthrottled).unwrap() else { break };
         cleaned = next.sync().unwrap();
     }
     assert!(log.cleaned(round.finish().unwrap()));
@@ -140,7 +140,7 @@ fn a_reader_from_before_the_swap_reads_to_its_end() {
     assert_eq!(records_of(&piece.to_bytes().unwrap())[0].0, 0);
     for (segment, size) in before.iter().zip(sizes) {
         let mut scan = segment.scan(0, size).unwrap();
-        while segment.step(scan.next_whole()).unwrap().is_some() {}
+        while segment.step(scan.next_verified()).unwrap().is_some() {}
         segment.find(segment.base(), size).unwrap();
     }
     let offsets: Vec<i64> = read_all(&reader, 300).iter().map(|(offset, _)| *offset).collect();
@@ -160,7 +160,7 @@ fn results_are_of_a_segments_size_and_indexed() {
     let before = log.segments().len();
     let stats = clean(&mut log, now(300)).unwrap().unwrap();
     assert!(stats.bytes_written < stats.bytes_read * 6 / 10, "{stats:?}");
-    // What was a segment each is empty now and goes together with the next round.
+    // The first pass emptied many segments, and the second merges them.
     clean_again(&mut log);
     let segments = log.segments();
     assert!(segments.len() <= before / 2 + 2, "{} of {before}", segments.len());
@@ -183,7 +183,7 @@ fn clean_again(log: &mut Log) {
     append(log, now(1000), keyed(BatchBuilder::new(Compression::None), 1000, &other)).unwrap();
     log.roll(now(1000)).unwrap();
     clean(log, now(1001)).unwrap().unwrap();
-    // The record of the second round is not looked for.
+    // Remove the extra record, which the caller does not expect.
     log.truncate_to(Offset(200), now(1001)).unwrap();
 }
 
@@ -227,5 +227,5 @@ fn aborted_transactions_are_known_on_both_sides_of_a_swap() {
     clean(&mut log, now(50)).unwrap().unwrap();
     assert_eq!(aborted(&log), 1, "the first pass has seen its data");
     assert_eq!(log.segments().len(), 2);
-    assert!(old.aborted().is_err(), "whoever still sees the old segment must look again");
+    assert!(old.aborted().is_err(), "a reader with a stale view must retry");
 }

@@ -1,24 +1,24 @@
-//! See the head of [`super`] for the words.
+//! Compaction transcripts. [`super`] describes their syntax.
 
 use super::*;
 
-struct Play {
+struct Transcript {
     disk: MemoryDisk,
     log: Log,
     time: i64,
     memory: CleanMemory,
-    /// What the last `clean` said, if it was no success.
-    said: Option<String>,
+    /// The outcome of the last `clean`, unless it succeeded.
+    outcome: Option<String>,
 }
 
-impl Play {
-    fn word(&mut self, line: &str) {
+impl Transcript {
+    fn run_line(&mut self, line: &str) {
         let words: Vec<&str> = line.split_whitespace().collect();
         let number = |at: usize| words[at].parse::<i64>().unwrap();
         match words[0] {
             "roll" => self.log.roll(now(self.time)).unwrap(),
             "clean" => {
-                self.said = match clean_with(&mut self.log, now(number(1)), self.memory) {
+                self.outcome = match clean_with(&mut self.log, now(number(1)), self.memory) {
                     Ok(Some(_)) => None,
                     Ok(None) => Some("nothing due".into()),
                     Err(error) => Some(error.to_string()),
@@ -52,20 +52,20 @@ impl Play {
         self.time += 1;
         let mut builder = BatchBuilder::new(Compression::None);
         let mut records: Vec<(Option<&str>, Option<&str>)> = Vec::new();
-        for word in words {
-            match word.split('/').collect::<Vec<_>>()[..] {
+        for run_line in words {
+            match run_line.split('/').collect::<Vec<_>>()[..] {
                 [producer, epoch, sequence] => {
                     let id = ProducerId(producer[1..].parse().unwrap());
                     let (epoch, sequence) = (epoch.parse().unwrap(), sequence.parse().unwrap());
                     builder = builder.producer(id, ProducerEpoch(epoch), Sequence(sequence));
                 }
-                _ if *word == "zstd" => {
+                _ if *run_line == "zstd" => {
                     builder = BatchBuilder::new(Compression::with_default_level(CompressionType::Zstd));
                 }
-                _ if *word == "t" => builder = builder.transactional(true),
+                _ if *run_line == "t" => builder = builder.transactional(true),
                 _ => {
                     let (key, value) =
-                        word.split_once('=').map_or((*word, None), |(key, value)| (key, Some(value)));
+                        run_line.split_once('=').map_or((*run_line, None), |(key, value)| (key, Some(value)));
                     records.push(((!key.is_empty()).then_some(key), value));
                 }
             }
@@ -74,7 +74,7 @@ impl Play {
         self.append(bytes, Origin::Replication);
     }
 
-    /// As a follower does it: nothing is refused.
+    /// Appends the batch. With `Origin::Replication`, the client checks are skipped.
     fn append(&mut self, bytes: Bytes, origin: Origin) {
         let mut stamped = bytes.to_vec();
         wire::batch::stamp(&mut stamped, self.log.staged_end(), EPOCH);
@@ -101,12 +101,12 @@ impl Play {
 fn check(input: &str, expect: &[&str]) {
     let disk = disk();
     let log = Log::create(spec(disk.shared(), compacted()), now(0)).unwrap();
-    let mut play = Play { disk, log, time: 0, memory: MEMORY, said: None };
+    let mut transcript = Transcript { disk, log, time: 0, memory: MEMORY, outcome: None };
     for line in input.split(';').map(str::trim).filter(|line| !line.is_empty()) {
-        play.word(line);
+        transcript.run_line(line);
     }
-    let mut found = listed(&play.log);
-    found.extend(play.said);
+    let mut found = listed(&transcript.log);
+    found.extend(transcript.outcome);
     assert_eq!(found, expect, "{input}");
 }
 
@@ -115,12 +115,12 @@ fn of_each_key_the_newest_record_stays() {
     check("a=1; b=1; a=2; roll; clean 10", &["0: 1-1(1:b=1) 2-2(2:a=2)"]);
     check("a=1 b=1 c=1; a=2 c=2; roll; clean 10", &["0: 0-2(1:b=1) 3-4(3:a=2 4:c=2)"]);
     check("zstd a=1 b=1; zstd a=2; roll; clean 10", &["0: 0-1(1:b=1) 2-2(2:a=2)"]);
-    // The active segment neither loses records nor makes others lose theirs.
+    // The active segment is neither cleaned nor added to the offset map.
     check("a=1; roll; a=2", &["0: 0-0(0:a=1)"]);
     check("a=1; b=1; roll; a=2; clean 10", &["0: 0-0(0:a=1) 1-1(1:b=1)"]);
-    // The dirty part cleans what was clean before.
+    // Dirty records supersede those in the clean section.
     check("a=1; b=1; roll; clean 10; a=2; c=1; roll; clean 11", &["0: 1-1(1:b=1) 2-2(2:a=2) 3-3(3:c=1)"]);
-    // Records without key, from before the log was compacted.
+    // Records without a key, from before the topic became compacted, are deleted.
     check("=1; a=1; roll; clean 10", &["0: 1-1(1:a=1)"]);
 }
 
@@ -140,7 +140,7 @@ fn tombstones_stay_until_their_horizon() {
     let both = "a=1; b=1 a; roll; clean 10; c=1; roll;";
     check(&format!("{both} clean 1009"), &["0: h10101-2(1:b=1 2:a) 3-3(3:c=1)"]);
     check(&format!("{both} clean 1010"), &["0: h10101-2(1:b=1) 3-3(3:c=1)"]);
-    // A newer value ends it earlier.
+    // A newer value supersedes a tombstone before its horizon.
     check("a=1; a; roll; clean 10; a=2; roll; clean 11", &["0: 2-2(2:a=2)"]);
 }
 
@@ -152,28 +152,29 @@ fn the_last_batch_of_a_live_producer_stays() {
     );
     let first = "p7/0/0 a=1; a=2; roll; clean 10;";
     check(first, &["0: 0-0() 1-1(1:a=2)"]);
-    // Once it has written again it goes.
+    // The empty batch is deleted once its producer has written another.
     check(&format!("{first} p7/0/1 b=1; roll; clean 11"), &["0: 1-1(1:a=2) 2-2(2:b=1)"]);
     check(&format!("{first} reopen; b=1; roll; clean 11"), &["0: 0-0() 1-1(1:a=2) 2-2(2:b=1)"]);
 }
 
 #[test]
-fn aborted_records_go_and_markers_follow_them() {
+fn aborted_records_are_deleted_before_their_markers() {
     let one = "p7/0/0 t a=1; abort 7; p8/0/0 t b=1; commit 8; c=1; roll; clean 10;";
     check(one, &["0: 0-0() c1-1(1) 2-2(2:b=1) c3-3(3) 4-4(4:c=1)"]);
-    // Of 7 its last batch was left, of which the marker speaks; of 8 it is still.
+    // This pass still sees producer 7's empty batch, so its marker is retained. Producer 8's last batch is
+    // emptied.
     let two = format!("{one} p7/0/1 d=1; b=2; roll; clean 20;");
     check(&two, &["0: c1-1(1) 2-2() c3-3(3) 4-4(4:c=1) 5-5(5:d=1) 6-6(6:b=2)"]);
-    // A marker alone gets a horizon, and then goes.
+    // A marker without data gets a delete horizon, and is deleted after it.
     let three = format!("{two} e=1; roll; clean 30;");
     check(&three, &["0: h1030c1-1(1) 2-2() c3-3(3) 4-4(4:c=1) 5-5(5:d=1) 6-6(6:b=2) 7-7(7:e=1)"]);
     let four = format!("{three} f=1; roll;");
     let left = "2-2() c3-3(3) 4-4(4:c=1) 5-5(5:d=1) 6-6(6:b=2) 7-7(7:e=1) 8-8(8:f=1)";
     check(&format!("{four} clean 1029"), &[&format!("0: h1030c1-1(1) {left}")]);
     check(&format!("{four} clean 1030"), &[&format!("0: {left}")]);
-    // What was aborted does not hide what was there before.
+    // An aborted record does not supersede an earlier one.
     check("a=1; p7/0/0 t a=2; abort 7; p7/0/1 b=1; roll; clean 10", &["0: 0-0(0:a=1) c2-2(2) 3-3(3:b=1)"]);
-    // A transaction that is open, and all behind it, waits.
+    // Nothing from an open transaction's segment on is cleaned.
     check(
         "a=1; roll; p7/0/0 t b=1; a=2; roll; a=3; roll; clean 10",
         &["0: 0-0(0:a=1)", "1: 1-1(1:b=1) 2-2(2:a=2)", "3: 3-3(3:a=3)"],
@@ -181,7 +182,7 @@ fn aborted_records_go_and_markers_follow_them() {
 }
 
 #[test]
-fn transactions_go_on_from_segment_to_segment() {
+fn transactions_span_segments() {
     check(
         "p7/0/0 t a=1; roll; p7/0/1 t a=2; b=1; roll; abort 7; p7/0/2 c=1; roll; clean 10",
         &["0: 2-2(2:b=1) c3-3(3) 4-4(4:c=1)"],
@@ -200,7 +201,7 @@ fn lag_and_ratio_decide_what_is_due() {
         "a=1; a=2; b=1; roll; clean 5; a=3; roll; ratio 50; max-lag 6; clean 11",
         &["0: 2-2(2:b=1) 3-3(3:a=3)"],
     );
-    // What is appended to is closed in time.
+    // The active segment rolls within `max.compaction.lag.ms`.
     check("max-lag 2; a=1; a=2; a=3; a=4", &["0: 0-0(0:a=1) 1-1(1:a=2) 2-2(2:a=3)"]);
 }
 

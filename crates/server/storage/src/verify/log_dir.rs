@@ -1,11 +1,11 @@
-//! What stands in a log directory itself: identity, the clean mark, checkpoints, and names that may be there.
+//! Verifies a log directory's top level: `meta.properties`, the checkpoints and the names of its entries.
 
 use std::collections::BTreeMap;
 use std::path::Path;
 
 use wire::compress::Decompressors;
 
-use super::partition::{self, Trust};
+use super::partition::{self, RecoveryHints};
 use super::{Fault, Report, Severity, segment};
 use crate::checkpoint::{self, LOG_STARTS, Offsets, RECOVERY_POINTS, read_offsets};
 use crate::clean_shutdown;
@@ -16,7 +16,7 @@ use crate::incarnation;
 use crate::log_dir::{LOCK_FILE, LOST_AND_FOUND, REMOTE_INDEX_CACHE};
 use crate::meta_properties::{self, MetaProperties};
 
-/// The first records of the metadata, written when the directory is formatted.
+/// The bootstrap metadata records, written when the directory is formatted.
 const BOOTSTRAP: &str = "bootstrap.checkpoint";
 const FILES: [&str; 7] = [
     crate::ballast::FILE_NAME,
@@ -48,8 +48,8 @@ pub(super) fn verify(disk: &dyn Disk, dir: &Path, report: &mut Report) -> Result
         }
         let Some(topic_partition) = partition_of(&path, &entry.name, report) else { continue };
         let at = |name| checkpoints[name].get(&topic_partition).copied();
-        let trust = Trust { clean, recovery_point: at(RECOVERY_POINTS), log_start: at(LOG_STARTS) };
-        let found = partition::verify(disk, &path, trust, &mut decompressors, report)?;
+        let hints = RecoveryHints { clean, recovery_point: at(RECOVERY_POINTS), log_start: at(LOG_STARTS) };
+        let found = partition::verify(disk, &path, hints, &mut decompressors, report)?;
         if let Some(id) = found.topic_id
             && topic_partition.topic != METADATA_TOPIC
         {
@@ -90,7 +90,7 @@ fn identity(disk: &dyn Disk, dir: &Path, report: &mut Report) -> Result<(), Erro
     Ok(())
 }
 
-/// The offsets of a checkpoint; none when it is damaged.
+/// Returns a checkpoint's offsets, or none if it is corrupt.
 fn checkpoint(disk: &dyn Disk, path: &Path, report: &mut Report) -> Result<Offsets, Error> {
     match read_offsets(disk, path) {
         Ok(offsets) => {
@@ -130,7 +130,7 @@ fn file(
     Ok(())
 }
 
-/// The partition that a directory holds and that is to be walked.
+/// Returns the partition of a current or future replica's directory, and reports any other directory.
 fn partition_of(path: &Path, name: &str, report: &mut Report) -> Option<TopicPartition> {
     match TopicPartition::parse_dir(name) {
         Some((topic_partition, DirKind::Current | DirKind::Future)) => return Some(topic_partition),
@@ -151,7 +151,7 @@ fn partition_of(path: &Path, name: &str, report: &mut Report) -> Option<TopicPar
     None
 }
 
-/// No checkpoint may be beyond the log that it speaks of.
+/// Reports checkpoint entries above their log's end offset.
 fn compare(path: &Path, offsets: &Offsets, ends: &Offsets, report: &mut Report) {
     for (partition, offset) in offsets {
         let Some(end) = ends.get(partition) else { continue };

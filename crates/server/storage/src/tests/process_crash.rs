@@ -1,16 +1,17 @@
-//! Opening after a crash of the process alone: what was written is there, and only the ends are looked at.
+//! Recovery after a process crash: the page cache survives, so only the log's tail is checked.
 
 use super::*;
 use crate::directory::FileKind;
 use crate::disk::memory::Crash;
 use crate::disk::read_file;
 
-/// One segment with an index entry for each batch but the first, so that some of them are in the file and some are not.
+/// One segment with an index entry for each batch but the first, so that some of them are in the file and
+/// some are not.
 fn config() -> LogConfig {
     LogConfig { index_interval_bytes: 1, ..LogConfig::default() }
 }
 
-/// More batches than index entries are written at a time. Every third has no greater timestamp than all before it.
+/// More batches than an index buffers. Every third does not raise the largest timestamp.
 const BATCHES: i64 = 1300;
 
 fn timestamp(n: i64) -> i64 {
@@ -34,14 +35,14 @@ fn indexes(log: &Log) -> (usize, usize) {
 }
 
 #[test]
-fn index_entries_that_were_only_in_memory_are_made_again() {
+fn buffered_index_entries_are_rebuilt() {
     for batches in [0, 1, 511, 513, 1023, 1024, 1025, BATCHES] {
         let disk = disk();
         let before = log(&disk, batches);
         let (expect, producers) = (indexes(&before), before.producers().clone());
         drop(before);
         disk.crash(Crash::KeepAll);
-        let mut log = open(&disk, config(), KILLED, now(0));
+        let mut log = open(&disk, config(), PROCESS_CRASH, now(0));
         assert_eq!(log.ends().log_end, Offset(batches));
         assert_eq!(log.ends().durable_end, Offset(0), "nothing was synced");
         assert_eq!(indexes(&log), expect, "{batches}");
@@ -52,7 +53,7 @@ fn index_entries_that_were_only_in_memory_are_made_again() {
         }
         append(&mut log, now(0), idempotent(1, 0, batches as i32, &[(0, "x")])).unwrap();
         assert_eq!(read_all(&log.reader(), 1 << 20).len() as i64, batches + 1);
-        // What it made again is what a clean stop writes.
+        // The rebuilt indexes are valid after a clean shutdown too.
         let checkpoint = log.close(now(0)).unwrap();
         let clean = Recovery { recovery_point: checkpoint.recovery_point, ..Recovery::NEW };
         assert_eq!(open(&disk, config(), clean, now(0)).ends().log_end, Offset(batches + 1));
@@ -60,7 +61,7 @@ fn index_entries_that_were_only_in_memory_are_made_again() {
 }
 
 #[test]
-fn what_cannot_be_torn_is_not_read() {
+fn only_the_last_batch_is_verified() {
     let disk = disk();
     drop(log(&disk, BATCHES));
     disk.crash(Crash::KeepAll);
@@ -73,17 +74,13 @@ fn what_cannot_be_torn_is_not_read() {
         disk.set_content(&path(FileKind::Log), &bytes);
         open(&disk, config(), recovery, now(0)).ends().log_end.0
     };
-    assert_eq!(end_with(700, CRASHED), 700);
-    assert_eq!(
-        end_with(700, KILLED),
-        BATCHES,
-        "it is no torn end, and its checksum is for those who read it"
-    );
-    assert_eq!(end_with(BATCHES - 1, KILLED), BATCHES - 1, "the last batch is checked");
+    assert_eq!(end_with(700, POWER_LOSS), 700);
+    assert_eq!(end_with(700, PROCESS_CRASH), BATCHES, "a batch before the tail is not verified");
+    assert_eq!(end_with(BATCHES - 1, PROCESS_CRASH), BATCHES - 1, "the last batch is checked");
 }
 
 #[test]
-fn a_torn_batch_is_cut_off_and_the_log_goes_on() {
+fn a_torn_batch_is_truncated() {
     let disk = disk();
     drop(log(&disk, BATCHES));
     disk.crash(Crash::KeepAll);
@@ -91,7 +88,7 @@ fn a_torn_batch_is_cut_off_and_the_log_goes_on() {
     for torn in [1, 30, whole.len() / BATCHES as usize - 1] {
         let disk = disk.copy();
         disk.set_content(&path(FileKind::Log), &whole[..whole.len() - torn]);
-        let mut log = open(&disk, config(), KILLED, now(0));
+        let mut log = open(&disk, config(), PROCESS_CRASH, now(0));
         assert_eq!(log.ends().log_end, Offset(BATCHES - 1), "{torn}");
         append(&mut log, now(0), idempotent(1, 0, BATCHES as i32 - 1, &[(0, "again")])).unwrap();
         assert_eq!(read_all(&log.reader(), 1 << 20).len() as i64, BATCHES, "{torn}");
@@ -99,7 +96,7 @@ fn a_torn_batch_is_cut_off_and_the_log_goes_on() {
 }
 
 #[test]
-fn an_index_that_does_not_fit_is_not_believed() {
+fn an_inconsistent_index_is_rebuilt() {
     let disk = disk();
     let before = log(&disk, BATCHES);
     let expect = indexes(&before);
@@ -111,7 +108,7 @@ fn an_index_that_does_not_fit_is_not_believed() {
         let disk = disk.copy();
         disk.set_content(&path(FileKind::OffsetIndex), index);
         disk.set_content(&path(FileKind::Log), &log_bytes[..log_length]);
-        let log = open(&disk, config(), KILLED, now(0));
+        let log = open(&disk, config(), PROCESS_CRASH, now(0));
         assert_eq!(log.ends().log_end, Offset(end));
         if end == BATCHES {
             assert_eq!(indexes(&log), expect);
@@ -121,7 +118,7 @@ fn an_index_that_does_not_fit_is_not_believed() {
     let whole = log_bytes.len();
     check(&index, whole, BATCHES);
     check(&index[..index.len() - 1], whole, BATCHES);
-    // Its last entry names the middle of a batch, or nothing at all.
+    // The last index entry points into a batch, or beyond the end of the file.
     let mut off = index.clone();
     *off.last_mut().unwrap() ^= 1;
     check(&off, whole, BATCHES);
@@ -130,7 +127,7 @@ fn an_index_that_does_not_fit_is_not_believed() {
 }
 
 #[test]
-fn snapshots_inside_of_a_segment_bound_what_is_walked() {
+fn periodic_snapshots_bound_the_replay() {
     let disk = disk();
     let mut log = Log::create(spec(disk.shared(), config()), now(0)).unwrap();
     let value = "v".repeat(4100);
@@ -142,10 +139,10 @@ fn snapshots_inside_of_a_segment_bound_what_is_walked() {
     assert_eq!(two.len(), 2, "{two:?}");
     drop(log);
     disk.crash(Crash::KeepAll);
-    let log = open(&disk, config(), KILLED, now(0));
+    let log = open(&disk, config(), PROCESS_CRASH, now(0));
     assert_eq!(log.producers(), &producers, "all of the last five batches are known, as a retry needs it");
     drop(log);
-    // Without the snapshots the same comes out of the whole segment; with a damaged one too.
+    // With corrupt snapshots, replay yields the same producer state.
     for damaged in [&two[..1], &two[1..], &two[..]] {
         let disk = disk.copy();
         disk.crash(Crash::KeepAll);
@@ -155,21 +152,21 @@ fn snapshots_inside_of_a_segment_bound_what_is_walked() {
                 b"x",
             );
         }
-        let log = open(&disk, config(), KILLED, now(0));
+        let log = open(&disk, config(), PROCESS_CRASH, now(0));
         assert_eq!(log.producers().to_snapshot(), producers.to_snapshot());
     }
-    // Killed between making its newest one and writing it.
+    // Simulate a crash between creating and writing the latest snapshot.
     let unwritten = Path::new(DATA).join("t-0").join(FileKind::ProducerSnapshot.name(two[1]));
     disk.set_content(&unwritten, b"");
-    let mut log = open(&disk, config(), KILLED, now(0));
+    let mut log = open(&disk, config(), PROCESS_CRASH, now(0));
     assert_eq!(log.snapshots, two[..1]);
-    assert_eq!(read_file(&disk, &unwritten).unwrap(), None, "nobody takes it for damage later");
+    assert_eq!(read_file(&disk, &unwritten).unwrap(), None, "the empty snapshot is deleted");
     log.roll(now(0)).unwrap();
     assert_eq!(log.snapshots, [Offset(count.into())], "those of a closed segment go");
 }
 
 #[test]
-fn what_kafka_preallocated_for_a_log_goes_when_it_is_closed() {
+fn preallocated_indexes_are_trimmed_on_close() {
     for batches in [0, 3] {
         let disk = disk();
         drop(log(&disk, batches));
@@ -177,7 +174,7 @@ fn what_kafka_preallocated_for_a_log_goes_when_it_is_closed() {
         for kind in [FileKind::OffsetIndex, FileKind::TimeIndex] {
             disk.set_content(&path(kind), &[0; 960]);
         }
-        let log = open(&disk, config(), KILLED, now(0));
+        let log = open(&disk, config(), PROCESS_CRASH, now(0));
         let (offsets, times) = indexes(&log);
         log.close(now(0)).unwrap();
         for (kind, expect) in [(FileKind::OffsetIndex, offsets), (FileKind::TimeIndex, times)] {
@@ -185,4 +182,35 @@ fn what_kafka_preallocated_for_a_log_goes_when_it_is_closed() {
             assert_eq!(found.len(), expect, "{kind:?} of {batches} batches");
         }
     }
+}
+
+#[test]
+fn a_corrupt_last_index_entry_does_not_stop_appends() {
+    let disk = disk();
+    log(&disk, 10).close(now(0)).unwrap();
+    // A far too large offset in the last entry passes the sanity check.
+    let mut index = read_file(&disk, &path(FileKind::OffsetIndex)).unwrap().unwrap();
+    let last_entry = index.len() - 8;
+    index[last_entry] = 0x7f;
+    disk.set_content(&path(FileKind::OffsetIndex), &index);
+    let mut log = open(&disk, config(), Recovery { recovery_point: Offset(10), ..Recovery::NEW }, now(0));
+    for n in 10..20 {
+        append(&mut log, now(0), idempotent(1, 0, n, &[(0, "x")])).unwrap();
+    }
+    assert_eq!(read_all(&log.reader(), 1).len(), 20);
+}
+
+#[test]
+fn a_corrupt_offset_delta_in_the_replay_does_not_stop_a_shutdown() {
+    let disk = disk();
+    drop(log(&disk, BATCHES));
+    disk.crash(Crash::KeepAll);
+    // Producer state replay does not verify CRCs, so it sees a last offset far beyond the log end offset.
+    const LAST_OFFSET_DELTA: usize = 23;
+    let mut bytes = read_file(&disk, &path(FileKind::Log)).unwrap().unwrap();
+    let batch_size = bytes.len() / BATCHES as usize;
+    bytes[700 * batch_size + LAST_OFFSET_DELTA] = 0x7f;
+    disk.set_content(&path(FileKind::Log), &bytes);
+    let log = open(&disk, config(), PROCESS_CRASH, now(0));
+    assert_eq!(log.close(now(0)).unwrap().recovery_point, Offset(BATCHES));
 }
