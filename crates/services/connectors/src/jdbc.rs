@@ -8,10 +8,8 @@
 //! ```
 //! Invariant: names and defaults of the configuration are those of the connectors whose class names they answer to.
 
-mod address;
 mod database;
 mod dialect;
-pub(crate) mod moment;
 mod mysql;
 mod postgres;
 mod sink;
@@ -19,18 +17,17 @@ mod source;
 mod sqlite;
 #[cfg(test)]
 mod tests;
-pub(crate) mod types;
+mod types;
 
 use std::time::Duration;
 
 use connect::config::{Config, ConfigKey, Importance, Type, Validator, Width};
 use connect::{Error, Result};
 
+use crate::common::address::{Address, Login};
+use crate::common::moment::Zone;
 use database::Database;
-use moment::Zone;
 
-pub(crate) use address::Address;
-pub(crate) use postgres::{failed as postgres_failed, numeric_limits, open as open_postgres};
 pub(crate) use sink::PLUGIN as SINK;
 pub(crate) use source::PLUGIN as SOURCE;
 
@@ -118,14 +115,6 @@ fn quoted(config: &Config) -> bool {
     !config.string(QUOTE.name).eq_ignore_ascii_case("never") && config.boolean(QUOTE_OLD.name)
 }
 
-/// Who connects, and how long that may take.
-#[derive(Clone, Debug)]
-pub(crate) struct Login {
-    user: Option<String>,
-    password: Option<String>,
-    timeout: Duration,
-}
-
 /// How a connector comes to its database.
 #[derive(Clone, Debug)]
 struct Connecting {
@@ -134,21 +123,6 @@ struct Connecting {
     zone: Zone,
     attempts: usize,
     backoff: Duration,
-}
-
-impl Login {
-    pub(crate) fn new(user: Option<&str>, password: Option<&str>) -> Self {
-        let timeout = Duration::from_secs(20);
-        Self { user: user.map(str::to_owned), password: password.map(str::to_owned), timeout }
-    }
-
-    pub(crate) fn user(&self) -> &str {
-        self.user.as_deref().unwrap_or_default()
-    }
-
-    pub(crate) fn password(&self) -> &str {
-        self.password.as_deref().unwrap_or_default()
-    }
 }
 
 impl Connecting {

@@ -21,6 +21,8 @@ use std::time::Duration;
 use connect::config::{Config, ConfigKey, Importance, Type, Validator};
 use connect::{Error, Result};
 
+use crate::common::client_options::apply;
+
 pub(crate) use checkpoint::PLUGIN as CHECKPOINT;
 pub(crate) use heartbeat::PLUGIN as HEARTBEAT;
 pub(crate) use source::PLUGIN as SOURCE;
@@ -44,22 +46,6 @@ const KEYS: &[ConfigKey] = &[
     key("replication.policy.separator", Type::String, "Separator between the cluster alias and the topic name.").default("."),
     key("enabled", Type::Boolean, "Whether the connector has tasks.").default("true"),
 ];
-
-/// Passes the settings with these prefixes, such as `source.cluster.`, to a Kafka client.
-pub(crate) fn apply(
-    config: &Config,
-    prefixes: &[&str],
-    mut set: impl FnMut(&str, &str) -> std::result::Result<bool, client::Error>,
-) -> Result<()> {
-    for prefix in prefixes {
-        for (name, value) in config.with_prefix(prefix) {
-            client::Security::check_untrusted(&name, &value)
-                .and_then(|()| set(&name, &value))
-                .map_err(|error| Error::config(format!("{prefix}{name}: {error}")))?;
-        }
-    }
-    Ok(())
-}
 
 /// Returns an interval of at least one second, or `None` if a negative value disables the work, as in Kafka.
 fn interval(config: &Config, name: &str) -> Option<Duration> {

@@ -7,7 +7,7 @@ use connect::{Error, Result, Schema, Value};
 use formats::codec::json::{compact, members};
 use serde_json::{Value as Json, json};
 
-use crate::jdbc::moment;
+use crate::common::moment;
 
 #[derive(Clone, Copy)]
 pub(super) struct Style {

@@ -71,10 +71,14 @@ impl Response {
 
 impl Server {
     pub(super) fn of(config: &Config) -> Result<Self> {
-        let tls = crate::tls::with_stores(config.with_prefix("elastic.https."))?;
+        let tls = crate::common::tls::with_stores(config.with_prefix("elastic.https."))?;
         let login = (config.string("proxy.username"), config.string("proxy.password"));
         Ok(Self {
-            client: crate::http::client(tls, &crate::http::proxy_address(config, "proxy."), login)?,
+            client: crate::common::http::client(
+                tls,
+                &crate::common::http::proxy_address(config, "proxy."),
+                login,
+            )?,
             urls: urls(config)?,
             login: config
                 .optional("connection.username")
@@ -113,7 +117,7 @@ impl Server {
                 request.body(body)
             };
         }
-        let received = crate::http::fetch(request, RESPONSE_MAX).await;
+        let received = crate::common::http::fetch(request, RESPONSE_MAX).await;
         if !received.as_ref().is_ok_and(|(status, _)| !status.is_server_error()) {
             self.urls.rotate_left(1);
         }

@@ -9,7 +9,7 @@ use serde_json::{Value as Json, json};
 use service::http::{self, Client, Method, RequestBuilder, StatusCode, encode_segment};
 use tokio::sync::OwnedMutexGuard;
 
-use crate::object_sink::store::Store;
+use crate::common::store::Store;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 const RESPONSE_MAX: usize = 256 << 20;
@@ -64,7 +64,7 @@ fn success((status, body): (StatusCode, Json)) -> Result<Json> {
 }
 
 async fn exchange(request: RequestBuilder) -> Result<(StatusCode, Json)> {
-    let (status, body) = crate::http::fetch(request.timeout(TIMEOUT), RESPONSE_MAX)
+    let (status, body) = crate::common::http::fetch(request.timeout(TIMEOUT), RESPONSE_MAX)
         .await
         .map_err(|error| error.within("the catalog does not respond"))?;
     Ok((status, serde_json::from_slice(&body).unwrap_or_default()))

@@ -6,7 +6,7 @@ use connect::{Error, Result, Value};
 use serde_json::{Value as Json, json};
 
 use super::partition::Spec;
-use crate::object_sink::avro_file::{self, Codec, put_bytes, put_long};
+use crate::common::avro_file::{self, Codec, put_bytes, put_long};
 
 /// The status of an added file.
 const ADDED: i64 = 1;

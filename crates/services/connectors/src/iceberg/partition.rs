@@ -5,7 +5,7 @@ use connect::data::{Kind, Logical};
 use connect::{Error, Result, Schema, Value};
 use serde_json::{Value as Json, json};
 
-use crate::object_sink::parquet_file::{FIELD_ID, ICEBERG_TYPE};
+use crate::common::parquet_file::{FIELD_ID, ICEBERG_TYPE};
 
 const HOUR_MICROS: i64 = 3_600_000_000;
 

@@ -4,8 +4,8 @@ use connect::data::{Decimal, Kind, Logical};
 use connect::{Error, Result, SchemaRef, Struct, Value};
 
 use super::types::UNSUPPORTED;
-use crate::jdbc::moment::{self, Zone};
-use crate::object_sink::parquet_file::{ICEBERG_TYPE, fitted};
+use crate::common::moment::{self, Zone};
+use crate::common::parquet_file::{ICEBERG_TYPE, fitted};
 
 /// The year 10000 in milliseconds. A larger number has another unit.
 const MILLIS_MAX: i64 = 253_402_300_800_000;
@@ -39,7 +39,7 @@ impl Converter {
             | (Kind::Float32, Value::Float32(_))
             | (Kind::Float64, Value::Float64(_)) => Some(value.clone()),
             (Kind::String, Value::Struct(_) | Value::Map(_) | Value::Array(_)) => {
-                Some(crate::json::text(value).into())
+                Some(crate::common::json::text(value).into())
             }
             (Kind::String, Value::Bytes(bytes)) => std::str::from_utf8(bytes).ok().map(Value::from),
             (Kind::String, other) => Some(other.to_string().into()),

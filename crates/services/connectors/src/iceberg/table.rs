@@ -13,7 +13,7 @@ use super::manifest::{self, DataFile, Stored};
 use super::partition::{self, Spec};
 use super::rows::Converter;
 use super::types::{self, Evolution};
-use crate::object_sink::parquet_file::{self, FIELD_ID};
+use crate::common::parquet_file::{self, FIELD_ID};
 
 /// How often a commit is repeated after a conflict, before the worker takes over the retries.
 const CONFLICTS_MAX: u32 = 10;
@@ -85,7 +85,7 @@ fn layout(metadata: &Json) -> Result<(Json, SchemaRef, Spec)> {
 
 /// A UUID, because some stores accept only the file names that Iceberg's own writers use.
 fn random_name() -> String {
-    crate::uuid(&crate::random_bytes())
+    crate::common::random::uuid(&crate::common::random::random_bytes())
 }
 
 impl Table {
@@ -469,7 +469,7 @@ impl Table {
             None => None,
         };
         let (id, sequence) = (
-            (u128::from_be_bytes(crate::random_bytes()) >> 65) as i64,
+            (u128::from_be_bytes(crate::common::random::random_bytes()) >> 65) as i64,
             metadata["last-sequence-number"].as_i64().unwrap_or(0) + 1,
         );
         let list = format!("{}/snap-{id}-1-{}.avro", self.location("metadata"), random_name());
@@ -529,6 +529,8 @@ impl Table {
 
 /// Waits a random time, so that tasks that collide do not do so again.
 async fn back_off(attempt: u32) {
-    tokio::time::sleep(Duration::from_millis(u64::from(crate::random_bytes()[0]) * u64::from(attempt + 1)))
-        .await;
+    tokio::time::sleep(Duration::from_millis(
+        u64::from(crate::common::random::random_bytes()[0]) * u64::from(attempt + 1),
+    ))
+    .await;
 }

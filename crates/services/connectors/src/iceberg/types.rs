@@ -4,7 +4,7 @@ use connect::data::{Kind, Logical};
 use connect::{Schema, Value};
 use serde_json::{Value as Json, json};
 
-use crate::object_sink::parquet_file::{FIELD_ID, ICEBERG_TYPE, decimal_type};
+use crate::common::parquet_file::{FIELD_ID, ICEBERG_TYPE, decimal_type};
 
 /// The parameter of a column whose type cannot be written.
 pub(super) const UNSUPPORTED: &str = "iceberg.unsupported";

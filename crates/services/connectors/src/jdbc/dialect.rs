@@ -4,7 +4,7 @@ use connect::data::{Kind, Logical};
 use connect::{Error, Result, Schema};
 
 use super::database::{Changes, InsertMode, TableId, Target};
-use super::moment::{self, Zone};
+use crate::common::moment::{self, Zone};
 
 /// Whose SQL it is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -166,7 +166,7 @@ impl Writing {
                     text
                 })
             }
-            Value::Array(_) | Value::Map(_) | Value::Struct(_) => crate::json::text(value),
+            Value::Array(_) | Value::Map(_) | Value::Struct(_) => crate::common::json::text(value),
             other => other.to_string(),
         }
     }

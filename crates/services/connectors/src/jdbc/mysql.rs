@@ -4,21 +4,21 @@ mod encryption;
 
 use std::sync::Arc;
 
+use self::encryption::Encryption;
 use connect::{Error, Result, Schema, Value, async_trait};
 use mysql_async::consts::{ColumnFlags, ColumnType as Wire};
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, OptsBuilder, Params, TxOpts, Value as Sql};
 use tokio::sync::Mutex;
 
-use self::encryption::Encryption;
-use super::Login;
-use super::address::Address;
 use super::database::{
     Changes, Database, InsertMode, Query, Row, RowSender, Rows, TableColumn, TableId, places,
 };
 use super::dialect::{Dialect, Writing};
-use super::moment::{self, Zone};
 use super::types::{ColumnType, Reading};
+use crate::common::address::Address;
+use crate::common::address::Login;
+use crate::common::moment::{self, Zone};
 
 pub(crate) struct MySql {
     /// Taken while rows are read.

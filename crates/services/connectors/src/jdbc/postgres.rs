@@ -4,22 +4,19 @@
 
 use std::collections::HashMap;
 
-use connect::{Error, Result, Schema, Value, async_trait};
-use tokio_postgres::config::SslMode;
-use tokio_postgres::error::SqlState;
+use connect::{Result, Schema, Value, async_trait};
 use tokio_postgres::types::{Format, IsNull, Kind, ToSql, Type, to_sql_checked};
-use tokio_postgres::{Client, Config, SimpleQueryMessage, Statement};
-use tokio_postgres_rustls::MakeRustlsConnect;
+use tokio_postgres::{Client, SimpleQueryMessage, Statement};
 
-use super::Login;
-use super::address::Address;
 use super::database::{
     Changes, Database, InsertMode, Query, Row, RowSender, Rows, TableColumn, TableId, places,
 };
 use super::dialect::{Dialect, Writing};
-use super::moment::{self, Zone};
 use super::types::{ColumnType, Reading};
-use crate::tls;
+use crate::common::address::Address;
+use crate::common::address::Login;
+use crate::common::moment::{self, Zone};
+use crate::common::postgres::{failed, numeric_limits, open};
 
 pub(crate) struct PostgreSql {
     client: Client,
@@ -53,74 +50,6 @@ fn session_zone(zone: Zone) -> String {
     }
 }
 
-pub(crate) async fn open(address: &Address, login: &Login) -> Result<Client> {
-    let parameter = |name: &str| address.parameters.get(name).map(String::as_str);
-    let mut config = Config::new();
-    for (host, port) in &address.hosts {
-        config.host(host).port(port.unwrap_or(5432));
-    }
-    let user = login.user.as_deref().or_else(|| parameter("user")).unwrap_or("postgres");
-    config.user(user).connect_timeout(login.timeout);
-    config.application_name(parameter("applicationname").unwrap_or("ottla-connect"));
-    config.dbname(if address.database.is_empty() { user } else { &address.database });
-    if let Some(password) = login.password.as_deref().or_else(|| parameter("password")) {
-        config.password(password);
-    }
-    if let Some(schema) = parameter("currentschema") {
-        config.options(format!("-c search_path={}", schema.replace(' ', "")));
-    }
-    let asked = parameter("sslmode").unwrap_or(match parameter("ssl") {
-        Some("" | "true") => "verify-full",
-        _ => "prefer",
-    });
-    let mode = match asked {
-        "disable" => SslMode::Disable,
-        "allow" | "prefer" => SslMode::Prefer,
-        "require" | "verify-ca" | "verify-full" => SslMode::Require,
-        other => {
-            return Err(Error::config(format!(
-                "sslmode={other}: it is one of disable, allow, prefer, require, verify-ca, verify-full"
-            )));
-        }
-    };
-    config.ssl_mode(mode);
-    let hosts = address.hosts.iter().map(|(host, port)| format!("{host}:{}", port.unwrap_or(5432)));
-    let what = format!("connect to PostgreSQL at {}", hosts.collect::<Vec<_>>().join(","));
-    if mode == SslMode::Disable {
-        let (client, connection) =
-            config.connect(tokio_postgres::NoTls).await.map_err(|error| failed(&what, &error))?;
-        tokio::spawn(connection);
-        return Ok(client);
-    }
-    let tls = MakeRustlsConnect::new(tls::postgres(asked, &address.parameters)?);
-    let (client, connection) = config.connect(tls).await.map_err(|error| failed(&what, &error))?;
-    tokio::spawn(connection);
-    Ok(client)
-}
-
-/// What the server or the driver said, and what may help.
-pub(crate) fn failed(what: &str, error: &tokio_postgres::Error) -> Error {
-    let Some(said) = error.as_db_error() else {
-        let why = std::error::Error::source(error).map_or_else(|| error.to_string(), ToString::to_string);
-        return Error::retriable(format!("cannot {what}: {why}"));
-    };
-    let mut text = format!("cannot {what}: {} (SQL state {})", said.message(), said.code().code());
-    for more in [said.detail(), said.hint()].into_iter().flatten() {
-        text.push_str(&format!(". {more}"));
-    }
-    match said.code() {
-        &SqlState::LOCK_NOT_AVAILABLE | &SqlState::OBJECT_IN_USE | &SqlState::QUERY_CANCELED => {
-            Error::retriable(text)
-        }
-        code => match code.code().get(..2) {
-            // Connections, rollbacks, resources, a server that stops or starts.
-            Some("08" | "40" | "53" | "57") => Error::retriable(text),
-            Some("21" | "22" | "23" | "54") => Error::data(text),
-            _ => Error::fatal(text),
-        },
-    }
-}
-
 /// The parts of a type that the catalog has.
 fn column_type(kind: &Type, modifier: i32) -> ColumnType {
     match kind.kind() {
@@ -142,14 +71,6 @@ fn column_type(kind: &Type, modifier: i32) -> ColumnType {
         Type::TIMESTAMP | Type::TIMESTAMPTZ => ColumnType::Timestamp,
         _ => ColumnType::Text,
     }
-}
-
-/// Digits in all and behind the point: they share a number, which is 4 too large.
-pub(crate) fn numeric_limits(modifier: i32) -> Option<(u32, i32)> {
-    let both = u32::try_from(modifier.checked_sub(4)?).ok()?;
-    // The scale has 11 bits and a sign since PostgreSQL 15.
-    let scale = ((both & 0x7ff) as i32 ^ 1024) - 1024;
-    Some((both >> 16, scale))
 }
 
 #[async_trait]

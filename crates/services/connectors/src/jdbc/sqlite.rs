@@ -9,13 +9,13 @@ use connect::{Error, Result, Schema, Value, async_trait};
 use rusqlite::types::{Value as Sql, ValueRef};
 use rusqlite::{Connection, ErrorCode, params_from_iter};
 
-use super::address::Address;
 use super::database::{
     Changes, Database, InsertMode, Query, Row, RowSender, Rows, TableColumn, TableId, places,
 };
 use super::dialect::{Dialect, Writing};
-use super::moment::{self, Zone};
 use super::types::{ColumnType, Reading, moment_value};
+use crate::common::address::Address;
+use crate::common::moment::{self, Zone};
 
 pub(crate) struct Sqlite {
     /// Taken while rows are read.

@@ -15,10 +15,10 @@ use connect::{
     Config, ConnectRecord, Properties, Result, SinkRecord, SinkTask, SinkTaskContext, SourceRecord,
     SourceTask, SourceTaskContext, StoredOffsets, Tasks, Value,
 };
+use testkit::servers::{self, PASSWORD};
 
 use super::Connecting;
 use super::database::{Database, Query};
-use crate::servers::{self, PASSWORD};
 
 /// A database of its own for one test.
 struct Place {

@@ -2,13 +2,14 @@
 //!
 //! Invariant: nothing is rounded or cut. A value that its schema cannot hold is an error that names it.
 
-use std::sync::LazyLock;
-
 use connect::config::Config;
 use connect::data::Decimal;
-use connect::{Error, Result, Schema, SchemaRef, Value};
+use connect::{Error, Result, Schema, Value};
 
-use super::moment::{self, Zone};
+use crate::common::hex::read_hex;
+use crate::common::moment::{self, Zone};
+use crate::common::postgres::split_array;
+use crate::common::schemaless::SCALE_WITHOUT_LIMIT;
 
 /// The type of a column.
 #[derive(Clone, Debug, PartialEq)]
@@ -73,9 +74,6 @@ pub(crate) const GRANULARITIES: &[&str] = &[
     "nanos_string",
     "nanos_iso_datetime_string",
 ];
-
-/// The scale of a number in a column that has no limit: more than anybody writes, as other JDBC connectors have it.
-pub(crate) const SCALE_WITHOUT_LIMIT: i32 = 127;
 
 impl Reading {
     /// As the configuration of a source says; it has been validated.
@@ -215,70 +213,6 @@ pub(crate) fn moment_value(micros: i64, granularity: Granularity) -> Value {
             Value::String(moment::write_timestamp(micros, Zone::default(), false).replacen(' ', "T", 1))
         }
     }
-}
-
-/// Pairs of hexadecimal digits.
-pub(crate) fn read_hex(text: &str) -> Option<Vec<u8>> {
-    let digit = |byte: u8| (byte as char).to_digit(16);
-    let pairs = text.as_bytes().chunks_exact(2);
-    let whole = pairs.remainder().is_empty();
-    let bytes: Option<Vec<u8>> =
-        pairs.map(|pair| Some((digit(pair[0])? * 16 + digit(pair[1])?) as u8)).collect();
-    bytes.filter(|_| whole)
-}
-
-/// `{1,NULL,"a \"b\""}`. Returns `None` for more than one dimension, which the column's schema cannot hold.
-pub(crate) fn split_array(text: &str) -> Option<Vec<Option<String>>> {
-    // Bounds that do not begin at 1 stand before it: `[0:1]={…}`.
-    let text = if text.starts_with('[') { text.split_once('=')?.1 } else { text };
-    let mut rest = text.strip_prefix('{')?.strip_suffix('}')?.chars().peekable();
-    let mut elements = Vec::new();
-    let (mut element, mut quoted, mut open) = (String::new(), false, false);
-    if rest.peek().is_none() {
-        return Some(elements);
-    }
-    loop {
-        let next = rest.next();
-        match next {
-            Some('\\') => element.push(rest.next()?),
-            Some('"') => (open, quoted) = (!open, true),
-            Some('{' | '}') if !open => return None,
-            Some(',') | None if !open => {
-                let element = std::mem::take(&mut element);
-                elements.push((quoted || element != "NULL").then_some(element));
-                quoted = false;
-                if next.is_none() {
-                    return Some(elements);
-                }
-            }
-            Some(other) => element.push(other),
-            None => return None,
-        }
-    }
-}
-
-/// The schema of a value that came without one; nothing for null, whose type nobody knows.
-pub(crate) fn schema_of(value: &Value) -> Option<SchemaRef> {
-    static TEXT: LazyLock<SchemaRef> = LazyLock::new(|| Schema::string().optional().into());
-    let schema = match value {
-        Value::Null => return None,
-        Value::String(_) => return Some(TEXT.clone()),
-        Value::Int8(_) => Schema::int8(),
-        Value::Int16(_) => Schema::int16(),
-        Value::Int32(_) => Schema::int32(),
-        Value::Int64(_) => Schema::int64(),
-        Value::Float32(_) => Schema::float32(),
-        Value::Float64(_) => Schema::float64(),
-        Value::Boolean(_) => Schema::boolean(),
-        Value::Bytes(_) => Schema::bytes(),
-        Value::Decimal(_) => Schema::decimal(SCALE_WITHOUT_LIMIT),
-        Value::Date(_) => Schema::date(),
-        Value::Time(_) => Schema::time(),
-        Value::Timestamp(_) => Schema::timestamp(),
-        Value::Struct(value) => return Some(value.schema().clone()),
-        Value::Array(_) | Value::Map(_) => Schema::map(Schema::string(), Schema::string().optional()),
-    };
-    Some(schema.optional().into())
 }
 
 #[cfg(test)]

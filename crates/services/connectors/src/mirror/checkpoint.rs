@@ -18,7 +18,8 @@ use tokio::time::Instant;
 
 use super::policy::{Policy, patterns};
 use super::translate::unread_timestamps;
-use super::{admin, apply, create_compacted, interval, key, prefixed};
+use super::{admin, create_compacted, interval, key, prefixed};
+use crate::common::client_options::apply;
 
 const KEYS: &[ConfigKey] = &[
     super::KEYS[0],

@@ -90,7 +90,7 @@ mod tests {
             [("source.cluster.bootstrap.servers", "c:1"), ("target.cluster.bootstrap.servers", "a:1")];
         let config = Config::parse(
             &[crate::mirror::KEYS],
-            &crate::testing::properties(&[&servers[..], &empty].concat()),
+            &crate::common::testing::properties(&[&servers[..], &empty].concat()),
         );
         let policy = Policy::of(&config.unwrap()).unwrap();
         assert!(policy.takes("orders") && policy.copy("orders") == "orders");
@@ -110,7 +110,7 @@ mod tests {
             let policy = Policy::of(
                 &Config::parse(
                     &[crate::mirror::KEYS],
-                    &crate::testing::properties(&[&servers[..], &own].concat()),
+                    &crate::common::testing::properties(&[&servers[..], &own].concat()),
                 )
                 .unwrap(),
             )

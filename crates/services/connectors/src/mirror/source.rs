@@ -13,7 +13,8 @@ use connect::{
 };
 
 use super::policy::{Policy, patterns};
-use super::{admin, apply, interval, key};
+use super::{admin, interval, key};
+use crate::common::client_options::apply;
 
 const KEYS: &[ConfigKey] = &[
     super::KEYS[0],

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use client::{AutoOffsetReset, Consumer, ConsumerOptions, IsolationLevel, TopicPartition};
 use connect::{Config, Error, Result};
 
-use super::apply;
+use crate::common::client_options::apply;
 
 /// How long the source may deliver nothing for the remaining partitions.
 const TIMEOUT: Duration = Duration::from_secs(30);

@@ -9,7 +9,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout};
 
-use crate::tls::{self, Socket};
+use crate::common::tls::{self, Socket};
 
 /// Packet types, with the flags that they must have.
 const CONNECT: u8 = 0x10;
@@ -155,7 +155,7 @@ impl Session {
         let id = match role {
             Role::Subscriber => config.optional("mqtt.client.id").map_or_else(name, str::to_owned),
             // Brokers must accept ids of up to 23 letters and digits.
-            _ => format!("ottla{:016x}", u128::from_be_bytes(crate::random_bytes()) as u64),
+            _ => format!("ottla{:016x}", u128::from_be_bytes(crate::common::random::random_bytes()) as u64),
         };
         let user = config.optional("mqtt.username").filter(|user| !user.is_empty());
         let (password, is_clean) = (

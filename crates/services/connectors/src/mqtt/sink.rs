@@ -11,7 +11,7 @@ use connect::{
 };
 
 use super::session::{self, PAYLOAD_MAX, Session};
-use crate::keys::{joined, key};
+use crate::common::keys::{joined, key};
 
 const PUBLISHING: &[ConfigKey] = &[
     key("mqtt.qos", Type::Int, "The quality of service: 0 for at most once, 1 or 2 for at least once.")
@@ -24,7 +24,7 @@ const PUBLISHING: &[ConfigKey] = &[
     )
     .default("true"),
 ];
-const KEYS: &[ConfigKey] = joined!(PUBLISHING, super::CONNECTION);
+const KEYS: &[ConfigKey] = joined!(PUBLISHING, super::config::CONNECTION);
 
 pub(crate) const PLUGIN: Plugin = Plugin {
     class: "io.confluent.connect.mqtt.MqttSinkConnector",
@@ -68,7 +68,7 @@ fn message(record: &SinkRecord) -> Result<(&str, std::borrow::Cow<'_, [u8]>)> {
         Value::Null => Vec::new().into(),
         Value::Bytes(bytes) => bytes[..].into(),
         Value::String(text) => text.as_bytes().into(),
-        other => crate::json::text(other).into_bytes().into(),
+        other => crate::common::json::text(other).into_bytes().into(),
     };
     let topic = &*record.record.topic;
     if topic.is_empty()
@@ -138,7 +138,7 @@ mod tests {
     use connect::{ConnectRecord, SchemaAndValue, SourceTaskContext};
 
     use super::*;
-    use crate::testing::{polled, properties, source};
+    use crate::common::testing::{polled, properties, source};
 
     #[tokio::test]
     async fn records_arrive_in_order_with_each_qos() {
@@ -147,7 +147,7 @@ mod tests {
         let uri = format!("tcp://127.0.0.1:{}", server.port);
         let settings = [("mqtt.server.uri", &*uri), ("mqtt.topics", "t"), ("mqtt.qos", "0")];
         let mut subscriber =
-            source(&crate::mqtt::PLUGIN, &SourceTaskContext::default(), &settings).await.unwrap();
+            source(&crate::mqtt::SOURCE, &SourceTaskContext::default(), &settings).await.unwrap();
         let record = |topic: &str, number: i64| {
             SinkRecord::new(
                 ConnectRecord::new(topic, SchemaAndValue::schemaless(number)),

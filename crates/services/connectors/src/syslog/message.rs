@@ -7,7 +7,7 @@ use chrono::Datelike;
 use connect::data::Map;
 use connect::{ConnectRecord, Result, Schema, SchemaRef, Struct, Value};
 
-use crate::jdbc::moment::{self, Zone};
+use crate::common::moment::{self, Zone};
 
 const MONTHS: [&str; 12] =
     ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];

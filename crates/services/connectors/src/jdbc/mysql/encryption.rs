@@ -13,8 +13,8 @@ use rustls::ClientConfig;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpStream, UnixListener, UnixStream};
 
-use crate::jdbc::Address;
-use crate::tls;
+use crate::common::address::Address;
+use crate::common::tls;
 
 /// Kafka's name of each setting, and the drivers' names.
 const STORES: [(&str, &[&str]); 5] = [
@@ -168,16 +168,16 @@ async fn log_in(mut driver: UnixStream, host: &str, port: u16, tls: Arc<ClientCo
 
 #[cfg(test)]
 mod tests {
-    use crate::jdbc::Login;
+    use crate::common::address::Login;
     use crate::jdbc::database::Database;
-    use crate::servers;
+    use testkit::servers;
 
     #[tokio::test]
     async fn mysqls_generated_certificates_are_verified_and_presented() {
         let Some(server) = tokio::task::spawn_blocking(servers::mysql).await.unwrap() else { return };
         let connect = async |user: &str, password: &str, parameters: &str| {
             let address = format!("jdbc:mysql://127.0.0.1:{}/?{parameters}", server.port).parse().unwrap();
-            super::super::connect(&address, &Login::new(Some(user), Some(password)), Default::default())
+            crate::jdbc::mysql::connect(&address, &Login::new(Some(user), Some(password)), Default::default())
                 .await
                 .map_err(|error| error.to_string())
         };

@@ -113,7 +113,9 @@ impl Mapping {
                 match settings.mode {
                     InsertMode::Update => {}
                     _ if target.nullable => row.push(Value::Null),
-                    _ if target.kind.starts_with("json") => row.push(crate::json::text(&value).into()),
+                    _ if target.kind.starts_with("json") => {
+                        row.push(crate::common::json::text(&value).into())
+                    }
                     _ => row.push(value),
                 }
                 continue;

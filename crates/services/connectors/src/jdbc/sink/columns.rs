@@ -5,8 +5,8 @@ use connect::data::SchemaAndValue;
 use connect::{Error, Result, Schema, SchemaRef, SinkRecord, Value};
 
 use super::meaning::Meaning;
+use crate::common::schemaless::schema_of;
 use crate::jdbc::database::InsertMode;
-use crate::jdbc::types::schema_of;
 
 /// `pk.mode`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -5,8 +5,8 @@ use connect::data::Decimal;
 use connect::{Schema, SchemaRef, Value};
 
 use super::fit::Digits;
+use crate::common::moment::{self, Zone};
 use crate::jdbc::dialect::{Dialect, Writing};
-use crate::jdbc::moment::{self, Zone};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Meaning {
@@ -51,7 +51,7 @@ impl Meaning {
             Self::Day => Schema::date(),
             Self::Time(_) => Schema::time(),
             Self::Moment(_) | Self::ZonedMoment => Schema::timestamp(),
-            Self::VariableScale => Schema::decimal(crate::jdbc::types::SCALE_WITHOUT_LIMIT),
+            Self::VariableScale => Schema::decimal(crate::common::schemaless::SCALE_WITHOUT_LIMIT),
             Self::Duration => return given.clone().into(),
         };
         let mut default = given.default.clone();

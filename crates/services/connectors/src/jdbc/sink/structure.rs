@@ -7,9 +7,9 @@ use connect::data::{Kind, Logical};
 use connect::{Error, Result};
 
 use super::columns::Form;
+use crate::common::moment::Zone;
 use crate::jdbc::database::{Database, TableColumn, TableId, Target};
 use crate::jdbc::dialect::{Dialect, NewColumn, Writing};
-use crate::jdbc::moment::Zone;
 
 #[derive(Default)]
 pub(super) struct Structure {

@@ -121,7 +121,7 @@ impl Querier {
         // Before there were protocols, the table's name was all.
         let stored = context.offset(&partition).or_else(|| context.offset(&old?));
         if database.compares_in_utc(&base, &moments).await? {
-            writing.zone = crate::jdbc::moment::Zone::default();
+            writing.zone = crate::common::moment::Zone::default();
         }
         let position = match stored.filter(|offset| !offset.is_empty()) {
             Some(stored) => Position::read(&stored),

@@ -154,7 +154,7 @@ mod tests {
                     .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()))
                     .collect();
             properties.entry("mode".to_owned()).or_insert_with(|| "bulk".to_owned());
-            let config = Config::parse(&[super::super::KEYS], &properties).unwrap();
+            let config = Config::parse(&[crate::jdbc::source::KEYS], &properties).unwrap();
             let chosen = Wanted::of(&config).and_then(|wanted| wanted.among(all()));
             let chosen =
                 chosen.map(|tables| tables.iter().map(ToString::to_string).collect::<Vec<_>>().join(" "));

@@ -39,9 +39,9 @@ async fn records_that_a_database_cannot_take_are_found_among_the_others() {
         place.run("DELETE FROM orders").await;
 
         let reported = Arc::new(Reported::default());
-        let Tasks::Sink(make) = super::super::SINK.tasks else { panic!("it is a sink") };
+        let Tasks::Sink(make) = crate::jdbc::SINK.tasks else { panic!("it is a sink") };
         let mut sink = make();
-        let config = Config::parse(&[super::super::SINK.keys], &place.settings(&[])).unwrap();
+        let config = Config::parse(&[crate::jdbc::SINK.keys], &place.settings(&[])).unwrap();
         sink.start(SinkTaskContext::new(reported.clone()), &config).await.unwrap();
         sink.put(&records).await.unwrap();
         assert_eq!(count().await, ["17"], "{}", place.url);

@@ -82,9 +82,9 @@ async fn old_changes_wait_and_new_tables_are_found() {
     assert_eq!(place.source(&StoredOffsets::default(), &settings).await.unwrap().texts().await.len(), 1);
 
     let context = connect::ConnectorContext::default();
-    let mut connector = (super::super::SOURCE.connector)();
+    let mut connector = (crate::jdbc::SOURCE.connector)();
     let settings = place.settings(&[("mode", "bulk"), ("table.poll.interval.ms", "20")]);
-    let config = connect::Config::parse(&[super::super::SOURCE.keys], &settings).unwrap();
+    let config = connect::Config::parse(&[crate::jdbc::SOURCE.keys], &settings).unwrap();
     connector.start(context.clone(), &config).await.unwrap();
     assert_eq!(connector.task_configs(&config, 5).await.unwrap().len(), 1);
     place.run("CREATE TABLE items (id INTEGER)").await;

@@ -1,0 +1,28 @@
+//! Debezium's source offsets: the parts that do not depend on the database.
+
+use connect::{Error, OffsetChanges, OffsetMap, Result};
+
+/// The fields of its offsets: `{"server": "shop"}` → `{"lsn": …, "lsn_proc": …, "lsn_commit": …, "txId": …, "ts_usec": …}`.
+pub(crate) const SERVER: &str = "server";
+
+/// Checks the offsets that a user sets: each partition names a server, and `parse` accepts each offset.
+pub(crate) fn check_offsets<T>(
+    changes: &OffsetChanges,
+    parse: impl Fn(&OffsetMap) -> Result<T>,
+) -> Result<bool> {
+    let OffsetChanges::Source(changes) = changes else { return Ok(false) };
+    for (partition, offset) in changes {
+        if !partition.contains_key(SERVER) {
+            return Err(Error::fatal("Partition objects should contain the key 'server'"));
+        }
+        offset.as_ref().map(&parse).transpose()?;
+    }
+    Ok(true)
+}
+
+/// Whether it is that of a snapshot which was not finished, as Debezium stores it.
+pub(crate) fn is_unfinished(offset: &OffsetMap) -> bool {
+    let snapshot = offset.get("snapshot").is_some_and(|value| value != false && !value.is_null());
+    let last = offset.get("last_snapshot_record").or_else(|| offset.get("snapshot_completed"));
+    snapshot && last != Some(&serde_json::Value::Bool(true))
+}

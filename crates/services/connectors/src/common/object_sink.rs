@@ -1,0 +1,392 @@
+//! The object sink: many records in each object of an S3-compatible store, of HDFS or of a folder, as JSON lines, Avro or Parquet.
+//!
+//! ```text
+//! records ─ layout.rs: which folder ─► one open object each ─ flush.size, rotate… ─► all of the partition are stored ─► commit
+//! ```
+//! Invariant: an object is named by the first offset in it, and offsets are committed only where no object of the partition is open. After
+//! a crash the same records begin the same objects, which take the place of those that were stored and not committed.
+
+mod companion;
+mod layout;
+#[cfg(test)]
+pub(crate) mod testing;
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use client::TopicPartition;
+use connect::config::{Config, ConfigKey, Properties, Type, Validation, Validator};
+use connect::{
+    Connector, Error, OffsetChanges, Result, SinkOffsets, SinkRecord, SinkTask, SinkTaskContext, async_trait,
+};
+use object_store::TagSet;
+
+use super::avro_file;
+use super::body::{self, Body, Format};
+use super::keys::{joined, key};
+use super::store::{self, Store};
+use companion::Companions;
+use layout::Layout;
+
+pub(crate) const KEYS: &[ConfigKey] = joined!(store::KEYS, S3, FILES);
+
+const S3: &[ConfigKey] = &[
+    key("s3.ssea.name", Type::String, "Server-side encryption: AES256 or aws:kms.")
+        .default("")
+        .validator(Validator::OneOf(&["", "AES256", "aws:kms"])),
+    key("s3.sse.kms.key.id", Type::String, "The KMS key for aws:kms.").default(""),
+    key(
+        "s3.object.tagging",
+        Type::Boolean,
+        "Whether objects have the tags startOffset, endOffset and recordCount.",
+    )
+    .default("false"),
+    key("s3.object.tagging.key.value.pairs", Type::List, "More tags, as key:value.").default(""),
+    key("store.kafka.keys", Type::Boolean, "Whether each object has a companion with its records' keys.")
+        .default("false"),
+    key(
+        "store.kafka.headers",
+        Type::Boolean,
+        "Whether each object has a companion with its records' headers.",
+    )
+    .default("false"),
+    key("keys.format.class", Type::String, "JsonFormat, or AvroFormat, which keeps types and bytes.")
+        .default("JsonFormat")
+        .validator(Validator::Check(companion::check_format)),
+    key("headers.format.class", Type::String, "JsonFormat, or AvroFormat, which keeps types and bytes.")
+        .default("JsonFormat")
+        .validator(Validator::Check(companion::check_format)),
+    key("format.class", Type::String, FORMATS)
+        .default("io.confluent.connect.s3.format.json.JsonFormat")
+        .validator(Validator::Check(|name| Format::parse(name).map(drop))),
+    body::SEPARATOR,
+    key("s3.compression.type", Type::String, "none or gzip, for JSON and bytes.")
+        .default("none")
+        .validator(Validator::OneOfAnyCase(&["none", "gzip"])),
+    key("s3.part.size", Type::Int, "Accepted for existing configurations: an object is uploaded whole.")
+        .default("26214400"),
+];
+
+pub(crate) const FORMATS: &str =
+    "JsonFormat, AvroFormat, ParquetFormat, or ByteArrayFormat or StringFormat for one value a line.";
+
+/// The settings of both sinks.
+pub(crate) const FILES: &[ConfigKey] = &[
+    key("avro.codec", Type::String, "The compression of Avro files.").default("null").validator(Validator::OneOfAnyCase(&avro_file::Codec::NAMES)),
+    key("parquet.codec", Type::String, "The compression of Parquet files.").default("snappy").validator(Validator::OneOfAnyCase(&["none", "snappy", "gzip", "zstd"])),
+    key("topics.dir", Type::String, "Top-level prefix of all object names.").default("topics"),
+    key("flush.size", Type::Int, "Number of records per object.").validator(Validator::AtLeast(1)),
+    key("rotate.interval.ms", Type::Long, "Maximum span of record timestamps in one object; -1 for no limit.").default("-1"),
+    key("rotate.schedule.interval.ms", Type::Long, "How long an object stays open when few records arrive; -1 for no limit.").default("-1"),
+    key("partitioner.class", Type::String, "How records are assigned to directories: DefaultPartitioner, FieldPartitioner, TimeBasedPartitioner, DailyPartitioner or HourlyPartitioner.")
+        .default("io.confluent.connect.storage.partitioner.DefaultPartitioner"),
+    key("partition.field.name", Type::List, "The fields that name the directories of a FieldPartitioner.").default(""),
+    key("partition.duration.ms", Type::Long, "A TimeBasedPartitioner rounds times down to a multiple of this.").default("-1"),
+    key("path.format", Type::String, "The directory pattern of a TimeBasedPartitioner, such as 'year'=YYYY/'month'=MM/'day'=dd.").default(""),
+    key("locale", Type::String, "Accepted for existing configurations.").default(""),
+    key("timezone", Type::String, "The time zone of time-based directories.").default("UTC"),
+    key("timestamp.extractor", Type::String, "Source of the timestamp: the record (Record), its timestamp.field (RecordField), or the current time (Wallclock).")
+        .default("Wallclock"),
+    key("timestamp.field", Type::String, "The field that holds the timestamp.").default("timestamp"),
+    key("file.delim", Type::String, "Delimiter between the parts of an object's name.").default("+"),
+    key("directory.delim", Type::String, "Delimiter between directories.").default("/"),
+    key("filename.offset.zero.pad.width", Type::Int, "Width to which the offset in an object's name is zero-padded.").default("10"),
+    key("behavior.on.null.values", Type::String, "Whether a tombstone is an error (fail) or is skipped (ignore).")
+        .default("fail")
+        .validator(Validator::OneOfAnyCase(&["fail", "ignore"])),
+    key("storage.class", Type::String, "Accepted for existing configurations.").default(""),
+    key("schema.compatibility", Type::String, "Accepted for existing configurations: a schema change starts a new object.").default("NONE"),
+];
+
+/// The store-specific parts of an object sink.
+#[derive(Clone, Copy)]
+pub(crate) struct Backend {
+    /// The settings of its connector. Those of [`KEYS`] that are not among them keep their defaults.
+    pub(crate) keys: &'static [ConfigKey],
+    pub(crate) validate: fn(&mut Validation),
+    pub(crate) open: fn(&Config) -> Result<Store>,
+}
+
+pub(crate) struct ObjectSink(pub(crate) Backend);
+
+#[async_trait]
+impl Connector for ObjectSink {
+    async fn validate(&self, validation: &mut Validation) {
+        (self.0.validate)(validation);
+        if let Some(error) =
+            Config::parse(&[FILES], validation.properties()).ok().and_then(|config| Layout::of(&config).err())
+        {
+            validation.error("partitioner.class", error.to_string());
+        }
+    }
+
+    async fn task_configs(&mut self, config: &Config, tasks_max: usize) -> Result<Vec<Properties>> {
+        Layout::of(config)?;
+        Ok(vec![config.originals().clone(); tasks_max])
+    }
+
+    /// It keeps no offsets of its own.
+    async fn alter_offsets(&self, _config: &Properties, _changes: &OffsetChanges) -> Result<bool> {
+        Ok(true)
+    }
+}
+
+pub(crate) struct ObjectSinkTask {
+    backend: Backend,
+    context: SinkTaskContext,
+    avro: Option<std::sync::Arc<connect::converter::AvroEncoder>>,
+    store: Option<Store>,
+    layout: Option<Layout>,
+    format: Format,
+    flush_size: usize,
+    /// In milliseconds of records, and of the clock.
+    interval: Option<i64>,
+    schedule: Option<Duration>,
+    ignore_nulls: bool,
+    companions: companion::Formats,
+    separator: Vec<u8>,
+    /// The tags that all objects have, if tagging is enabled.
+    tags: Option<TagSet>,
+    partitions: BTreeMap<TopicPartition, Partition>,
+}
+
+/// What is open of a partition.
+#[derive(Default)]
+struct Partition {
+    objects: Vec<Object>,
+    /// The offset behind the last record that was taken: in a repeated `put` those before it come again.
+    next: i64,
+}
+
+struct Object {
+    /// The topic after transforms.
+    topic: std::sync::Arc<str>,
+    companions: Companions,
+    folder: String,
+    /// The offset of its first record, and its time.
+    first: i64,
+    begin: i64,
+    /// The offset of its last record.
+    last: i64,
+    since: Instant,
+    body: Body,
+}
+
+#[async_trait]
+impl SinkTask for ObjectSinkTask {
+    async fn start(&mut self, context: SinkTaskContext, config: &Config) -> Result<()> {
+        self.store = Some((self.backend.open)(config)?);
+        let mut own = config.originals().clone();
+        own.retain(|name, _| self.backend.keys.iter().any(|key| key.name == name));
+        own.insert("format.class".to_owned(), config.string("format.class").to_owned());
+        let config = &Config::parse(&[KEYS], &own)?;
+        self.layout = Some(Layout::of(config)?);
+        self.format = Format::of(config)?;
+        self.flush_size = config.size("flush.size");
+        self.interval = Some(config.int("rotate.interval.ms")).filter(|interval| *interval > 0);
+        let schedule =
+            u64::try_from(config.int("rotate.schedule.interval.ms")).ok().filter(|interval| *interval > 0);
+        self.schedule = schedule.map(Duration::from_millis);
+        self.ignore_nulls = config.string("behavior.on.null.values").eq_ignore_ascii_case("ignore");
+        self.companions = companion::Formats::of(config);
+        self.separator = if matches!(self.format, Format::Raw | Format::RawGzip) {
+            body::separator(config)
+        } else {
+            b"\n".into()
+        };
+        let mut tags = TagSet::default();
+        for pair in config.list("s3.object.tagging.key.value.pairs") {
+            let (name, value) = pair.split_once(':').ok_or_else(|| {
+                Error::config(format!("s3.object.tagging.key.value.pairs: {pair} is not key:value"))
+            })?;
+            tags.push(name, value);
+        }
+        self.tags = config.boolean("s3.object.tagging").then_some(tags);
+        if self.tags.is_some() && matches!(self.store, Some(Store::Folder(_))) {
+            return Err(Error::config("s3.object.tagging: the files of a local directory have no tags"));
+        }
+        self.context = context;
+        Ok(())
+    }
+
+    async fn open(&mut self, partitions: &[TopicPartition]) -> Result<()> {
+        for partition in partitions {
+            self.partitions.insert(partition.clone(), Partition::default());
+        }
+        Ok(())
+    }
+
+    async fn put(&mut self, records: &[SinkRecord]) -> Result<()> {
+        // What is still to be stored from a `put` that failed goes first.
+        let old = |partition: &Partition| {
+            let late =
+                |object: &Object| self.schedule.is_some_and(|schedule| object.since.elapsed() >= schedule);
+            partition.objects.iter().any(|object| object.body.len() >= self.flush_size || late(object))
+        };
+        let old: Vec<_> = self
+            .partitions
+            .iter()
+            .filter(|(_, partition)| old(partition))
+            .map(|(name, _)| name.clone())
+            .collect();
+        for partition in old {
+            self.store_all(&partition).await?;
+        }
+        for record in records {
+            self.add(record).await?;
+        }
+        Ok(())
+    }
+
+    fn kept_bytes(&self) -> usize {
+        let objects = self.partitions.values().flat_map(|partition| &partition.objects);
+        objects.map(|object| object.body.memory_bytes() + object.companions.memory_bytes()).sum()
+    }
+
+    /// Only where nothing is open.
+    async fn pre_commit(&mut self, mut offsets: SinkOffsets) -> Result<SinkOffsets> {
+        for (partition, offset) in &mut offsets {
+            let open = self
+                .partitions
+                .get(partition)
+                .and_then(|partition| partition.objects.iter().map(|object| object.first).min());
+            *offset = open.map_or(*offset, |first| first.min(*offset));
+        }
+        Ok(offsets)
+    }
+
+    /// Whoever has the partition next begins the open objects anew.
+    async fn close(&mut self, partitions: &[TopicPartition]) -> Result<()> {
+        for partition in partitions {
+            self.partitions.remove(partition);
+        }
+        Ok(())
+    }
+}
+
+impl ObjectSinkTask {
+    pub(crate) fn new(backend: Backend) -> Self {
+        Self {
+            backend,
+            context: SinkTaskContext::default(),
+            avro: None,
+            store: None,
+            layout: None,
+            format: Format::default(),
+            flush_size: 0,
+            interval: None,
+            schedule: None,
+            ignore_nulls: false,
+            companions: companion::Formats::default(),
+            separator: Vec::new(),
+            tags: None,
+            partitions: BTreeMap::new(),
+        }
+    }
+
+    async fn add(&mut self, record: &SinkRecord) -> Result<()> {
+        if self.partitions.get(&record.origin).is_some_and(|partition| record.offset < partition.next) {
+            return Ok(());
+        }
+        let place = || format!("{}@{}", record.origin, record.offset);
+        if record.record.value.value.is_null() {
+            if !self.ignore_nulls {
+                let error = Error::data(
+                    "the record has no value: behavior.on.null.values=ignore leaves such records out",
+                );
+                self.context.report(record, error.within(place())).await?;
+            }
+            self.partitions.entry(record.origin.clone()).or_default().next = record.offset + 1;
+            return Ok(());
+        }
+        let layout = self.layout.as_ref().ok_or_else(|| Error::fatal("the task was not started"))?;
+        let (entry, key, (folder, time)) = match self
+            .format
+            .prepare(&record.record.value, &mut self.avro)
+            .and_then(|entry| Ok((entry, self.companions.key(&record.record)?, layout.folder(record)?)))
+        {
+            Ok(found) => found,
+            Err(error) => {
+                self.context.report(record, error.within(place())).await?;
+                self.partitions.entry(record.origin.clone()).or_default().next = record.offset + 1;
+                return Ok(());
+            }
+        };
+        let partition = self.partitions.entry(record.origin.clone()).or_default();
+        let is_target = |object: &Object| object.folder == folder && object.topic == record.record.topic;
+        // The interval runs per Kafka partition. A folder for a past hour gets no further record that could close it.
+        let is_due = self
+            .interval
+            .zip(partition.objects.first())
+            .is_some_and(|(interval, oldest)| time >= oldest.begin.saturating_add(interval));
+        if is_due
+            || partition.objects.iter().any(|object| {
+                is_target(object) && !(object.body.fits(&entry) && object.companions.fits(key.as_ref()))
+            })
+        {
+            self.store_all(&record.origin).await?;
+        }
+        let partition = self.partitions.entry(record.origin.clone()).or_default();
+        let index = match partition.objects.iter().position(is_target) {
+            Some(index) => index,
+            None => {
+                let body = Body::default();
+                let object = Object {
+                    topic: record.record.topic.clone(),
+                    companions: Companions::default(),
+                    folder,
+                    first: record.offset,
+                    last: record.offset,
+                    begin: time,
+                    since: Instant::now(),
+                    body,
+                };
+                partition.objects.push(object);
+                partition.objects.len() - 1
+            }
+        };
+        let object = &mut partition.objects[index];
+        object.body.add(entry, &self.separator);
+        object.last = record.offset;
+        object.companions.add(&self.companions, key, &record.record.headers);
+        partition.next = record.offset + 1;
+        if partition.objects[index].body.len() >= self.flush_size {
+            self.store_all(&record.origin).await?;
+        }
+        Ok(())
+    }
+
+    /// Stores all open objects of a partition, so that its offset can be committed.
+    async fn store_all(&mut self, name: &TopicPartition) -> Result<()> {
+        let (Some(store), Some(layout), Some(partition)) =
+            (&self.store, &self.layout, self.partitions.get_mut(name))
+        else {
+            return Ok(());
+        };
+        for object in &partition.objects {
+            let routed = TopicPartition { topic: object.topic.clone(), partition: name.partition };
+            for (extension, bytes) in object.companions.encode(&self.companions)? {
+                store
+                    .put(&layout.path(&routed, &name.topic, &object.folder, object.first, extension), bytes)
+                    .await?;
+            }
+            let path =
+                layout.path(&routed, &name.topic, &object.folder, object.first, self.format.extension());
+            let bytes = object.body.encoded(self.format).map_err(|error| error.within(&path))?;
+            let tags = self.tags.clone().map(|mut tags| {
+                for (name, number) in [
+                    ("startOffset", object.first),
+                    ("endOffset", object.last),
+                    ("recordCount", object.body.len() as i64),
+                ] {
+                    tags.push(name, &number.to_string());
+                }
+                tags
+            });
+            store.put_tagged(&path, bytes, tags.unwrap_or_default()).await?;
+        }
+        partition.objects.clear();
+        self.context.request_commit();
+        Ok(())
+    }
+}

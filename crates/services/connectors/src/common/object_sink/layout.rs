@@ -1,0 +1,174 @@
+//! Where objects stand: `topics/orders/partition=0/orders+0+0000000120.json`, or in folders by a field or by time.
+
+use std::time::SystemTime;
+
+use client::TopicPartition;
+use connect::config::Config;
+use connect::transform::DateFormat;
+use connect::{Error, Result, SinkRecord, Value};
+
+use crate::common::moment::{self, Zone};
+
+enum Folders {
+    Partition,
+    Fields(Vec<String>),
+    Time(DateFormat, Zone),
+}
+
+enum Clock {
+    Wall,
+    Record,
+    Field(String),
+}
+
+pub(super) struct Layout {
+    top: String,
+    folders: Folders,
+    clock: Clock,
+    file: String,
+    folder: String,
+    digits: usize,
+    /// `partition.duration.ms`, at least 1.
+    duration: i64,
+}
+
+impl Layout {
+    pub(super) fn of(config: &Config) -> Result<Self> {
+        let zone: Zone =
+            config.string("timezone").parse().map_err(|error| Error::config(format!("timezone: {error}")))?;
+        let time = |format: &str| {
+            // A year is YYYY here, which means the year of a week elsewhere.
+            let mut quoted = false;
+            let format: String = format
+                .chars()
+                .map(|one| {
+                    quoted ^= one == '\'';
+                    if one == 'Y' && !quoted { 'y' } else { one }
+                })
+                .collect();
+            let format = DateFormat::parse(&format).map_err(|error| error.within("path.format"))?;
+            Ok::<_, Error>(Folders::Time(format, zone))
+        };
+        let name = config.string("partitioner.class");
+        let folders = match name.rsplit('.').next().unwrap_or_default() {
+            "DefaultPartitioner" => Folders::Partition,
+            "FieldPartitioner" => match config.list("partition.field.name") {
+                [] => return Err(Error::config("partition.field.name: a FieldPartitioner needs it")),
+                names => Folders::Fields(names.to_vec()),
+            },
+            "TimeBasedPartitioner" if config.string("path.format").is_empty() => {
+                return Err(Error::config("path.format: a TimeBasedPartitioner needs it"));
+            }
+            "TimeBasedPartitioner" => time(config.string("path.format"))?,
+            "DailyPartitioner" => time("'year'=YYYY/'month'=MM/'day'=dd")?,
+            "HourlyPartitioner" => time("'year'=YYYY/'month'=MM/'day'=dd/'hour'=HH")?,
+            other => return Err(Error::config(format!("partitioner.class: there is no {other} here"))),
+        };
+        Ok(Self {
+            top: config.string("topics.dir").trim_matches('/').to_owned(),
+            folders,
+            clock: match config.string("timestamp.extractor").rsplit('.').next().unwrap_or_default() {
+                "Wallclock" | "WallclockTimestampExtractor" => Clock::Wall,
+                "Record" | "RecordTimestampExtractor" => Clock::Record,
+                "RecordField" | "RecordFieldTimestampExtractor" => {
+                    Clock::Field(config.string("timestamp.field").to_owned())
+                }
+                other => return Err(Error::config(format!("timestamp.extractor: there is no {other} here"))),
+            },
+            file: config.string("file.delim").to_owned(),
+            folder: config.string("directory.delim").to_owned(),
+            duration: if name.ends_with("TimeBasedPartitioner") {
+                config.int("partition.duration.ms").max(1)
+            } else {
+                1
+            },
+            digits: config.size("filename.offset.zero.pad.width"),
+        })
+    }
+
+    /// The folder of a record, and its time in milliseconds.
+    pub(super) fn folder(&self, record: &SinkRecord) -> Result<(String, i64)> {
+        let value = &record.record.value.value;
+        let own = record.record.timestamp;
+        if record.record.topic.split('/').any(|part| matches!(part, "" | "." | "..")) {
+            return Err(Error::data(format!(
+                "the topic {:?} cannot be part of an object name",
+                record.record.topic
+            )));
+        }
+        let time = match &self.clock {
+            Clock::Field(name) => field(value, name)
+                .and_then(time_of)
+                .ok_or_else(|| Error::data(format!("the field {name} has no time")))?,
+            Clock::Record => own.ok_or_else(|| Error::data("the record has no timestamp"))?,
+            // Of an interval between records their own time decides, so that it is the same after a crash.
+            Clock::Wall => match &self.folders {
+                Folders::Time(..) => now(),
+                _ => own.unwrap_or(0),
+            },
+        };
+        let folder = match &self.folders {
+            Folders::Partition => format!("partition={}", record.origin.partition),
+            Folders::Time(format, zone) => {
+                let local = moment::local_ms(time, *zone);
+                format
+                    .format(local.saturating_sub(local.rem_euclid(self.duration)))
+                    .replace('/', &self.folder)
+            }
+            Folders::Fields(names) => {
+                let part = |name: &String| {
+                    let value = field(value, name).filter(|value| !value.is_null());
+                    let value =
+                        value.ok_or_else(|| Error::data(format!("the record has no field {name}")))?;
+                    // A value is one folder, whatever is in it.
+                    Ok(format!(
+                        "{name}={}",
+                        value.to_string().replace(|one: char| one.is_control() || "/\\".contains(one), "_")
+                    ))
+                };
+                names.iter().map(part).collect::<Result<Vec<_>>>()?.join(&self.folder)
+            }
+        };
+        Ok((folder, time))
+    }
+
+    /// The directory has the topic after transforms. The file name has the `origin` topic, to which the offset belongs, so that
+    /// topics that are routed to one directory cannot overwrite each other.
+    pub(super) fn path(
+        &self,
+        partition: &TopicPartition,
+        origin: &str,
+        folder: &str,
+        first: i64,
+        extension: &str,
+    ) -> String {
+        let (topic, file) = (&partition.topic, &self.file);
+        let name = format!(
+            "{origin}{file}{}{file}{first:0width$}{extension}",
+            partition.partition,
+            width = self.digits
+        );
+        let parts = [&*self.top, topic, folder, &name];
+        parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join(&self.folder)
+    }
+}
+
+/// `a.b` is a field of a field.
+fn field<'a>(value: &'a Value, path: &str) -> Option<&'a Value> {
+    path.split('.').try_fold(value, |value, name| value.field(name))
+}
+
+fn time_of(value: &Value) -> Option<i64> {
+    match value {
+        Value::Timestamp(ms) => Some(*ms),
+        Value::String(text) => {
+            text.parse().ok().or_else(|| Some(moment::to_ms(moment::read_timestamp(text, Zone::default())?)))
+        }
+        other => other.as_i64(),
+    }
+}
+
+fn now() -> i64 {
+    let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+    i64::try_from(now.as_millis()).unwrap_or(i64::MAX)
+}

@@ -1,0 +1,287 @@
+//! The store: a folder, or S3's interface over the same client for HTTP as everything here.
+
+use std::fs::{File, Metadata};
+use std::future::poll_fn;
+use std::io::{Seek, Write};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use connect::config::{Config, ConfigKey, Type, Validation};
+use connect::{Error, Properties, Result, async_trait};
+use object_store::aws::AmazonS3Builder;
+use object_store::path::Path as Key;
+use object_store::{GetOptions, ObjectMeta, ObjectStore, PutOptions, TagSet};
+
+use super::keys::key;
+
+/// The settings that name a store.
+pub(crate) const KEYS: &[ConfigKey] = &[
+    key("s3.bucket.name", Type::String, "The bucket.").default(""),
+    key("s3.region", Type::String, "The bucket's region.").default("us-west-2"),
+    key(
+        "store.url",
+        Type::String,
+        "An S3-compatible endpoint, https://host:port, or a local directory, file:///data/lake.",
+    )
+    .null(),
+    key("aws.access.key.id", Type::Password, "The access key id; taken from the environment if unset.")
+        .default(""),
+    key("aws.secret.access.key", Type::Password, "The secret access key.").default(""),
+    key("s3.proxy.url", Type::String, "An HTTP proxy for all requests, as http://host:port.").default(""),
+    key("s3.proxy.user", Type::String, "User name for the proxy.").default(""),
+    key("s3.proxy.password", Type::Password, "Password for the proxy.").default(""),
+    key(
+        "s3.path.style.access.enabled",
+        Type::Boolean,
+        "Whether the bucket is in the URL path instead of the host name.",
+    )
+    .default("true"),
+];
+
+/// Server-side encryption. The empty algorithm leaves it to the bucket.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Encryption<'a> {
+    pub(crate) algorithm: &'a str,
+    /// The KMS key.
+    pub(crate) key: &'a str,
+}
+
+#[derive(Clone)]
+pub(crate) struct Listed {
+    pub(crate) name: String,
+    /// It changes with the content.
+    pub(crate) version: String,
+}
+
+/// Where objects go.
+pub(crate) enum Store {
+    Folder(PathBuf),
+    Objects(Box<dyn ObjectStore>),
+    WriteOnly(Box<dyn WriteOnlyStore>),
+}
+
+/// A store that only sinks use, such as HDFS.
+#[async_trait]
+pub(crate) trait WriteOnlyStore: Send + Sync {
+    /// Creates or replaces a file atomically.
+    async fn put(&self, name: &str, bytes: Vec<u8>) -> Result<()>;
+}
+
+impl Store {
+    pub(crate) fn s3(builder: AmazonS3Builder) -> Result<Self> {
+        let store = builder.build();
+        Ok(Self::Objects(Box::new(
+            store.map_err(|error| Error::config(format!("the store cannot be used: {error}")))?,
+        )))
+    }
+
+    pub(crate) async fn get(&self, name: &str) -> Result<Vec<u8>> {
+        match self {
+            Self::Folder(folder) => std::fs::read(folder.join(name))
+                .map_err(|error| Error::fatal(format!("cannot read {name}: {error}"))),
+            Self::WriteOnly(_) => Err(Error::fatal("files in this store cannot be read")),
+            Self::Objects(store) => {
+                let key = Key::parse(name).map_err(|error| Error::fatal(format!("{name}: {error}")))?;
+                let read = async { store.get_opts(&key, GetOptions::default()).await?.bytes().await };
+                read.await.map(Vec::from).map_err(|error| failed(&format!("read {name}"), &error))
+            }
+        }
+    }
+
+    /// Returns all objects below a directory, in any order.
+    pub(crate) async fn list(&self, directory: &str) -> Result<Vec<Listed>> {
+        let mut all = Vec::new();
+        match self {
+            Self::Folder(root) => list_files(root, directory, &mut all).map_err(|error| {
+                Error::fatal(format!("cannot list {}: {error}", root.join(directory).display()))
+            })?,
+            Self::WriteOnly(_) => return Err(Error::fatal("files in this store cannot be listed")),
+            Self::Objects(store) => {
+                let prefix =
+                    Key::parse(directory).map_err(|error| Error::config(format!("{directory}: {error}")))?;
+                let mut objects = store.list(Some(&prefix));
+                while let Some(object) = poll_fn(|context| objects.as_mut().poll_next(context)).await {
+                    let object = object.map_err(|error| failed(&format!("list {directory}/"), &error))?;
+                    // Consoles create an empty object for each directory.
+                    if object.size > 0 {
+                        all.push(Listed { version: object_version(&object), name: object.location.into() });
+                    }
+                }
+            }
+        }
+        Ok(all)
+    }
+
+    /// Returns the content as a file, or `None` if the object no longer has this version.
+    pub(crate) async fn download(&self, Listed { name, version }: &Listed) -> Result<Option<File>> {
+        let local = |error: std::io::Error| Error::fatal(format!("cannot read {name}: {error}"));
+        match self {
+            Self::Folder(root) => match File::open(root.join(name)) {
+                Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
+                file => {
+                    let file = file.map_err(local)?;
+                    Ok((file_version(&file.metadata().map_err(local)?) == *version).then_some(file))
+                }
+            },
+            Self::WriteOnly(_) => Err(Error::fatal("files in this store cannot be read")),
+            Self::Objects(store) => {
+                let remote = |error| failed(&format!("read {name}"), &error);
+                let key = Key::parse(name).map_err(|error| Error::fatal(format!("{name}: {error}")))?;
+                let mut chunks = match store.get_opts(&key, GetOptions::default()).await {
+                    Ok(object) if object_version(&object.meta) == *version => object.into_stream(),
+                    Ok(_) | Err(object_store::Error::NotFound { .. }) => return Ok(None),
+                    Err(error) => return Err(remote(error)),
+                };
+                let mut file = tempfile::tempfile().map_err(local)?;
+                while let Some(chunk) = poll_fn(|context| chunks.as_mut().poll_next(context)).await {
+                    file.write_all(&chunk.map_err(remote)?).map_err(local)?;
+                }
+                file.rewind().map(|()| Some(file)).map_err(local)
+            }
+        }
+    }
+
+    /// Stores an object whole, in the place of one with this name.
+    pub(crate) async fn put(&self, name: &str, bytes: Vec<u8>) -> Result<()> {
+        self.put_tagged(name, bytes, TagSet::default()).await
+    }
+
+    /// Only S3 keeps the tags.
+    pub(crate) async fn put_tagged(&self, name: &str, bytes: Vec<u8>, tags: TagSet) -> Result<()> {
+        match self {
+            Self::Folder(folder) => write(&folder.join(name), &bytes).map_err(|error| {
+                let text = format!("cannot store {name}: {error}");
+                match error.kind() {
+                    std::io::ErrorKind::StorageFull | std::io::ErrorKind::QuotaExceeded => {
+                        Error::retriable(text)
+                    }
+                    _ => Error::fatal(text),
+                }
+            }),
+            Self::WriteOnly(store) => {
+                store.put(name, bytes).await.map_err(|error| error.within(format!("cannot store {name}")))
+            }
+            Self::Objects(store) => {
+                let key = Key::parse(name).map_err(|error| Error::fatal(format!("{name}: {error}")))?;
+                let stored = store.put_opts(&key, bytes.into(), PutOptions::from(tags)).await;
+                stored.map(drop).map_err(|error| failed(&format!("store {name}"), &error))
+            }
+        }
+    }
+}
+
+/// Stores differ in whether they quote an ETag in listings.
+fn object_version(object: &ObjectMeta) -> String {
+    let tag = object.e_tag.as_deref().map(|tag| tag.trim_matches('"').to_owned());
+    tag.unwrap_or_else(|| format!("{}-{}", object.size, object.last_modified.timestamp()))
+}
+
+fn file_version(metadata: &Metadata) -> String {
+    format!("{}-{}.{}", metadata.len(), metadata.mtime(), metadata.mtime_nsec())
+}
+
+/// A file that is still being written, or that vanishes meanwhile, is left out.
+fn list_files(root: &Path, directory: &str, all: &mut Vec<Listed>) -> std::io::Result<()> {
+    let entries = match std::fs::read_dir(root.join(directory)) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound && root.is_dir() => return Ok(()),
+        entries => entries?,
+    };
+    for entry in entries {
+        let entry = entry?;
+        let name = Path::new(directory).join(entry.file_name()).to_string_lossy().into_owned();
+        if entry.file_type()?.is_dir() {
+            list_files(root, &name, all)?;
+        } else if !name.ends_with(".part") {
+            let metadata = std::fs::metadata(entry.path()).ok().filter(Metadata::is_file);
+            all.extend(metadata.map(|metadata| Listed { name, version: file_version(&metadata) }));
+        }
+    }
+    Ok(())
+}
+
+pub(crate) fn check_bucket(validation: &mut Validation) {
+    let given = |name: &str| validation.value(name).unwrap_or_default();
+    if given("s3.bucket.name").is_empty() && !given("store.url").starts_with("file:") {
+        validation.error(
+            "s3.bucket.name",
+            "Missing required configuration \"s3.bucket.name\" which has no default value.",
+        );
+    }
+}
+
+/// Nobody sees a part of a file, also after a power cut.
+fn write(file: &Path, bytes: &[u8]) -> std::io::Result<()> {
+    let folder = file.parent().unwrap_or(Path::new("."));
+    std::fs::create_dir_all(folder)?;
+    let mut part = file.as_os_str().to_owned();
+    part.push(".part");
+    let mut open = File::create(&part)?;
+    open.write_all(bytes)?;
+    open.sync_all()?;
+    std::fs::rename(&part, file)?;
+    File::open(folder)?.sync_all()
+}
+
+/// The store that the configuration names.
+pub(crate) fn open(config: &Config, Encryption { algorithm, key }: Encryption<'_>) -> Result<Store> {
+    let address = config.string("store.url");
+    if let Some(folder) = address.strip_prefix("file:") {
+        if !algorithm.is_empty() {
+            return Err(Error::config(
+                "a local directory has no server-side encryption (s3.ssea.name, aws.s3.sse.algorithm)",
+            ));
+        }
+        let folder = folder.strip_prefix("//").unwrap_or(folder);
+        return Ok(Store::Folder(folder.into()));
+    }
+    let bucket = config.string("s3.bucket.name");
+    if bucket.is_empty() {
+        return Err(Error::config("s3.bucket.name is not given"));
+    }
+    let builder = match config.string("s3.proxy.url") {
+        "" => service::objects::s3(),
+        proxy => {
+            let login = (config.string("s3.proxy.user"), config.string("s3.proxy.password"));
+            service::objects::s3_with(crate::common::http::client(
+                crate::common::tls::with_stores(Properties::new())?,
+                proxy,
+                login,
+            )?)
+        }
+    };
+    let mut builder = builder
+        .with_bucket_name(bucket)
+        .with_region(config.string("s3.region"))
+        .with_virtual_hosted_style_request(!config.boolean("s3.path.style.access.enabled"));
+    if !address.is_empty() {
+        builder = builder
+            .with_endpoint(address.trim_end_matches('/'))
+            .with_allow_http(address.starts_with("http://"));
+    }
+    let (who, secret) = (config.string("aws.access.key.id"), config.string("aws.secret.access.key"));
+    if !who.is_empty() {
+        builder = builder.with_access_key_id(who).with_secret_access_key(secret);
+    }
+    if !key.is_empty() {
+        if algorithm != "aws:kms" {
+            return Err(Error::config("s3.sse.kms.key.id needs s3.ssea.name=aws:kms"));
+        }
+        builder = builder.with_sse_kms_encryption(key);
+    } else if !algorithm.is_empty() {
+        builder = builder
+            .with_config("aws_server_side_encryption".parse().expect("object_store has this key"), algorithm);
+    }
+    Store::s3(builder)
+}
+
+/// What may help: nothing where we are not let in, or where there is no bucket.
+fn failed(what: &str, error: &object_store::Error) -> Error {
+    let text = format!("cannot {what}: {error}");
+    match error {
+        object_store::Error::NotFound { .. }
+        | object_store::Error::PermissionDenied { .. }
+        | object_store::Error::Unauthenticated { .. }
+        | object_store::Error::InvalidPath { .. } => Error::fatal(text),
+        _ => Error::retriable(text),
+    }
+}

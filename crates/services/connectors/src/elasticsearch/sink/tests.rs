@@ -1,0 +1,115 @@
+//! Against a scripted server. `compat/connectors/search.py` runs the sink against OpenSearch.
+
+use client::TopicPartition;
+use connect::data::Decimal;
+use connect::{ConnectRecord, Schema, SchemaAndValue, Struct};
+
+use super::*;
+use crate::common::testing::{Requests, http_server, properties};
+
+async fn task(responses: &[(u16, &str)], more: &[(&str, &str)]) -> (IndexTask, Requests) {
+    let mut responses: Vec<_> =
+        responses.iter().rev().map(|(status, body)| (*status, (*body).to_owned())).collect();
+    let (url, requests) = http_server(move |_, _| responses.pop().unwrap()).await;
+    let (mut task, settings) =
+        (IndexTask::default(), properties(&[&[("connection.url", &*url)], more].concat()));
+    task.start(SinkTaskContext::default(), &Config::parse(&[KEYS], &settings).unwrap()).await.unwrap();
+    (task, requests)
+}
+
+fn record(offset: i64, key: impl Into<Value>, value: SchemaAndValue) -> SinkRecord {
+    let record = ConnectRecord {
+        key: SchemaAndValue::schemaless(key),
+        timestamp: Some(7),
+        ..ConnectRecord::new("_Orders", value)
+    };
+    SinkRecord::new(record, TopicPartition::new("orders", 1), offset)
+}
+
+fn json(offset: i64) -> SinkRecord {
+    record(offset, "k", SchemaAndValue::schemaless("{\n\"n\": 9007199254740993}"))
+}
+
+fn body(requests: &Requests, index: usize) -> String {
+    String::from_utf8(requests.lock().unwrap()[index].1.to_vec()).unwrap()
+}
+
+#[tokio::test]
+async fn an_index_gets_its_mapping_before_versioned_writes_and_deletes() {
+    let items = r#"{"items":[{"index":{"status":201}},{"delete":{"status":404}}]}"#;
+    let responses =
+        [(404, "{}"), (200, "{}"), (200, r#"{"orders":{"mappings":{}}}"#), (200, "{}"), (200, items)];
+    let (mut task, requests) =
+        task(&responses, &[("behavior.on.null.values", "delete"), ("topic.index.map", "_O:a,_Orders:shop")])
+            .await;
+    let schema = Schema::structure([("price", Schema::decimal(2)), ("day", Schema::date())]);
+    let row = Struct::of(schema.into(), vec![Decimal::new(250, 2).into(), Value::Date(1)]).unwrap();
+    task.put(&[record(3, 5, row.into()), record(4, "a\"\n", SchemaAndValue::NULL)]).await.unwrap();
+    assert_eq!(body(&requests, 3), r#"{"properties":{"price":{"type":"double"},"day":{"type":"date"}}}"#);
+    let expected = r#"{"index":{"_index":"shop","_id":"5","version":3,"version_type":"external"}}
+{"price":2.50,"day":"1970-01-02"}
+{"delete":{"_index":"shop","_id":"a\"\n","version":4,"version_type":"external"}}
+"#;
+    assert_eq!(body(&requests, 4), expected);
+}
+
+#[tokio::test]
+async fn a_partly_failed_bulk_request_names_the_first_record_that_was_not_written() {
+    let response = |status: u16, kind: &str| {
+        format!(
+            r#"{{"items":[{{"index":{{"status":409,"error":{{}}}}}},{{"index":{{"status":{status},"error":{{"type":"{kind}","reason":"why"}}}}}},{{"index":{{"status":201}}}}]}}"#
+        )
+    };
+    for (body, behavior, expected) in [
+        (response(429, "es_rejected_execution_exception"), "warn", Some(connect::ErrorKind::Retriable)),
+        (response(400, "mapper_parsing_exception"), "fail", Some(connect::ErrorKind::Data)),
+        (response(400, "mapper_parsing_exception"), "warn", None),
+        (response(400, "index_closed_exception"), "warn", Some(connect::ErrorKind::Fatal)),
+        (response(403, "cluster_block_exception"), "warn", Some(connect::ErrorKind::Fatal)),
+        (r#"{"items":[{"index":{"status":201}}]}"#.to_owned(), "warn", Some(connect::ErrorKind::Retriable)),
+    ] {
+        let (mut task, _) = task(&[(200, &body)], &[("behavior.on.malformed.documents", behavior)]).await;
+        let error = task.put(&[json(0), json(1), json(2)]).await.err();
+        assert_eq!(error.as_ref().map(Error::kind), expected, "{body}");
+        assert!(error.is_none_or(|error| error.to_string().starts_with("orders-1@1: ")), "{body}");
+    }
+}
+
+#[tokio::test]
+async fn retries_end_and_a_data_stream_gets_a_timestamp() {
+    let settings = [
+        ("max.retries", "1"),
+        ("key.ignore", "true"),
+        ("data.stream.type", "LOGS"),
+        ("data.stream.dataset", "app"),
+    ];
+    let (mut task, requests) = task(&[(503, "busy"), (503, "busy")], &settings).await;
+    assert!(task.put(&[json(0)]).await.unwrap_err().is_retriable());
+    assert!(task.put(&[json(0)]).await.unwrap_err().to_string().ends_with("2 attempts have failed"));
+    assert_eq!(
+        body(&requests, 1),
+        "{\"create\":{\"_index\":\"logs-app-_orders\",\"_id\":\"orders+1+0\"}}\n{\"@timestamp\":7,\"n\":9007199254740993}\n"
+    );
+}
+
+#[tokio::test]
+async fn mapped_topics_go_to_their_external_resources_and_others_are_errors() {
+    let created = r#"{"items":[{"index":{"status":201}}]}"#;
+    for (usage, action) in [
+        ("INDEX", "index"),
+        ("alias_index", "index"),
+        ("DATASTREAM", "create"),
+        ("ALIAS_DATASTREAM", "create"),
+    ] {
+        let settings =
+            [("external.resource.usage", usage), ("topic.to.external.resource.mapping", "a:b, _Orders:shop")];
+        let (mut task, requests) = task(&[(200, created)], &settings).await;
+        task.put(&[json(3)]).await.unwrap();
+        let body = body(&requests, 0);
+        assert!(body.starts_with(&format!(r#"{{"{action}":{{"_index":"shop""#)), "{usage}: {body}");
+        let mut other = json(4);
+        other.record.topic = "other".into();
+        let error = task.put(&[other]).await.unwrap_err().to_string();
+        assert!(error.contains("has no entry for other"), "{error}");
+    }
+}

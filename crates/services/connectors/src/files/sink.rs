@@ -1,0 +1,179 @@
+//! `FileSink`: each record as a line of JSON or text, in one file or in one for each topic and partition.
+//!
+//! Invariant: what was flushed survives the machine, and a line that a crash cut off is not continued by another one.
+
+use std::collections::HashMap;
+use std::fs::{File, OpenOptions};
+use std::io::{Read, Seek, SeekFrom, Write};
+use std::path::Path;
+
+use connect::config::{Config, ConfigKey, Importance, Properties, Type, Validator};
+use connect::{
+    Connector, Error, OffsetChanges, Plugin, Result, SinkOffsets, SinkRecord, SinkTask, SinkTaskContext,
+    Tasks, async_trait,
+};
+
+const KEYS: &[ConfigKey] = &[
+    ConfigKey::new(
+        "file",
+        Type::String,
+        Importance::High,
+        "The output file; ${topic} and ${partition} are replaced for each record. Missing directories are created.",
+    )
+    .validator(Validator::NonEmpty),
+    ConfigKey::new("format", Type::String, Importance::High, "Output format of values: JSON or text.")
+        .default("json")
+        .validator(Validator::OneOfAnyCase(&["json", "text"])),
+];
+
+pub(crate) const PLUGIN: Plugin = Plugin {
+    class: "ottla.FileSinkConnector",
+    aliases: &[],
+    version: env!("CARGO_PKG_VERSION"),
+    keys: KEYS,
+    connector: || Box::new(FileSink),
+    tasks: Tasks::Sink(|| Box::<FileSinkTask>::default()),
+};
+
+struct FileSink;
+
+#[async_trait]
+impl Connector for FileSink {
+    async fn task_configs(&mut self, config: &Config, tasks_max: usize) -> Result<Vec<Properties>> {
+        // Lines of several tasks would mix in one file, unless each partition has its own.
+        let own = config.string("file").contains("${partition}");
+        Ok(vec![config.originals().clone(); if own { tasks_max } else { 1 }])
+    }
+
+    /// It keeps no offsets of its own.
+    async fn alter_offsets(&self, _config: &Properties, _changes: &OffsetChanges) -> Result<bool> {
+        Ok(true)
+    }
+}
+
+#[derive(Default)]
+struct FileSinkTask {
+    name: String,
+    json: bool,
+    /// Open files with the lines that they get at the end of a `put`.
+    files: HashMap<String, (File, Vec<u8>)>,
+}
+
+/// Files that are open at once; the others are opened again when they are needed.
+const FILES_MAX: usize = 200;
+
+fn failed(what: &str, name: &str, error: &std::io::Error) -> Error {
+    let text = format!("cannot {what} {name}: {error}");
+    match error.kind() {
+        std::io::ErrorKind::StorageFull | std::io::ErrorKind::QuotaExceeded => Error::retriable(text),
+        _ => Error::fatal(text),
+    }
+}
+
+/// Opens a file behind its last whole line.
+fn open(name: &str) -> Result<File> {
+    if let Some(folder) = Path::new(name).parent() {
+        std::fs::create_dir_all(folder).map_err(|error| failed("make the folder of", name, &error))?;
+    }
+    let opened = OpenOptions::new().create(true).read(true).append(true).open(name);
+    let mut file = opened.map_err(|error| failed("open", name, &error))?;
+    let mut ends = || -> std::io::Result<bool> {
+        let mut last = [0];
+        let length = file.seek(SeekFrom::End(0))?;
+        if length > 0 {
+            file.seek(SeekFrom::Start(length - 1))?;
+            file.read_exact(&mut last)?;
+        }
+        Ok(length == 0 || last == [b'\n'])
+    };
+    let whole = ends().map_err(|error| failed("read", name, &error))?;
+    if !whole {
+        file.write_all(b"\n").map_err(|error| failed("write to", name, &error))?;
+    }
+    Ok(file)
+}
+
+#[async_trait]
+impl SinkTask for FileSinkTask {
+    async fn start(&mut self, _context: SinkTaskContext, config: &Config) -> Result<()> {
+        config.string("file").clone_into(&mut self.name);
+        self.json = config.string("format").eq_ignore_ascii_case("json");
+        Ok(())
+    }
+
+    async fn put(&mut self, records: &[SinkRecord]) -> Result<()> {
+        for (_, lines) in self.files.values_mut() {
+            lines.clear();
+        }
+        for record in records {
+            // A topic's name is no path.
+            let topic = record.origin.topic.replace(['/', '\\'], "_");
+            let name = self
+                .name
+                .replace("${topic}", &topic)
+                .replace("${partition}", &record.origin.partition.to_string());
+            if !self.files.contains_key(&name) {
+                if self.files.len() >= FILES_MAX {
+                    self.write()?;
+                    self.files.clear();
+                }
+                self.files.insert(name.clone(), (open(&name)?, Vec::new()));
+            }
+            let (_, lines) = self.files.get_mut(&name).expect("it was just opened");
+            let value = &record.record.value.value;
+            let text = if self.json { crate::common::json::text(value) } else { value.to_string() };
+            lines.extend_from_slice(text.as_bytes());
+            lines.push(b'\n');
+        }
+        self.write()
+    }
+
+    async fn flush(&mut self, _offsets: &SinkOffsets) -> Result<()> {
+        for (name, (file, _)) in &self.files {
+            file.sync_data().map_err(|error| failed("flush", name, &error))?;
+        }
+        Ok(())
+    }
+}
+
+impl FileSinkTask {
+    fn write(&mut self) -> Result<()> {
+        for (name, (file, lines)) in &mut self.files {
+            let before = file.seek(SeekFrom::End(0)).map_err(|error| failed("write to", name, &error))?;
+            if let Err(error) = file.write_all(lines) {
+                // The same records come again: half of them must not stay.
+                let _ = file.set_len(before);
+                return Err(failed("write to", name, &error));
+            }
+            lines.clear();
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use client::TopicPartition;
+    use connect::{ConnectRecord, SchemaAndValue, Value};
+
+    #[tokio::test]
+    async fn each_topic_has_its_file_of_lines() {
+        let folder = tempfile::tempdir().unwrap();
+        let name = folder.path().join("${topic}/${partition}.json").display().to_string();
+        std::fs::create_dir(folder.path().join("a")).unwrap();
+        std::fs::write(folder.path().join("a/0.json"), "{\"cut").unwrap();
+        let mut task = FileSinkTask::default();
+        let properties = [("file".to_owned(), name)].into();
+        task.start(SinkTaskContext::default(), &Config::parse(&[KEYS], &properties).unwrap()).await.unwrap();
+        let record = |topic: &str, id: i32| {
+            let record = ConnectRecord::new(topic, SchemaAndValue::schemaless(Value::map([("id", id)])));
+            SinkRecord::new(record, TopicPartition::new(topic, 0), id.into())
+        };
+        task.put(&[record("a", 1), record("b/../c", 2), record("a", 3)]).await.unwrap();
+        task.flush(&SinkOffsets::new()).await.unwrap();
+        let read = |name: &str| std::fs::read_to_string(folder.path().join(name)).unwrap();
+        assert_eq!(read("a/0.json"), "{\"cut\n{\"id\":1}\n{\"id\":3}\n");
+        assert_eq!(read("b_.._c/0.json"), "{\"id\":2}\n");
+    }
+}

@@ -1,0 +1,300 @@
+//! The spooldir sources: each file that appears in a directory is read once, and then moved away.
+//!
+//! ```text
+//! directory.rs ─► input.rs ─► csv.rs, elf.rs, items.rs ─► rows.rs ─► topic
+//! ```
+//! A file is read twice: first to check it, then to send it. So a bad row never leaves half a file in the topic.
+//!
+//! Invariant: a file is moved or deleted only after its last offset is stored.
+
+mod config;
+mod csv;
+mod directory;
+mod elf;
+mod items;
+mod rows;
+#[cfg(test)]
+mod tests;
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use connect::config::{Config, Properties, Validation};
+use connect::{
+    ConnectRecord, Connector, Error, ErrorKind, OffsetChanges, OffsetMap, Plugin, Result, SchemaAndValue,
+    SourceRecord, SourceTask, SourceTaskContext, Tasks, async_trait,
+};
+
+use config::{Kind, Settings};
+use directory::{Directory, SpoolFile};
+use items::Items;
+use rows::Rows;
+
+/// A poll ends after about this many bytes, or after checking this many rows.
+const BATCH_BYTES: usize = 16 << 20;
+const CHECK_ROWS: usize = 20_000;
+/// How often the worker is asked to store the offsets of finished files.
+const COMMIT_INTERVAL: Duration = Duration::from_millis(100);
+
+macro_rules! plugin {
+    ($name:literal, $kind:expr) => {
+        Plugin {
+            class: concat!(
+                "com.github.jcustenborder.kafka.connect.spooldir.SpoolDir",
+                $name,
+                "SourceConnector"
+            ),
+            aliases: &[],
+            version: env!("CARGO_PKG_VERSION"),
+            keys: $kind.keys(),
+            connector: || Box::new(SpoolDir($kind)),
+            tasks: Tasks::Source(|| Box::new(SpoolTask { kind: $kind, running: None })),
+        }
+    };
+}
+
+pub(crate) const AVRO: Plugin = plugin!("Avro", Kind::Avro);
+pub(crate) const ELF: Plugin = Plugin {
+    class: "com.github.jcustenborder.kafka.connect.spooldir.elf.SpoolDirELFSourceConnector",
+    ..plugin!("ELF", Kind::Elf)
+};
+pub(crate) const BINARY: Plugin = plugin!("BinaryFile", Kind::Binary);
+pub(crate) const CSV: Plugin = plugin!("Csv", Kind::Csv);
+pub(crate) const JSON: Plugin = plugin!("Json", Kind::Json);
+pub(crate) const LINES: Plugin = plugin!("LineDelimited", Kind::Lines);
+pub(crate) const SCHEMALESS_JSON: Plugin = plugin!("SchemaLessJson", Kind::SchemalessJson);
+
+struct SpoolDir(Kind);
+
+#[async_trait]
+impl Connector for SpoolDir {
+    async fn validate(&self, validation: &mut Validation) {
+        let Ok(config) = Config::parse(&[self.0.keys()], validation.properties()) else { return };
+        if let Err(error) = Settings::of(self.0, &config) {
+            let message = error.to_string();
+            let named = self.0.keys().iter().find(|key| message.starts_with(&format!("{}:", key.name)));
+            validation.error(named.map_or("input.path", |key| key.name), message);
+        }
+    }
+
+    async fn task_configs(&mut self, config: &Config, tasks_max: usize) -> Result<Vec<Properties>> {
+        Ok(crate::common::tasks::numbered_tasks(config, tasks_max))
+    }
+
+    async fn alter_offsets(&self, _config: &Properties, _changes: &OffsetChanges) -> Result<bool> {
+        Ok(true)
+    }
+}
+
+struct SpoolTask {
+    kind: Kind,
+    running: Option<Running>,
+}
+
+struct Running {
+    settings: Settings,
+    context: SourceTaskContext,
+    directory: Directory,
+    queue: VecDeque<SpoolFile>,
+    open: Option<Open>,
+    /// Files that have been sent, with their numbers of rows, until their offsets are stored.
+    finished: Vec<(SpoolFile, u64)>,
+}
+
+struct Open {
+    file: SpoolFile,
+    items: Items,
+    rows: Rows,
+    /// Whether this is the first pass.
+    is_checking: bool,
+    read: u64,
+    /// The rows that an earlier task has sent.
+    sent: u64,
+}
+
+impl Open {
+    /// Returns the next rows, and whether the file has ended.
+    fn next(
+        &mut self,
+        settings: &Settings,
+        context: &SourceTaskContext,
+    ) -> Result<(Vec<ConnectRecord>, bool)> {
+        let (mut records, mut bytes) = (Vec::new(), 0);
+        for _ in 0..CHECK_ROWS {
+            let Some(item) = self.items.next()? else { return Ok((records, true)) };
+            (self.read, bytes) = (self.read + 1, bytes + item.size());
+            let place = |error: Error| error.within(format!("{} {}", self.items.unit(), item.number));
+            if self.is_checking {
+                match self.rows.check(&item, settings) {
+                    Err(error) if !settings.tolerates => return Err(place(error)),
+                    _ => {}
+                }
+            } else if self.read > self.sent {
+                let headers = self.file.headers(self.read);
+                match self.rows.record(&item, settings) {
+                    Ok(record) => records.push(ConnectRecord {
+                        headers,
+                        timestamp: record.timestamp.or(settings.file_time.then_some(self.file.modified)),
+                        ..record
+                    }),
+                    Err(error) => {
+                        let letter = ConnectRecord {
+                            headers,
+                            ..ConnectRecord::new(
+                                settings.topic.clone(),
+                                SchemaAndValue::schemaless(item.text()),
+                            )
+                        };
+                        context.reject(letter, place(error).within(&self.file.name))?;
+                    }
+                }
+            }
+            if records.len() >= settings.batch || bytes > BATCH_BYTES {
+                break;
+            }
+        }
+        Ok((records, false))
+    }
+}
+
+impl Running {
+    fn open(&mut self, file: &SpoolFile) -> Result<()> {
+        let stored = self.context.offset(&file.partition).filter(|offset| file.is_described_by(offset));
+        let sent = stored.as_ref().and_then(|offset| offset.get("offset")?.as_u64()).unwrap_or(0);
+        if stored.is_some_and(|offset| offset.contains_key("finished")) {
+            tracing::info!(
+                "{} has the name, size and modification time of a file that was already sent",
+                file.name
+            );
+            self.finished.push((file.clone(), sent));
+            return Ok(());
+        }
+        let items = Items::open(&file.path, &self.settings)?;
+        let rows = Rows::new(items.columns(), &self.settings)?;
+        self.open = Some(Open { file: file.clone(), items, rows, is_checking: true, read: 0, sent });
+        Ok(())
+    }
+
+    fn read(&mut self, mut open: Open) -> Result<Vec<SourceRecord>> {
+        let (records, has_ended) = open.next(&self.settings, &self.context)?;
+        let source = |record| SourceRecord {
+            record,
+            source_partition: open.file.partition.clone(),
+            source_offset: None,
+        };
+        let mut records: Vec<_> = records.into_iter().map(source).collect();
+        if let Some(last) = records.last_mut() {
+            last.source_offset = Some(open.file.offset(open.read, false));
+        }
+        if !has_ended {
+            self.open = Some(open);
+        } else if !open.file.is_unchanged() {
+            tracing::warn!(
+                "{} changed while it was being read, and is read again; see file.minimum.age.ms",
+                open.file.name
+            );
+        } else if open.is_checking {
+            open.rows.finish_check(&self.settings)?;
+            self.open = Some(Open {
+                items: Items::open(&open.file.path, &self.settings)?,
+                is_checking: false,
+                read: 0,
+                ..open
+            });
+        } else {
+            self.finished.push((open.file, open.read));
+        }
+        Ok(records)
+    }
+
+    /// Moves a bad file aside. A configuration error keeps the worker from restarting the task.
+    fn failed(&mut self, file: &SpoolFile, error: Error) -> Result<()> {
+        let error = error.within(file.path.display());
+        if !file.is_unchanged() {
+            return Ok(());
+        }
+        if error.kind() != ErrorKind::Data || self.context.is_preview() {
+            return Err(error);
+        }
+        let message =
+            format!("{error}. The file was moved to {}", self.directory.move_to_errors(file)?.display());
+        if self.settings.halts {
+            return Err(Error::config(message));
+        }
+        tracing::error!("{message}");
+        Ok(())
+    }
+
+    async fn next(&mut self) -> Result<Vec<SourceRecord>> {
+        let (file, result) = match self.open.take() {
+            Some(open) => (open.file.clone(), self.read(open)),
+            None if let Some(file) = self.queue.pop_front() => {
+                (file.clone(), self.open(&file).map(|()| Vec::new()))
+            }
+            None => {
+                tokio::time::sleep(if self.finished.is_empty() {
+                    self.settings.idle
+                } else {
+                    COMMIT_INTERVAL
+                })
+                .await;
+                self.queue = self.directory.scan()?;
+                self.report_finished(0);
+                return Ok(Vec::new());
+            }
+        };
+        result.or_else(|error| self.failed(&file, error).map(|()| Vec::new()))
+    }
+
+    /// The worker stores an offset at once only if all records before it are delivered, so it is reported until that happens.
+    fn report_finished(&self, from: usize) {
+        for (file, rows) in &self.finished[from..] {
+            self.context.advance(file.partition.clone(), file.offset(*rows, true));
+        }
+    }
+}
+
+#[async_trait]
+impl SourceTask for SpoolTask {
+    async fn start(&mut self, context: SourceTaskContext, config: &Config) -> Result<()> {
+        let (settings, mut directory) = (Settings::of(self.kind, config)?, Directory::of(config)?);
+        if !context.is_preview() {
+            directory.prepare()?;
+        }
+        let queue = directory.scan()?;
+        self.running =
+            Some(Running { settings, context, directory, queue, open: None, finished: Vec::new() });
+        Ok(())
+    }
+
+    async fn poll(&mut self) -> Result<Vec<SourceRecord>> {
+        let running = self.running.as_mut().ok_or_else(|| Error::fatal("the task was not started"))?;
+        let known = running.finished.len();
+        let records = running.next().await?;
+        running.report_finished(known);
+        if running.open.is_some() {
+            // A file that was sent has been replaced, and its offset must not overwrite that of the new one.
+            let name = running.open.as_ref().map(|open| &open.file.name);
+            running.finished.retain(|(file, _)| Some(&file.name) != name);
+        }
+        Ok(records)
+    }
+
+    async fn commit(&mut self, offsets: &[(Arc<OffsetMap>, OffsetMap)]) -> Result<()> {
+        let Some(running) = self.running.as_mut().filter(|running| !running.context.is_preview()) else {
+            return Ok(());
+        };
+        let is_stored = |(file, rows): &mut (SpoolFile, u64)| {
+            offsets.iter().any(|(partition, offset)| {
+                *partition == file.partition && *offset == file.offset(*rows, true)
+            })
+        };
+        let results: Vec<_> = running
+            .finished
+            .extract_if(.., is_stored)
+            .map(|(file, _)| running.directory.clean_up(&file))
+            .collect();
+        results.into_iter().collect()
+    }
+}

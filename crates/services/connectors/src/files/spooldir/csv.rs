@@ -1,0 +1,106 @@
+//! Splits text into rows. Unlike the `csv` crate, it reports a quote that is not closed, and tells `""` from an empty cell.
+
+use connect::{Config, Error, Result};
+
+use crate::common::input::{ROW_MAX, Text};
+
+pub(super) type Cells = Vec<Option<String>>;
+
+pub(super) struct Csv {
+    text: Text,
+    separator: u8,
+    quote: Option<u8>,
+    escape: Option<u8>,
+    trims_before_quote: bool,
+    /// Whether an empty cell is null, without and with quotes.
+    nulls: [bool; 2],
+    /// The number of lines that have been read.
+    lines: usize,
+}
+
+/// Whether an empty cell is null, without and with quotes.
+pub(super) fn nulls(config: &Config) -> [bool; 2] {
+    let indicator = config.string("csv.null.field.indicator").to_ascii_uppercase();
+    ["EMPTY_SEPARATORS", "EMPTY_QUOTES"].map(|name| indicator == name || indicator == "BOTH")
+}
+
+impl Csv {
+    pub(super) fn new(mut text: Text, config: &Config) -> Result<Self> {
+        let code = |name: &str| Some(config.int(name) as u8).filter(|code| *code != 0);
+        // Excel names the separator in a first line.
+        let named = match text.sample().strip_prefix("sep=").map(str::as_bytes) {
+            Some([separator @ ..0x80, b'\r' | b'\n', ..]) => Some(*separator),
+            _ => None,
+        };
+        let mut lines = 0;
+        while lines < config.size("csv.skip.lines").max(named.is_some().into()) && text.line()?.is_some() {
+            lines += 1;
+        }
+        text.peek()?;
+        Ok(Self {
+            separator: code("csv.separator.char")
+                .or(named)
+                .unwrap_or_else(|| tables::separator(text.sample())),
+            quote: code("csv.quote.char").filter(|_| !config.boolean("csv.ignore.quotations")),
+            escape: code("csv.escape.char").filter(|escape| {
+                !config.boolean("csv.rfc.4180.parser.enabled") && Some(*escape) != code("csv.quote.char")
+            }),
+            trims_before_quote: config.boolean("csv.ignore.leading.whitespace"),
+            nulls: nulls(config),
+            lines,
+            text,
+        })
+    }
+
+    /// Returns the next row that is not blank, with the number of its first line.
+    pub(super) fn next(&mut self) -> Result<Option<(usize, Cells)>> {
+        while self.text.peek()?.is_some() {
+            let line = self.lines + 1;
+            let cells = self.row().map_err(|error| error.within(format!("line {line}")))?;
+            if cells.iter().flatten().any(|cell| !cell.trim().is_empty()) {
+                return Ok(Some((line, cells)));
+            }
+        }
+        Ok(None)
+    }
+
+    fn row(&mut self) -> Result<Cells> {
+        let (mut cells, mut cell, mut is_open, mut was_quoted) = (Vec::new(), Vec::new(), false, false);
+        for _ in 0..ROW_MAX {
+            let byte = match self.text.byte()? {
+                None if is_open => return Err(Error::data("a quote is not closed")),
+                Some(b'\r') => self.text.skip(b'\n').map(|_| b'\n')?,
+                byte => byte.unwrap_or(b'\n'),
+            };
+            self.lines += usize::from(byte == b'\n');
+            let is_quote = Some(byte) == self.quote;
+            if Some(byte) == self.escape
+                && let Some(next) =
+                    self.text.peek()?.filter(|next| *next == byte || Some(*next) == self.quote)
+            {
+                self.text.byte()?;
+                cell.push(next);
+            } else if is_quote && is_open {
+                is_open = self.text.skip(byte)?;
+                cell.extend(is_open.then_some(byte));
+            } else if is_quote
+                && !was_quoted
+                && (cell.is_empty() || self.trims_before_quote && cell.iter().all(|byte| *byte == b' '))
+            {
+                cell.clear();
+                (is_open, was_quoted) = (true, true);
+            } else if !is_open && (byte == self.separator || byte == b'\n') {
+                let is_null = cell.is_empty() && self.nulls[usize::from(was_quoted)];
+                cells.push((!is_null).then(|| String::from_utf8_lossy(&cell).into_owned()));
+                if byte == b'\n' {
+                    return Ok(cells);
+                }
+                cell.clear();
+                was_quoted = false;
+            } else {
+                cell.push(byte);
+            }
+        }
+        Err(Error::data(format!("the row is longer than {} MiB, or a quote is not closed", ROW_MAX >> 20)))
+    }
+}

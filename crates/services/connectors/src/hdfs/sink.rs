@@ -1,0 +1,41 @@
+//! The HDFS sink with Confluent's settings.
+
+use connect::config::{Config, ConfigKey, Type, Validation, Validator};
+use connect::{Plugin, Result, Tasks};
+
+use super::webhdfs::{self, WebHdfs};
+use crate::common::body::Format;
+use crate::common::keys::{joined, key};
+use crate::common::object_sink::{Backend, FILES, FORMATS, ObjectSink, ObjectSinkTask};
+use crate::common::store::Store;
+
+const KEYS: &[ConfigKey] = joined!(HDFS_KEYS, FILES);
+
+const HDFS_KEYS: &[ConfigKey] = &[
+    key("hdfs.url", Type::String, "The NameNode's WebHDFS address, such as webhdfs://host:9870 or swebhdfs://host:9871, with an optional directory.").null(),
+    key("store.url", Type::String, "The newer name of hdfs.url.").null(),
+    key("hdfs.user", Type::String, "The user that writes the files; by default $HADOOP_USER_NAME or the worker's user.").null(),
+    key("format.class", Type::String, FORMATS).default("io.confluent.connect.hdfs.avro.AvroFormat").validator(Validator::Check(|name| Format::parse(name).map(drop))),
+];
+
+pub(crate) const PLUGIN: Plugin = Plugin {
+    class: "io.confluent.connect.hdfs.HdfsSinkConnector",
+    aliases: &["io.confluent.connect.hdfs3.Hdfs3SinkConnector"],
+    version: env!("CARGO_PKG_VERSION"),
+    keys: KEYS,
+    connector: || Box::new(ObjectSink(BACKEND)),
+    tasks: Tasks::Sink(|| Box::new(ObjectSinkTask::new(BACKEND))),
+};
+
+const BACKEND: Backend = Backend { keys: KEYS, validate, open };
+
+fn validate(validation: &mut Validation) {
+    let url = validation.value("store.url").or_else(|| validation.value("hdfs.url")).unwrap_or_default();
+    if let Err(error) = webhdfs::root(&url) {
+        validation.error("hdfs.url", error.to_string());
+    }
+}
+
+fn open(config: &Config) -> Result<Store> {
+    Ok(Store::WriteOnly(Box::new(WebHdfs::of(config)?)))
+}

@@ -1,0 +1,29 @@
+//! Tests the HDFS sink against a mock NameNode and DataNode.
+
+use crate::common::object_sink::testing::{record, safe};
+use crate::common::testing::{http_server, sink};
+
+#[tokio::test]
+async fn an_hdfs_file_is_renamed_only_after_its_upload_succeeded() {
+    let mut uploads = vec![201, 403];
+    let (data_node, uploaded) = http_server(move |_, _| (uploads.pop().unwrap(), String::new())).await;
+    let location = format!(r#"{{"Location": "{data_node}/webhdfs/v1/x"}}"#);
+    let (name_node, requests) = http_server(move |_, _| (200, location.clone())).await;
+    let url = name_node.replace("http", "webhdfs") + "/lake";
+    let settings = [
+        ("hdfs.url", url.as_str()),
+        ("hdfs.user", "a&b"),
+        ("flush.size", "1"),
+        ("format.class", "JsonFormat"),
+    ];
+    let mut task = sink(&super::SINK, &settings).await.unwrap();
+    assert!(task.put(&[record(0)]).await.unwrap_err().is_retriable());
+    assert_eq!((safe(&mut *task, 1).await, requests.lock().unwrap().len()), (0, 1));
+    task.put(&[record(0)]).await.unwrap();
+    assert_eq!(
+        (safe(&mut *task, 1).await, &*uploaded.lock().unwrap()[1].1),
+        (1, "{\"id\":0,\"city\":\"Köln\"}\n".as_bytes())
+    );
+    let rename = "PUT /webhdfs/v1/lake/topics/t/partition%3D0/.t%2B0%2B0000000000.json.part?op=RENAME&destination=%2Flake%2Ftopics%2Ft%2Fpartition%3D0%2Ft%2B0%2B0000000000.json";
+    assert_eq!(requests.lock().unwrap()[2].0, format!("{rename}&renameoptions=OVERWRITE&user.name=a%26b"));
+}

@@ -1,0 +1,113 @@
+//! Stores files in HDFS through WebHDFS. A file is written under a hidden name and then renamed, so readers never see a part of it.
+
+use std::time::Duration;
+
+use connect::{Config, Error, Result, async_trait};
+use serde_json::Value as Json;
+use service::http::{self, Client, RequestBuilder, Url};
+
+use crate::common::store::WriteOnlyStore;
+
+const API: &str = "/webhdfs/v1";
+const TIMEOUT: Duration = Duration::from_secs(120);
+
+pub(super) struct WebHdfs {
+    client: Client,
+    /// The NameNode, with the directory as its path.
+    root: Url,
+    user: Option<String>,
+}
+
+pub(super) fn root(address: &str) -> Result<Url> {
+    let scheme = match address.split_once("://") {
+        Some(("webhdfs" | "http", rest)) => Some(format!("http://{rest}")),
+        Some(("swebhdfs" | "https", rest)) => Some(format!("https://{rest}")),
+        _ => None,
+    };
+    scheme.and_then(|url| Url::parse(&url).ok()).ok_or_else(|| {
+        Error::config("hdfs.url must be the NameNode's WebHDFS address, such as webhdfs://host:9870")
+    })
+}
+
+/// The user that Hadoop's client would name.
+fn default_user() -> Option<String> {
+    let of_process = || {
+        let (id, users) =
+            (rustix::process::geteuid().as_raw().to_string(), std::fs::read_to_string("/etc/passwd").ok()?);
+        Some(users.lines().find(|line| line.split(':').nth(2) == Some(&id))?.split(':').next()?.to_owned())
+    };
+    std::env::var("HADOOP_USER_NAME").ok().or_else(of_process).or_else(|| std::env::var("USER").ok())
+}
+
+async fn send(request: RequestBuilder) -> Result<Json> {
+    let (status, body) = crate::common::http::fetch(request.timeout(TIMEOUT), 1 << 20).await?;
+    let body: Json = serde_json::from_slice(&body).unwrap_or_default();
+    let [class, message] =
+        ["exception", "message"].map(|name| body["RemoteException"][name].as_str().unwrap_or_default());
+    let message = format!("HDFS responds {status}: {class}: {}", message.lines().next().unwrap_or_default());
+    match (status.as_u16(), class) {
+        (200..300, _) => Ok(body),
+        (401, _)
+        | (
+            _,
+            "AccessControlException"
+            | "SecurityException"
+            | "IllegalArgumentException"
+            | "ParentNotDirectoryException"
+            | "InvalidPathException",
+        ) => Err(Error::fatal(message)),
+        _ => Err(Error::retriable(message)),
+    }
+}
+
+impl WebHdfs {
+    pub(super) fn of(config: &Config) -> Result<Self> {
+        let root = root(config.optional("store.url").unwrap_or(config.string("hdfs.url")))?;
+        Ok(Self {
+            client: http::client(),
+            root,
+            user: config.optional("hdfs.user").map(str::to_owned).or_else(default_user),
+        })
+    }
+
+    fn request(&self, path: &str, parameters: &[(&str, &str)]) -> RequestBuilder {
+        let mut url = self.root.clone();
+        url.set_path(&format!(
+            "{API}{}",
+            path.split('/').map(http::encode_segment).collect::<Vec<_>>().join("/")
+        ));
+        url.query_pairs_mut()
+            .extend_pairs(parameters)
+            .extend_pairs(self.user.as_ref().map(|user| ("user.name", user)));
+        self.client.put(url)
+    }
+}
+
+#[async_trait]
+impl WriteOnlyStore for WebHdfs {
+    async fn put(&self, name: &str, bytes: Vec<u8>) -> Result<()> {
+        let path = format!("{}/{}", self.root.path().trim_end_matches('/'), name.trim_start_matches('/'));
+        let (folder, file) = path.rsplit_once('/').unwrap_or_default();
+        let hidden = format!("{folder}/.{file}.part");
+        // The NameNode names the DataNode that takes the bytes.
+        let created =
+            send(self.request(&hidden, &[("op", "CREATE"), ("overwrite", "true"), ("noredirect", "true")]))
+                .await?;
+        let location = created["Location"]
+            .as_str()
+            .and_then(|url| Url::parse(url).ok())
+            .filter(|url| url.scheme() == self.root.scheme() && url.path().starts_with(API));
+        let location = location
+            .ok_or_else(|| Error::fatal("the response names no DataNode; Hadoop 2.9 or later is needed"))?;
+        send(self.client.put(location).header("content-type", "application/octet-stream").body(bytes))
+            .await?;
+        send(
+            self.request(
+                &hidden,
+                &[("op", "RENAME"), ("destination", &path), ("renameoptions", "OVERWRITE")],
+            ),
+        )
+        .await
+        .map(drop)
+    }
+}

@@ -1,0 +1,667 @@
+//! The sink connector and its task.
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use base64::Engine;
+use bytes::Bytes;
+use client::TopicPartition;
+use connect::config::{Config, ConfigKey, Properties, Type, Validation, Validator};
+use connect::{
+    Connector, Error, OffsetChanges, Plugin, Result, SinkRecord, SinkTask, SinkTaskContext, Tasks, Value,
+    async_trait,
+};
+use service::http::header::{AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
+use service::http::{Method, StatusCode};
+
+use super::oauth::OAuth;
+use super::reporter::Reporter;
+use super::{oauth, reporter};
+use crate::common::http::{Answer, Http};
+use crate::common::keys::{joined, key};
+use crate::common::tls::{self, Trust};
+
+const KEYS: &[ConfigKey] = joined!(REQUESTS, oauth::KEYS, reporter::KEYS);
+
+/// Two connectors of this name are well known; their keys have the same meaning here, and one of each is enough.
+const REQUESTS: &[ConfigKey] = &[
+    key("http.url", Type::String, "The URL. In its path and query, ${key} and ${topic} are replaced.").null(),
+    key("http.api.url", Type::String, "Another name for http.url.").null(),
+    key("request.method", Type::String, "POST, PUT or PATCH.")
+        .default("POST")
+        .validator(Validator::OneOfAnyCase(&["POST", "PUT", "PATCH"])),
+    key(
+        "http.headers.content.type",
+        Type::String,
+        "Content type of request bodies; application/json by default.",
+    )
+    .null(),
+    key("http.headers.additional", Type::List, "Additional headers, each as name:value.").default(""),
+    key("headers", Type::String, "Additional headers, each as name:value, separated by |.").null(),
+    key("header.separator", Type::String, "Separator between the entries of headers.").default("|"),
+    key("http.authorization.type", Type::String, "none, or static for http.headers.authorization.")
+        .default("none")
+        .validator(Validator::OneOfAnyCase(&["none", "static"])),
+    key(
+        "http.headers.authorization",
+        Type::Password,
+        "The full Authorization header value, such as Bearer ….",
+    )
+    .null(),
+    key("auth.type", Type::String, "basic uses connection.user and connection.password, and oauth2 the oauth2 settings.")
+        .default("none")
+        .validator(Validator::OneOfAnyCase(&["none", "basic", "oauth2"])),
+    key("connection.user", Type::String, "User name for basic auth.").null(),
+    key("connection.password", Type::Password, "Password for basic auth.").null(),
+    key(
+        "behavior.on.null.values",
+        Type::String,
+        "ignore, log or fail for a tombstone. If unset, it is sent as null.",
+    )
+    .null()
+    .validator(Validator::OneOfAnyCase(&["ignore", "log", "fail"])),
+    key("behavior.on.error", Type::String, "For a record that the server rejects: fail leaves it to errors.tolerance; log and ignore skip it with a warning.")
+        .default("fail")
+        .validator(Validator::OneOfAnyCase(&["fail", "log", "ignore"])),
+    key("request.body.format", Type::String, "How values are written. If unset, a string is sent as it is and any other value as JSON.")
+        .null()
+        .validator(Validator::OneOfAnyCase(&["string", "json"])),
+    key("batch.json.as.array", Type::Boolean, "With request.body.format=json: whether a body is an array, even of one record.").default("true"),
+    key("batching.enabled", Type::Boolean, "Whether a request carries several records.").default("false"),
+    key(
+        "batch.max.size",
+        Type::Int,
+        "Maximum number of records per request; 500 with batching.enabled, otherwise 1.",
+    )
+    .null()
+    .validator(Validator::AtLeast(1)),
+    key("batch.prefix", Type::String, "Text before the records of a batch. With request.body.format, the default is empty.").default("["),
+    key("batch.separator", Type::String, "Separator between the records of a batch.").default(","),
+    key("batch.suffix", Type::String, "Text after the records of a batch, likewise.").default("]"),
+    key("max.retries", Type::Int, "Maximum retries of a request before the task fails.")
+        .default("10")
+        .validator(Validator::AtLeast(0)),
+    key("retry.on.status.codes", Type::String, "The statuses that are retried, such as 404,500-503 or 400-.")
+        .default("408,425,429,500-")
+        .validator(Validator::Check(|text| status_ranges(text).map(drop))),
+    key("retry.backoff.ms", Type::Int, "Backoff before a retry, unless the server specifies one.")
+        .default("3000")
+        .validator(Validator::AtLeast(0)),
+    key("http.timeout", Type::Int, "Response timeout, in seconds.")
+        .default("30")
+        .validator(Validator::AtLeast(1)),
+    key(
+        "http.ssl.trust.all.certs",
+        Type::Boolean,
+        "Whether any server certificate is accepted without verification.",
+    )
+    .default("false"),
+    key("http.ssl.truststore.pem", Type::String, "PEM file of trusted CA certificates.").null(),
+    key("https.ssl.truststore.location", Type::String, "File of trusted CA certificates: PEM, PKCS #12 or JKS.").null(),
+    key("https.ssl.keystore.location", Type::String, "File with the client's certificate and key.").null(),
+    key("https.ssl.*", Type::Password, "Kafka's other ssl settings, such as https.ssl.keystore.password.").null(),
+    key("http.proxy.host", Type::String, "An HTTP proxy for all requests.").default(""),
+    key("http.proxy.port", Type::Int, "The proxy's port.").default("80").validator(Validator::Between(1, 65535)),
+    key("http.proxy.user", Type::String, "User name for the proxy.").default(""),
+    key("http.proxy.password", Type::Password, "Password for the proxy.").default(""),
+];
+
+pub(crate) const PLUGIN: Plugin = Plugin {
+    class: "io.confluent.connect.http.HttpSinkConnector",
+    aliases: &["io.aiven.kafka.connect.http.HttpSinkConnector", "io.aiven.connect.http.HttpSinkConnector"],
+    version: env!("CARGO_PKG_VERSION"),
+    keys: KEYS,
+    connector: || Box::new(HttpSink),
+    tasks: Tasks::Sink(|| Box::<HttpSinkTask>::default()),
+};
+
+struct HttpSink;
+
+#[async_trait]
+impl Connector for HttpSink {
+    async fn validate(&self, validation: &mut Validation) {
+        let given = |name: &str| validation.value(name).is_some_and(|value| !value.is_empty());
+        if !given("http.url") && !given("http.api.url") {
+            validation
+                .error("http.url", "Missing required configuration \"http.url\" which has no default value.");
+        }
+    }
+
+    async fn task_configs(&mut self, config: &Config, tasks_max: usize) -> Result<Vec<Properties>> {
+        Ok(vec![config.originals().clone(); tasks_max])
+    }
+
+    /// It keeps no offsets of its own.
+    async fn alter_offsets(&self, _config: &Properties, _changes: &OffsetChanges) -> Result<bool> {
+        Ok(true)
+    }
+}
+
+#[derive(Default)]
+struct HttpSinkTask {
+    context: SinkTaskContext,
+    http: Option<Http>,
+    oauth: Option<OAuth>,
+    reporter: Reporter,
+    format: Format,
+    skips_rejected: bool,
+    retried: Vec<RangeInclusive<u16>>,
+    url: String,
+    on_null: String,
+    method: Method,
+    headers: HeaderMap,
+    /// The most records of a request, and what stands around them when there may be several.
+    batch: usize,
+    around: Option<[String; 3]>,
+    retries: usize,
+    backoff: Duration,
+    tries: usize,
+    /// The last offsets that were taken of a `put` that has not ended: its records come again.
+    taken: BTreeMap<TopicPartition, i64>,
+}
+
+/// `request.body.format`.
+#[derive(Clone, Copy, Default, PartialEq)]
+enum Format {
+    #[default]
+    ByValue,
+    String,
+    Json,
+}
+
+fn status_ranges(text: &str) -> std::result::Result<Vec<RangeInclusive<u16>>, String> {
+    let range = |item: &str| {
+        let (first, last) = item.split_once('-').unwrap_or((item, item));
+        Some(
+            first.trim().parse().ok()?..=if last.trim().is_empty() {
+                999
+            } else {
+                last.trim().parse().ok()?
+            },
+        )
+    };
+    let items = text.split(',').filter(|item| !item.trim().is_empty());
+    items
+        .map(|item| {
+            range(item).ok_or_else(|| format!("{item} is neither a status nor a range such as 500-503"))
+        })
+        .collect()
+}
+
+fn client(config: &Config) -> Result<service::http::Client> {
+    let mut stores = config.with_prefix("https.");
+    stores.retain(|name, value| name.starts_with("ssl.") && !value.is_empty());
+    let trust = match config.boolean("http.ssl.trust.all.certs") {
+        true => Trust::Anybody,
+        false => Trust::Signed(config.optional("http.ssl.truststore.pem").map(str::to_owned)),
+    };
+    let tls = match trust {
+        _ if stores.is_empty() => tls::client(&trust)?,
+        Trust::Signed(None) => tls::with_stores(stores)?,
+        _ => return Err(Error::config("set either the https.ssl or the http.ssl settings")),
+    };
+    let login = (config.string("http.proxy.user"), config.string("http.proxy.password"));
+    crate::common::http::client(tls, &crate::common::http::proxy_address(config, "http.proxy."), login)
+}
+
+/// The prefix, separator and suffix of a body, if it has any.
+fn framing(config: &Config, format: Format, is_batched: bool) -> Option<[String; 3]> {
+    let is_aiven =
+        config.originals().get("connector.class").is_some_and(|class| class.trim().starts_with("io.aiven."));
+    let [prefix, separator, suffix] = ["batch.prefix", "batch.separator", "batch.suffix"].map(|key| {
+        if is_aiven && format == Format::ByValue && !config.originals().contains_key(key) {
+            return if key == "batch.prefix" { "" } else { "\n" }.to_owned();
+        }
+        let applies =
+            format == Format::ByValue || key == "batch.separator" || config.originals().contains_key(key);
+        if applies { config.string(key).replace("\\n", "\n") } else { String::new() }
+    });
+    match format {
+        Format::ByValue => is_batched.then_some([prefix, separator, suffix]),
+        Format::Json if config.boolean("batch.json.as.array") => {
+            Some([prefix + "[", ",".to_owned(), format!("]{suffix}")])
+        }
+        _ => Some([prefix, separator, suffix]),
+    }
+}
+
+/// What became of a request.
+enum Outcome {
+    Taken,
+    /// The records are at fault.
+    Refused(Error),
+}
+
+#[async_trait]
+impl SinkTask for HttpSinkTask {
+    async fn start(&mut self, context: SinkTaskContext, config: &Config) -> Result<()> {
+        let address = config.optional("http.url").or_else(|| config.optional("http.api.url"));
+        let address = address.ok_or_else(|| Error::config("http.url is not given"))?;
+        let client = client(config)?;
+        let patience = Duration::from_secs(u64::try_from(config.int("http.timeout")).unwrap_or(30));
+        address.clone_into(&mut self.url);
+        self.on_null = config.string("behavior.on.null.values").to_ascii_lowercase();
+        self.oauth = OAuth::of(config, &client, patience)?;
+        self.reporter = Reporter::of(config).await?;
+        self.skips_rejected = !config.string("behavior.on.error").eq_ignore_ascii_case("fail");
+        self.retried = status_ranges(config.string("retry.on.status.codes")).map_err(Error::config)?;
+        self.format = match &*config.string("request.body.format").to_ascii_lowercase() {
+            "string" => Format::String,
+            "json" => Format::Json,
+            _ => Format::ByValue,
+        };
+        self.http = Some(Http::new(
+            &address.replace("${key}", "key").replace("${topic}", "topic"),
+            client,
+            patience,
+        )?);
+        self.method = config.string("request.method").to_ascii_uppercase().parse().unwrap_or(Method::POST);
+        self.headers = headers(config)?;
+        let batching = config.boolean("batching.enabled");
+        self.batch = match config.size("batch.max.size") {
+            0 if batching => 500,
+            0 => 1,
+            size => size,
+        };
+        self.around = framing(config, self.format, batching || self.batch > 1);
+        self.retries = config.size("max.retries");
+        self.backoff = config.millis("retry.backoff.ms");
+        self.context = context;
+        Ok(())
+    }
+
+    async fn put(&mut self, records: &[SinkRecord]) -> Result<()> {
+        let new =
+            |record: &&SinkRecord| self.taken.get(&record.origin).is_none_or(|taken| record.offset > *taken);
+        let records: Vec<_> = records.iter().filter(new).collect();
+        let mut rest = &records[..];
+        while let Some(first) = rest.first() {
+            if self.withholds(first) {
+                match self.on_null.as_str() {
+                    "fail" => {
+                        self.report(
+                            first,
+                            Error::data("the value is null and behavior.on.null.values is fail"),
+                        )
+                        .await?
+                    }
+                    "log" => tracing::warn!("skipping the tombstone at {}@{}", first.origin, first.offset),
+                    _ => {}
+                }
+                self.take(first);
+                rest = &rest[1..];
+                continue;
+            }
+            let url = self.url_of(first);
+            let joins = |record: &SinkRecord| {
+                record.origin == first.origin && !self.withholds(record) && self.url_of(record) == url
+            };
+            let same = rest.iter().take(self.batch).take_while(|record| joins(record)).count();
+            let (batch, others) = rest.split_at(same);
+            match self.send(batch).await? {
+                Outcome::Taken => self.take(batch[same - 1]),
+                // Which of them it was nobody says: each goes alone.
+                Outcome::Refused(_) if same > 1 => {
+                    for record in batch {
+                        if let Outcome::Refused(error) = self.send(&[record]).await? {
+                            self.reject(record, error).await?;
+                        }
+                        self.take(record);
+                    }
+                }
+                Outcome::Refused(error) => {
+                    self.reject(first, error).await?;
+                    self.take(first);
+                }
+            }
+            rest = others;
+        }
+        self.taken.clear();
+        Ok(())
+    }
+
+    async fn close(&mut self, _partitions: &[TopicPartition]) -> Result<()> {
+        self.taken.clear();
+        Ok(())
+    }
+}
+
+/// Those of every request.
+fn headers(config: &Config) -> Result<HeaderMap> {
+    let mut headers = HeaderMap::new();
+    let mut add = |name: &str, value: &str| -> Result<()> {
+        let wrong = |_| Error::config(format!("{name} cannot be a header with this value"));
+        let name: HeaderName =
+            name.trim().parse().map_err(|_| Error::config(format!("{name:?} is no name for a header")))?;
+        headers.insert(name, value.trim().parse::<HeaderValue>().map_err(wrong)?);
+        Ok(())
+    };
+    add(CONTENT_TYPE.as_str(), config.optional("http.headers.content.type").unwrap_or("application/json"))?;
+    let separator = config.string("header.separator");
+    let listed = config.list("http.headers.additional").iter().map(String::as_str);
+    for pair in listed.chain(config.string("headers").split(separator)).filter(|pair| !pair.trim().is_empty())
+    {
+        let (name, value) =
+            pair.split_once(':').ok_or_else(|| Error::config(format!("{pair} is no name:value")))?;
+        add(name, value)?;
+    }
+    if let Some(value) = config.optional("http.headers.authorization") {
+        add(AUTHORIZATION.as_str(), value)?;
+    }
+    if config.string("auth.type").eq_ignore_ascii_case("basic") {
+        let both = format!("{}:{}", config.string("connection.user"), config.string("connection.password"));
+        add(
+            AUTHORIZATION.as_str(),
+            &format!("Basic {}", base64::engine::general_purpose::STANDARD.encode(both)),
+        )?;
+    }
+    Ok(headers)
+}
+
+impl HttpSinkTask {
+    async fn report(&self, record: &SinkRecord, error: Error) -> Result<()> {
+        self.context.report(record, error.within(format!("{}@{}", record.origin, record.offset))).await
+    }
+
+    async fn reject(&self, record: &SinkRecord, error: Error) -> Result<()> {
+        self.reporter.error(&[record], &error).await?;
+        if self.skips_rejected {
+            tracing::warn!(%error, "skipping the record at {}@{}", record.origin, record.offset);
+            return Ok(());
+        }
+        self.report(record, error).await
+    }
+
+    fn withholds(&self, record: &SinkRecord) -> bool {
+        !self.on_null.is_empty() && record.record.value.value.is_null()
+    }
+
+    /// The key is percent-encoded, so that it stays one path segment or query value.
+    fn url_of(&self, record: &SinkRecord) -> Result<String> {
+        let (url, key) = (
+            self.url.replace("${topic}", &service::http::encode_segment(&record.record.topic)),
+            &record.record.key.value,
+        );
+        if !url.contains("${key}") {
+            return Ok(url);
+        }
+        let text = key.to_string();
+        if key.is_null() || matches!(text.as_str(), "" | "." | "..") {
+            return Err(Error::data(format!("the key {text:?} cannot be part of a URL")));
+        }
+        Ok(url.replace("${key}", &service::http::encode_segment(&text)))
+    }
+
+    fn take(&mut self, record: &SinkRecord) {
+        self.context.written(record);
+        self.taken.insert(record.origin.clone(), record.offset);
+    }
+
+    fn body(&self, records: &[&SinkRecord]) -> Bytes {
+        let text = |record: &&SinkRecord| match (self.format, &record.record.value.value) {
+            (Format::String, value) | (Format::ByValue, value @ Value::String(_)) => value.to_string(),
+            (_, value) => crate::common::json::text(value),
+        };
+        match &self.around {
+            None => records.iter().map(text).collect::<String>().into(),
+            Some([prefix, separator, suffix]) => {
+                let all = records.iter().map(text).collect::<Vec<_>>().join(separator);
+                format!("{prefix}{all}{suffix}").into()
+            }
+        }
+    }
+
+    async fn send(&mut self, records: &[&SinkRecord]) -> Result<Outcome> {
+        let (Some(first), Some(last)) = (records.first(), records.last()) else { return Ok(Outcome::Taken) };
+        let mut headers = self.headers.clone();
+        let key = format!("{}-{}-{}", first.origin, first.offset, last.offset);
+        headers.insert(
+            "idempotency-key",
+            key.parse().map_err(|_| Error::data(format!("{key} cannot be a header")))?,
+        );
+        let body = self.body(records);
+        let url = self.url_of(first);
+        let http = self.http.as_mut().ok_or_else(|| Error::fatal("the task was not started"))?;
+        if let Err(error) = url.and_then(|url| http.retarget(&url)) {
+            return Ok(Outcome::Refused(error));
+        }
+        let response = match &mut self.oauth {
+            Some(oauth) => oauth.send(http, &self.method, headers, body).await,
+            None => http.send(&self.method, &headers, body).await,
+        };
+        let (error, wait) = match response {
+            Ok(answer) if answer.status.is_success() => {
+                self.tries = 0;
+                self.reporter.result(records, &answer.text).await?;
+                return Ok(Outcome::Taken);
+            }
+            Ok(answer) if self.retried.iter().any(|range| range.contains(&answer.status.as_u16())) => {
+                (describe(&answer), answer.wait)
+            }
+            Ok(answer) => {
+                // These mean wrong credentials or a wrong URL, for which no record is at fault.
+                let settings = [
+                    StatusCode::UNAUTHORIZED,
+                    StatusCode::FORBIDDEN,
+                    StatusCode::NOT_FOUND,
+                    StatusCode::METHOD_NOT_ALLOWED,
+                ];
+                if answer.status.is_client_error() && !settings.contains(&answer.status) {
+                    return Ok(Outcome::Refused(Error::data(describe(&answer))));
+                }
+                return self.fail(records, describe(&answer)).await;
+            }
+            Err(error) if error.is_retriable() => (error.to_string(), None),
+            Err(error) => return Err(error),
+        };
+        self.tries += 1;
+        if self.tries > self.retries {
+            return self.fail(records, format!("{error}. {} tries have failed", self.tries)).await;
+        }
+        self.context.timeout(wait.unwrap_or(self.backoff));
+        Err(Error::retriable(error))
+    }
+
+    async fn fail(&self, records: &[&SinkRecord], message: String) -> Result<Outcome> {
+        let error = Error::fatal(message);
+        self.reporter.error(records, &error).await?;
+        Err(error)
+    }
+}
+
+pub(super) fn describe(answer: &Answer) -> String {
+    format!("the server answers {}: {:.500}", answer.status, answer.text)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::{Arc, Mutex};
+
+    use super::*;
+    use connect::{ConnectRecord, SchemaAndValue};
+    use http_body_util::{BodyExt, Full};
+    use hyper::body::Incoming;
+    use hyper::{Request, Response};
+
+    /// A server that answers with the first of these, the last one for ever, and keeps what it was sent.
+    async fn server(answers: &[u16]) -> (String, Arc<Mutex<Vec<String>>>) {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = format!("http://{}/in?a=b", listener.local_addr().unwrap());
+        let seen = Arc::new(Mutex::new(Vec::new()));
+        let (kept, mut answers) = (seen.clone(), answers.to_vec());
+        answers.reverse();
+        let answers = Arc::new(Mutex::new(answers));
+        tokio::spawn(async move {
+            while let Ok((socket, _)) = listener.accept().await {
+                let (kept, answers) = (kept.clone(), answers.clone());
+                let service = hyper::service::service_fn(move |request: Request<Incoming>| {
+                    let (kept, answers) = (kept.clone(), answers.clone());
+                    async move {
+                        let header = |name: &str| {
+                            request
+                                .headers()
+                                .get(name)
+                                .map_or("-", |value| value.to_str().unwrap())
+                                .to_owned()
+                        };
+                        let head = format!(
+                            "{} {} {} {}",
+                            request.method(),
+                            request.uri(),
+                            header("idempotency-key"),
+                            header("authorization")
+                        );
+                        let body = request.into_body().collect().await.unwrap().to_bytes();
+                        kept.lock().unwrap().push(format!("{head} {}", String::from_utf8_lossy(&body)));
+                        let mut answers = answers.lock().unwrap();
+                        let status = if answers.len() > 1 { answers.pop().unwrap() } else { answers[0] };
+                        let answer = Response::builder()
+                            .status(status)
+                            .body(Full::new(Bytes::from_static(b"so it is")));
+                        Ok::<_, std::convert::Infallible>(answer.unwrap())
+                    }
+                });
+                tokio::spawn(
+                    hyper::server::conn::http1::Builder::new()
+                        .serve_connection(hyper_util::rt::TokioIo::new(socket), service),
+                );
+            }
+        });
+        (address, seen)
+    }
+
+    async fn task(address: &str, more: &[(&str, &str)]) -> HttpSinkTask {
+        let own = [("http.url", address)];
+        let properties =
+            own.iter().chain(more).map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
+        let mut task = HttpSinkTask::default();
+        task.start(SinkTaskContext::default(), &Config::parse(&[KEYS], &properties).unwrap()).await.unwrap();
+        task
+    }
+
+    fn record(partition: i32, offset: i64) -> SinkRecord {
+        let value = SchemaAndValue::schemaless(Value::map([("id", offset)]));
+        SinkRecord::new(ConnectRecord::new("t", value), TopicPartition::new("t", partition), offset)
+    }
+
+    #[tokio::test]
+    async fn batches_keep_their_keys_when_they_are_repeated() {
+        let (address, seen) = server(&[200, 503, 200]).await;
+        let settings = [
+            ("batching.enabled", "true"),
+            ("batch.max.size", "2"),
+            ("auth.type", "basic"),
+            ("connection.user", "me"),
+        ];
+        let mut task = task(&address, &settings).await;
+        let records = [record(0, 1), record(0, 2), record(0, 3), record(1, 4)];
+        let error = task.put(&records).await.unwrap_err();
+        assert!(
+            error.is_retriable() && error.to_string().contains("503 Service Unavailable: so it is"),
+            "{error}"
+        );
+        task.put(&records).await.unwrap();
+        let head = |key: &str| format!("POST /in?a=b {key} Basic bWU6");
+        let expect = [
+            head("t-0-1-2") + " [{\"id\":1},{\"id\":2}]",
+            head("t-0-3-3") + " [{\"id\":3}]",
+            head("t-0-3-3") + " [{\"id\":3}]",
+            head("t-1-4-4") + " [{\"id\":4}]",
+        ];
+        assert_eq!(*seen.lock().unwrap(), expect);
+    }
+
+    #[tokio::test]
+    async fn what_is_refused_is_found_and_what_is_wrong_is_said() {
+        let (address, seen) = server(&[400, 200, 400]).await;
+        let error = task(&address, &[("batch.max.size", "3")])
+            .await
+            .put(&[record(0, 1), record(0, 2)])
+            .await
+            .unwrap_err();
+        assert_eq!(error.to_string(), "t-0@2: the server answers 400 Bad Request: so it is");
+        assert_eq!(seen.lock().unwrap().len(), 3);
+        let (address, _) = server(&[401]).await;
+        let error = task(&address, &[]).await.put(&[record(0, 1)]).await.unwrap_err();
+        assert!(!error.is_retriable() && error.to_string().contains("401"), "{error}");
+        let error = task("http://127.0.0.1:1/", &[("max.retries", "0")])
+            .await
+            .put(&[record(0, 1)])
+            .await
+            .unwrap_err();
+        assert!(error.to_string().ends_with("1 tries have failed"), "{error}");
+    }
+
+    #[tokio::test]
+    async fn bodies_follow_confluents_and_aivens_formats() {
+        for (settings, expected) in [
+            (
+                &[
+                    ("connector.class", "io.aiven.kafka.connect.http.HttpSinkConnector"),
+                    ("batching.enabled", "true"),
+                ][..],
+                &["{\"id\":1}\na\n"][..],
+            ),
+            (&[("request.body.format", "json")][..], &["[{\"id\":1}]", "[\"a\"]"][..]),
+            (&[("request.body.format", "json"), ("batch.json.as.array", "false")], &["{\"id\":1}", "\"a\""]),
+            (
+                &[("request.body.format", "string"), ("batch.max.size", "2"), ("batch.prefix", ">")],
+                &[">{id=1},a"],
+            ),
+        ] {
+            let (address, requests) = crate::common::testing::http_server(|_, _| (200, String::new())).await;
+            let mut records = [record(0, 1), record(0, 2)];
+            records[1].record.value.value = "a".into();
+            task(&address, settings).await.put(&records).await.unwrap();
+            assert_eq!(
+                requests.lock().unwrap().iter().map(|(_, body)| body.clone()).collect::<Vec<_>>(),
+                expected
+            );
+        }
+    }
+
+    #[tokio::test]
+    async fn an_expired_token_is_replaced_and_requests_go_through_the_proxy() {
+        let mut count = 0;
+        let (tokens, asked) = crate::common::testing::http_server(move |_, _| {
+            count += 1;
+            (200, format!(r#"{{"access_token": "t{count}"}}"#))
+        })
+        .await;
+        let (address, seen) = server(&[200, 401, 200, 409]).await;
+        let settings = [
+            ("auth.type", "OAUTH2"),
+            ("oauth2.token.url", &*tokens),
+            ("oauth2.client.id", "me"),
+            ("oauth2.client.secret", "s"),
+            ("behavior.on.error", "log"),
+        ];
+        task(&address, &settings).await.put(&[record(0, 1), record(0, 2), record(0, 3)]).await.unwrap();
+        let sent: Vec<_> =
+            seen.lock().unwrap().iter().map(|line| line.split(' ').nth(4).unwrap().to_owned()).collect();
+        assert_eq!(sent, ["t1", "t1", "t2", "t2"]);
+        assert_eq!(asked.lock().unwrap()[0].1, "grant_type=client_credentials");
+
+        let (host, port) = tokens.rsplit_once(':').unwrap();
+        task(&address, &[("http.proxy.host", host), ("http.proxy.port", port)])
+            .await
+            .put(&[record(0, 1)])
+            .await
+            .unwrap();
+        assert_eq!(asked.lock().unwrap()[2].0, format!("POST {address}"));
+    }
+
+    #[tokio::test]
+    async fn key_and_topic_are_substituted_and_encoded() {
+        let (address, seen) = server(&[200]).await;
+        let mut task = task(&address.replace("in?a=b", "${topic}/${key}"), &[("batch.max.size", "5")]).await;
+        let mut records = [record(0, 1), record(0, 2)];
+        records[0].record.key.value = 7.into();
+        records[1].record.key.value = "../a?b".into();
+        task.put(&records).await.unwrap();
+        let paths: Vec<_> =
+            seen.lock().unwrap().iter().map(|line| line.split(' ').nth(1).unwrap().to_owned()).collect();
+        assert_eq!(paths, ["/t/7", "/t/..%2Fa%3Fb"]);
+    }
+}

@@ -1,0 +1,314 @@
+//! The sink connector and its task.
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use client::TopicPartition;
+use connect::config::{Config, ConfigKey, Properties, Type, Validation, Validator};
+use connect::{
+    Connector, Error, ErrorKind, Plugin, Result, SinkOffsets, SinkRecord, SinkTask, SinkTaskContext, Tasks,
+    async_trait,
+};
+use formats::regex::Regex;
+use tokio::time::Instant;
+
+use super::catalog::Catalog;
+use super::table::Table;
+use super::{catalog, partition};
+use crate::common::keys::key;
+
+const KEYS: &[ConfigKey] = &[
+    key("iceberg.catalog.uri", Type::String, "The URL of the REST catalog."),
+    key("iceberg.catalog.type", Type::String, "The kind of catalog.")
+        .default("rest")
+        .validator(Validator::OneOfAnyCase(&["rest"])),
+    key("iceberg.catalog.catalog-impl", Type::String, "The same as a class name.")
+        .null()
+        .validator(Validator::OneOf(&["org.apache.iceberg.rest.RESTCatalog"])),
+    key(
+        "iceberg.catalog.warehouse",
+        Type::String,
+        "The warehouse to request. Tables in a local directory are written only if this is a directory too.",
+    )
+    .null(),
+    key(
+        "iceberg.catalog.prefix",
+        Type::String,
+        "The prefix of the catalog's paths, unless the catalog names one.",
+    )
+    .null(),
+    key("iceberg.catalog.token", Type::Password, "A bearer token for the catalog.").null(),
+    key("iceberg.catalog.credential", Type::Password, "client_id:client_secret, to get tokens by OAuth.")
+        .null(),
+    key("iceberg.catalog.oauth2-server-uri", Type::String, "The token endpoint, if it is not the catalog's.")
+        .null(),
+    key("iceberg.catalog.scope", Type::String, "The OAuth scope.").default("catalog"),
+    key("iceberg.catalog.header.*", Type::Password, "Headers of each request to the catalog.").null(),
+    key("iceberg.catalog.s3.endpoint", Type::String, "An S3-compatible endpoint.").null(),
+    key(
+        "iceberg.catalog.s3.access-key-id",
+        Type::Password,
+        "The access key id, unless the catalog or the environment has one.",
+    )
+    .null(),
+    key("iceberg.catalog.s3.secret-access-key", Type::Password, "The secret access key.").null(),
+    key("iceberg.catalog.s3.session-token", Type::Password, "The session token.").null(),
+    key(
+        "iceberg.catalog.s3.path-style-access",
+        Type::Boolean,
+        "Whether the bucket is in the URL path. It always is with an endpoint.",
+    )
+    .default("true"),
+    key("iceberg.catalog.client.region", Type::String, "The bucket's region.").null(),
+    key(
+        "iceberg.catalog.io-impl",
+        Type::String,
+        "Accepted for existing configurations: a table's location decides between S3 and a directory.",
+    )
+    .default("org.apache.iceberg.aws.s3.S3FileIO"),
+    key("iceberg.tables", Type::List, "The tables to write to, as namespace.name.").default(""),
+    key(
+        "iceberg.tables.route-field",
+        Type::String,
+        "The field that chooses a record's table. Without it, every table gets every record.",
+    )
+    .null(),
+    key("iceberg.table.*.route-regex", Type::String, "The values of the route field that a table takes.")
+        .null(),
+    key("iceberg.tables.dynamic-enabled", Type::Boolean, "Whether the route field holds the table's name.")
+        .default("false"),
+    key(
+        "iceberg.tables.auto-create-enabled",
+        Type::Boolean,
+        "Whether a missing table is created from its first record.",
+    )
+    .default("false"),
+    key("iceberg.tables.auto-create-props.*", Type::String, "Properties of created tables.").null(),
+    key(
+        "iceberg.tables.default-partition-by",
+        Type::String,
+        "The partitioning of created tables, such as day(ts),bucket(id,16),region.",
+    )
+    .default(""),
+    key("iceberg.table.*.partition-by", Type::String, "The same for one table.").null(),
+    key(
+        "iceberg.tables.evolve-schema-enabled",
+        Type::Boolean,
+        "Whether columns are added, widened and made optional for new records. Otherwise, fields without \
+     a column are not written.",
+    )
+    .default("false"),
+    key(
+        "iceberg.tables.schema-force-optional",
+        Type::Boolean,
+        "Whether all columns of created tables are optional.",
+    )
+    .default("false"),
+    key(
+        "iceberg.tables.schema-case-insensitive",
+        Type::Boolean,
+        "Whether fields match columns in any letter case.",
+    )
+    .default("false"),
+    key("iceberg.control.commit.interval-ms", Type::Long, "How long a record may wait for its commit.")
+        .default("300000")
+        .validator(Validator::AtLeast(0)),
+    key("iceberg.buffer.bytes", Type::Long, "The memory of waiting records at which a task commits earlier.")
+        .default("134217728")
+        .validator(Validator::AtLeast(1)),
+];
+
+pub(crate) const PLUGIN: Plugin = Plugin {
+    class: "org.apache.iceberg.connect.IcebergSinkConnector",
+    aliases: &["io.tabular.iceberg.connect.IcebergSinkConnector"],
+    version: env!("CARGO_PKG_VERSION"),
+    keys: KEYS,
+    connector: || Box::new(IcebergSink),
+    tasks: Tasks::Sink(|| Box::<IcebergTask>::default()),
+};
+
+struct IcebergSink;
+
+#[async_trait]
+impl Connector for IcebergSink {
+    async fn validate(&self, validation: &mut Validation) {
+        let Ok(config) = Config::parse(&[KEYS], validation.properties()) else { return };
+        if let Err(error) = routes(&config) {
+            validation.error("iceberg.tables", error.to_string());
+        }
+        for (_, text) in config.originals().iter().filter(|(name, _)| name.ends_with("partition-by")) {
+            if let Err(error) = partition::parse_terms(text) {
+                validation.error("iceberg.tables.default-partition-by", error.to_string());
+            }
+        }
+    }
+
+    async fn task_configs(&mut self, config: &Config, tasks_max: usize) -> Result<Vec<Properties>> {
+        Ok(vec![config.originals().clone(); tasks_max])
+    }
+}
+
+/// The configured tables, each with the values of the route field that it takes.
+fn routes(config: &Config) -> Result<Vec<(String, Option<Regex>)>> {
+    let (tables, has_field) =
+        (config.list("iceberg.tables"), config.optional("iceberg.tables.route-field").is_some());
+    if config.boolean("iceberg.tables.dynamic-enabled") != (tables.is_empty() && has_field)
+        || tables.is_empty() && !has_field
+    {
+        return Err(Error::config(
+            "set either iceberg.tables, or iceberg.tables.dynamic-enabled and iceberg.tables.route-field",
+        ));
+    }
+    let route = |table: &String| {
+        catalog::split_name(table).map_err(|error| Error::config(error.to_string()))?;
+        let pattern = config.originals().get(&format!("iceberg.table.{table}.route-regex"));
+        if pattern.is_some() != has_field {
+            return Err(Error::config(format!(
+                "iceberg.table.{table}.route-regex and iceberg.tables.route-field must be set together"
+            )));
+        }
+        let pattern = pattern.map(|pattern| Regex::new(&format!("^(?:{pattern})$"))).transpose();
+        Ok((table.clone(), pattern.map_err(|error| Error::config(error.to_string()))?))
+    };
+    tables.iter().map(route).collect()
+}
+
+#[derive(Default)]
+struct IcebergTask {
+    config: Config,
+    context: SinkTaskContext,
+    catalog: Option<Catalog>,
+    routes: Vec<(String, Option<Regex>)>,
+    tables: BTreeMap<String, Table>,
+    /// The offset after the last record that was taken. A repeated `put` has those before it again.
+    taken: BTreeMap<TopicPartition, i64>,
+    /// The number of records that no table took.
+    unrouted: u64,
+    /// When the oldest waiting record must be committed.
+    due: Option<Instant>,
+}
+
+impl IcebergTask {
+    fn targets(&self, record: &SinkRecord) -> Result<Vec<String>> {
+        let Some(field) = self.config.optional("iceberg.tables.route-field") else {
+            return Ok(self.routes.iter().map(|(table, _)| table.clone()).collect());
+        };
+        let value = field
+            .split('.')
+            .try_fold(&record.record.value.value, |value, name| value.field(name))
+            .filter(|value| !value.is_null());
+        if self.routes.is_empty() {
+            let value = value.ok_or_else(|| Error::data(format!("the route field {field} has no value")))?;
+            return Ok(vec![value.to_string().to_lowercase()]);
+        }
+        let Some(value) = value.map(ToString::to_string) else { return Ok(Vec::new()) };
+        Ok(self
+            .routes
+            .iter()
+            .filter(|(_, pattern)| pattern.as_ref().is_some_and(|pattern| pattern.is_match(&value)))
+            .map(|(table, _)| table.clone())
+            .collect())
+    }
+
+    async fn add(&mut self, record: &SinkRecord) -> Result<()> {
+        let targets = self.targets(record)?;
+        self.unrouted += u64::from(targets.is_empty());
+        if targets.is_empty() && self.unrouted.is_power_of_two() {
+            tracing::warn!(
+                skipped = self.unrouted,
+                "{}@{} is skipped: its route field matches no table",
+                record.origin,
+                record.offset
+            );
+        }
+        for name in targets {
+            let catalog = self.catalog.as_mut().ok_or_else(|| Error::fatal("the task was not started"))?;
+            let table = match self.tables.get_mut(&name) {
+                Some(table) => table,
+                None => {
+                    let table =
+                        Box::pin(Table::open(&name, &record.record.value, catalog, &self.config)).await;
+                    self.tables.entry(name.clone()).or_insert(table.map_err(|error| error.within(&name))?)
+                }
+            };
+            table.add(record, catalog).await.map_err(|error| error.within(&name))?;
+        }
+        self.due.get_or_insert_with(|| {
+            Instant::now()
+                + self.config.millis("iceberg.control.commit.interval-ms").min(Duration::from_secs(86_400))
+        });
+        Ok(())
+    }
+
+    async fn commit_if_due(&mut self) -> Result<()> {
+        let is_due = self.due.is_some_and(|due| Instant::now() >= due)
+            || self.kept_bytes() >= self.config.size("iceberg.buffer.bytes");
+        let catalog = self.catalog.as_mut().ok_or_else(|| Error::fatal("the task was not started"))?;
+        for (name, table) in &mut self.tables {
+            if Box::pin(table.settle(catalog)).await.map_err(|error| error.within(name))? {
+                self.context.request_commit();
+            }
+        }
+        if !is_due {
+            return Ok(());
+        }
+        for (name, table) in &mut self.tables {
+            Box::pin(table.commit(catalog))
+                .await
+                .map_err(|error| error.within(format!("cannot commit to {name}")))?;
+        }
+        self.due = None;
+        self.context.request_commit();
+        Ok(())
+    }
+}
+
+#[async_trait]
+impl SinkTask for IcebergTask {
+    async fn start(&mut self, context: SinkTaskContext, config: &Config) -> Result<()> {
+        *self = Self {
+            catalog: Some(Catalog::open(config).await?),
+            routes: routes(config)?,
+            config: config.clone(),
+            context,
+            ..Self::default()
+        };
+        Ok(())
+    }
+
+    async fn put(&mut self, records: &[SinkRecord]) -> Result<()> {
+        for record in records {
+            if self.taken.get(&record.origin).is_some_and(|taken| record.offset < *taken) {
+                continue;
+            }
+            // A tombstone has no row.
+            let added = if record.record.value.value.is_null() { Ok(()) } else { self.add(record).await };
+            match added.map_err(|error| error.within(format!("{}@{}", record.origin, record.offset))) {
+                Err(error) if error.kind() == ErrorKind::Data => self.context.report(record, error).await?,
+                added => added?,
+            }
+            self.taken.insert(record.origin.clone(), record.offset + 1);
+        }
+        self.commit_if_due().await
+    }
+
+    fn kept_bytes(&self) -> usize {
+        self.tables.values().map(Table::buffered_bytes).sum()
+    }
+
+    async fn pre_commit(&mut self, mut offsets: SinkOffsets) -> Result<SinkOffsets> {
+        for (partition, first) in self.tables.values().flat_map(Table::unconfirmed) {
+            offsets.entry(partition.clone()).and_modify(|offset| *offset = first.min(*offset));
+        }
+        Ok(offsets)
+    }
+
+    async fn close(&mut self, partitions: &[TopicPartition]) -> Result<()> {
+        self.taken.retain(|partition, _| !partitions.contains(partition));
+        self.tables.values_mut().for_each(|table| table.forget(partitions));
+        Ok(())
+    }
+}

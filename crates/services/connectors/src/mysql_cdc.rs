@@ -1,0 +1,34 @@
+//! MySQL and MariaDB change data capture, with Debezium's settings and envelope.
+//!
+//! ```text
+//! snapshot.rs ── catalog.rs ───┐
+//!                              ├─► columns.rs ─► table.rs ─► envelope
+//! stream.rs ──── table_map.rs ─┘
+//!   statement.rs, cells.rs, json.rs
+//!   history.rs ◄─ ddl.rs, recovery.rs
+//! ```
+//! With `binlog_row_metadata=FULL` the binlog describes the columns of each row as they were when it was written. Without it, the history does.
+//!
+//! Invariant: an offset is a binlog position between two transactions, and all changes before it have been returned.
+
+mod catalog;
+mod cells;
+mod code_page;
+mod columns;
+mod config;
+mod connection;
+mod cursor;
+mod ddl;
+mod history;
+mod json;
+mod position;
+mod query_event;
+mod recovery;
+mod snapshot;
+mod source;
+mod statement;
+mod stream;
+mod table;
+mod table_map;
+
+pub(crate) use source::{MARIADB, MYSQL};

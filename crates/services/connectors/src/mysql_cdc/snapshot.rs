@@ -1,0 +1,278 @@
+//! Reads the existing rows of all tables as of one binlog position.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use connect::{ConnectRecord, Error, Progress, Result, SourceRecord, SourceTaskContext};
+
+use super::catalog::{self, Listed, quote};
+use super::columns::{Cell, Type};
+use super::config::Settings;
+use super::connection::{Connection, split_row, text};
+use super::position::{Position, Server};
+use super::stream::BATCH_BYTES;
+use super::table::{Origin, Table};
+use crate::common::cdc::config::SnapshotMode;
+use crate::common::cdc::envelope;
+use crate::common::cdc::signal::{COMMIT_WAIT, Request};
+
+const BEGIN: &str = "START TRANSACTION WITH CONSISTENT SNAPSHOT";
+
+pub(super) struct Snapshot {
+    connection: Connection,
+    settings: Arc<Settings>,
+    context: SourceTaskContext,
+    position: Position,
+    request: Option<Arc<Request>>,
+    origin: Origin,
+    /// Still to be read, the next one last.
+    tables: Vec<Listed>,
+    open: Option<Table>,
+    /// The newest row. It is held back until it is known whether it is the last.
+    held: Option<ConnectRecord>,
+    done: u64,
+    expected: u64,
+    is_finished: bool,
+}
+
+fn path(table: &Listed) -> String {
+    format!("{}.{}", quote(&table.database), quote(&table.name))
+}
+
+async fn captured_tables(connection: &mut Connection, settings: &Settings) -> Result<Vec<Listed>> {
+    let mut tables = catalog::tables(connection).await?;
+    tables.retain(|table| settings.takes_table(&table.database, &table.name));
+    Ok(tables)
+}
+
+/// Blocks commits until the returned connection is dropped. Managed servers deny the global lock, so table locks are the fallback.
+async fn lock(settings: &Settings, timeout: Duration) -> Result<Connection> {
+    let mut connection = Connection::open(settings).await?;
+    connection.query(&format!("SET lock_wait_timeout = {}", timeout.as_secs().max(1))).await?;
+    let denied = match connection.query("FLUSH TABLES WITH READ LOCK").await {
+        Err(error) if !error.is_retriable() => error,
+        locked => return locked.map(|_| connection),
+    };
+    let tables: Vec<_> = captured_tables(&mut connection, settings).await?.iter().map(path).collect();
+    if !tables.is_empty() {
+        connection.query(&format!("LOCK TABLES {} READ", tables.join(" READ, "))).await.map_err(|error| {
+            Error::new(error.kind(), format!("the snapshot needs the RELOAD or LOCK TABLES privilege, or snapshot.locking.mode=none: {denied}; {error}"))
+        })?;
+    }
+    Ok(connection)
+}
+
+async fn prepare(connection: &mut Connection) -> Result<()> {
+    connection.query("SET SESSION TRANSACTION ISOLATION LEVEL REPEATABLE READ").await?;
+    connection
+        .query(if connection.is_mariadb {
+            "SET max_statement_time = 0"
+        } else {
+            "SET max_execution_time = 0"
+        })
+        .await?;
+    Ok(())
+}
+
+impl Snapshot {
+    pub(super) async fn begin(
+        mut connection: Connection,
+        Server { id: server, logs_column_names }: Server,
+        settings: Arc<Settings>,
+        context: SourceTaskContext,
+    ) -> Result<Self> {
+        prepare(&mut connection).await?;
+        let mut position = match settings.lock_timeout {
+            _ if settings.starts_at_oldest => Position::oldest(&mut connection, server).await?,
+            _ if settings.snapshot == SnapshotMode::Never || context.is_preview() => {
+                Position::newest(&mut connection, server).await?
+            }
+            _ if connection.is_mariadb => {
+                connection.query(BEGIN).await?;
+                Position::of_snapshot(&mut connection, server).await?
+            }
+            Some(timeout) => {
+                let mut locker = lock(&settings, timeout).await?;
+                connection.query(BEGIN).await?;
+                // Read on the locking connection, so that its success proves that the lock was still held.
+                let position = Position::newest(&mut locker, server).await?;
+                locker.query("UNLOCK TABLES").await?;
+                position
+            }
+            None => {
+                let position = Position::newest(&mut connection, server).await?;
+                tokio::time::sleep(COMMIT_WAIT).await;
+                connection.query(BEGIN).await?;
+                position
+            }
+        };
+        let tables = if settings.starts_at_oldest {
+            Vec::new()
+        } else {
+            captured_tables(&mut connection, &settings).await?
+        };
+        if tables.is_empty() && !settings.starts_at_oldest {
+            tracing::warn!("no existing table matches the include and exclude lists");
+        }
+        // The metadata lock of each read blocks DDL until the snapshot ends.
+        for table in tables.iter().filter(|_| settings.snapshot != SnapshotMode::Never) {
+            connection.query(&format!("SELECT 1 FROM {} LIMIT 1", path(table))).await?;
+        }
+        if !logs_column_names && !context.is_preview() {
+            position.complete_history(&settings).await?;
+        }
+        Ok(Self::new(connection, settings, context, position, tables))
+    }
+
+    /// Begins the snapshot that a signal before `position` has requested.
+    pub(super) async fn requested(
+        request: Arc<Request>,
+        position: Position,
+        settings: Arc<Settings>,
+        context: SourceTaskContext,
+    ) -> Result<Self> {
+        let mut connection = Connection::open(&settings).await?;
+        prepare(&mut connection).await?;
+        tokio::time::sleep(COMMIT_WAIT).await;
+        connection.query(&format!("{BEGIN}, READ ONLY")).await?;
+        let mut tables = captured_tables(&mut connection, &settings).await?;
+        request.select(&mut tables, |table| format!("{}.{}", table.database, table.name));
+        let mut snapshot = Self::new(connection, settings, context, position, tables);
+        if request.is_incremental {
+            snapshot.origin.snapshot = envelope::INCREMENTAL;
+        }
+        Ok(Self { request: Some(request), ..snapshot })
+    }
+
+    fn new(
+        connection: Connection,
+        settings: Arc<Settings>,
+        context: SourceTaskContext,
+        position: Position,
+        mut tables: Vec<Listed>,
+    ) -> Self {
+        tables.reverse();
+        let origin = Origin {
+            snapshot: "first",
+            micros: envelope::now_micros(),
+            file: position.file.clone(),
+            offset: position.offset,
+            ..Origin::default()
+        };
+        let expected = tables.iter().map(|table| table.estimated_rows).sum();
+        Self {
+            request: None,
+            connection,
+            settings,
+            context,
+            position,
+            origin,
+            tables,
+            open: None,
+            held: None,
+            done: 0,
+            expected,
+            is_finished: false,
+        }
+    }
+
+    /// Where streaming begins, once all rows have been returned.
+    pub(super) fn finished_at(&self) -> Option<Position> {
+        self.is_finished.then(|| self.position.clone())
+    }
+
+    pub(super) async fn next(&mut self) -> Result<Vec<SourceRecord>> {
+        let (mut records, mut bytes) = (Vec::new(), 0);
+        for _ in 0..self.settings.batch {
+            if bytes > BATCH_BYTES {
+                break;
+            }
+            let Some(table) = &self.open else {
+                match self.tables.pop() {
+                    Some(listed) => self.open_table(&listed, &mut records).await?,
+                    None => self.is_finished = true,
+                }
+                if self.is_finished {
+                    break;
+                }
+                continue;
+            };
+            let layout = &table.layout;
+            let row = self.connection.next_row().await;
+            let Some(row) = row.map_err(|error| {
+                error.within(format!("the snapshot of {}.{}", layout.namespace, layout.name))
+            })?
+            else {
+                self.open = None;
+                continue;
+            };
+            let cells: Vec<_> =
+                split_row(&row)?.into_iter().map(|cell| cell.map_or(Cell::Null, Cell::Text)).collect();
+            (bytes, self.done) = (bytes + row.len(), self.done + 1);
+            match table.row(&cells) {
+                Ok(row) => {
+                    let source = self.origin.source(&self.settings, &layout.namespace, Some(&layout.name))?;
+                    records.extend(self.held.replace(envelope::record(
+                        layout,
+                        "r",
+                        None,
+                        Some(row),
+                        source,
+                    )?));
+                    self.origin.snapshot = envelope::after_first(self.origin.snapshot);
+                }
+                Err(error) => self.context.reject(table.dead_letter(&cells), error)?,
+            }
+        }
+        let partition = &self.settings.partition;
+        if self.is_finished {
+            if let Some(mut last) = self.held.take() {
+                envelope::mark_last(&mut last.value.value)?;
+                records.push(last);
+            }
+            if self.request.is_none() {
+                self.context.advance(partition.clone(), self.position.to_offset());
+            }
+        }
+        self.context.progress(self.open.as_ref().map(|Table { layout, .. }| Progress {
+            what: format!("snapshot of {}.{}", layout.namespace, layout.name),
+            done: self.done,
+            total: Some(self.expected.max(self.done)),
+        }));
+        Ok(records
+            .into_iter()
+            .map(|record| SourceRecord { record, source_partition: partition.clone(), source_offset: None })
+            .collect())
+    }
+
+    async fn open_table(&mut self, listed: &Listed, records: &mut Vec<ConnectRecord>) -> Result<()> {
+        let (Listed { database, name, .. }, connection) = (listed, &mut self.connection);
+        if self.settings.schema_changes && !self.context.is_preview() && self.request.is_none() {
+            let origin = Origin { snapshot: "true", ..self.origin.clone() };
+            for row in connection.query(&format!("SHOW CREATE TABLE {}", path(listed))).await? {
+                records.push(origin.schema_change(&self.settings, database, Some(name), text(&row, 1))?);
+            }
+        }
+        if self.settings.snapshot == SnapshotMode::Never
+            && !self.context.is_preview()
+            && self.request.is_none()
+        {
+            return Ok(());
+        }
+        let mut columns = catalog::columns(connection, database, name).await?;
+        catalog::add_key(connection, database, name, &mut columns).await?;
+        // The text of a FLOAT has only six digits, and that of a DOUBLE(M,D) is rounded.
+        let list = columns.iter().map(|column| {
+            quote(&column.name)
+                + if matches!(column.kind, Type::Float | Type::Double) { " + 0e0" } else { "" }
+        });
+        let filter = self.request.as_ref().map(|request| request.filter(database, name)).unwrap_or_default();
+        let sql = format!("SELECT {} FROM {}{filter}", list.collect::<Vec<_>>().join(", "), path(listed));
+        self.open = Some(Table::new(database, name, columns, &self.settings)?);
+        connection
+            .start_query(&sql)
+            .await
+            .map(drop)
+            .map_err(|error| error.within(format!("the snapshot of {database}.{name}")))
+    }
+}

@@ -1,0 +1,155 @@
+//! The source connector and its task.
+
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use connect::config::{Config, Properties, Validation};
+use connect::{
+    Connector, Error, OffsetChanges, Plugin, Result, SourceRecord, SourceTask, SourceTaskContext, Tasks,
+    async_trait,
+};
+
+use super::config::Settings;
+use super::connection::Connection;
+use super::position::Position;
+use super::snapshot::Snapshot;
+use super::stream::Stream;
+use super::{config, position};
+use crate::common::cdc::config::SnapshotMode;
+use crate::common::cdc::offsets::{check_offsets, is_unfinished};
+use crate::common::cdc::selection;
+
+pub(crate) const MYSQL: Plugin = Plugin {
+    class: "io.debezium.connector.mysql.MySqlConnector",
+    aliases: &[],
+    version: env!("CARGO_PKG_VERSION"),
+    keys: config::KEYS,
+    connector: || Box::new(MySqlCapture),
+    tasks: Tasks::Source(|| Box::new(CaptureTask { label: "mysql", running: None })),
+};
+
+pub(crate) const MARIADB: Plugin = Plugin {
+    class: "io.debezium.connector.mariadb.MariaDbConnector",
+    tasks: Tasks::Source(|| Box::new(CaptureTask { label: "mariadb", running: None })),
+    ..MYSQL
+};
+
+struct MySqlCapture;
+
+#[async_trait]
+impl Connector for MySqlCapture {
+    async fn validate(&self, validation: &mut Validation) {
+        if let Err((key, why)) = selection::check(validation.properties(), config::KEYS) {
+            validation.error(key, why);
+        }
+    }
+
+    async fn task_configs(&mut self, config: &Config, _tasks_max: usize) -> Result<Vec<Properties>> {
+        Ok(vec![config.originals().clone()])
+    }
+
+    async fn alter_offsets(&self, _config: &Properties, changes: &OffsetChanges) -> Result<bool> {
+        check_offsets(changes, Position::from_offset)
+    }
+}
+
+struct CaptureTask {
+    /// `source.connector`.
+    label: &'static str,
+    running: Option<Running>,
+}
+
+struct Running {
+    settings: Arc<Settings>,
+    context: SourceTaskContext,
+    phase: Phase,
+    /// The position behind the last poll that succeeded. A reconnect resumes here.
+    resume: Option<Position>,
+}
+
+enum Phase {
+    Disconnected,
+    Snapshot(Box<Snapshot>),
+    Stream(Box<Stream>),
+    /// Only the snapshot was wanted.
+    Finished,
+}
+
+impl Running {
+    async fn connect(&mut self) -> Result<Phase> {
+        let (settings, context) = (self.settings.clone(), self.context.clone());
+        if self.resume.is_some() && (settings.snapshot == SnapshotMode::InitialOnly || context.is_preview()) {
+            return Ok(Phase::Finished);
+        }
+        let mut connection = Connection::open(&settings).await?;
+        let server = position::check_server(&mut connection).await?;
+        if let Some(position) = &self.resume {
+            match position.unavailable(&mut connection, &server.id).await? {
+                None => {
+                    let mut position = Position { server: Some(server.id), ..position.clone() };
+                    if !server.logs_column_names {
+                        position.complete_history(&settings).await?;
+                    }
+                    return Ok(Phase::Stream(Box::new(
+                        Stream::start(connection, position, settings, context).await?,
+                    )));
+                }
+                Some(reason) if settings.tolerates_gap => tracing::warn!("{reason}; taking a new snapshot"),
+                Some(reason) => {
+                    return Err(Error::fatal(format!(
+                        "{reason}. To take a new snapshot, set snapshot.mode=when_needed or reset the connector's offsets"
+                    )));
+                }
+            }
+            self.resume = None;
+        }
+        Ok(Phase::Snapshot(Box::new(Snapshot::begin(connection, server, settings, context).await?)))
+    }
+
+    async fn next(&mut self) -> Result<Vec<SourceRecord>> {
+        match &mut self.phase {
+            Phase::Disconnected => self.phase = self.connect().await?,
+            Phase::Finished => tokio::time::sleep(Duration::from_secs(1)).await,
+            Phase::Snapshot(snapshot) => {
+                let records = snapshot.next().await?;
+                if let Some(position) = snapshot.finished_at() {
+                    (self.resume, self.phase) = (Some(position), Phase::Disconnected);
+                }
+                return Ok(records);
+            }
+            Phase::Stream(stream) => {
+                let records = stream.next().await?;
+                self.resume = Some(stream.committed().clone());
+                return Ok(records);
+            }
+        }
+        Ok(Vec::new())
+    }
+}
+
+#[async_trait]
+impl SourceTask for CaptureTask {
+    async fn start(&mut self, context: SourceTaskContext, config: &Config) -> Result<()> {
+        let settings = Arc::new(Settings::of(config, self.label)?);
+        let stored = context
+            .offset(&settings.partition)
+            .filter(|offset| !is_unfinished(offset) && settings.snapshot != SnapshotMode::Always);
+        let resume = stored.as_ref().map(Position::from_offset).transpose()?;
+        let mut running = Running { settings, context, phase: Phase::Disconnected, resume };
+        running.phase = running.connect().await?;
+        self.running = Some(running);
+        Ok(())
+    }
+
+    async fn poll(&mut self) -> Result<Vec<SourceRecord>> {
+        let running = self.running.as_mut().ok_or_else(|| Error::fatal("the task was not started"))?;
+        running.next().await.inspect_err(|_| running.phase = Phase::Disconnected)
+    }
+
+    async fn stop(&mut self) {
+        self.running = None;
+    }
+}

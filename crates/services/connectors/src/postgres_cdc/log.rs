@@ -1,0 +1,406 @@
+//! The replication connection: the server's log as events, and back to the server how far everything is safe.
+//!
+//! ```text
+//! startup, login ─► commands (a slot is made) ─► START_REPLICATION ─► copy data both ways
+//! ```
+//! Once reading has begun a task of its own answers the server, so that a slow reader is no dead one.
+
+use std::time::Duration;
+
+use bytes::{Buf, Bytes, BytesMut};
+use connect::{Error, Result};
+use postgres_protocol::authentication::{md5_hash, sasl};
+use postgres_protocol::message::frontend;
+use rustls::pki_types::ServerName;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::sync::{mpsc, watch};
+use tokio::time::{Instant, timeout};
+
+use super::config::Settings;
+use crate::common::tls::{self, Socket};
+
+/// 2000-01-01 in microseconds since the epoch.
+const POSTGRES_EPOCH: i64 = 946_684_800_000_000;
+
+/// Texts read alike in every session.
+const OPTIONS: &str = "-c DateStyle=ISO -c IntervalStyle=iso_8601 -c bytea_output=hex -c extra_float_digits=1 -c TimeZone=UTC -c lc_monetary=C";
+
+/// What the log has.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Event {
+    /// A transaction, with the time of its commit in microseconds since the epoch.
+    Begin { transaction: u32, micros: i64 },
+    /// One message of the output plugin, and its place.
+    Change { lsn: u64, data: Bytes },
+    /// The transaction is over; the log goes on at `end`.
+    Commit { end: u64 },
+    /// There is nothing more up to here.
+    Idle { end: u64 },
+}
+
+/// A connection that waits for commands.
+pub(super) struct Log {
+    socket: Box<dyn Socket>,
+    received: BytesMut,
+}
+
+fn broken(error: &std::io::Error) -> Error {
+    Error::retriable(format!("the connection to the log is broken: {error}"))
+}
+
+fn malformed() -> Error {
+    Error::retriable("the server sent a message that cannot be read")
+}
+
+impl Log {
+    /// Connects and logs in.
+    pub(super) async fn open(settings: &Settings) -> Result<Self> {
+        let (host, port) = settings.address.hosts.first().cloned().unwrap_or_default();
+        let port = port.unwrap_or(5432);
+        let away = |why: &dyn std::fmt::Display| {
+            Error::retriable(format!("cannot connect to PostgreSQL at {host}:{port}: {why}"))
+        };
+        let connecting = timeout(Duration::from_secs(20), TcpStream::connect((host.as_str(), port)));
+        let socket =
+            connecting.await.map_err(|_| away(&"there is no answer"))?.map_err(|error| away(&error))?;
+        let _ = socket.set_nodelay(true);
+        let mut log = Self { socket: encrypted(socket, &host, settings).await?, received: BytesMut::new() };
+        let mut message = BytesMut::new();
+        let parameters = [
+            ("user", settings.login.user()),
+            ("database", &settings.address.database),
+            ("replication", "database"),
+            ("client_encoding", "UTF8"),
+            ("application_name", "ottla-connect"),
+            ("options", OPTIONS),
+        ];
+        frontend::startup_message(parameters, &mut message)
+            .map_err(|error| Error::config(error.to_string()))?;
+        log.send(&message).await?;
+        log.log_in(settings.login.user(), settings.login.password()).await?;
+        Ok(log)
+    }
+
+    async fn send(&mut self, message: &[u8]) -> Result<()> {
+        self.socket.write_all(message).await.map_err(|error| broken(&error))?;
+        self.socket.flush().await.map_err(|error| broken(&error))
+    }
+
+    /// The next message: its kind and what is in it. One that is dropped in the middle loses nothing.
+    async fn receive(&mut self) -> Result<(u8, Bytes)> {
+        loop {
+            if let Some(length) = self.received.get(1..5) {
+                let length = u32::from_be_bytes(length.try_into().expect("they are four")) as usize;
+                if length < 4 {
+                    return Err(malformed());
+                }
+                if self.received.len() > length {
+                    let mut message = self.received.split_to(length + 1);
+                    let kind = message[0];
+                    message.advance(5);
+                    return Ok((kind, message.freeze()));
+                }
+                self.received.reserve(length + 1 - self.received.len());
+            }
+            let read = self.socket.read_buf(&mut self.received).await.map_err(|error| broken(&error))?;
+            if read == 0 {
+                return Err(Error::retriable("the server has ended the connection to the log"));
+            }
+        }
+    }
+
+    async fn log_in(&mut self, user: &str, password: &str) -> Result<()> {
+        let mut scram: Option<sasl::ScramSha256> = None;
+        loop {
+            let (kind, mut body) = self.receive().await?;
+            match kind {
+                b'E' => return Err(refused("log in", &body)),
+                b'Z' => return Ok(()),
+                b'R' if body.len() >= 4 => {}
+                _ => continue,
+            }
+            let mut answer = BytesMut::new();
+            let written = match body.get_u32() {
+                0 => continue,
+                12 => {
+                    let proven = scram.as_mut().ok_or_else(malformed)?.finish(&body);
+                    proven.map_err(|error| {
+                        Error::fatal(format!("the server does not know the password: {error}"))
+                    })?;
+                    continue;
+                }
+                3 => frontend::password_message(password.as_bytes(), &mut answer),
+                5 if body.len() >= 4 => {
+                    let salt = [body[0], body[1], body[2], body[3]];
+                    let hash = md5_hash(user.as_bytes(), password.as_bytes(), salt);
+                    frontend::password_message(hash.as_bytes(), &mut answer)
+                }
+                10 => {
+                    let unbound = sasl::ChannelBinding::unsupported();
+                    let first = scram.insert(sasl::ScramSha256::new(password.as_bytes(), unbound));
+                    frontend::sasl_initial_response(sasl::SCRAM_SHA_256, first.message(), &mut answer)
+                }
+                11 => {
+                    let scram = scram.as_mut().ok_or_else(malformed)?;
+                    let updated = scram.update(&body);
+                    updated.and_then(|()| frontend::sasl_response(scram.message(), &mut answer))
+                }
+                other => {
+                    return Err(Error::fatal(format!(
+                        "the server wants a kind of login ({other}) that is not known here"
+                    )));
+                }
+            };
+            written.map_err(|error| Error::fatal(format!("cannot log in: {error}")))?;
+            self.send(&answer).await?;
+        }
+    }
+
+    /// Runs a command; its rows as text.
+    pub(super) async fn command(&mut self, sql: &str) -> Result<Vec<Vec<Option<String>>>> {
+        let mut message = BytesMut::new();
+        frontend::query(sql, &mut message).map_err(|error| Error::config(error.to_string()))?;
+        self.send(&message).await?;
+        let (mut rows, mut error) = (Vec::new(), None);
+        loop {
+            match self.receive().await? {
+                (b'D', body) => rows.push(read_row(body).ok_or_else(malformed)?),
+                (b'E', body) => error = Some(refused(sql, &body)),
+                (b'Z', _) => return error.map_or(Ok(rows), Err),
+                _ => {}
+            }
+        }
+    }
+
+    /// Streams from `position`. The slot stays at `confirmed` until [`Reader::applied`] moves it.
+    pub(super) async fn start(
+        mut self,
+        settings: &Settings,
+        position: u64,
+        confirmed: u64,
+    ) -> Result<Reader> {
+        let sql = format!(
+            "START_REPLICATION SLOT {} LOGICAL {:X}/{:X} (proto_version '1', publication_names '\"{}\"')",
+            settings.slot,
+            position >> 32,
+            position & 0xffff_ffff,
+            settings.publication.replace('"', "\"\"").replace('\'', "''")
+        );
+        let mut message = BytesMut::new();
+        frontend::query(&sql, &mut message).map_err(|error| Error::config(error.to_string()))?;
+        self.send(&message).await?;
+        loop {
+            match self.receive().await? {
+                (b'W', _) => break,
+                (b'E', body) => {
+                    return Err(refused(&format!("read the replication slot {}", settings.slot), &body));
+                }
+                _ => {}
+            }
+        }
+        let (sender, events) = mpsc::channel(settings.batch.max(16));
+        let (applied, safe) = watch::channel(confirmed);
+        let interval = settings.status_interval;
+        let task = tokio::spawn(async move {
+            if let Err(error) = self.follow(&sender, safe, interval).await {
+                let _ = sender.send(Err(error)).await;
+            }
+        });
+        Ok(Reader { events, applied, task })
+    }
+
+    async fn follow(
+        &mut self,
+        events: &mpsc::Sender<Result<Event>>,
+        mut safe: watch::Receiver<u64>,
+        interval: Duration,
+    ) -> Result<()> {
+        let mut due = Instant::now() + interval;
+        let mut waiting = std::collections::VecDeque::new();
+        loop {
+            let full = !waiting.is_empty();
+            tokio::select! {
+                permit = events.reserve(), if full => {
+                    let Ok(permit) = permit else { return Ok(()) };
+                    if let Some(event) = waiting.pop_front() {
+                        permit.send(Ok(event));
+                    }
+                }
+                message = self.receive(), if !full => {
+                    let (kind, body) = message?;
+                    match kind {
+                        b'd' => {
+                            let (event, asked) = read_event(body)?;
+                            waiting.extend(event);
+                            if asked {
+                                due = Instant::now();
+                            }
+                        }
+                        b'E' => return Err(refused("read the log", &body)),
+                        b'c' => return Err(Error::retriable("the server has ended the log")),
+                        _ => {}
+                    }
+                }
+                changed = safe.changed() => if changed.is_err() { return Ok(()) },
+                () = tokio::time::sleep_until(due) => {}
+            }
+            if Instant::now() >= due {
+                let position = *safe.borrow_and_update();
+                self.send(&status(position)).await?;
+                due = Instant::now() + interval;
+            }
+        }
+    }
+}
+
+/// Asks for TLS as `database.sslmode` says.
+async fn encrypted(mut socket: TcpStream, host: &str, settings: &Settings) -> Result<Box<dyn Socket>> {
+    let mode = settings.address.parameters.get("sslmode").map_or("prefer", String::as_str);
+    if mode == "disable" {
+        return Ok(Box::new(socket));
+    }
+    let needed = !matches!(mode, "allow" | "prefer");
+    let mut message = BytesMut::new();
+    frontend::ssl_request(&mut message);
+    socket.write_all(&message).await.map_err(|error| broken(&error))?;
+    match socket.read_u8().await.map_err(|error| broken(&error))? {
+        b'S' => {
+            let name = ServerName::try_from(host.to_owned())
+                .map_err(|error| Error::config(format!("{host}: {error}")))?;
+            let connector = tokio_rustls::TlsConnector::from(std::sync::Arc::new(tls::postgres(
+                mode,
+                &settings.address.parameters,
+            )?));
+            let socket = connector.connect(name, socket).await;
+            Ok(Box::new(socket.map_err(|error| Error::retriable(format!("TLS with {host}: {error}")))?))
+        }
+        _ if needed => Err(Error::fatal(format!("{host} has no TLS, and database.sslmode wants it"))),
+        _ => Ok(Box::new(socket)),
+    }
+}
+
+/// What the server said no with.
+fn refused(what: &str, body: &[u8]) -> Error {
+    let field = |wanted: u8| {
+        let mut fields = body.split(|byte| *byte == 0).filter(|field| field.first() == Some(&wanted));
+        fields.next().map(|field| String::from_utf8_lossy(&field[1..]).into_owned()).unwrap_or_default()
+    };
+    let (code, text) = (field(b'C'), format!("cannot {what}: {}", field(b'M')));
+    match code.get(..2) {
+        // 55006: somebody else reads the slot, most often this connector's own task before it was restarted.
+        _ if code == "55006" => Error::retriable(text),
+        Some("08" | "53" | "57") => Error::retriable(text),
+        _ => Error::fatal(text),
+    }
+}
+
+fn read_row(mut body: Bytes) -> Option<Vec<Option<String>>> {
+    let count = body.try_get_u16().ok()?;
+    let cell = |_| {
+        let length = body.try_get_i32().ok()?;
+        let Ok(length) = usize::try_from(length) else { return Some(None) };
+        (length <= body.len()).then(|| Some(String::from_utf8_lossy(&body.split_to(length)).into_owned()))
+    };
+    (0..count).map(cell).collect()
+}
+
+/// An event, if the message has one, and whether the server wants to hear how far we are.
+fn read_event(mut body: Bytes) -> Result<(Option<Event>, bool)> {
+    let mut read = || -> std::result::Result<_, bytes::TryGetError> {
+        Ok(match body.try_get_u8()? {
+            b'k' => {
+                let end = body.try_get_u64()?;
+                body.try_get_u64()?;
+                (Some(Event::Idle { end }), body.try_get_u8()? == 1)
+            }
+            b'w' => {
+                let lsn = body.try_get_u64()?;
+                body.try_get_u64()?;
+                body.try_get_u64()?;
+                let mut data = body.clone();
+                let event = match data.try_get_u8()? {
+                    b'B' => {
+                        data.try_get_u64()?;
+                        let micros = data.try_get_i64()?.saturating_add(POSTGRES_EPOCH);
+                        Event::Begin { micros, transaction: data.try_get_u32()? }
+                    }
+                    b'C' => {
+                        data.try_get_u8()?;
+                        data.try_get_u64()?;
+                        Event::Commit { end: data.try_get_u64()? }
+                    }
+                    _ => Event::Change { lsn, data: body.clone() },
+                };
+                (Some(event), false)
+            }
+            _ => (None, false),
+        })
+    };
+    read().map_err(|_| malformed())
+}
+
+/// Everything before `position` was written, flushed and applied.
+fn status(position: u64) -> Vec<u8> {
+    let now =
+        std::time::SystemTime::now().duration_since(std::time::SystemTime::UNIX_EPOCH).unwrap_or_default();
+    let now = i64::try_from(now.as_micros()).unwrap_or(i64::MAX) - POSTGRES_EPOCH;
+    let mut message = vec![b'd'];
+    message.extend_from_slice(&38_u32.to_be_bytes());
+    message.push(b'r');
+    for _ in 0..3 {
+        message.extend_from_slice(&position.to_be_bytes());
+    }
+    message.extend_from_slice(&now.to_be_bytes());
+    message.push(0);
+    message
+}
+
+/// The log, being read.
+pub(super) struct Reader {
+    events: mpsc::Receiver<Result<Event>>,
+    applied: watch::Sender<u64>,
+    task: tokio::task::JoinHandle<()>,
+}
+
+impl Reader {
+    /// The next event. One that is dropped in the middle loses nothing.
+    pub(super) async fn next(&mut self) -> Result<Event> {
+        self.events.recv().await.unwrap_or_else(|| Err(Error::retriable("the log is not read any more")))
+    }
+
+    /// The server may forget what is before this.
+    pub(super) fn applied(&self, position: u64) {
+        self.applied.send_if_modified(|known| {
+            let more = position > *known;
+            *known = position.max(*known);
+            more
+        });
+    }
+}
+
+impl Drop for Reader {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_message_that_is_cut_anywhere_is_an_error_and_no_panic() {
+        let mut commit = vec![b'w'];
+        commit.extend_from_slice(&[0; 24]);
+        commit.extend_from_slice(b"C\0");
+        commit.extend_from_slice(&[0; 8]);
+        commit.extend_from_slice(&7_u64.to_be_bytes());
+        commit.extend_from_slice(&[0; 8]);
+        assert_eq!(read_event(commit.clone().into()).unwrap().0, Some(Event::Commit { end: 7 }));
+        for length in 0..commit.len() - 8 {
+            assert!(read_event(commit[..length].to_vec().into()).is_err(), "{length}");
+        }
+        assert_eq!(status(7).len(), 39);
+    }
+}

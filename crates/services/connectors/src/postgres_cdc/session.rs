@@ -1,0 +1,256 @@
+//! An ordinary connection beside the log's: what tables are like, and which are published.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use connect::{Error, Result, SourceTaskContext};
+use tokio_postgres::Client;
+
+use super::columns::SqlType;
+use super::config::Settings;
+use super::pgoutput::Relation;
+use super::table::{Described, Table};
+use crate::common::postgres::{failed as postgres_failed, open as open_postgres};
+
+pub(super) struct Session {
+    pub(super) client: Client,
+    pub(super) settings: Arc<Settings>,
+    pub(super) database: Arc<str>,
+    pub(super) context: SourceTaskContext,
+    types: HashMap<u32, SqlType>,
+}
+
+impl Session {
+    pub(super) async fn open(settings: &Arc<Settings>, context: SourceTaskContext) -> Result<Self> {
+        let client = open_postgres(&settings.address, &settings.login).await?;
+        let session = "SET DateStyle='ISO, YMD'; SET IntervalStyle='iso_8601'; SET bytea_output='hex'; SET extra_float_digits=1; \
+                       SET TimeZone='UTC'; SET lc_monetary='C'";
+        client.batch_execute(session).await.map_err(|error| postgres_failed("open a session", &error))?;
+        let database = settings.address.database.as_str().into();
+        Ok(Self { client, settings: settings.clone(), database, context, types: HashMap::new() })
+    }
+
+    /// The chosen tables, by name, each with its OID. A partitioned table replaces its partitions if it is published through its root.
+    pub(super) async fn tables(&self) -> Result<Vec<(u32, String, String)>> {
+        let sql = "WITH roots AS (SELECT c.oid FROM pg_publication_tables p JOIN pg_namespace n ON n.nspname = p.schemaname \
+                   JOIN pg_class c ON c.relnamespace = n.oid AND c.relname = p.tablename WHERE p.pubname = $1 AND c.relkind = 'p') \
+                   SELECT c.oid, n.nspname::text, c.relname::text FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace \
+                   WHERE (c.oid IN (TABLE roots) OR c.relkind = 'r' AND NOT EXISTS \
+                   (SELECT FROM pg_partition_ancestors(c.oid) a WHERE a.relid::oid IN (TABLE roots))) \
+                   AND c.relpersistence = 'p' AND n.nspname <> 'information_schema' AND n.nspname !~ '^pg_' ORDER BY 2, 3";
+        let rows = self
+            .client
+            .query(sql, &[&self.settings.publication])
+            .await
+            .map_err(|error| postgres_failed("list the tables", &error))?;
+        let tables = rows.iter().map(|row| (row.get(0), row.get(1), row.get(2)));
+        Ok(tables
+            .filter(|(_, schema, name): &(u32, String, String)| {
+                self.settings.selection.takes_table(schema, name)
+            })
+            .collect())
+    }
+
+    /// The chosen partitioned tables whose partitions are all among `tables`. Publishing them includes future partitions.
+    async fn complete_parents(&self, tables: &[(u32, String, String)]) -> Result<Vec<(u32, String, String)>> {
+        let sql = "SELECT c.oid, n.nspname::text, c.relname::text, \
+                   NOT EXISTS (SELECT FROM pg_partition_tree(c.oid) WHERE isleaf AND relid::oid <> ALL($1)) \
+                   FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE c.relkind = 'p' \
+                   AND NOT EXISTS (SELECT FROM pg_partition_ancestors(c.oid) WHERE relid::oid = ANY($1))";
+        let chosen: Vec<_> = tables.iter().map(|table| table.0).collect();
+        let mut parents = Vec::new();
+        for row in self
+            .client
+            .query(sql, &[&chosen])
+            .await
+            .map_err(|error| postgres_failed("list the partitioned tables", &error))?
+        {
+            let (schema, name): (String, String) = (row.get(1), row.get(2));
+            match (self.settings.selection.takes_table(&schema, &name), row.get(3)) {
+                (true, false) if self.settings.via_root => parents.push((row.get(0), schema, name)),
+                (true, true) => parents.push((row.get(0), schema, name)),
+                (true, false) => tracing::warn!(
+                    "not all partitions of {schema}.{name} are captured: include them by name, or set publish.via.partition.root=true"
+                ),
+                _ => {}
+            }
+        }
+        Ok(parents)
+    }
+
+    /// Makes the publication if there is none and the configuration wants it made.
+    pub(super) async fn publish(&mut self) -> Result<()> {
+        let name = self.settings.publication.clone();
+        let failed = |error: tokio_postgres::Error| {
+            postgres_failed(&format!("prepare the publication {name}"), &error)
+        };
+        let known =
+            self.client.query_opt("SELECT pubviaroot FROM pg_publication WHERE pubname = $1", &[&name]).await;
+        let is_via_root = known.map_err(failed)?.map(|row| row.get::<_, bool>(0));
+        if self.settings.via_root && is_via_root == Some(false) {
+            return Err(Error::config(format!(
+                "publish.via.partition.root is set, but the publication {name} exists without publish_via_partition_root; alter it, or choose another publication.name"
+            )));
+        }
+        let (known, options) = (
+            is_via_root.is_some(),
+            if self.settings.via_root { " WITH (publish_via_partition_root)" } else { "" },
+        );
+        let quoted = quote(&name);
+        let mut tables = self.tables().await?;
+        tables.extend(self.complete_parents(&tables).await?);
+        let tables = || -> Result<String> {
+            if tables.is_empty() {
+                return Err(Error::config(
+                    "no table is chosen by schema.include.list and table.include.list",
+                ));
+            }
+            Ok(tables
+                .iter()
+                .map(|(_, schema, name)| format!("{}.{}", quote(schema), quote(name)))
+                .collect::<Vec<_>>()
+                .join(","))
+        };
+        let sql = match (self.settings.publish.as_str(), known) {
+            ("filtered", true) => format!("ALTER PUBLICATION {quoted} SET TABLE {}", tables()?),
+            ("filtered", false) => format!("CREATE PUBLICATION {quoted} FOR TABLE {}{options}", tables()?),
+            (_, true) => return self.report_unpublished().await,
+            ("disabled", false) => {
+                return Err(Error::fatal(format!(
+                    "there is no publication {name}, and publication.autocreate.mode=disabled forbids to make it"
+                )));
+            }
+            _ => format!("CREATE PUBLICATION {quoted} FOR ALL TABLES{options}"),
+        };
+        self.client.batch_execute(&sql).await.map_err(failed)?;
+        self.report_unpublished().await
+    }
+
+    async fn report_unpublished(&self) -> Result<()> {
+        let publication = &self.settings.publication;
+        let sql = "SELECT schemaname::text, tablename::text FROM pg_publication_tables WHERE pubname = $1";
+        let rows = self
+            .client
+            .query(sql, &[publication])
+            .await
+            .map_err(|error| postgres_failed("read the publication", &error))?;
+        let published: std::collections::HashSet<(&str, &str)> =
+            rows.iter().map(|row| (row.get(0), row.get(1))).collect();
+        let tables = self.tables().await?;
+        if tables.is_empty() {
+            tracing::warn!(
+                "no table matches the include lists; partitions have their own names unless the publication has publish_via_partition_root"
+            );
+        }
+        for (_, schema, name) in
+            tables.iter().filter(|(_, schema, name)| !published.contains(&(schema, name)))
+        {
+            tracing::warn!(
+                "{schema}.{name} is not in the publication {publication}: its changes are not captured"
+            );
+        }
+        Ok(())
+    }
+
+    /// A table as the catalog has it now.
+    pub(super) async fn describe(&mut self, table: u32, schema: &str, name: &str) -> Result<Table> {
+        let sql = "SELECT a.attname::text, a.atttypid, a.atttypmod FROM pg_attribute a \
+                   WHERE a.attrelid = $1 AND a.attnum > 0 AND NOT a.attisdropped AND a.attgenerated = '' ORDER BY a.attnum";
+        let what = format!("read the columns of {schema}.{name}");
+        let rows = self.client.query(sql, &[&table]).await.map_err(|error| postgres_failed(&what, &error))?;
+        let columns = rows.iter().map(|row| (row.get(0), row.get(1), row.get(2))).collect();
+        self.table(table, schema, name, columns).await
+    }
+
+    /// A table as the log has it from here on. What the log leaves out comes from the catalog, which may be ahead.
+    pub(super) async fn follow(&mut self, relation: &Relation) -> Result<Table> {
+        let columns = relation
+            .columns
+            .iter()
+            .map(|column| (column.name.clone(), column.kind, column.modifier))
+            .collect();
+        let mut table = self.table(relation.id, &relation.schema, &relation.name, columns).await?;
+        table.identity_has_key = table.layout.key.iter().all(|index| relation.columns[*index].key);
+        if !table.identity_has_key {
+            tracing::warn!(
+                "the replica identity of {}.{} does not cover its key, so deletes have no key: use REPLICA IDENTITY FULL",
+                table.layout.namespace,
+                table.layout.name
+            );
+        }
+        Ok(table)
+    }
+
+    async fn table(
+        &mut self,
+        table: u32,
+        schema: &str,
+        name: &str,
+        columns: Vec<(String, u32, i32)>,
+    ) -> Result<Table> {
+        let sql = "SELECT a.attname::text, a.attnotnull, array_position((i.indkey::int2[])[0:i.indnkeyatts - 1], a.attnum), \
+                   pg_get_expr(d.adbin, d.adrelid) FROM pg_attribute a \
+                   LEFT JOIN pg_attrdef d ON d.adrelid = a.attrelid AND d.adnum = a.attnum \
+                   LEFT JOIN pg_index i ON i.indrelid = a.attrelid AND i.indisprimary WHERE a.attrelid = $1 AND a.attnum > 0";
+        let what = format!("read the key of {schema}.{name}");
+        let rows = self.client.query(sql, &[&table]).await.map_err(|error| postgres_failed(&what, &error))?;
+        let mut known: HashMap<String, (bool, Option<i32>, Option<String>)> =
+            rows.iter().map(|row| (row.get(0), (row.get(1), row.get(2), row.get(3)))).collect();
+        let mut described = Vec::with_capacity(columns.len());
+        for (name, kind, modifier) in columns {
+            let (required, key, default) = known.remove(&name).unwrap_or_default();
+            described.push(Described {
+                kind: self.kind(kind, modifier).await?,
+                name,
+                required,
+                key,
+                default,
+            });
+        }
+        Table::new(schema, name, described, &self.settings)
+    }
+
+    /// A type by its number, with what it is made of.
+    async fn kind(&mut self, number: u32, modifier: i32) -> Result<SqlType> {
+        let mut kind = match self.types.get(&number) {
+            Some(kind) => kind.clone(),
+            None => {
+                let sql = "SELECT t.typname::text, t.typbasetype, t.typtypmod, CASE WHEN t.typcategory = 'A' THEN t.typelem ELSE 0 END, \
+                           ARRAY(SELECT enumlabel::text FROM pg_enum e WHERE e.enumtypid = t.oid ORDER BY enumsortorder) \
+                           FROM pg_type t WHERE t.oid = $1";
+                let row = self.client.query_opt(sql, &[&number]).await;
+                let row = row.map_err(|error| postgres_failed("read a type", &error))?;
+                let kind = match row {
+                    // A type that was dropped since: its values are still texts.
+                    None => SqlType { modifier: -1, ..SqlType::default() },
+                    Some(row) => {
+                        let (base, element): (u32, u32) = (row.get(1), row.get(3));
+                        if base != 0 {
+                            Box::pin(self.kind(base, row.get(2))).await?
+                        } else {
+                            let element = if element == 0 {
+                                None
+                            } else {
+                                Some(Box::new(Box::pin(self.kind(element, -1)).await?))
+                            };
+                            SqlType { name: row.get(0), modifier: -1, labels: row.get(4), element }
+                        }
+                    }
+                };
+                self.types.insert(number, kind.clone());
+                kind
+            }
+        };
+        if modifier >= 0 {
+            kind.modifier = modifier;
+            if let Some(element) = &mut kind.element {
+                element.modifier = modifier;
+            }
+        }
+        Ok(kind)
+    }
+}
+
+pub(super) fn quote(name: &str) -> String {
+    format!("\"{}\"", name.replace('"', "\"\""))
+}

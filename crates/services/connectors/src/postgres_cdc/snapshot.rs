@@ -1,0 +1,217 @@
+//! The rows that are there already, all as of the moment at which the slot begins.
+
+use std::pin::Pin;
+use std::sync::Arc;
+
+use connect::{OffsetMap, Progress, Result, SourceRecord};
+use futures_core::Stream as Answer;
+use tokio_postgres::SimpleQueryMessage;
+
+use super::origin::{self, Origin};
+use super::session::{Session, quote};
+use super::stream::{Slot, offset};
+use super::table::{Cell, Table};
+use crate::common::cdc::envelope;
+use crate::common::cdc::signal::Request;
+use crate::common::postgres::failed as postgres_failed;
+
+type Rows =
+    Pin<Box<dyn Answer<Item = std::result::Result<SimpleQueryMessage, tokio_postgres::Error>> + Send>>;
+
+pub(super) struct Snapshot {
+    session: Session,
+    slot: Option<Slot>,
+    request: Option<Arc<Request>>,
+    partition: Arc<OffsetMap>,
+    /// Still to be read, the next one last.
+    tables: Vec<(u32, String, String)>,
+    open: Option<(Table, Rows)>,
+    origin: Origin,
+    /// The last record, until it is known whether more come: it carries the offset.
+    held: Option<SourceRecord>,
+    done: u64,
+    /// As the statistics of the tables have it.
+    expected: Option<u64>,
+    ended: bool,
+}
+
+impl Snapshot {
+    /// Sees the database as it was when the slot was made, or as it is now when there is a slot already: its changes up to now come once
+    /// more then. `requested` is a signal, with the position of its transaction.
+    pub(super) async fn begin(
+        session: Session,
+        mut slot: Option<Slot>,
+        partition: OffsetMap,
+        requested: Option<(Arc<Request>, u64)>,
+    ) -> Result<Self> {
+        let (request, lsn) = requested.unzip();
+        let failed = |error: tokio_postgres::Error| postgres_failed("begin the snapshot", &error);
+        session
+            .client
+            .batch_execute("BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY")
+            .await
+            .map_err(failed)?;
+        if let Some(exported) = slot.as_mut().and_then(|slot| slot.snapshot.take()) {
+            let sql = format!("SET TRANSACTION SNAPSHOT '{exported}'");
+            session.client.batch_execute(&sql).await.map_err(failed)?;
+        }
+        let mut tables = session.tables().await?;
+        if let Some(request) = &request {
+            request.select(&mut tables, |(_, schema, name)| format!("{schema}.{name}"));
+        }
+        tables.reverse();
+        let numbers: Vec<u32> = tables.iter().map(|(number, ..)| *number).collect();
+        lock(&session, &tables, &numbers).await?;
+        let sql = "SELECT COALESCE(sum(GREATEST(reltuples, 0)), 0)::int8, (extract(epoch from now()) * 1000000)::int8 \
+                   FROM pg_class WHERE oid = ANY($1)";
+        let row = session.client.query_one(sql, &[&numbers]).await.map_err(failed)?;
+        let origin = Origin {
+            server: session.settings.selection.prefix.as_str().into(),
+            database: session.database.clone(),
+            snapshot: if request.as_ref().is_some_and(|request| request.is_incremental) {
+                envelope::INCREMENTAL
+            } else {
+                "first"
+            },
+            micros: row.get(1),
+            lsn: slot.as_ref().map(|slot| slot.position).or(lsn).unwrap_or(0),
+            ..Origin::default()
+        };
+        let expected = u64::try_from(row.get::<_, i64>(0)).ok().filter(|count| *count > 0);
+        Ok(Self {
+            session,
+            slot,
+            request,
+            partition: Arc::new(partition),
+            tables,
+            open: None,
+            origin,
+            held: None,
+            done: 0,
+            expected,
+            ended: false,
+        })
+    }
+
+    pub(super) fn progress(&self) -> Progress {
+        let table = self.open.as_ref().map_or(String::new(), |(table, _)| {
+            format!(" of {}.{}", table.layout.namespace, table.layout.name)
+        });
+        Progress {
+            what: format!("snapshot{table}"),
+            done: self.done,
+            total: self.expected.map(|expected| expected.max(self.done)),
+        }
+    }
+
+    /// The next rows; nothing when all were given.
+    pub(super) async fn next(&mut self) -> Result<Option<Vec<SourceRecord>>> {
+        if self.ended {
+            return Ok(None);
+        }
+        let (batch, mut records) = (self.session.settings.batch, Vec::new());
+        while records.len() < batch {
+            let Some((table, rows)) = &mut self.open else {
+                let Some((number, schema, name)) = self.tables.pop() else {
+                    self.ended = true;
+                    if let Some(mut last) = self.held.take() {
+                        last.source_offset =
+                            self.slot.as_ref().map(|slot| offset(slot.position, None, self.origin.micros));
+                        envelope::mark_last(&mut last.record.value.value)?;
+                        records.push(last);
+                    }
+                    return Ok(Some(records));
+                };
+                let table = self.session.describe(number, &schema, &name).await?;
+                let columns = self.columns(number).await?;
+                let kind = self
+                    .session
+                    .client
+                    .query_one("SELECT relkind = 'p' FROM pg_class WHERE oid = $1", &[&number])
+                    .await;
+                let is_partitioned: bool =
+                    kind.map_err(|error| postgres_failed("read the catalog", &error))?.get(0);
+                let only = if is_partitioned { "" } else { "ONLY " };
+                let filter =
+                    self.request.as_ref().map(|request| request.filter(&schema, &name)).unwrap_or_default();
+                let sql = format!("SELECT {columns} FROM {only}{}.{}{filter}", quote(&schema), quote(&name));
+                let rows = self.session.client.simple_query_raw(&sql).await;
+                let rows = rows.map_err(|error| postgres_failed(&format!("read {schema}.{name}"), &error))?;
+                self.open = Some((table, Box::pin(rows)));
+                continue;
+            };
+            let next = std::future::poll_fn(|context| rows.as_mut().poll_next(context)).await;
+            let row = match next.transpose().map_err(|error| postgres_failed("read the snapshot", &error))? {
+                Some(SimpleQueryMessage::Row(row)) => row,
+                Some(_) => continue,
+                None => {
+                    self.open = None;
+                    continue;
+                }
+            };
+            let cell = |index: usize| row.get(index).map_or(Cell::Null, |text| Cell::Text(text.to_owned()));
+            let cells: Vec<_> = (0..row.len()).map(cell).collect();
+            let row = match table.row(&cells, &self.session.settings.forms.unavailable) {
+                Ok(row) => row,
+                Err(error) => {
+                    self.session.context.reject(table.as_text(&cells), error)?;
+                    break;
+                }
+            };
+            let record = envelope::record(
+                &table.layout,
+                "r",
+                None,
+                Some(row),
+                origin::source(&table.layout, &self.origin)?,
+            )?;
+            self.origin.snapshot = envelope::after_first(self.origin.snapshot);
+            self.done += 1;
+            let record =
+                SourceRecord { record, source_partition: self.partition.clone(), source_offset: None };
+            records.extend(self.held.replace(record));
+        }
+        Ok(Some(records))
+    }
+
+    /// The names of a table's columns, as its description has them.
+    async fn columns(&mut self, table: u32) -> Result<String> {
+        let sql = "SELECT attname::text FROM pg_attribute WHERE attrelid = $1 AND attnum > 0 AND NOT attisdropped AND attgenerated = '' \
+                   ORDER BY attnum";
+        let rows = self
+            .session
+            .client
+            .query(sql, &[&table])
+            .await
+            .map_err(|error| postgres_failed("read columns", &error))?;
+        Ok(rows.iter().map(|row| quote(row.get(0))).collect::<Vec<_>>().join(","))
+    }
+
+    pub(super) async fn finish(self) -> Result<(Session, Option<Slot>, OffsetMap)> {
+        let ended = self.session.client.batch_execute("COMMIT").await;
+        ended.map_err(|error| postgres_failed("end the snapshot", &error))?;
+        Ok((self.session, self.slot, Arc::unwrap_or_clone(self.partition)))
+    }
+}
+
+/// Blocks `ALTER TABLE` and `TRUNCATE` until the snapshot ends, because a rewritten table looks empty to an older snapshot.
+async fn lock(session: &Session, tables: &[(u32, String, String)], oids: &[u32]) -> Result<()> {
+    let failed = |error: tokio_postgres::Error| postgres_failed("lock the tables for the snapshot", &error);
+    let locks: String = tables
+        .iter()
+        .map(|(_, schema, name)| {
+            format!("LOCK TABLE {}.{} IN ACCESS SHARE MODE;", quote(schema), quote(name))
+        })
+        .collect();
+    session.client.batch_execute(&locks).await.map_err(failed)?;
+    // `pg_class` is read as of the snapshot, while the function returns the current file.
+    let sql = "SELECT relname::text FROM pg_class WHERE relkind = 'r' AND (oid = ANY($1) OR pg_partition_root(oid)::oid = ANY($1)) \
+               AND relfilenode <> pg_relation_filenode(oid) LIMIT 1";
+    match session.client.query_opt(sql, &[&oids]).await.map_err(failed)? {
+        Some(row) => Err(connect::Error::retriable(format!(
+            "{} was rewritten while the snapshot began",
+            row.get::<_, &str>(0)
+        ))),
+        None => Ok(()),
+    }
+}

@@ -1,0 +1,201 @@
+//! The source connector and its task.
+
+use std::sync::Arc;
+
+use connect::config::{Config, Properties, Validation};
+use connect::{
+    Connector, Error, OffsetChanges, OffsetMap, Plugin, Result, SourceRecord, SourceTask, SourceTaskContext,
+    Tasks, async_trait,
+};
+
+use super::config::Settings;
+use super::session::Session;
+use super::snapshot::Snapshot;
+use super::stream::Stream;
+use super::{config, stream};
+use crate::common::cdc::config::SnapshotMode;
+use crate::common::cdc::offsets::{SERVER, check_offsets, is_unfinished};
+use crate::common::cdc::selection;
+
+pub(crate) const PLUGIN: Plugin = Plugin {
+    class: "io.debezium.connector.postgresql.PostgresConnector",
+    aliases: &[],
+    version: env!("CARGO_PKG_VERSION"),
+    keys: config::KEYS,
+    connector: || Box::new(PostgresCapture),
+    tasks: Tasks::Source(|| Box::<CaptureTask>::default()),
+};
+
+struct PostgresCapture;
+
+#[async_trait]
+impl Connector for PostgresCapture {
+    async fn validate(&self, validation: &mut Validation) {
+        if let Err((key, why)) = selection::check(validation.properties(), config::KEYS) {
+            validation.error(key, why);
+        }
+    }
+
+    async fn task_configs(&mut self, config: &Config, _tasks_max: usize) -> Result<Vec<Properties>> {
+        // There is one log, and its order must stay.
+        Ok(vec![config.originals().clone()])
+    }
+
+    async fn alter_offsets(&self, _config: &Properties, changes: &OffsetChanges) -> Result<bool> {
+        check_offsets(changes, |offset| {
+            position_of(offset).ok_or_else(|| {
+                Error::fatal("Offset objects should either be null or contain the number 'lsn'")
+            })
+        })
+    }
+}
+
+/// Where the log is read on: behind the last transaction that was whole.
+pub(super) fn position_of(offset: &OffsetMap) -> Option<u64> {
+    let number = |name: &str| offset.get(name).and_then(serde_json::Value::as_u64);
+    number("lsn_commit").or_else(|| number("lsn_proc")).or_else(|| number("lsn"))
+}
+
+#[derive(Default)]
+struct CaptureTask {
+    settings: Option<Arc<Settings>>,
+    phase: Phase,
+    context: SourceTaskContext,
+    /// The last offset that was handed to the worker. A reconnect resumes here.
+    resume: Option<OffsetMap>,
+    /// The last position that the worker has stored.
+    stored: u64,
+}
+
+/// What it is at.
+#[derive(Default)]
+enum Phase {
+    Snapshot(Box<Snapshot>),
+    Stream(Box<Stream>),
+    /// Only the snapshot was wanted.
+    Finished,
+    /// Before the start, and after an error.
+    #[default]
+    Disconnected,
+}
+
+fn partition(settings: &Settings) -> OffsetMap {
+    OffsetMap::from_iter([(SERVER.to_owned(), settings.selection.prefix.as_str().into())])
+}
+
+impl CaptureTask {
+    async fn connect(&mut self, settings: &Arc<Settings>, is_start: bool) -> Result<Phase> {
+        let mut session = Session::open(settings, self.context.clone()).await?;
+        if self.context.is_preview() {
+            // A preview creates neither a slot nor a publication.
+            return Ok(Phase::Snapshot(Box::new(
+                Snapshot::begin(session, None, partition(settings), None).await?,
+            )));
+        }
+        if settings.snapshot == SnapshotMode::InitialOnly && self.resume.is_some() {
+            return Ok(Phase::Finished);
+        }
+        session.publish().await?;
+        let slot = stream::Slot::open(settings, &mut session, self.resume.as_ref()).await?;
+        let needs_snapshot = match settings.snapshot {
+            SnapshotMode::Never => false,
+            SnapshotMode::Always if is_start => true,
+            _ => !slot.resumes,
+        };
+        if !needs_snapshot {
+            return self.stream(session, slot, partition(settings)).await;
+        }
+        self.resume = None;
+        Ok(Phase::Snapshot(Box::new(Snapshot::begin(session, Some(slot), partition(settings), None).await?)))
+    }
+
+    async fn stream(&mut self, session: Session, slot: stream::Slot, partition: OffsetMap) -> Result<Phase> {
+        let mut stream = Stream::start(session, slot, partition).await?;
+        stream.stored(self.stored);
+        Ok(Phase::Stream(Box::new(stream)))
+    }
+
+    async fn next(&mut self, settings: &Arc<Settings>) -> Result<Vec<SourceRecord>> {
+        match &mut self.phase {
+            Phase::Disconnected => self.phase = self.connect(settings, false).await?,
+            Phase::Finished => tokio::time::sleep(std::time::Duration::from_secs(1)).await,
+            Phase::Stream(stream) => {
+                let records = stream.next().await?;
+                if records.is_empty()
+                    && let Some(offset) = stream.idle_offset()
+                {
+                    self.context.advance(Arc::new(partition(settings)), offset.clone());
+                    self.resume = Some(offset);
+                }
+                return Ok(records);
+            }
+            Phase::Snapshot(snapshot) => {
+                if let Some(records) = snapshot.next().await? {
+                    self.context.progress(Some(snapshot.progress()));
+                    return Ok(records);
+                }
+                self.context.progress(None);
+                let Phase::Snapshot(snapshot) = std::mem::take(&mut self.phase) else {
+                    unreachable!("matched above")
+                };
+                self.phase = match snapshot.finish().await? {
+                    (session, Some(slot), _) if settings.snapshot == SnapshotMode::InitialOnly => {
+                        slot.drop(&session).await?;
+                        Phase::Finished
+                    }
+                    (session, Some(slot), partition) => self.stream(session, slot, partition).await?,
+                    (_, None, _) => Phase::Finished,
+                };
+            }
+        }
+        Ok(Vec::new())
+    }
+}
+
+#[async_trait]
+impl SourceTask for CaptureTask {
+    async fn start(&mut self, context: SourceTaskContext, config: &Config) -> Result<()> {
+        let settings = Arc::new(Settings::of(config)?);
+        self.resume = context.offset(&partition(&settings)).filter(|offset| !is_unfinished(offset));
+        self.stored = self.resume.as_ref().and_then(position_of).unwrap_or(0);
+        self.context = context;
+        self.phase = self.connect(&settings, true).await?;
+        self.settings = Some(settings);
+        Ok(())
+    }
+
+    async fn poll(&mut self) -> Result<Vec<SourceRecord>> {
+        let settings = self.settings.clone().ok_or_else(|| Error::fatal("the task was not started"))?;
+        let records = self.next(&settings).await.inspect_err(|_| self.phase = Phase::Disconnected)?;
+        if let Some(offset) = records.iter().rev().find_map(|record| record.source_offset.as_ref()) {
+            self.resume = Some(offset.clone());
+        }
+        Ok(records)
+    }
+
+    async fn commit(&mut self, offsets: &[(Arc<OffsetMap>, OffsetMap)]) -> Result<()> {
+        self.stored = offsets.last().and_then(|(_, offset)| position_of(offset)).unwrap_or(self.stored);
+        if let Phase::Stream(stream) = &mut self.phase {
+            stream.stored(self.stored);
+        }
+        Ok(())
+    }
+
+    async fn stop(&mut self) {
+        // A failed task keeps its slot for the restart.
+        let is_healthy = matches!(std::mem::take(&mut self.phase), Phase::Stream(_) | Phase::Snapshot(_));
+        let Some(settings) = self
+            .settings
+            .take()
+            .filter(|settings| settings.drop_slot && is_healthy && !self.context.is_preview())
+        else {
+            return;
+        };
+        let context = self.context.clone();
+        let dropped =
+            async { stream::drop_slot(&Session::open(&settings, context).await?, &settings.slot).await };
+        if let Err(error) = dropped.await {
+            tracing::warn!(%error, "the replication slot remains and retains WAL");
+        }
+    }
+}

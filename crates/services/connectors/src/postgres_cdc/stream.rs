@@ -1,0 +1,396 @@
+//! The log: every transaction when it is committed, and back to the server how far everything is safe.
+
+use std::collections::{HashMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use connect::{ConnectRecord, Error, OffsetMap, Result, SourceRecord};
+use tokio::time::Instant;
+
+use super::config::Settings;
+use super::log::{Event, Log, Reader};
+use super::origin::{self, Origin};
+use super::pgoutput::{self, Change};
+use super::session::Session;
+use super::snapshot::Snapshot;
+use super::table::{Cell, Table};
+use crate::common::cdc::envelope;
+use crate::common::cdc::heartbeat::Heartbeat;
+use crate::common::cdc::signal::{COMMIT_WAIT, Request};
+use crate::common::postgres::failed as postgres_failed;
+
+/// A slot that is there, and a connection that waits to read it.
+pub(super) struct Slot {
+    log: Log,
+    settings: Arc<Settings>,
+    /// Where reading begins.
+    pub(super) position: u64,
+    /// The slot's `confirmed_flush_lsn`.
+    confirmed: u64,
+    /// Whether `position` continues an earlier offset without a gap.
+    pub(super) resumes: bool,
+    /// What the database was like when the slot was made, for as long as nothing is read.
+    pub(super) snapshot: Option<String>,
+}
+
+/// Marks the offsets of a connector that never confirms a position before storing it. A slot that is ahead of such an offset was
+/// recreated or consumed elsewhere. Other offsets may trail their slot after an idle period.
+const LEADS_SLOT: &str = "leads_slot";
+
+/// As the log is read on from there.
+pub(super) fn offset(position: u64, transaction: Option<i64>, micros: i64) -> OffsetMap {
+    let mut offset = OffsetMap::new();
+    for name in ["lsn", "lsn_proc", "lsn_commit"] {
+        offset.insert(name.to_owned(), position.into());
+    }
+    if let Some(transaction) = transaction {
+        offset.insert("txId".to_owned(), transaction.into());
+    }
+    offset.insert(LEADS_SLOT.to_owned(), true.into());
+    offset.insert("ts_usec".to_owned(), micros.into());
+    offset
+}
+
+impl Slot {
+    /// The configuration's slot, made if there is none. `resume` is the connector's last offset.
+    pub(super) async fn open(
+        settings: &Arc<Settings>,
+        session: &mut Session,
+        resume: Option<&OffsetMap>,
+    ) -> Result<Self> {
+        let position = resume.and_then(super::source::position_of);
+        let sql = "SELECT plugin::text, COALESCE(pg_wal_lsn_diff(confirmed_flush_lsn, '0/0'), 0)::int8, database::text FROM pg_replication_slots WHERE slot_name = $1";
+        let what = format!("open the replication slot {}", settings.slot);
+        let known = session.client.query_opt(sql, &[&settings.slot]).await;
+        let known = known.map_err(|error| postgres_failed(&what, &error))?;
+        let confirmed = match &known {
+            Some(slot) => {
+                let (plugin, database): (Option<String>, Option<String>) = (slot.get(0), slot.get(2));
+                if plugin.as_deref() != Some("pgoutput") || database.as_deref() != Some(&*session.database) {
+                    return Err(Error::config(format!(
+                        "the replication slot {} is one of {} in the database {}: name another one in slot.name",
+                        settings.slot,
+                        plugin.as_deref().unwrap_or("physical replication"),
+                        database.as_deref().unwrap_or("-"),
+                    )));
+                }
+                u64::try_from(slot.get::<_, i64>(1)).unwrap_or(0)
+            }
+            None if position.is_some() && !settings.tolerates_gap => {
+                return Err(Error::fatal(format!(
+                    "the replication slot {} is gone, and with it the changes since the connector was there last. Delete the offsets \
+                     of the connector to begin with a snapshot again",
+                    settings.slot
+                )));
+            }
+            None => 0,
+        };
+        let is_ahead =
+            resume.is_some_and(|offset| offset.contains_key(LEADS_SLOT)) && position < Some(confirmed);
+        if is_ahead && !settings.tolerates_gap {
+            return Err(Error::fatal(format!(
+                "the replication slot {} starts after the stored offset, so the changes in between are gone. Delete the \
+                 connector's offsets or set snapshot.mode=when_needed to take a new snapshot",
+                settings.slot
+            )));
+        }
+        let resumes = position.is_some() && known.is_some() && !is_ahead;
+        let position = position.unwrap_or(0).max(confirmed);
+        let mut slot = Self {
+            log: Log::open(settings).await?,
+            settings: settings.clone(),
+            position,
+            confirmed,
+            resumes,
+            snapshot: None,
+        };
+        if known.is_none() {
+            slot.create().await?;
+        }
+        Ok(slot)
+    }
+
+    async fn create(&mut self) -> Result<()> {
+        let sql = format!("CREATE_REPLICATION_SLOT {} LOGICAL pgoutput EXPORT_SNAPSHOT", self.settings.slot);
+        let rows = self.log.command(&sql).await?;
+        let cell = |index: usize| rows.first()?.get(index)?.clone();
+        // `16/B374D848`
+        let position = cell(1).and_then(|text| {
+            let (high, low) = text.split_once('/')?;
+            Some(u64::from_str_radix(high, 16).ok()? << 32 | u64::from_str_radix(low, 16).ok()?)
+        });
+        self.position = position
+            .ok_or_else(|| Error::fatal(format!("{sql}: the server does not say where the slot begins")))?;
+        self.snapshot = cell(2);
+        self.confirmed = self.position;
+        Ok(())
+    }
+
+    /// Leaves no slot behind.
+    pub(super) async fn drop(self, session: &Session) -> Result<()> {
+        let Self { log, settings, .. } = self;
+        drop(log);
+        drop_slot(session, &settings.slot).await
+    }
+}
+
+pub(super) async fn drop_slot(session: &Session, slot: &str) -> Result<()> {
+    // The server takes a moment to notice that nobody reads any more.
+    let mut tries = 0;
+    loop {
+        match session.client.execute("SELECT pg_drop_replication_slot($1)", &[&slot]).await {
+            Ok(_) => return Ok(()),
+            Err(error) if tries >= 20 => {
+                return Err(postgres_failed(&format!("drop the replication slot {slot}"), &error));
+            }
+            Err(_) => tokio::time::sleep(Duration::from_millis(100)).await,
+        }
+        tries += 1;
+    }
+}
+
+pub(super) struct Stream {
+    log: Reader,
+    session: Session,
+    settings: Arc<Settings>,
+    partition: Arc<OffsetMap>,
+    tables: HashMap<u32, Option<Table>>,
+    origin: Origin,
+    /// The last record, until it is known whether its transaction ends with it.
+    held: Option<SourceRecord>,
+    in_transaction: bool,
+    /// The last position that was returned as an offset.
+    given: u64,
+    /// The position up to which the log is processed.
+    seen: u64,
+    /// The earliest time for the next offset without a record.
+    idle_due: Instant,
+    heartbeat: Heartbeat,
+    /// The signals of the last transaction, and the snapshot for the first of them.
+    requests: VecDeque<Arc<Request>>,
+    snapshot: Option<Box<Snapshot>>,
+}
+
+impl Stream {
+    pub(super) async fn start(session: Session, slot: Slot, partition: OffsetMap) -> Result<Self> {
+        let settings = slot.settings.clone();
+        let log = slot.log.start(&settings, slot.position, slot.confirmed).await?;
+        let origin = Origin {
+            server: settings.selection.prefix.as_str().into(),
+            database: session.database.clone(),
+            snapshot: "false",
+            last_commit: (slot.position > 0).then_some(slot.position),
+            ..Origin::default()
+        };
+        Ok(Self {
+            log,
+            session,
+            heartbeat: settings.heartbeat.clone(),
+            requests: VecDeque::new(),
+            snapshot: None,
+            settings,
+            partition: Arc::new(partition),
+            tables: HashMap::new(),
+            origin,
+            held: None,
+            in_transaction: false,
+            given: 0,
+            seen: slot.position,
+            idle_due: Instant::now(),
+        })
+    }
+
+    /// Everything up to here is stored: the server may forget it.
+    pub(super) fn stored(&mut self, position: u64) {
+        // An offset from before a failover may lie beyond this server's log.
+        if position <= self.seen {
+            self.log.applied(position);
+        }
+    }
+
+    /// The next changes; none when there were none for a while.
+    pub(super) async fn next(&mut self) -> Result<Vec<SourceRecord>> {
+        if self.is_paused() {
+            return Box::pin(self.requested_rows()).await;
+        }
+        let (mut records, deadline) = (Vec::new(), Instant::now() + self.settings.patience);
+        self.beat(&mut records).await?;
+        while records.len() < self.settings.batch && !self.is_paused() {
+            // The first change is waited for; those that are there already come with it.
+            let deadline =
+                if records.is_empty() { deadline } else { Instant::now() + Duration::from_millis(1) };
+            let Ok(event) = tokio::time::timeout_at(deadline, self.log.next()).await else { break };
+            self.take(event?, &mut records).await?;
+        }
+        Ok(records)
+    }
+
+    /// Whether requested snapshots precede the next transaction.
+    fn is_paused(&self) -> bool {
+        !self.in_transaction && !self.requests.is_empty()
+    }
+
+    async fn requested_rows(&mut self) -> Result<Vec<SourceRecord>> {
+        let request = self.requests[0].clone();
+        let snapshot = match &mut self.snapshot {
+            Some(snapshot) => snapshot,
+            None => {
+                tokio::time::sleep(COMMIT_WAIT).await;
+                let session = Session::open(&self.settings, self.session.context.clone()).await?;
+                let begun = Snapshot::begin(
+                    session,
+                    None,
+                    (*self.partition).clone(),
+                    Some((request.clone(), self.seen)),
+                );
+                self.snapshot.insert(Box::new(begun.await?))
+            }
+        };
+        let rows = snapshot.next().await.or_else(|error| request.tolerate(error).map(|()| None))?;
+        self.session.context.progress(rows.is_some().then(|| snapshot.progress()));
+        if rows.is_none() {
+            self.requests.pop_front();
+            (self.snapshot, self.idle_due) = (None, Instant::now());
+        }
+        Ok(rows.unwrap_or_default())
+    }
+
+    /// Appends a heartbeat if one is due and the offset may advance.
+    async fn beat(&mut self, records: &mut Vec<SourceRecord>) -> Result<()> {
+        if self.in_transaction || self.is_paused() || !self.heartbeat.is_due() {
+            return Ok(());
+        }
+        if let Some(query) = self.heartbeat.query() {
+            let ran = self.session.client.batch_execute(query).await;
+            ran.map_err(|error| postgres_failed("run heartbeat.action.query", &error))?;
+        }
+        self.given = self.seen;
+        let source_offset = Some(offset(self.seen, None, self.origin.micros));
+        records.push(SourceRecord {
+            record: self.heartbeat.beat()?,
+            source_partition: self.partition.clone(),
+            source_offset,
+        });
+        Ok(())
+    }
+
+    async fn take(&mut self, event: Event, records: &mut Vec<SourceRecord>) -> Result<()> {
+        match event {
+            Event::Begin { transaction, micros } => {
+                self.in_transaction = true;
+                self.origin.transaction = Some(transaction.into());
+                self.origin.micros = micros;
+            }
+            Event::Change { lsn, data } => {
+                self.origin.lsn = lsn;
+                for record in self.change(pgoutput::read(&data)?).await? {
+                    let record = SourceRecord {
+                        record,
+                        source_partition: self.partition.clone(),
+                        source_offset: None,
+                    };
+                    records.extend(self.held.replace(record));
+                }
+            }
+            Event::Commit { end } => {
+                self.in_transaction = false;
+                self.origin.last_commit = Some(end);
+                if let Some(mut last) = self.held.take() {
+                    if !self.is_paused() {
+                        last.source_offset = Some(offset(end, self.origin.transaction, self.origin.micros));
+                        self.given = end;
+                    }
+                    records.push(last);
+                }
+                self.seen = self.seen.max(end);
+                self.beat(records).await?;
+            }
+            Event::Idle { end } if !self.in_transaction => self.seen = self.seen.max(end),
+            Event::Idle { .. } => {}
+        }
+        Ok(())
+    }
+
+    /// An offset past WAL that produced no records. Once it is stored, the server can release that WAL.
+    pub(super) fn idle_offset(&mut self) -> Option<OffsetMap> {
+        if self.in_transaction
+            || self.is_paused()
+            || self.seen <= self.given
+            || Instant::now() < self.idle_due
+        {
+            return None;
+        }
+        (self.given, self.idle_due) = (self.seen, Instant::now() + self.settings.status_interval);
+        Some(offset(self.seen, None, self.origin.micros))
+    }
+
+    async fn change(&mut self, change: Change) -> Result<Vec<ConnectRecord>> {
+        let skipped = |operation: &str| self.settings.selection.skips(operation);
+        let (relation, operation, old, new) = match change {
+            Change::Relation(relation) => {
+                let taken = self.settings.selection.takes_table(&relation.schema, &relation.name);
+                let table = if taken { Some(self.session.follow(&relation).await?) } else { None };
+                self.tables.insert(relation.id, table);
+                return Ok(Vec::new());
+            }
+            Change::Truncate { relations } if !skipped("t") => {
+                let tables = relations.iter().filter_map(|relation| self.tables.get(relation)?.as_ref());
+                return tables
+                    .map(|table| {
+                        envelope::record(
+                            &table.layout,
+                            "t",
+                            None,
+                            None,
+                            origin::source(&table.layout, &self.origin)?,
+                        )
+                    })
+                    .collect();
+            }
+            Change::Truncate { .. } | Change::Other => return Ok(Vec::new()),
+            Change::Insert { relation, new } => (relation, "c", None, Some(new)),
+            Change::Update { relation, old, new } => (relation, "u", old, Some(new)),
+            Change::Delete { relation, old } => (relation, "d", Some(old), None),
+        };
+        let Some(Some(table)) = self.tables.get(&relation) else { return Ok(Vec::new()) };
+        if skipped(operation) {
+            return Ok(Vec::new());
+        }
+        let placeholder = &self.settings.forms.unavailable;
+        // What did not change stands in the old row, if that is there.
+        let new = new.map(|new| match &old {
+            Some(old) => new
+                .into_iter()
+                .zip(old)
+                .map(
+                    |(new, old)| if new == Cell::Unchanged && *old != Cell::Null { old.clone() } else { new },
+                )
+                .collect(),
+            None => new,
+        });
+        let row =
+            |cells: &Option<Vec<Cell>>| cells.as_ref().map(|cells| table.row(cells, placeholder)).transpose();
+        let (mut before, after) = match (row(&old), row(&new)) {
+            (Ok(before), Ok(after)) => (before, after),
+            (Err(error), _) | (_, Err(error)) => {
+                self.session.context.reject(table.as_text(&new.or(old).unwrap_or_default()), error)?;
+                return Ok(Vec::new());
+            }
+        };
+        let signal = after.as_ref().filter(|_| table.layout.has_signals && operation == "c");
+        self.requests.extend(signal.and_then(Request::of).map(Arc::new));
+        if let Some(before) = before.as_mut().filter(|_| !table.identity_has_key) {
+            before.key = None;
+        }
+        let (source, mut records) = (origin::source(&table.layout, &self.origin)?, Vec::new());
+        envelope::change(
+            &table.layout,
+            (before, after),
+            operation,
+            source,
+            self.settings.selection.tombstones,
+            &mut records,
+        )?;
+        Ok(records)
+    }
+}

@@ -1,0 +1,343 @@
+//! The source connector and its task.
+
+use std::sync::{Arc, LazyLock};
+use std::time::Duration;
+
+use connect::config::{Config, ConfigKey, Properties, Type, Validation, Validator};
+use connect::{
+    ConnectRecord, Connector, Error, OffsetMap, Plugin, Result, Schema, SchemaAndValue, SchemaRef,
+    SourceRecord, SourceTask, SourceTaskContext, Struct, Tasks, Value, async_trait,
+};
+use formats::regex::Regex;
+use service::http::{self, Client, Url};
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+
+use crate::common::keys::key;
+
+const RESPONSE_MAX: usize = 128 << 20;
+
+const KEYS: &[ConfigKey] = &[
+    key("urls", Type::List, "The endpoints to scrape, such as http://host:9100/metrics."),
+    key("topic", Type::String, "The topic to write to.").default("metrics").validator(Validator::NonEmpty),
+    key("scrape.interval.ms", Type::Long, "Interval between the scrapes of an endpoint.")
+        .default("15000")
+        .validator(Validator::Between(1, 86_400_000)),
+    key("scrape.timeout.ms", Type::Long, "Timeout of a scrape.")
+        .default("10000")
+        .validator(Validator::AtLeast(1)),
+    key("metrics.include", Type::String, "A regular expression for the whole names of the metrics to keep.")
+        .default(".*")
+        .validator(Validator::Check(|pattern| whole(pattern).map(drop))),
+    key("authorization", Type::Password, "The value of the Authorization header, such as Bearer TOKEN.")
+        .null(),
+    key("ssl.*", Type::Password, "Kafka's ssl.* settings, such as ssl.truststore.location.").null(),
+];
+
+pub(crate) const PLUGIN: Plugin = Plugin {
+    class: "ottla.PrometheusSourceConnector",
+    aliases: &[],
+    version: env!("CARGO_PKG_VERSION"),
+    keys: KEYS,
+    connector: || Box::new(PrometheusSource),
+    tasks: Tasks::Source(|| Box::<ScrapeTask>::default()),
+};
+
+static SERIES: LazyLock<SchemaRef> = LazyLock::new(|| Schema::string().into());
+static SAMPLE: LazyLock<SchemaRef> = LazyLock::new(|| {
+    let fields = [
+        ("name", Schema::string()),
+        ("labels", Schema::map(Schema::string(), Schema::string())),
+        ("ts", Schema::int64()),
+        ("value", Schema::float64()),
+    ];
+    Schema::structure(fields).named("ottla.prometheus.Sample").into()
+});
+
+fn whole(pattern: &str) -> std::result::Result<Regex, String> {
+    Regex::new(&format!("^(?:{pattern})$")).map_err(|error| error.to_string())
+}
+
+fn urls(config: &Config) -> Result<Vec<Url>> {
+    let urls = config
+        .list("urls")
+        .iter()
+        .map(|url| Url::parse(url).ok().filter(|url| ["http", "https"].contains(&url.scheme())));
+    urls.collect::<Option<Vec<_>>>()
+        .filter(|urls| !urls.is_empty())
+        .ok_or_else(|| Error::config("urls must list URLs that begin with http:// or https://"))
+}
+
+struct PrometheusSource;
+
+#[async_trait]
+impl Connector for PrometheusSource {
+    async fn validate(&self, validation: &mut Validation) {
+        if let Ok(Err(error)) = Config::parse(&[KEYS], validation.properties()).as_ref().map(urls) {
+            validation.error("urls", error.to_string());
+        }
+    }
+
+    async fn task_configs(&mut self, config: &Config, tasks_max: usize) -> Result<Vec<Properties>> {
+        let (urls, mut configs) = (config.list("urls"), Vec::new());
+        for share in urls.chunks(urls.len().div_ceil(tasks_max).max(1)) {
+            configs.push(
+                config
+                    .originals()
+                    .clone()
+                    .into_iter()
+                    .chain([("urls".to_owned(), share.join(","))])
+                    .collect(),
+            );
+        }
+        Ok(configs)
+    }
+}
+
+#[derive(Debug, PartialEq)]
+struct Sample {
+    name: String,
+    labels: Vec<(String, String)>,
+    value: f64,
+    timestamp: Option<i64>,
+}
+
+/// Parses `name{label="value",…} value [timestamp]`.
+fn parse(line: &str, is_open_metrics: bool) -> Option<Sample> {
+    let (name, rest) = line.split_at(
+        line.find(|one: char| !one.is_ascii_alphanumeric() && one != '_' && one != ':')
+            .filter(|end| *end > 0)?,
+    );
+    let (mut labels, mut rest) = (Vec::new(), rest.trim_start());
+    if let Some(inner) = rest.strip_prefix('{') {
+        rest = inner.trim_start();
+        while !rest.starts_with('}') {
+            let (label, quoted) = rest.split_once('=')?;
+            let (mut value, mut letters) = (String::new(), quoted.trim_start().strip_prefix('"')?.chars());
+            loop {
+                match letters.next()? {
+                    '"' => break,
+                    '\\' => {
+                        value.push(letters.next().map(|escaped| if escaped == 'n' { '\n' } else { escaped })?)
+                    }
+                    letter => value.push(letter),
+                }
+            }
+            labels.push((label.trim().to_owned(), value));
+            rest = letters.as_str().trim_start_matches([',', ' ']);
+        }
+        rest = &rest[1..];
+    }
+    // An exemplar follows a `#`. OpenMetrics has timestamps in seconds, and the older format in milliseconds.
+    let mut words = rest.split('#').next()?.split_whitespace();
+    let value = words.next()?.parse().ok()?;
+    let millis = |time: &str| {
+        Some(
+            (time.parse::<f64>().ok()? * if is_open_metrics || time.contains('.') { 1000.0 } else { 1.0 })
+                .round() as i64,
+        )
+    };
+    let timestamp = match words.next() {
+        Some(time) => Some(millis(time)?),
+        None => None,
+    };
+    words.next().is_none().then(|| Sample { name: name.to_owned(), labels, value, timestamp })
+}
+
+/// The index of an endpoint, the time of its scrape, and the samples.
+type Scraped = (usize, i64, Result<Vec<Sample>>);
+
+#[derive(Default)]
+struct ScrapeTask {
+    config: Config,
+    client: Option<(Client, Regex)>,
+    /// Each with the time of its next scrape, and the error of its last one.
+    targets: Vec<(Url, Instant, Option<Error>)>,
+    scrapes: JoinSet<Scraped>,
+}
+
+impl ScrapeTask {
+    fn schedule(&mut self, index: usize) {
+        let (Some((client, _)), (url, due, _)) = (&self.client, &self.targets[index]) else { return };
+        let mut request = client
+            .get(url.clone())
+            .header("accept", "text/plain;version=0.0.4")
+            .timeout(self.config.millis("scrape.timeout.ms"));
+        if let Some(value) = self.config.optional("authorization") {
+            request = request.header("authorization", value);
+        }
+        let (response, due) = (crate::common::http::fetch_redirected(request, RESPONSE_MAX), *due);
+        self.scrapes.spawn(async move {
+            tokio::time::sleep_until(due).await;
+            let time = chrono::Utc::now().timestamp_millis();
+            let samples = response.await.and_then(|(status, body)| {
+                if !status.is_success() {
+                    return Err(Error::retriable(format!("the endpoint responds {status}")));
+                }
+                let text = String::from_utf8_lossy(&body);
+                let is_open_metrics = text.trim_end().ends_with("\n# EOF");
+                let lines = (1..)
+                    .zip(text.lines().map(str::trim))
+                    .filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));
+                lines
+                    .map(|(number, line)| {
+                        parse(line, is_open_metrics)
+                            .ok_or_else(|| Error::data(format!("line {number} is not a sample: {line:.100}")))
+                    })
+                    .collect()
+            });
+            (index, time, samples)
+        });
+    }
+}
+
+#[async_trait]
+impl SourceTask for ScrapeTask {
+    async fn start(&mut self, _context: SourceTaskContext, config: &Config) -> Result<()> {
+        let stores: Properties =
+            config.originals().clone().into_iter().filter(|(name, _)| name.starts_with("ssl.")).collect();
+        let client = if stores.is_empty() {
+            http::client()
+        } else {
+            http::client_with(crate::common::tls::with_stores(stores)?)
+        };
+        (self.config, self.client) =
+            (config.clone(), Some((client, whole(config.string("metrics.include")).map_err(Error::config)?)));
+        self.targets = urls(config)?.into_iter().map(|url| (url, Instant::now(), None)).collect();
+        (0..self.targets.len()).for_each(|index| self.schedule(index));
+        Ok(())
+    }
+
+    async fn poll(&mut self) -> Result<Vec<SourceRecord>> {
+        let Ok(scraped) = tokio::time::timeout(Duration::from_millis(500), self.scrapes.join_next()).await
+        else {
+            return Ok(Vec::new());
+        };
+        let (Some(Ok((index, time, samples))), Some((_, include))) = (scraped, &self.client) else {
+            return Err(Error::fatal("a scrape was aborted"));
+        };
+        let (url, due, last_error) = &mut self.targets[index];
+        let instance =
+            format!("{}:{}", url.host_str().unwrap_or_default(), url.port_or_known_default().unwrap_or(0));
+        *due = (*due + self.config.millis("scrape.interval.ms")).max(Instant::now());
+        if let Some(error) = samples.as_ref().err().filter(|error| last_error.as_ref() != Some(error)) {
+            tracing::warn!("cannot scrape {instance}{}: {error}", url.path());
+        }
+        *last_error = samples.as_ref().err().cloned();
+        let up = Sample {
+            name: "up".to_owned(),
+            labels: Vec::new(),
+            value: samples.is_ok().into(),
+            timestamp: None,
+        };
+        let (topic, partition, mut records): (Arc<str>, _, _) =
+            (self.config.string("topic").into(), Arc::new(OffsetMap::new()), Vec::new());
+        for Sample { name, mut labels, value, timestamp } in
+            samples.into_iter().flatten().filter(|sample| include.is_match(&sample.name)).chain([up])
+        {
+            labels
+                .iter_mut()
+                .filter(|(label, _)| label == "instance")
+                .for_each(|(label, _)| label.insert_str(0, "exported_"));
+            labels.push(("instance".to_owned(), instance.clone()));
+            labels.sort_unstable();
+            let series = format!(
+                "{name}{{{}}}",
+                labels
+                    .iter()
+                    .map(|(label, value)| format!("{label}={value:?}"))
+                    .collect::<Vec<_>>()
+                    .join(",")
+            );
+            let sample = Struct::of(
+                SAMPLE.clone(),
+                vec![name.into(), Value::map(labels), timestamp.unwrap_or(time).into(), value.into()],
+            )?;
+            let record = ConnectRecord {
+                key: SchemaAndValue::new(SERIES.clone(), series),
+                timestamp: Some(time),
+                ..ConnectRecord::new(topic.clone(), sample.into())
+            };
+            records.push(SourceRecord {
+                record,
+                source_partition: partition.clone(),
+                source_offset: Some(OffsetMap::new()),
+            });
+        }
+        self.schedule(index);
+        Ok(records)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::common::testing::{http_server, polled, source};
+
+    #[tokio::test]
+    async fn redirects_are_followed_within_the_server() {
+        let (other, foreign) = http_server(|_, _| (200, "foreign 1".to_owned())).await;
+        let mut responses = vec![(302, other), (200, "a 1".to_owned()), (307, "metrics/".to_owned())];
+        let (url, requests) = http_server(move |_, _| responses.pop().unwrap_or((500, String::new()))).await;
+        let settings = [
+            ("urls", &*format!("{url}/metrics")),
+            ("scrape.interval.ms", "1"),
+            ("scrape.timeout.ms", "120000"),
+        ];
+        let records =
+            polled(&mut *source(&PLUGIN, &SourceTaskContext::default(), &settings).await.unwrap(), 3)
+                .await
+                .unwrap();
+        let sample = |one: &SourceRecord| {
+            ["name", "value"].map(|name| one.record.value.value.field(name).unwrap().to_string()).join(" ")
+        };
+        assert_eq!(records[..3].iter().map(sample).collect::<Vec<_>>(), ["a 1.0", "up 1.0", "up 0.0"]);
+        assert!(requests.lock().unwrap()[1].0 == "GET /metrics/" && foreign.lock().unwrap().is_empty());
+    }
+
+    #[tokio::test]
+    async fn samples_become_records_and_a_failed_scrape_is_down() {
+        let good = "# TYPE a counter\na{z=\"x\\\"}, #\\n\", instance=\"i\",} 1e3 1700000000123\nskipped 1\nb +Inf 1700000000.5 # {id=\"1\"} 2\n";
+        let mut responses = vec![(200, "a 1\n<html>"), (500, ""), (200, good)];
+        let (url, _) = http_server(move |_, _| {
+            responses.pop().map_or((500, String::new()), |(status, body)| (status, body.to_owned()))
+        })
+        .await;
+        let settings = [
+            ("urls", &*url),
+            ("scrape.interval.ms", "1"),
+            ("scrape.timeout.ms", "120000"),
+            ("metrics.include", "a|b"),
+        ];
+        let records =
+            polled(&mut *source(&PLUGIN, &SourceTaskContext::default(), &settings).await.unwrap(), 5)
+                .await
+                .unwrap();
+        let field = |index: usize, name| records[index].record.value.value.field(name).unwrap().clone();
+        let series: Vec<_> =
+            records.iter().map(|one| one.record.key.value.to_string().replace(&url[7..], "here")).collect();
+        assert_eq!(
+            series[..3],
+            [
+                r#"a{exported_instance="i",instance="here",z="x\"}, #\n"}"#,
+                r#"b{instance="here"}"#,
+                r#"up{instance="here"}"#
+            ]
+        );
+        assert_eq!(
+            [0, 1, 2, 3, 4].map(|index| field(index, "value")),
+            [1000.0, f64::INFINITY, 1.0, 0.0, 0.0].map(Value::Float64)
+        );
+        assert_eq!(
+            [field(0, "ts"), field(1, "ts")],
+            [1_700_000_000_123, 1_700_000_000_500].map(Value::Int64)
+        );
+        assert_eq!(
+            [false, true].map(|is_open_metrics| parse("a 1 -5", is_open_metrics).unwrap().timestamp),
+            [Some(-5), Some(-5000)]
+        );
+        for (end, _) in good.char_indices() {
+            good[..end].lines().for_each(|line| drop(parse(line, false)));
+        }
+    }
+}

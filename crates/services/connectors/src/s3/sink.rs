@@ -1,0 +1,26 @@
+//! The S3 sink with Confluent's settings. It also writes to a local directory.
+
+#[cfg(test)]
+mod tests;
+
+use connect::{Config, Plugin, Result, Tasks};
+
+use crate::common::object_sink::{Backend, KEYS, ObjectSink, ObjectSinkTask};
+use crate::common::store::{self, Encryption, Store};
+
+pub(crate) const PLUGIN: Plugin = Plugin {
+    class: "io.confluent.connect.s3.S3SinkConnector",
+    aliases: &["ottla.ObjectSinkConnector"],
+    version: env!("CARGO_PKG_VERSION"),
+    keys: KEYS,
+    connector: || Box::new(ObjectSink(BACKEND)),
+    tasks: Tasks::Sink(|| Box::new(ObjectSinkTask::new(BACKEND))),
+};
+
+const BACKEND: Backend = Backend { keys: KEYS, validate: store::check_bucket, open };
+
+fn open(config: &Config) -> Result<Store> {
+    let encryption =
+        Encryption { algorithm: config.string("s3.ssea.name"), key: config.string("s3.sse.kms.key.id") };
+    store::open(config, encryption)
+}

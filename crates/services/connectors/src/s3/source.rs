@@ -1,0 +1,245 @@
+//! The S3 source: restores topics from the objects of the S3 sink, or loads any objects whose names match a pattern.
+//!
+//! ```text
+//! store ─ list ─► routes.rs ─ download ─► reader.rs ─► topic
+//! ```
+//! Invariant: an offset counts the records of one version of one object. An object that is replaced is read again from its start.
+
+mod reader;
+mod routes;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{HashMap, VecDeque};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use connect::config::{Config, ConfigKey, Properties, Type, Validation, Validator};
+use connect::{
+    Connector, Error, ErrorKind, OffsetChanges, OffsetMap, Plugin, Result, SourceRecord, SourceTask,
+    SourceTaskContext, Tasks, async_trait,
+};
+
+use crate::common::body;
+use crate::common::keys::{joined, key};
+use crate::common::store::{self, Store};
+use reader::{Format, Reader};
+use routes::{Routed, Routes};
+
+const OWN_KEYS: &[ConfigKey] = &[
+    key("format.class", Type::String, "JsonFormat, AvroFormat, or ByteArrayFormat or StringFormat for one value a line. Names that end in .gz are decompressed.")
+        .validator(Validator::Check(|class| Format::parse(class).map(drop))),
+    key("mode", Type::String, "Whether the objects were written by the S3 sink (RESTORE_BACKUP), or are any objects (GENERIC).")
+        .default("RESTORE_BACKUP")
+        .validator(Validator::OneOfAnyCase(&["RESTORE_BACKUP", "GENERIC"])),
+    body::SEPARATOR,
+    key("topics.dir", Type::String, "The directory to read; empty for the whole bucket.").default("topics"),
+    key("topic.regex.list", Type::List, "For GENERIC: pairs of a topic and a regular expression for whole object names, as topic:regex. The first match counts.").default(""),
+    key("file.delim", Type::String, "For RESTORE_BACKUP: the delimiter between the parts of an object's name.").default("+").validator(Validator::NonEmpty),
+    key("partitioner.class", Type::String, "Accepted for existing configurations: all directories of a topic are read.").default(""),
+    key("s3.poll.interval.ms", Type::Long, "Interval between checks for new objects.").default("60000").validator(Validator::AtLeast(1)),
+    key("record.batch.max.size", Type::Int, "Maximum number of records per batch.").default("200").validator(Validator::AtLeast(1)),
+    key("behavior.on.error", Type::String, "Whether an unreadable object stops the task (fail), or the rest of it is skipped with an error in the log.")
+        .default("fail")
+        .validator(Validator::OneOfAnyCase(&["fail", "log", "ignore"])),
+    crate::common::keys::TASK_INDEX,
+    crate::common::keys::TASK_COUNT,
+];
+
+const KEYS: &[ConfigKey] = joined!(store::KEYS, OWN_KEYS);
+
+pub(crate) const PLUGIN: Plugin = Plugin {
+    class: "io.confluent.connect.s3.source.S3SourceConnector",
+    aliases: &[],
+    version: env!("CARGO_PKG_VERSION"),
+    keys: KEYS,
+    connector: || Box::new(ObjectSource),
+    tasks: Tasks::Source(|| Box::new(ObjectSourceTask(None))),
+};
+
+/// A poll ends after about this many bytes, or after skipping this many records that an earlier task has sent.
+const BATCH_BYTES: usize = 16 << 20;
+const SKIP_RECORDS: usize = 20_000;
+
+struct ObjectSource;
+
+#[async_trait]
+impl Connector for ObjectSource {
+    async fn validate(&self, validation: &mut Validation) {
+        store::check_bucket(validation);
+        if let Some(error) =
+            Config::parse(&[KEYS], validation.properties()).ok().and_then(|config| Routes::of(&config).err())
+        {
+            validation.error("topic.regex.list", error.to_string());
+        }
+    }
+
+    async fn task_configs(&mut self, config: &Config, tasks_max: usize) -> Result<Vec<Properties>> {
+        Ok(crate::common::tasks::numbered_tasks(config, tasks_max))
+    }
+
+    async fn alter_offsets(&self, _config: &Properties, _changes: &OffsetChanges) -> Result<bool> {
+        Ok(true)
+    }
+}
+
+struct ObjectSourceTask(Option<Running>);
+
+struct Running {
+    context: SourceTaskContext,
+    store: Store,
+    routes: Routes,
+    format: Format,
+    separator: Vec<u8>,
+    interval: Duration,
+    batch: usize,
+    skips_errors: bool,
+    listed_at: Option<Instant>,
+    queue: VecDeque<Routed>,
+    open: Option<Open>,
+    /// The version of each object that has been read, because its offset is stored later.
+    finished: HashMap<String, String>,
+}
+
+struct Open {
+    object: Routed,
+    reader: Reader,
+    read: u64,
+    /// The records that were sent before the object was opened.
+    sent: u64,
+}
+
+fn source_partition(object: &Routed) -> Arc<OffsetMap> {
+    Arc::new(OffsetMap::from_iter([("object".to_owned(), object.name.as_str().into())]))
+}
+
+fn offset(object: &Routed, records: u64, is_finished: bool) -> OffsetMap {
+    let fields = [
+        ("offset", records.into()),
+        ("version", object.version.as_str().into()),
+        ("finished", is_finished.into()),
+    ];
+    fields.into_iter().map(|(name, value)| (name.to_owned(), value)).collect()
+}
+
+impl Running {
+    fn stored(&self, object: &Routed) -> Option<OffsetMap> {
+        self.context
+            .offset(&source_partition(object))
+            .filter(|offset| offset.get("version").is_some_and(|version| *version == *object.version))
+    }
+
+    async fn list(&mut self) -> Result<()> {
+        if let Some(left) = self.listed_at.and_then(|time| self.interval.checked_sub(time.elapsed())) {
+            tokio::time::sleep(left.min(Duration::from_secs(1))).await;
+            return Ok(());
+        }
+        let mut objects =
+            self.routes.route(self.store.list(self.routes.directory()).await?, self.listed_at.is_none());
+        objects.retain(|object| {
+            self.finished.get(&object.name) != Some(&object.version)
+                && self.stored(object).is_none_or(|offset| offset.get("finished") != Some(&true.into()))
+        });
+        (self.queue, self.listed_at) = (objects.into(), Some(Instant::now()));
+        Ok(())
+    }
+
+    /// After a retriable error, the object stays first in the queue.
+    async fn open(&mut self, object: Routed) -> Result<()> {
+        match Reader::open(&self.store, &object, self.format, &self.separator).await {
+            Err(error) if error.is_retriable() => {
+                self.queue.push_front(object);
+                return Err(error);
+            }
+            Err(error) => self.skip(&object, 0, error)?,
+            Ok(None) => {}
+            Ok(Some(reader)) => {
+                let sent =
+                    self.stored(&object).and_then(|offset| offset.get("offset")?.as_u64()).unwrap_or(0);
+                self.open = Some(Open { object, reader, read: 0, sent });
+            }
+        }
+        Ok(())
+    }
+
+    fn read(&mut self, mut open: Open) -> Result<Vec<SourceRecord>> {
+        let (partition, mut records, mut bytes) = (source_partition(&open.object), Vec::new(), 0);
+        for _ in 0..SKIP_RECORDS {
+            let record = match open.reader.next(&open.object) {
+                Ok(Some(record)) => record,
+                Ok(None) => {
+                    self.finish(&open.object, open.read);
+                    return Ok(records);
+                }
+                // The next poll meets the error again, after the records before it.
+                Err(error) if !records.is_empty() => {
+                    open.reader.defer(error);
+                    break;
+                }
+                Err(error) => {
+                    return self
+                        .skip(&open.object, open.read, error.within(format!("record {}", open.read + 1)))
+                        .map(|()| records);
+                }
+            };
+            open.read += 1;
+            if open.read > open.sent {
+                bytes += record.value.value.memory_bytes();
+                let source_offset = Some(offset(&open.object, open.read, false));
+                records.push(SourceRecord { record, source_partition: partition.clone(), source_offset });
+            }
+            if records.len() >= self.batch || bytes > BATCH_BYTES {
+                break;
+            }
+        }
+        self.open = Some(open);
+        Ok(records)
+    }
+
+    fn finish(&mut self, object: &Routed, records: u64) {
+        self.context.advance(source_partition(object), offset(object, records, true));
+        self.finished.insert(object.name.clone(), object.version.clone());
+    }
+
+    /// Skips the rest of an unreadable object, if the configuration allows it.
+    fn skip(&mut self, object: &Routed, records: u64, error: Error) -> Result<()> {
+        let error = error.within(&object.name);
+        if !self.skips_errors || error.kind() != ErrorKind::Data {
+            return Err(error);
+        }
+        tracing::error!("{error}; the rest of the object is skipped");
+        self.finish(object, records);
+        Ok(())
+    }
+}
+
+#[async_trait]
+impl SourceTask for ObjectSourceTask {
+    async fn start(&mut self, context: SourceTaskContext, config: &Config) -> Result<()> {
+        self.0 = Some(Running {
+            context,
+            store: store::open(config, store::Encryption::default())?,
+            routes: Routes::of(config)?,
+            format: Format::parse(config.string("format.class")).map_err(Error::config)?,
+            separator: body::separator(config),
+            interval: config.millis("s3.poll.interval.ms"),
+            batch: config.size("record.batch.max.size"),
+            skips_errors: !config.string("behavior.on.error").eq_ignore_ascii_case("fail"),
+            listed_at: None,
+            queue: VecDeque::new(),
+            open: None,
+            finished: HashMap::new(),
+        });
+        Ok(())
+    }
+
+    async fn poll(&mut self) -> Result<Vec<SourceRecord>> {
+        let running = self.0.as_mut().ok_or_else(|| Error::fatal("the task was not started"))?;
+        match running.open.take() {
+            Some(open) => return running.read(open),
+            None if let Some(object) = running.queue.pop_front() => running.open(object).await?,
+            None => running.list().await?,
+        }
+        Ok(Vec::new())
+    }
+}

@@ -1,0 +1,176 @@
+//! The records of one object.
+
+use std::fs::File;
+use std::io::{BufRead, Read, Seek};
+use std::path::Path;
+
+use connect::{ConnectRecord, Error, Result, Schema, SchemaAndValue, SchemaRef, Value};
+
+use super::routes::Routed;
+use crate::common::avro_reader::AvroReader;
+use crate::common::input::{Input, ROW_MAX, Text, read_failed};
+use crate::common::json::JsonValues;
+use crate::common::store::{Listed, Store};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Format {
+    Json,
+    Avro,
+    Bytes,
+    Text,
+}
+
+impl Format {
+    pub(super) fn parse(class: &str) -> std::result::Result<Self, String> {
+        match class.rsplit('.').next().unwrap_or_default() {
+            "JsonFormat" => Ok(Self::Json),
+            "AvroFormat" => Ok(Self::Avro),
+            "ByteArrayFormat" => Ok(Self::Bytes),
+            "StringFormat" => Ok(Self::Text),
+            other => {
+                Err(format!("{other} is not one of JsonFormat, AvroFormat, ByteArrayFormat and StringFormat"))
+            }
+        }
+    }
+}
+
+enum Values {
+    Json(JsonValues),
+    Avro(Box<AvroReader>),
+    /// With the separator.
+    Bytes(Box<dyn BufRead + Send>, Vec<u8>, SchemaRef),
+    Text(Text, SchemaRef),
+}
+
+/// An object that has been downloaded.
+struct Downloaded<'a> {
+    file: File,
+    name: &'a str,
+    format: Format,
+    splits_array: bool,
+    separator: &'a [u8],
+}
+
+impl Downloaded<'_> {
+    /// Reads it from its start.
+    fn values(&self) -> Result<Values> {
+        let file =
+            self.file.try_clone().and_then(|mut file| file.rewind().map(|()| file)).map_err(read_failed)?;
+        let input = Input::of(file, Path::new(self.name))?;
+        Ok(match self.format {
+            Format::Json => Values::Json(JsonValues::new(input.text(None)?, self.splits_array)?),
+            Format::Avro => Values::Avro(Box::new(AvroReader::new(input.bytes())?)),
+            Format::Bytes => Values::Bytes(input.bytes(), self.separator.to_vec(), Schema::bytes().into()),
+            Format::Text => Values::Text(input.text(None)?, Schema::string().into()),
+        })
+    }
+
+    fn count(&self) -> Result<u64> {
+        let (mut values, mut count) = (self.values()?, 0);
+        while values.next().map_err(|error| error.within(format!("record {}", count + 1)))?.is_some() {
+            count += 1;
+        }
+        Ok(count)
+    }
+}
+
+/// Returns the bytes up to the next separator, or all if it is empty.
+fn separated(input: &mut dyn BufRead, separator: &[u8]) -> Result<Option<Vec<u8>>> {
+    let (mut input, mut value) = (input.take((ROW_MAX + separator.len() + 1) as u64), Vec::new());
+    while input.read_until(separator.last().copied().unwrap_or(0), &mut value).map_err(read_failed)? > 0 {
+        if !separator.is_empty() && value.ends_with(separator) {
+            value.truncate(value.len() - separator.len());
+            return Ok(Some(value));
+        }
+    }
+    if value.len() > ROW_MAX {
+        return Err(Error::data(format!("a value is longer than {} MiB", ROW_MAX >> 20)));
+    }
+    Ok(Some(value).filter(|value| !value.is_empty()))
+}
+
+impl Values {
+    fn next(&mut self) -> Result<Option<SchemaAndValue>> {
+        match self {
+            Self::Json(values) => {
+                values.next()?.map(|value| crate::common::json::read(value.get())).transpose()
+            }
+            Self::Avro(reader) => reader.next(),
+            Self::Text(text, schema) => {
+                Ok(text.line()?.map(|line| SchemaAndValue::new(schema.clone(), line)))
+            }
+            Self::Bytes(input, separator, schema) => {
+                Ok(separated(input, separator)?.map(|value| SchemaAndValue::new(schema.clone(), value)))
+            }
+        }
+    }
+}
+
+pub(super) struct Reader {
+    values: Values,
+    /// Of the keys and the headers.
+    companions: [Option<Values>; 2],
+    deferred: Option<Error>,
+}
+
+impl Reader {
+    /// Returns `None` if the object was deleted or replaced since it was listed.
+    pub(super) async fn open(
+        store: &Store,
+        object: &Routed,
+        format: Format,
+        separator: &[u8],
+    ) -> Result<Option<Self>> {
+        let is_backup = object.partition.is_some();
+        let listed = Listed { name: object.name.clone(), version: object.version.clone() };
+        let Some(file) = store.download(&listed).await? else { return Ok(None) };
+        let main = Downloaded { file, name: &object.name, format, splits_array: !is_backup, separator };
+        // With different counts, values would be sent with the keys of other records.
+        let count = if object.keys.is_some() || object.headers.is_some() { main.count()? } else { 0 };
+        let mut companions = [None, None];
+        for (reader, companion) in companions.iter_mut().zip([&object.keys, &object.headers]) {
+            let Some(companion) = companion else { continue };
+            let format = match companion.name.trim_end_matches(".gz").rsplit('.').next() {
+                Some("avro") => Format::Avro,
+                Some("bin") => Format::Bytes,
+                _ => Format::Json,
+            };
+            let Some(file) = store.download(companion).await? else { return Ok(None) };
+            let part = Downloaded { file, name: &companion.name, format, ..main };
+            let own = part.count().map_err(|error| error.within(part.name))?;
+            if own != count {
+                return Err(Error::data(format!("it has {count} records, but {} has {own}", part.name)));
+            }
+            *reader = Some(part.values()?);
+        }
+        Ok(Some(Self { values: main.values()?, companions, deferred: None }))
+    }
+
+    /// Makes the next call return this error.
+    pub(super) fn defer(&mut self, error: Error) {
+        self.deferred = Some(error);
+    }
+
+    pub(super) fn next(&mut self, object: &Routed) -> Result<Option<ConnectRecord>> {
+        self.deferred.take().map_or(Ok(()), Err)?;
+        let Some(value) = self.values.next()? else { return Ok(None) };
+        let [key, headers] =
+            self.companions.each_mut().map(|companion| companion.as_mut().map_or(Ok(None), Values::next));
+        let (key, headers) = (key?.unwrap_or_default(), headers?.unwrap_or_default());
+        let mut record = ConnectRecord {
+            partition: object.partition,
+            key,
+            ..ConnectRecord::new(object.topic.clone(), value)
+        };
+        if let Value::Array(headers) = headers.value {
+            for header in headers {
+                let name = header
+                    .field("key")
+                    .and_then(Value::as_str)
+                    .ok_or_else(|| Error::data("a header has no key"))?;
+                record.headers.add(name, SchemaAndValue::schemaless(header.field("value").cloned()));
+            }
+        }
+        Ok(Some(record))
+    }
+}

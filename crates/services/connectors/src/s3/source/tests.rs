@@ -1,0 +1,177 @@
+//! From a directory, which the S3 sink or the test has filled.
+
+use client::TopicPartition;
+use connect::{ConnectRecord, Schema, SchemaAndValue, SinkRecord, StoredOffsets, Struct};
+
+use super::*;
+use crate::common::testing::{polled, sink, source, store};
+
+struct Bucket {
+    folder: tempfile::TempDir,
+    url: String,
+    offsets: StoredOffsets,
+    context: SourceTaskContext,
+}
+
+impl Bucket {
+    fn new() -> Self {
+        let (folder, offsets) = (tempfile::tempdir().unwrap(), StoredOffsets::default());
+        std::fs::create_dir(folder.path().join("topics")).unwrap();
+        let url = format!("file://{}", folder.path().display());
+        Self { folder, url, context: SourceTaskContext::new(offsets.clone()), offsets }
+    }
+
+    fn put(&self, name: &str, content: &str) {
+        std::fs::write(self.folder.path().join("topics").join(name), content).unwrap();
+    }
+
+    async fn task(&self, more: &[(&str, &str)]) -> Box<dyn SourceTask> {
+        let own = [
+            ("store.url", &*self.url),
+            ("s3.poll.interval.ms", "1"),
+            ("record.batch.max.size", "1"),
+            ("format.class", "JsonFormat"),
+        ];
+        source(&PLUGIN, &self.context, &[&own, more].concat()).await.unwrap()
+    }
+
+    /// Reads records and stores their offsets.
+    async fn take(&self, task: &mut dyn SourceTask, count: usize) -> Result<Vec<String>> {
+        let records = polled(task, count).await?;
+        store(&self.offsets, &records, &self.context);
+        let show = |SourceRecord { record, .. }: &SourceRecord| {
+            let header = record.headers.last("h").map(|value| format!(" {value}")).unwrap_or_default();
+            format!(
+                "{} {:?} {} {}{header}",
+                record.topic,
+                record.partition,
+                record.key.value,
+                crate::common::json::text(&record.value.value)
+            )
+        };
+        Ok(records.iter().map(show).collect())
+    }
+}
+
+#[tokio::test]
+async fn a_backup_is_restored_in_order_through_restarts() {
+    for (format, compression) in [("JsonFormat", "gzip"), ("AvroFormat", "none")] {
+        let bucket = Bucket::new();
+        let settings = [
+            ("store.url", &*bucket.url),
+            ("format.class", format),
+            ("s3.compression.type", compression),
+            ("flush.size", "3"),
+            ("filename.offset.zero.pad.width", "0"),
+            ("store.kafka.keys", "true"),
+            ("store.kafka.headers", "true"),
+        ];
+        let record = |offset: i64| {
+            let value = Struct::new(Schema::structure([("n", Schema::int64())])).with("n", offset).unwrap();
+            let mut record = ConnectRecord {
+                key: SchemaAndValue::schemaless(format!("k{offset}")),
+                ..ConnectRecord::new("a.b", value.into())
+            };
+            record.headers.add("h", SchemaAndValue::schemaless(offset));
+            SinkRecord::new(record, TopicPartition::new("a.b", 2), offset)
+        };
+        sink(&crate::s3::SINK, &settings)
+            .await
+            .unwrap()
+            .put(&(0..15).map(record).collect::<Vec<_>>())
+            .await
+            .unwrap();
+        let mut restored = Vec::new();
+        for count in [2, 1, 7, 5] {
+            restored.extend(
+                bucket.take(&mut *bucket.task(&[("format.class", format)]).await, count).await.unwrap(),
+            );
+        }
+        assert_eq!(
+            restored,
+            (0..15).map(|n| format!(r#"a.b Some(2) k{n} {{"n":{n}}} {n}"#)).collect::<Vec<_>>()
+        );
+    }
+}
+
+const GENERIC: [(&str, &str); 2] = [("mode", "GENERIC"), ("topic.regex.list", r"one:a.*\.json,two:.*\.json")];
+
+#[tokio::test]
+async fn any_objects_are_routed_by_name_and_read_again_when_replaced() {
+    let bucket = Bucket::new();
+    bucket.put("a.json", "\u{feff}[1, 2]");
+    bucket.put("b.json", "{\"x\":\r\n 3} 4");
+    bucket.put("b.txt", "5");
+    let mut task = bucket.task(&GENERIC).await;
+    let expected = ["one None null 1", "one None null 2", r#"two None null {"x":3}"#, "two None null 4"];
+    assert_eq!(bucket.take(&mut *task, 4).await.unwrap(), expected);
+    bucket.put("a.json", "6");
+    assert_eq!(bucket.take(&mut *task, 1).await.unwrap(), ["one None null 6"]);
+    bucket.put("c.json", "7");
+    assert_eq!(bucket.take(&mut *bucket.task(&GENERIC).await, 1).await.unwrap(), ["two None null 7"]);
+}
+
+#[tokio::test]
+async fn a_bad_object_stops_the_task_at_its_record_or_is_skipped() {
+    let bucket = Bucket::new();
+    bucket.put("a.json", "1\n{oops}\n2");
+    bucket.put("b.json", "3");
+    let mut task = bucket.task(&[GENERIC[0], GENERIC[1], ("record.batch.max.size", "9")]).await;
+    assert_eq!(bucket.take(&mut *task, 1).await.unwrap(), ["one None null 1"]);
+    let error = bucket.take(&mut *task, 1).await.unwrap_err().to_string();
+    assert!(error.starts_with("topics/a.json: record 2: invalid JSON"), "{error}");
+    let mut task = bucket.task(&[GENERIC[0], GENERIC[1], ("behavior.on.error", "log")]).await;
+    assert_eq!(bucket.take(&mut *task, 1).await.unwrap(), ["two None null 3"]);
+}
+
+#[tokio::test]
+async fn bytes_are_restored_exactly_or_not_at_all() {
+    let bytes =
+        |value: Option<&[u8]>| SchemaAndValue::new(Schema::bytes().optional(), value.map(<[u8]>::to_vec));
+    let mut records = [Some(&b"\xff"[..]), None].map(|key| ConnectRecord {
+        key: bytes(key),
+        partition: Some(0),
+        ..ConnectRecord::new("t", bytes(Some(b"a\n\0")))
+    });
+    records[0].headers.add("h", bytes(Some(b"\xfe")));
+    records[0].headers.add("h", bytes(None));
+    let parts = |record: &ConnectRecord| {
+        (
+            record.key.value.clone(),
+            record.value.value.clone(),
+            record.headers.iter().map(|header| header.value.value.clone()).collect::<Vec<_>>(),
+        )
+    };
+    for (format, separator) in
+        [("AvroFormat", "\\n"), ("ByteArrayFormat", "\\r\\n"), ("ByteArrayFormat", "\\n")]
+    {
+        let bucket = Bucket::new();
+        let shared = [
+            ("store.url", &*bucket.url),
+            ("format.class", format),
+            ("format.bytearray.separator", separator),
+        ];
+        let own = [
+            ("flush.size", "2"),
+            ("store.kafka.keys", "true"),
+            ("store.kafka.headers", "true"),
+            ("keys.format.class", "AvroFormat"),
+            ("headers.format.class", "AvroFormat"),
+        ];
+        let stored: Vec<_> = (0..)
+            .zip(&records)
+            .map(|(offset, record)| SinkRecord::new(record.clone(), TopicPartition::new("t", 0), offset))
+            .collect();
+        sink(&crate::s3::SINK, &[&shared[..], &own].concat()).await.unwrap().put(&stored).await.unwrap();
+        let mut task = bucket.task(&shared).await;
+        if (format, separator) == ("ByteArrayFormat", "\\n") {
+            assert!(polled(&mut *task, 1).await.unwrap_err().to_string().contains("it has 4 records, but"));
+        } else {
+            let restored = polled(&mut *task, 2).await.unwrap();
+            assert!(
+                restored.iter().map(|one| parts(&one.record)).eq(records.iter().map(parts)),
+                "{restored:?}"
+            );
+        }
+    }
+}
