@@ -1,5 +1,5 @@
-//! Configurations: one table of keys for each connector, converter and transform, by which values are validated, documented and
-//! described over REST.
+//! Configuration definitions, like Kafka's `ConfigDef`. Each connector, converter and transform has a table
+//! of keys, which validates its values, documents them and describes them over REST.
 //!
 //! ```
 //! use connect::config::{ConfigKey, Importance, Type, Validator};
@@ -28,33 +28,33 @@ pub use parsed::Config;
 pub use validation::{ConfigInfo, Validation};
 pub use value::ConfigValue;
 
-/// A configuration as people write it.
+/// Unparsed configuration properties.
 pub type Properties = BTreeMap<String, String>;
 
-/// What a value reads as.
+/// The type of a config value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Type {
     /// true or false.
     Boolean,
-    /// Text.
+    /// A string.
     String,
-    /// 32 bits.
+    /// A 32-bit integer.
     Int,
-    /// 16 bits.
+    /// A 16-bit integer.
     Short,
-    /// 64 bits.
+    /// A 64-bit integer.
     Long,
-    /// A number with a fraction.
+    /// A floating-point number.
     Double,
-    /// Words between commas.
+    /// A comma-separated list.
     List,
     /// The name of a connector, converter, transform or predicate.
     Class,
-    /// Text that is never printed.
+    /// A secret string, which is never printed.
     Password,
 }
 
-/// How soon a reader of the documentation needs to see a key.
+/// The importance of a key in documentation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[expect(missing_docs, reason = "the names say it")]
 pub enum Importance {
@@ -74,19 +74,19 @@ pub enum Width {
     Long,
 }
 
-/// What holds when a key is not given.
+/// The default value of a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DefaultValue {
-    /// It has to be given.
+    /// No default: the key is required.
     Required,
-    /// Nothing.
+    /// The default is null.
     Null,
-    /// This value, as one would write it.
+    /// The default, in its unparsed form.
     Value(&'static str),
 }
 
 impl DefaultValue {
-    /// The value, as one would write it.
+    /// Returns the unparsed default, if there is one.
     pub fn text(self) -> Option<&'static str> {
         match self {
             Self::Value(text) => Some(text),
@@ -95,56 +95,56 @@ impl DefaultValue {
     }
 }
 
-/// What a value must be beyond its type.
+/// A constraint on a value, in addition to its type.
 #[derive(Clone, Copy, Debug)]
 pub enum Validator {
-    /// Anything.
+    /// No constraint.
     Any,
-    /// A number, inclusive.
+    /// A number with an inclusive lower bound.
     AtLeast(i64),
-    /// A number, both inclusive.
+    /// A number within inclusive bounds.
     Between(i64, i64),
-    /// One of these words, or for a list only these.
+    /// One of these strings. For a list, the constraint applies to each item.
     OneOf(&'static [&'static str]),
-    /// The same in any letter case.
+    /// Like `OneOf`, but case-insensitive.
     OneOfAnyCase(&'static [&'static str]),
-    /// Not the empty text.
+    /// A non-empty string.
     NonEmpty,
-    /// Whatever the function says; its error is the sentence behind `Invalid value x for configuration y: `.
+    /// A custom check. Its error is appended to `Invalid value x for configuration y: `.
     Check(fn(&str) -> Result<(), String>),
 }
 
-/// One line of a table.
+/// The definition of one config key.
 #[derive(Clone, Copy, Debug)]
 pub struct ConfigKey {
-    /// Its name.
+    /// The key's name.
     pub name: &'static str,
-    /// What its value reads as.
+    /// The type of its value.
     pub kind: Type,
-    /// What holds without one.
+    /// Its default value.
     pub default: DefaultValue,
-    /// What a value must be beyond its type.
+    /// The constraint on its value.
     pub validator: Validator,
-    /// How soon a reader needs to see it.
+    /// Its importance in documentation.
     pub importance: Importance,
-    /// What it is for, for people.
+    /// Its documentation.
     pub doc: &'static str,
-    /// The heading that it stands under.
+    /// The group that a UI shows it in.
     pub group: Option<&'static str>,
-    /// Its place under the heading, from 1.
+    /// Its position in the group, from 1.
     pub order: i32,
     /// The width of its input field.
     pub width: Width,
-    /// Its name for people.
+    /// Its display name.
     pub display_name: Option<&'static str>,
     /// Keys whose values and recommendations depend on this one.
     pub dependents: &'static [&'static str],
-    /// Values to choose from.
+    /// Recommended values.
     pub recommended: &'static [&'static str],
 }
 
 impl ConfigKey {
-    /// A key that has to be given, until [`ConfigKey::default`] or [`ConfigKey::null`] says otherwise.
+    /// Defines a key. It is required unless [`ConfigKey::default`] or [`ConfigKey::null`] is called.
     pub const fn new(name: &'static str, kind: Type, importance: Importance, doc: &'static str) -> Self {
         Self {
             name,
@@ -162,25 +162,25 @@ impl ConfigKey {
         }
     }
 
-    /// Holds this value when none is given.
+    /// Sets the default value.
     pub const fn default(mut self, value: &'static str) -> Self {
         self.default = DefaultValue::Value(value);
         self
     }
 
-    /// Holds nothing when none is given.
+    /// Makes the key optional, with a null default.
     pub const fn null(mut self) -> Self {
         self.default = DefaultValue::Null;
         self
     }
 
-    /// Must satisfy this.
+    /// Sets the validator.
     pub const fn validator(mut self, validator: Validator) -> Self {
         self.validator = validator;
         self
     }
 
-    /// Stands under this heading, at this place, under this name for people.
+    /// Sets the group, the position in it, the width and the display name.
     pub const fn shown(
         mut self,
         group: &'static str,
@@ -195,19 +195,19 @@ impl ConfigKey {
         self
     }
 
-    /// With an input field of this width.
+    /// Sets the width of the input field.
     pub const fn wide(mut self, width: Width) -> Self {
         self.width = width;
         self
     }
 
-    /// Other keys depend on it.
+    /// Sets the keys that depend on this one.
     pub const fn dependents(mut self, names: &'static [&'static str]) -> Self {
         self.dependents = names;
         self
     }
 
-    /// Has values to choose from.
+    /// Sets the recommended values.
     pub const fn recommended(mut self, values: &'static [&'static str]) -> Self {
         self.recommended = values;
         self

@@ -1,7 +1,7 @@
-//! The traits that a connector implements. The worker calls them in the order in which they stand here.
+//! The traits that a connector implements. The worker calls their methods in declaration order.
 //!
-//! A task has a thread of its own: it may compute and even block, and hurts nobody else by it. One that stays in a call for longer
-//! than `task.deadline.ms`, or panics, ends alone with the reason in its status.
+//! Each task has its own thread, so it may compute or block without affecting others. A task that panics, or
+//! whose call exceeds `task.deadline.ms`, fails alone, with the reason in its status.
 
 mod context;
 
@@ -19,47 +19,48 @@ use crate::config::{Config, Properties, Validation};
 use crate::error::Result;
 use crate::record::{OffsetMap, SinkRecord, SourceRecord};
 
-/// For each partition of a topic the offset of the next record to read.
+/// The offset of the next record to consume, per topic partition.
 pub type SinkOffsets = BTreeMap<TopicPartition, i64>;
 
-/// Offsets that somebody wants to set over REST; `None` forgets one.
+/// The offsets of a REST request to alter or reset offsets. `None` deletes an offset.
 #[derive(Clone, Debug, PartialEq)]
 pub enum OffsetChanges {
     /// Source partition and source offset.
     Source(Vec<(OffsetMap, Option<OffsetMap>)>),
-    /// The sink's consumer group.
+    /// Offsets of the sink's consumer group.
     Sink(BTreeMap<TopicPartition, Option<i64>>),
 }
 
-/// Splits the work into tasks, and watches the source for what changes that.
+/// Divides the work into tasks, and monitors the external system for changes that need a reconfiguration.
 #[async_trait]
 pub trait Connector: Send + Sync {
-    /// Adds to what the table of keys found: combinations that make no sense, values that only the other side can judge, values to
-    /// choose from. Called without `start`, and also with wrong values.
+    /// Adds validation that the key definitions cannot express: invalid combinations, checks against the
+    /// external system, and recommended values. It is called without `start`, and also with invalid values.
     async fn validate(&self, _validation: &mut Validation) {}
 
-    /// Begins. `config` is valid.
+    /// Starts the connector. `config` is valid.
     ///
     /// # Errors
-    /// What keeps it from running: the connector is FAILED then.
+    /// Any error puts the connector into the FAILED state.
     async fn start(&mut self, _context: ConnectorContext, _config: &Config) -> Result<()> {
         Ok(())
     }
 
-    /// The configuration of each task, at most `tasks_max`. None of them is no error: there may be nothing to do now.
+    /// Returns at most `tasks_max` task configurations. The list may be empty if there is no work.
     ///
     /// # Errors
-    /// What keeps it from saying so: it is asked again when the error is retriable.
+    /// The call is retried if the error is retriable.
     async fn task_configs(&mut self, config: &Config, tasks_max: usize) -> Result<Vec<Properties>>;
 
-    /// Ends. Its tasks have ended before.
+    /// Stops the connector. Its tasks have already stopped.
     async fn stop(&mut self) {}
 
-    /// Judges offsets that are to be stored for the connector while it is stopped, and changes what it keeps elsewhere. False:
-    /// it knows nothing about them, and the person is told that offsets kept elsewhere stay as they are.
+    /// Validates offsets that are about to be stored for the stopped connector, and alters any that it
+    /// manages externally. Returns false if it does not support this; the user is then told that externally
+    /// managed offsets are unchanged.
     ///
     /// # Errors
-    /// Offsets that it could not go on from.
+    /// Offsets that the connector could not resume from.
     async fn alter_offsets(&self, _config: &Properties, _changes: &OffsetChanges) -> Result<bool> {
         Ok(false)
     }
@@ -68,82 +69,86 @@ pub trait Connector: Send + Sync {
 /// Reads from a source.
 #[async_trait]
 pub trait SourceTask: Send {
-    /// Begins where `context.offset(…)` says that it left off.
+    /// Starts the task at the offsets that `context.offset(…)` returns.
     ///
     /// # Errors
-    /// Retriable ones are tried again under `errors.retry.timeout`; others end the task.
+    /// Retriable errors are retried within `errors.retry.timeout`; others fail the task.
     async fn start(&mut self, context: SourceTaskContext, config: &Config) -> Result<()>;
 
-    /// The next records. Waits for some, a second or so, and then gives none: commits and pauses happen between two calls. A call
-    /// is dropped in the middle only when the task ends.
+    /// Returns the next records, or none after waiting for about a second: commits and pauses happen between
+    /// calls. The future is cancelled only when the task stops.
     ///
     /// # Errors
-    /// After a retriable one it is called again.
+    /// After a retriable error, it is called again.
     async fn poll(&mut self) -> Result<Vec<SourceRecord>>;
 
-    /// Whether [`SourceTask::commit_record`] is wanted; it keeps every record in memory until it is acknowledged.
+    /// Returns whether the worker should call [`SourceTask::commit_record`]. If so, each record stays in
+    /// memory until it is acknowledged.
     fn wants_commit_record(&self) -> bool {
         false
     }
 
-    /// This record is in Kafka, or was dropped by a transform or by `errors.tolerance`: then without metadata.
+    /// Called when Kafka has acknowledged a record. The metadata is `None` if a transform or
+    /// `errors.tolerance` dropped the record.
     ///
     /// # Errors
-    /// They end the task.
+    /// Any error fails the task.
     fn commit_record(&mut self, _record: &SourceRecord, _metadata: Option<&RecordMetadata>) -> Result<()> {
         Ok(())
     }
 
-    /// These source partitions and offsets are stored: the source may forget what is before them.
+    /// Called after these source offsets are committed. The source may discard the data before them.
     ///
     /// # Errors
-    /// They are logged; the next commit comes anyway.
+    /// Errors are logged, and do not affect later commits.
     async fn commit(&mut self, _offsets: &[(std::sync::Arc<OffsetMap>, OffsetMap)]) -> Result<()> {
         Ok(())
     }
 
-    /// Ends.
+    /// Stops the task.
     async fn stop(&mut self) {}
 }
 
 /// Writes to a sink.
 #[async_trait]
 pub trait SinkTask: Send {
-    /// Begins.
+    /// Starts the task.
     ///
     /// # Errors
-    /// Retriable ones are tried again under `errors.retry.timeout`; others end the task.
+    /// Retriable errors are retried within `errors.retry.timeout`; others fail the task.
     async fn start(&mut self, context: SinkTaskContext, config: &Config) -> Result<()>;
 
-    /// These partitions are this task's from now on. A sink that keeps offsets itself says with `context.offset(…)` where to go on.
+    /// Called when partitions are assigned. A sink that manages its own offsets seeks with
+    /// `context.offset(…)`.
     ///
     /// # Errors
-    /// They end the task.
+    /// Any error fails the task.
     async fn open(&mut self, _partitions: &[TopicPartition]) -> Result<()> {
         Ok(())
     }
 
-    /// Writes records, or keeps them until `flush`; may be called without any. After a retriable error the same records come
-    /// again, except those marked with [`SinkTaskContext::written`].
+    /// Writes records, or buffers them until `flush`. The batch may be empty. After a retriable error the
+    /// same records are redelivered, except those marked with [`SinkTaskContext::written`].
     ///
     /// # Errors
-    /// Other than retriable ones end the task; for a single bad record there is `context.report(…)`.
+    /// A non-retriable error fails the task. Use `context.report(…)` for a single bad record.
     async fn put(&mut self, records: &[SinkRecord]) -> Result<()>;
 
-    /// The memory of what it keeps between two calls of `put`; it counts for `task.memory.max.bytes`.
+    /// Returns the bytes buffered between calls of `put`. They count towards `task.memory.max.bytes`.
     fn kept_bytes(&self) -> usize {
         0
     }
 
-    /// Everything before `offsets` must be safe when this returns.
+    /// Flushes buffered records. All records before `offsets` must be durable when it returns.
     ///
     /// # Errors
-    /// Nothing is committed then, and the records since the last commit are read again.
+    /// On an error nothing is committed, and the consumer rewinds to the last commit.
     async fn flush(&mut self, _offsets: &SinkOffsets) -> Result<()> {
         Ok(())
     }
 
-    /// What may be committed, if not all that was put: a sink that writes whole files gives what is in finished ones.
+    /// Returns the offsets that are safe to commit. A sink that writes whole files returns those of its
+    /// finished files.
     ///
     /// # Errors
     /// Those of [`SinkTask::flush`].
@@ -152,14 +157,14 @@ pub trait SinkTask: Send {
         Ok(offsets)
     }
 
-    /// These partitions are another task's from now on; `pre_commit` was called before.
+    /// Called when partitions are revoked, after `pre_commit`.
     ///
     /// # Errors
-    /// They end the task.
+    /// Any error fails the task.
     async fn close(&mut self, _partitions: &[TopicPartition]) -> Result<()> {
         Ok(())
     }
 
-    /// Ends.
+    /// Stops the task.
     async fn stop(&mut self) {}
 }

@@ -1,4 +1,5 @@
-//! The configuration that every connector has beside its own, in the order in which the REST API lists it.
+//! The config keys that the worker defines for every connector, in the order in which the REST API lists
+//! them.
 
 use crate::config::{ConfigKey, Importance, Type, Validator, Width};
 
@@ -6,7 +7,7 @@ const COMMON: &str = "Common";
 const ERRORS: &str = "Error Handling";
 const EXACTLY_ONCE: &str = "Exactly Once Support";
 
-/// Of sources and sinks.
+/// Keys of both sources and sinks.
 pub(crate) const CONNECTOR: &[ConfigKey] = &[
     ConfigKey::new(
         "name",
@@ -153,7 +154,7 @@ pub(crate) const CONNECTOR: &[ConfigKey] = &[
     .shown(ERRORS, 5, Width::Short, "Log Error Details"),
 ];
 
-/// Of sources alone.
+/// Keys of sources only.
 pub(crate) const SOURCE: &[ConfigKey] = &[
     ConfigKey::new(
         "topic.creation.groups",
@@ -201,7 +202,7 @@ pub(crate) const SOURCE: &[ConfigKey] = &[
     .shown("offsets.topic", 1, Width::Long, "Offsets topic"),
 ];
 
-/// Of sinks alone.
+/// Keys of sinks only.
 pub(crate) const SINK: &[ConfigKey] = &[
     ConfigKey::new("topics", Type::List, Importance::High, "The topics to consume.").default("").shown(
         COMMON,
@@ -250,7 +251,7 @@ const DEAD_LETTER_HEADERS: ConfigKey = ConfigKey::new(
 .default("false")
 .shown(ERRORS, 8, Width::Medium, "Enable Error Context Headers");
 
-/// What Kafka Connect has not: for the worker, and listed over REST only where it is set.
+/// Keys that Kafka Connect does not have. The worker reads them, and REST lists them only if they are set.
 pub(crate) const OTTLA: &[ConfigKey] = &[
     ConfigKey::new(
         "task.deadline.ms",
@@ -290,7 +291,7 @@ pub(crate) const OTTLA: &[ConfigKey] = &[
     .shown(ERRORS, 12, Width::Medium, "Task Memory"),
 ];
 
-/// A source's dead letters are one more thing that Kafka Connect has not.
+/// The dead letter queue keys for sources, which Kafka Connect has only for sinks.
 pub(crate) const SOURCE_DEAD_LETTERS: &[ConfigKey] =
     &[DEAD_LETTERS, DEAD_LETTER_REPLICATION, DEAD_LETTER_HEADERS];
 

@@ -1,6 +1,7 @@
-//! Between the bytes of a topic and the values of a record: `key.converter`, `value.converter` and `header.converter`.
+//! Converters serialize and deserialize the parts of a record: `key.converter`, `value.converter` and
+//! `header.converter`.
 //!
-//! One file each; [`CONVERTERS`] is the table of their names.
+//! [`CONVERTERS`] lists the built-in ones.
 
 mod binary;
 mod header;
@@ -18,15 +19,15 @@ use crate::config::{Config, ConfigKey, Importance, Properties, Type, Validator};
 use crate::data::SchemaAndValue;
 use crate::error::{Error, Result};
 
-/// Reads and writes one of a record's parts.
+/// Serializes and deserializes a record's key, value or header value.
 pub trait Converter: Send + Sync {
-    /// The bytes of a value; none for null where the format has no bytes for it.
+    /// Serializes a value. Returns `None` for null if the format has no encoding for it.
     ///
     /// # Errors
     /// A value that the format cannot hold.
     fn write(&self, topic: &str, data: &SchemaAndValue) -> Result<Option<Bytes>>;
 
-    /// The value of these bytes.
+    /// Deserializes a value.
     ///
     /// # Errors
     /// Bytes that are not of this format.
@@ -59,16 +60,16 @@ pub trait Converter: Send + Sync {
     }
 }
 
-/// A converter in the table.
+/// The definition of a converter class.
 #[derive(Clone, Copy, Debug)]
 pub struct ConverterPlugin {
-    /// Its full Java name.
+    /// Its fully qualified Java class name.
     pub class: &'static str,
-    /// Its configuration, without the prefix.
+    /// Its config keys, without the prefix.
     pub keys: &'static [ConfigKey],
-    /// Whether it serves for headers.
+    /// Whether it can convert headers.
     pub header: bool,
-    /// Whether it serves for keys and values.
+    /// Whether it can convert keys and values.
     pub value: bool,
     make: fn(&Config) -> Result<Box<dyn Converter>>,
 }
@@ -84,7 +85,7 @@ const TYPE: ConfigKey = ConfigKey::new(
 )
 .validator(Validator::OneOf(&["key", "value", "header"]));
 
-/// All of them, as `/connector-plugins` lists them.
+/// The built-in converters, in the order of `/connector-plugins`.
 pub const CONVERTERS: &[ConverterPlugin] = &[
     of("org.apache.kafka.connect.converters.BooleanConverter", &[TYPE], plain::boolean),
     of("org.apache.kafka.connect.converters.ByteArrayConverter", &[TYPE], plain::bytes),
@@ -136,7 +137,7 @@ const fn of(
 }
 
 impl ConverterPlugin {
-    /// The one with this full name, or with this last part of it.
+    /// Finds a converter by its fully qualified or simple class name.
     pub fn find(name: &str) -> Option<&'static Self> {
         let external = crate::external::converters();
         // A plugin's converter with the class of a built-in one was loaded only because it replaces that one.
@@ -158,10 +159,10 @@ impl ConverterPlugin {
     }
 }
 
-/// The converter of this name, configured.
+/// Creates and configures the converter of this class.
 ///
 /// # Errors
-/// A name that is not in the table, or a wrong value.
+/// An unknown class, or an invalid config value.
 pub fn make(class: &str, properties: &Properties) -> Result<Box<dyn Converter>> {
     let plugin = ConverterPlugin::find(class).ok_or_else(|| {
         Error::config(format!("Class {class} could not be found: no converter has this name."))

@@ -1,7 +1,8 @@
-//! What keys, values and headers hold: Kafka Connect's data model.
+//! Kafka Connect's data model for keys, values and headers.
 //!
-//! A [`Value`] stands alone (JSON without schemas gives maps) or beside a [`Schema`] (databases and registries give structs). The
-//! four logical types have values of their own: a [`Decimal`], a date in days, a time of day and a timestamp in milliseconds.
+//! A [`Value`] is either schemaless (plain JSON gives maps) or has a [`Schema`] (databases and registries
+//! give structs). The four logical types have their own variants: a [`Decimal`], a date in days, and a time
+//! of day and a timestamp in milliseconds.
 //!
 //! ```
 //! use connect::{Schema, SchemaRef, Struct, Value};
@@ -32,25 +33,25 @@ pub use schema::{Fields, Kind, Logical, Schema, SchemaRef};
 pub use structure::Struct;
 pub use value::{Map, Value};
 
-/// A value beside its schema, if it has one.
+/// A value with its optional schema.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct SchemaAndValue {
-    /// What the value is.
+    /// The schema, or `None` for a schemaless value.
     pub schema: Option<SchemaRef>,
     /// The value.
     pub value: Value,
 }
 
 impl SchemaAndValue {
-    /// Neither.
+    /// A schemaless null.
     pub const NULL: Self = Self { schema: None, value: Value::Null };
 
-    /// Both.
+    /// Creates a value with a schema.
     pub fn new(schema: impl Into<SchemaRef>, value: impl Into<Value>) -> Self {
         Self { schema: Some(schema.into()), value: value.into() }
     }
 
-    /// A value alone.
+    /// Creates a schemaless value.
     pub fn schemaless(value: impl Into<Value>) -> Self {
         Self { schema: None, value: value.into() }
     }

@@ -1,7 +1,7 @@
-//! Workers that share their work: `connect-distributed.sh worker.properties`.
+//! Distributed mode: `connect-distributed.sh worker.properties`.
 //!
-//! Configurations, statuses and offsets are in three topics, in Kafka Connect's own records, so that the workers of an Apache Kafka can
-//! be replaced by these and the other way round.
+//! Configs, statuses and offsets are stored in three topics in Kafka Connect's record formats, so these
+//! workers can replace Apache Kafka's, and vice versa.
 
 mod assignor;
 mod member;
@@ -73,10 +73,10 @@ const KEYS: &[ConfigKey] = &[
     .validator(Validator::OneOfAnyCase(&["disabled", "preparing", "enabled"])),
 ];
 
-/// Starts a worker of a cluster.
+/// Starts a distributed worker.
 ///
 /// # Errors
-/// A wrong configuration, a cluster that does not answer, a port that is taken.
+/// An invalid configuration, an unreachable cluster, or a port that is in use.
 pub async fn start(properties: &Properties, surroundings: Surroundings) -> Result<Worker> {
     start_on(properties, surroundings, None, false).await
 }
@@ -103,7 +103,7 @@ pub(crate) async fn start_on(
         replication_factor: i16::try_from(own.int(&format!("{store}.storage.replication.factor")))
             .unwrap_or(-1),
     };
-    // All writers of configurations go by one order, which only one partition has.
+    // The config topic needs a total order, so it has one partition.
     let configs = settings("config", 1);
     let statuses = settings("status", own.int("status.storage.partitions"));
     let offsets = settings("offset", own.int("offset.storage.partitions"));

@@ -1,80 +1,82 @@
-//! What can go wrong in a connector, sorted by what the worker does about it.
+//! Connector errors, classified by how the worker handles them.
 
 use base::error_code::ErrorCode;
 
-/// What the worker does about an error.
+/// How the worker handles an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ErrorKind {
-    /// The other side is away or busy: the same call is made again, with a growing wait.
+    /// The external system is unavailable or busy. The call is retried with exponential backoff.
     Retriable,
-    /// One record is at fault: `errors.tolerance` decides whether the task goes on without it.
+    /// One record is bad. `errors.tolerance` decides whether the task skips it.
     Data,
-    /// The configuration is at fault: trying again changes nothing.
+    /// The configuration is invalid, so a retry cannot help.
     Config,
-    /// The task ends, and its status says why.
+    /// The task fails, with the error in its status.
     Fatal,
 }
 
-/// An error with a sentence for the person who reads the connector's status: what was tried, on what, and what came back.
+/// An error whose message appears in the connector's status. It should name the operation, its target and the
+/// cause.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct Error {
     kind: ErrorKind,
     message: String,
-    /// What a broker said, if it was one.
+    /// The Kafka error code, if a broker returned the error.
     code: Option<ErrorCode>,
 }
 
-/// The result of nearly everything here.
+/// The result type of this crate.
 pub type Result<T> = std::result::Result<T, Error>;
 
 impl Error {
-    /// An error of this kind.
+    /// Creates an error of this kind.
     pub fn new(kind: ErrorKind, message: impl Into<String>) -> Self {
         Self { kind, message: message.into(), code: None }
     }
 
-    /// Trying again may help.
+    /// Creates a retriable error.
     pub fn retriable(message: impl Into<String>) -> Self {
         Self::new(ErrorKind::Retriable, message)
     }
 
-    /// This record cannot be handled; the next one may.
+    /// Creates an error about one bad record.
     pub fn data(message: impl Into<String>) -> Self {
         Self::new(ErrorKind::Data, message)
     }
 
-    /// The configuration is wrong.
+    /// Creates a configuration error.
     pub fn config(message: impl Into<String>) -> Self {
         Self::new(ErrorKind::Config, message)
     }
 
-    /// Nothing helps.
+    /// Creates an error that fails the task.
     pub fn fatal(message: impl Into<String>) -> Self {
         Self::new(ErrorKind::Fatal, message)
     }
 
-    /// What the worker does about it.
+    /// Returns the error's kind.
     pub fn kind(&self) -> ErrorKind {
         self.kind
     }
 
-    /// What a broker said, if it was one.
+    /// Returns the Kafka error code, if a broker returned the error.
     pub(crate) fn code(&self) -> Option<ErrorCode> {
         self.code
     }
 
-    /// Whether the same call may be made again.
+    /// Returns whether the call may be retried.
     pub fn is_retriable(&self) -> bool {
         self.kind == ErrorKind::Retriable
     }
 
-    /// With what was being done before the sentence: `what: sentence`.
+    /// Prefixes the message with context: `what: message`.
     pub fn within(self, what: impl std::fmt::Display) -> Self {
         Self { message: format!("{what}: {}", self.message), ..self }
     }
 
-    /// The exception of Kafka Connect that scripts look for in a trace or in the headers of a dead letter.
+    /// Returns the matching Kafka Connect exception class, which scripts look for in traces and dead letter
+    /// headers.
     pub fn class(&self) -> &'static str {
         match self.kind {
             ErrorKind::Retriable => "org.apache.kafka.connect.errors.RetriableException",

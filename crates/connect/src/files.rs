@@ -1,4 +1,4 @@
-//! Configuration files as people save them: properties, JSON or YAML; UTF-8 with or without a mark, or UTF-16.
+//! Reads configuration files: properties, JSON or YAML, in UTF-8 (with or without a BOM) or UTF-16.
 
 use std::path::Path;
 
@@ -7,24 +7,24 @@ use serde_json::Value as Json;
 use crate::config::Properties;
 use crate::error::{Error, Result};
 
-/// A file larger than this is no configuration.
+/// The size limit of a configuration file.
 const SIZE_MAX: u64 = 16 * 1024 * 1024;
 
-/// A connector's configuration, and the state that it is to begin in.
+/// A connector's configuration and initial state.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ConnectorFile {
     /// Its name.
     pub name: String,
     /// Its configuration, the name included.
     pub config: Properties,
-    /// `RUNNING`, `PAUSED` or `STOPPED`, if the file says so.
+    /// `RUNNING`, `PAUSED` or `STOPPED`, if the file sets it.
     pub initial_state: Option<String>,
 }
 
-/// The text of a file.
+/// Reads and decodes a text file.
 ///
 /// # Errors
-/// The file and what is wrong with it.
+/// An unreadable or oversized file. The message names it.
 pub fn read_text(path: &Path) -> Result<String> {
     let failed = |why: String| Error::config(format!("{} cannot be read: {why}", path.display()));
     let size = std::fs::metadata(path).map_err(|error| failed(error.to_string()))?.len();
@@ -38,18 +38,18 @@ pub fn read_text(path: &Path) -> Result<String> {
 /// Reads a properties file.
 ///
 /// # Errors
-/// The file and what is wrong with it.
+/// An unreadable or malformed file. The message names it.
 pub fn read_properties(path: &Path) -> Result<Properties> {
     let text = read_text(path)?;
     base::config::properties::parse(&text)
         .map_err(|error| Error::config(format!("{}: {error}", path.display())))
 }
 
-/// Reads a connector's configuration in any of the forms in which people keep one: a properties file, or JSON or YAML with the
-/// configuration alone or as the REST API takes it (`{"name": …, "config": {…}}`).
+/// Reads a connector's configuration from a properties, JSON or YAML file. JSON and YAML may hold the bare
+/// configuration or a REST request body (`{"name": …, "config": {…}}`).
 ///
 /// # Errors
-/// The file and what is wrong with it.
+/// An unreadable or malformed file. The message names it.
 pub fn read_connector(path: &Path) -> Result<ConnectorFile> {
     let text = read_text(path)?;
     parse_connector(&text, path.extension().and_then(|extension| extension.to_str()).unwrap_or_default())
@@ -57,7 +57,7 @@ pub fn read_connector(path: &Path) -> Result<ConnectorFile> {
 }
 
 fn parse_connector(text: &str, extension: &str) -> Result<ConnectorFile> {
-    // A topic may be called y, or no.
+    // Keep `y` and `no` as strings: they are valid topic names.
     let options = serde_saphyr::options! { strict_booleans: true };
     let json = if text.trim_start().starts_with('{') {
         serde_json::from_str(text).map_err(|error| Error::config(format!("this is no JSON: {error}")))?
@@ -82,7 +82,7 @@ fn parse_connector(text: &str, extension: &str) -> Result<ConnectorFile> {
     }
 }
 
-/// Values as one writes them: numbers, truth values and lists are texts for Kafka Connect.
+/// Converts numbers, booleans and lists to the strings that Kafka Connect expects.
 fn properties(map: serde_json::Map<String, Json>) -> Result<Properties> {
     let text = |key: &str, value: Json| match value {
         Json::String(text) => Ok(text),

@@ -1,12 +1,12 @@
-//! Who decides which connectors and tasks run, and what people want of them.
+//! The herder: manages the lifecycle of connectors and tasks, and serves the REST operations.
 //!
 //! ```text
 //! REST ─ verbs.rs ─► configs ─┐
-//!                             ├─► runner.rs: compares what should run here with what runs, starts and ends
+//!                             ├─► runner.rs: compares desired with running state, starts and stops
 //! group ─► assignment ────────┘
 //! ```
-//! A worker that stands alone has everything assigned. Invariant: nothing is told to run: whatever happens, the runner looks at the
-//! whole of what should be and makes it so.
+//! A standalone worker is assigned everything. Invariant: nothing is started directly. After any event, the
+//! runner reconciles the running connectors and tasks with the whole desired state.
 
 mod fencing;
 mod offsets;
@@ -34,15 +34,15 @@ pub(crate) use validate::definitions;
 pub use validate::{judge, to_json as validation_to_json};
 pub use verbs::Refusal;
 
-/// What of the cluster's work is this worker's.
+/// The connectors and tasks that are assigned to this worker.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Share {
-    /// It is not in the group yet.
+    /// The worker has not joined the group yet.
     #[default]
     Nothing,
-    /// It stands alone.
+    /// The worker is standalone, and runs everything.
     Everything,
-    /// What the leader gave it.
+    /// The leader's assignment.
     Of {
         /// Connectors by name.
         connectors: BTreeSet<String>,
@@ -51,40 +51,40 @@ pub enum Share {
     },
 }
 
-/// This worker's place in its cluster.
+/// This worker's assignment and its view of the group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Assignment {
-    /// Counts the rebalances.
+    /// The group generation.
     pub generation: i32,
-    /// The REST address of the worker that writes configurations; nothing when it is this one.
+    /// The REST address of the leader, which writes configurations. `None` if this worker is the leader.
     pub leader: Option<String>,
-    /// What runs here.
+    /// The assigned connectors and tasks.
     pub share: Share,
 }
 
-/// What a worker is made of.
+/// The components that a [`Herder`] is built from.
 pub struct Parts {
-    /// Its configuration.
+    /// The worker configuration.
     pub worker: WorkerConfig,
-    /// Its connectors.
+    /// The available connector plugins.
     pub plugins: &'static [Plugin],
-    /// What resolves secrets.
+    /// The config providers, which resolve secrets.
     pub providers: Providers,
-    /// Its own REST address, `host:port`.
+    /// The worker's REST address, `host:port`.
     pub worker_id: String,
-    /// Connectors and tasks.
+    /// The config store.
     pub configs: Configs,
-    /// How they get on.
+    /// The status store.
     pub statuses: Statuses,
-    /// The offsets of sources.
+    /// The source offset store.
     pub offsets: Arc<Offsets>,
-    /// Whether sources write in transactions; then the group's id, which is a part of theirs.
+    /// The group id, which is part of each transactional id, if exactly-once source support is enabled.
     pub exactly_once: Option<String>,
-    /// What is this worker's.
+    /// The worker's current assignment.
     pub assignment: watch::Receiver<Assignment>,
 }
 
-/// A worker; cheap to clone.
+/// A handle on a worker's herder. It is cheap to clone.
 #[derive(Clone)]
 pub struct Herder {
     shared: Arc<Shared>,
@@ -95,7 +95,7 @@ pub struct Herder {
 pub struct Observed {
     /// Its counters.
     pub metrics: Arc<TaskMetrics>,
-    /// How far it is with a snapshot.
+    /// Its progress, such as that of a snapshot.
     pub progress: Option<Progress>,
 }
 
@@ -109,32 +109,33 @@ struct Shared {
     offsets: Arc<Offsets>,
     exactly_once: Option<String>,
     assignment: watch::Receiver<Assignment>,
-    /// One verb after the other changes the configurations.
+    /// Serializes the operations that write to the config store.
     writing: tokio::sync::Mutex<()>,
     orders: mpsc::UnboundedSender<runner::Order>,
-    /// The last assignment that was carried out.
+    /// The last assignment that was fully applied.
     done: watch::Sender<Assignment>,
-    /// For people who watch.
+    /// The running tasks, for metrics and progress.
     observed: Mutex<BTreeMap<TaskId, Arc<RunningTask>>>,
 }
 
-/// What a worker asks of the leader, about a connector.
+/// An internal request to the leader about a connector.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Asked {
-    /// These are its tasks.
+    /// Write these task configurations.
     Tasks(Vec<Properties>),
-    /// Its earlier tasks are to write no more.
+    /// Fence the connector's zombie source tasks.
     Fence,
 }
 
-/// Takes it to the leader when that is another worker: its address, the connector, and what is asked.
+/// Forwards a request to a remote leader. It takes the leader's address, the connector's name and the
+/// request.
 pub type Forward = Arc<dyn Fn(String, String, Asked) -> Forwarded + Send + Sync>;
 
-/// What comes of it.
+/// The future of a forwarded request.
 pub type Forwarded = std::pin::Pin<Box<dyn Future<Output = Result<()>> + Send>>;
 
 impl Herder {
-    /// Starts to run what should run. `forward` asks the leader when that is another worker.
+    /// Starts the herder and its runner. `forward` sends internal requests to a remote leader.
     pub fn start(parts: Parts, forward: Forward) -> (Self, Running) {
         let (orders, queue) = mpsc::unbounded_channel();
         let shared = Arc::new(Shared {
@@ -158,22 +159,22 @@ impl Herder {
         (herder, Running { end, task })
     }
 
-    /// Its own REST address, `host:port`.
+    /// Returns the worker's REST address, `host:port`.
     pub fn worker_id(&self) -> &str {
         &self.shared.worker_id
     }
 
-    /// Its connectors.
+    /// Returns the available connector plugins.
     pub fn plugins(&self) -> &'static [Plugin] {
         self.shared.plugins
     }
 
-    /// Its configuration.
+    /// Returns the worker configuration.
     pub fn worker(&self) -> &WorkerConfig {
         &self.shared.worker
     }
 
-    /// With what workers sign what they ask of each other.
+    /// Returns the session key that signs internal requests (KIP-507).
     pub(crate) fn session_key(&self) -> Option<Vec<u8>> {
         self.shared.configs.now().session_key.as_ref().map(|key| key.key.clone())
     }
@@ -194,17 +195,17 @@ impl Herder {
         self.shared.configs.write(changes).await
     }
 
-    /// The last assignment after which everything ran that should, and nothing else.
+    /// Subscribes to the last assignment that was fully applied.
     pub(crate) fn carried_out(&self) -> watch::Receiver<Assignment> {
         self.shared.done.subscribe()
     }
 
-    /// Its place in the cluster.
+    /// Returns the current assignment.
     pub fn assignment(&self) -> Assignment {
         self.shared.assignment.borrow().clone()
     }
 
-    /// How the tasks get on that run here.
+    /// Returns the metrics and progress of the tasks on this worker.
     pub fn observe(&self) -> BTreeMap<TaskId, Observed> {
         let observed = self.shared.observed.lock().unwrap_or_else(PoisonError::into_inner);
         let each = observed.iter().map(|(id, task)| {
@@ -214,14 +215,14 @@ impl Herder {
     }
 }
 
-/// What was started; [`Running::stop`] ends it.
+/// A handle on the herder's runner. [`Running::stop`] shuts it down.
 pub struct Running {
     end: watch::Sender<bool>,
     task: tokio::task::JoinHandle<()>,
 }
 
 impl Running {
-    /// Ends all connectors and tasks, well if `task.shutdown.graceful.timeout.ms` allows it.
+    /// Stops all connectors and tasks, gracefully within `task.shutdown.graceful.timeout.ms`.
     pub async fn stop(self) {
         let _ = self.end.send(true);
         let _ = self.task.await;

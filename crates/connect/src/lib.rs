@@ -1,18 +1,19 @@
-//! Kafka Connect: data flows in and out of topics, and nobody writes code for it.
+//! Kafka Connect: streams data between topics and external systems, driven by configuration.
 //!
-//! This is the API that connectors are written against. A connector is four things, in one file of the crate `connectors`:
+//! This is the API that connectors are written against. A connector has four parts (see the `connectors`
+//! crate):
 //!
 //! ```text
-//! KEYS       the table of its configuration        &[ConfigKey]        validates, documents, answers over REST
+//! KEYS       its config definitions                &[ConfigKey]        for validation, docs and REST
 //! Connector  splits the work into tasks            trait Connector
 //! a task     moves records                         trait SourceTask    poll → records with source offsets
 //!                                                  trait SinkTask      put(records), flush
-//! PLUGIN     its names, as configurations have them, and the constructors of the other three
+//! PLUGIN     its class names, its keys, and the constructors of the connector and its tasks
 //! ```
-//! What a record holds stands in [`data`]. An error says by its [`ErrorKind`] whether trying again may help.
+//! [`data`] has the data model. An error's [`ErrorKind`] tells whether it is retriable.
 //!
-//! Invariant: a connector sees Kafka only through its records and its context; converters, transforms, retries, offsets and
-//! dead letters are the worker's.
+//! Invariant: a connector sees Kafka only through its records and its context. The worker handles converters,
+//! transforms, retries, offsets and the dead letter queue.
 
 pub mod config;
 mod connector;

@@ -1,4 +1,5 @@
-//! The first records that a connector would move, after its transforms, and nothing moved: no offset, no topic, no row.
+//! Previews the first records that a connector would move, after its transforms. It writes no offsets, topics
+//! or rows.
 
 use std::time::Duration;
 
@@ -18,21 +19,22 @@ use crate::record::ConnectRecord;
 use crate::transform::Chain;
 use crate::worker::WorkerConfig;
 
-/// What is looked at, and how long.
+/// The limits of a preview.
 #[derive(Clone, Debug)]
 pub struct PreviewOptions {
-    /// So many records are enough.
+    /// The maximum number of records.
     pub records: usize,
-    /// After this time there are no more.
+    /// The maximum time to wait for records.
     pub patience: Duration,
-    /// Where the topics of a sink are.
+    /// The cluster from which a sink's topics are read.
     pub bootstrap_servers: String,
 }
 
-/// Each record as `{"topic", "key", "value"}`, with headers if it has some. The plugins on `CONNECT_PLUGIN_PATH` are added.
+/// Returns each record as `{"topic", "key", "value"}`, with its headers if it has any. The plugins on
+/// `CONNECT_PLUGIN_PATH` are added.
 ///
 /// # Errors
-/// What keeps the connector from running.
+/// Any error that would keep the connector from running.
 pub async fn preview(
     plugins: &[Plugin],
     providers: &Providers,
@@ -71,7 +73,7 @@ pub(crate) async fn preview_on(
     Ok(shown)
 }
 
-/// A pause of this length behind a record ends a preview: the file or topic has no more.
+/// A preview ends when no record follows the last one within this time.
 const PAUSE_MAX: Duration = Duration::from_secs(2);
 
 type Records = Vec<(ConnectRecord, Option<i64>)>;

@@ -1,7 +1,8 @@
-//! Secrets: `${file:/run/secrets/db.properties:password}`, `${dir:/run/secrets:password}`, `${env:PASSWORD}`.
+//! Config providers (KIP-297) for secrets: `${file:/run/secrets/db.properties:password}`,
+//! `${dir:/run/secrets:password}`, `${env:PASSWORD}`.
 //!
-//! What a worker stores and shows is the text with the `${…}` in it; only connectors and tasks, when they start, get what it stands
-//! for. A worker resolves what `config.providers` names, as in Kafka Connect.
+//! The worker stores and shows the `${…}` references. They are resolved only for connectors and tasks, when
+//! those start. As in Kafka Connect, only the providers in `config.providers` are available.
 
 use std::collections::BTreeSet;
 
@@ -10,36 +11,37 @@ use net::system::SYSTEM;
 use crate::config::Properties;
 use crate::error::{Error, Result};
 
-/// The providers of a worker, by the names that its connectors use.
+/// A worker's config providers, by name.
 #[derive(Clone, Debug, Default)]
 pub struct Providers {
     declared: security::providers::Providers,
 }
 
 impl Providers {
-    /// Those of `config.providers`. A name that is file, dir or env needs no class.
+    /// Parses `config.providers`. The names file, dir and env need no class.
     ///
     /// # Errors
-    /// A name without a class that there is.
+    /// A provider whose class is missing or unknown.
     pub fn parse(worker: &Properties) -> Result<Self> {
         security::providers::Providers::parse(worker).map(|declared| Self { declared }).map_err(config_error)
     }
 
-    /// All three, under the names file, dir and env.
+    /// Returns all three providers, named file, dir and env.
     pub fn all() -> Self {
         let names = Properties::from([("config.providers".to_owned(), "file,dir,env".to_owned())]);
         Self::parse(&names).expect("these are there")
     }
 
-    /// The properties with what their `${…}` stand for. One whose provider the worker has not stays as it is.
+    /// Resolves the `${…}` references in the properties. A reference to an undeclared provider is left
+    /// unchanged.
     ///
     /// # Errors
-    /// A secret that is missing, by its name and never by its value.
+    /// A missing secret. The message contains its name, never a value.
     pub fn resolve(&self, properties: &Properties) -> Result<Properties> {
         self.declared.resolve(properties, SYSTEM).map_err(config_error)
     }
 
-    /// Values that `text` holds after it was resolved: they must not be shown.
+    /// Returns the resolved values of the properties that contain references. They must not be shown.
     pub fn secrets(&self, properties: &Properties) -> BTreeSet<String> {
         let values = properties.values().filter(|value| value.contains("${"));
         values.filter_map(|value| self.text(value).ok().filter(|resolved| resolved != value)).collect()

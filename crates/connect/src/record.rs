@@ -1,4 +1,4 @@
-//! A record between the outside and a topic, with where it came from.
+//! The records that connectors produce and consume, with their origin.
 
 use std::sync::Arc;
 
@@ -6,16 +6,16 @@ use client::{ConsumerRecord, TopicPartition};
 
 use crate::data::{Headers, SchemaAndValue};
 
-/// A source partition or a source offset: whatever a source needs to find its place again, as JSON. Kafka Connect stores both as
-/// they are; a connector that goes by the name of a known one uses that one's fields.
+/// A source partition or a source offset: connector-defined JSON from which a source resumes. Both are stored
+/// verbatim, so a connector that takes a known connector's class name must use that one's fields.
 pub type OffsetMap = serde_json::Map<String, serde_json::Value>;
 
-/// What transforms work on, in either direction.
+/// A source or sink record, as transforms see it.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ConnectRecord {
     /// The topic that it goes to or comes from.
     pub topic: Arc<str>,
-    /// The topic's partition; without one the producer chooses by the key.
+    /// The partition. If it is `None`, the producer chooses one by the key.
     pub partition: Option<i32>,
     /// The key.
     pub key: SchemaAndValue,
@@ -23,17 +23,17 @@ pub struct ConnectRecord {
     pub value: SchemaAndValue,
     /// Milliseconds since the epoch.
     pub timestamp: Option<i64>,
-    /// Annotations.
+    /// The headers.
     pub headers: Headers,
 }
 
 impl ConnectRecord {
-    /// A record with nothing but a value.
+    /// Creates a record with only a topic and a value.
     pub fn new(topic: impl Into<Arc<str>>, value: SchemaAndValue) -> Self {
         Self { topic: topic.into(), value, ..Self::default() }
     }
 
-    /// About how much memory it takes.
+    /// Returns its approximate memory use.
     pub(crate) fn memory_bytes(&self) -> usize {
         let headers = self.headers.iter().map(|header| &header.value);
         headers.chain([&self.key, &self.value]).map(|part| part.value.memory_bytes()).sum()
@@ -43,30 +43,32 @@ impl ConnectRecord {
 /// A record that a source read.
 #[derive(Clone, Debug, PartialEq)]
 pub struct SourceRecord {
-    /// What goes into the topic.
+    /// The record to produce.
     pub record: ConnectRecord,
-    /// Which part of the source it comes from, such as `{"filename": "a.txt"}`. Shared by all records of that part.
+    /// The source partition, such as `{"filename": "a.txt"}`. All its records share it.
     pub source_partition: Arc<OffsetMap>,
-    /// Where reading goes on when this record and all before it are in Kafka. `None`: nobody can go on just here, as in the middle
-    /// of a transaction; the next record with an offset counts.
+    /// The offset to resume from once this record and all earlier ones are acknowledged. `None` if the source
+    /// cannot resume here, as in the middle of a transaction; the next record with an offset then covers this
+    /// one.
     pub source_offset: Option<OffsetMap>,
 }
 
 /// A record for a sink.
 #[derive(Clone, Debug, PartialEq)]
 pub struct SinkRecord {
-    /// What came out of the topic, converted and transformed.
+    /// The consumed record, after converters and transforms.
     pub record: ConnectRecord,
-    /// The partition that it was read from, whatever transforms made of its topic: with `offset` it names the record for ever.
+    /// The original topic and partition, unaffected by transforms. With `offset`, it uniquely identifies the
+    /// record.
     pub origin: TopicPartition,
-    /// Its offset there.
+    /// Its offset in `origin`.
     pub offset: i64,
-    /// As it was read, for a dead letter.
+    /// The raw record, for the dead letter queue.
     pub(crate) original: Option<Arc<ConsumerRecord>>,
 }
 
 impl SinkRecord {
-    /// A record that was read from here; for tests of sinks.
+    /// Creates a record with this origin. For tests of sinks.
     pub fn new(record: ConnectRecord, origin: TopicPartition, offset: i64) -> Self {
         Self { record, origin, offset, original: None }
     }

@@ -1,6 +1,6 @@
-//! Kafka Connect's REST API, route by route.
+//! The routes of Kafka Connect's REST API.
 //!
-//! What changes something is carried out by the leader: another worker passes the request on and gives back the answer.
+//! The leader handles writes. Other workers forward them and relay the response.
 
 mod access;
 mod answers;
@@ -27,21 +27,21 @@ pub use forward::forward;
 pub(crate) use forward::{address_of, forward_by};
 pub use loggers::Levels;
 
-/// What the routes work with.
+/// The shared state of the REST handlers.
 #[derive(Clone)]
 pub struct Service {
     /// The worker.
     pub herder: Herder,
     /// The cluster's id, for `GET /`.
     pub cluster_id: String,
-    /// The levels of the process's log.
+    /// The process's log levels.
     pub levels: Arc<dyn Levels>,
 }
 
 /// Serves the API until the process ends.
 ///
 /// # Errors
-/// The socket's own.
+/// Invalid access settings, or an I/O error of the listener.
 pub async fn serve(listener: TcpListener, service: Service) -> io::Result<()> {
     let access = load_access(service.herder.worker()).map_err(io::Error::other)?;
     service::http::serve(listener, router(service), access.open_to_all(is_signed)).await
@@ -53,7 +53,7 @@ pub(crate) fn load_access(worker: &crate::worker::WorkerConfig) -> crate::Result
         .map_err(|error| crate::Error::config(error.to_string()))
 }
 
-/// All routes.
+/// Returns the router with all routes.
 pub fn router(service: Service) -> Router {
     // These go to the leader.
     let writes = Router::new()

@@ -1,6 +1,6 @@
-//! A worker that stands alone: `connect-standalone.sh worker.properties one.json …`.
+//! Standalone mode: `connect-standalone.sh worker.properties one.json …`.
 //!
-//! Connectors come from files and over REST, and are forgotten when it ends; the offsets of sources stay in
+//! Connectors come from files and over REST, and are not persisted. Source offsets are stored in
 //! `offset.storage.file.filename`.
 
 use std::net::SocketAddr;
@@ -22,16 +22,16 @@ use crate::rest::{self, Levels, Service, forward_by};
 use crate::store::{Configs, FileLog, Log, MemoryLog, Offsets, Statuses, Target};
 use crate::worker::{WorkerConfig, admin_options};
 
-/// A worker that runs.
+/// A running worker.
 pub struct Worker {
-    /// What it runs, and what people can ask of it.
+    /// The herder, which manages its connectors and tasks.
     pub herder: Herder,
-    /// Where its REST API listens.
+    /// The address of its REST listener.
     pub address: SocketAddr,
     scheme: &'static str,
     running: Running,
     rest: JoinHandle<std::io::Result<()>>,
-    /// Of a worker that shares its work with others.
+    /// The group membership task of a distributed worker.
     pub(crate) membership: Option<(watch::Sender<bool>, JoinHandle<()>)>,
 }
 
@@ -41,7 +41,7 @@ impl Worker {
         format!("{}://{}", self.scheme, self.address)
     }
 
-    /// Ends all connectors and tasks, then the REST API.
+    /// Stops all connectors and tasks, then the REST API.
     pub async fn stop(self) {
         if let Some((end, member)) = self.membership {
             let _ = end.send(true);
@@ -52,21 +52,21 @@ impl Worker {
     }
 }
 
-/// What a worker is started with beside its configuration.
+/// The dependencies that the caller passes to a worker, in addition to its configuration.
 #[derive(Clone)]
 pub struct Surroundings {
-    /// Its connectors.
+    /// The available connector plugins.
     pub plugins: &'static [Plugin],
-    /// What resolves secrets; those of `config.providers` unless set.
+    /// The config providers. If `None`, those of `config.providers` are used.
     pub providers: Option<Providers>,
-    /// The levels of the process's log.
+    /// The process's log levels.
     pub levels: Arc<dyn Levels>,
 }
 
-/// Starts a worker that stands alone.
+/// Starts a standalone worker.
 ///
 /// # Errors
-/// A wrong configuration, a cluster that does not answer, a port that is taken, a file of offsets that is none.
+/// An invalid configuration, an unreachable cluster, a port that is in use, or a corrupt offsets file.
 pub async fn start(properties: &Properties, surroundings: Surroundings) -> Result<Worker> {
     start_on(properties, surroundings, None).await
 }
@@ -140,7 +140,7 @@ pub(crate) fn run(
 /// Adds a connector from a file.
 ///
 /// # Errors
-/// What is wrong with its configuration.
+/// An invalid connector configuration.
 pub async fn add(herder: &Herder, file: ConnectorFile) -> std::result::Result<(), Refusal> {
     let state = file.initial_state.as_deref().map(str::to_uppercase);
     let target = match state.as_deref() {
@@ -157,7 +157,7 @@ pub async fn add(herder: &Herder, file: ConnectorFile) -> std::result::Result<()
     herder.create(&file.name, file.config, target).await.map(drop)
 }
 
-/// Where the REST API is served.
+/// The REST listener and its advertised address.
 pub(crate) struct Endpoint {
     listener: TcpListener,
     access: Access,
@@ -221,7 +221,7 @@ pub(crate) async fn listen(config: &WorkerConfig) -> Result<Endpoint> {
     Endpoint::bound(config, TcpListener::from_std(listener).map_err(|error| failed(&error))?, access).await
 }
 
-/// The address that this machine has on its way to the cluster. Nothing is sent.
+/// Returns the local address of the route to the cluster. No packet is sent.
 async fn way_to_cluster(config: &WorkerConfig) -> String {
     let own = async {
         let socket = tokio::net::UdpSocket::bind("0.0.0.0:0").await.ok()?;
@@ -231,7 +231,7 @@ async fn way_to_cluster(config: &WorkerConfig) -> String {
     own.await.unwrap_or_else(|| "127.0.0.1".to_owned())
 }
 
-/// Asks the cluster for its id, and finds out by that whether it is there.
+/// Fetches the cluster id, which also checks that the cluster is reachable.
 pub(crate) async fn cluster_id(config: &WorkerConfig) -> Result<String> {
     let servers = config.values().list("bootstrap.servers").join(",");
     let described = async {

@@ -1,4 +1,4 @@
-//! How a connector or a task gets on, as the REST API and the status topic say it.
+//! The status of a connector or task, as in the REST API and the status topic.
 
 use std::fmt;
 
@@ -26,7 +26,7 @@ impl State {
         (Self::Destroyed, "DESTROYED"),
     ];
 
-    /// The state of this name.
+    /// Parses the name of a state.
     pub fn parse(name: &str) -> Option<Self> {
         Self::ALL.iter().find(|(_, known)| *known == name).map(|(state, _)| *state)
     }
@@ -39,16 +39,16 @@ impl fmt::Display for State {
     }
 }
 
-/// A state with its reason.
+/// The status of a connector or task.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Status {
     /// The state.
     pub state: State,
-    /// Why it failed.
+    /// The error, if it failed.
     pub trace: Option<String>,
-    /// The worker that says so, by its REST address.
+    /// The REST address of the reporting worker.
     pub worker_id: String,
-    /// The generation of the workers' group; what an older one says does not count.
+    /// The group generation in which it was reported. The status store does not compare it.
     pub generation: i32,
     /// The connector's version.
     pub version: Option<String>,
@@ -59,12 +59,12 @@ pub struct Status {
 pub struct TaskId {
     /// The connector's name.
     pub connector: String,
-    /// From 0.
+    /// The task number, from 0.
     pub task: usize,
 }
 
 impl TaskId {
-    /// The task with this number.
+    /// Creates a task id.
     pub fn new(connector: impl Into<String>, task: usize) -> Self {
         Self { connector: connector.into(), task }
     }

@@ -1,7 +1,8 @@
-//! What a worker remembers: connectors and their tasks, how they get on, and the offsets of sources.
+//! The worker's backing stores: configs, statuses and source offsets.
 //!
-//! Each is a state that a [`Log`] of keys and values replays: in memory, in a file, or in a compacted topic that all workers of a
-//! cluster read. Keys and values are those of Kafka Connect, so that its topics can be taken over and given back.
+//! Each store is rebuilt by replaying a [`Log`] of keys and values: in memory, in a file, or in a compacted
+//! topic that all workers read. Keys and values use Kafka Connect's formats, so its topics can be migrated in
+//! both directions.
 
 mod configs;
 mod file;
@@ -24,28 +25,28 @@ pub use offsets::Offsets;
 pub use statuses::Statuses;
 pub use topic::{TopicLog, TopicSettings};
 
-/// A key with its value; none deletes it.
+/// A key and its value. `None` is a tombstone.
 pub type Entry = (Bytes, Option<Bytes>);
 
-/// What a state does with an entry, in the order of the log.
+/// The callback that applies each entry to a store, in log order.
 pub type Replay = Arc<dyn Fn(&Bytes, Option<&Bytes>) + Send + Sync>;
 
-/// Entries in one order for everybody.
+/// A log of entries, which all workers read in the same order.
 #[async_trait]
 pub trait Log: Send + Sync {
-    /// Adds entries. When this returns they are safe and were replayed here.
+    /// Appends entries. When it returns, they are durable and have been replayed locally.
     ///
     /// # Errors
-    /// When they cannot be written; some of them may be there then.
+    /// A failed write. Some of the entries may have been written.
     async fn append(&self, entries: Vec<Entry>) -> Result<()>;
 
-    /// Waits until everything that was written before this call, by anybody, was replayed here.
+    /// Waits until everything that any worker wrote before this call has been replayed locally.
     ///
     /// # Errors
     /// When the log cannot be read.
     async fn catch_up(&self) -> Result<()>;
 
-    /// The topic that it is in, if it is in one.
+    /// Returns the backing topic, if there is one.
     fn topic(&self) -> Option<&Arc<str>> {
         None
     }

@@ -1,4 +1,4 @@
-//! Single message transforms: small changes to each record on its way, in a chain that the configuration names.
+//! Single message transforms (SMTs): per-record changes, applied in a configured chain.
 //!
 //! ```text
 //! transforms=mask,route
@@ -6,7 +6,7 @@
 //! transforms.mask.fields=card_no
 //! transforms.mask.predicate=paid        predicates=paid, predicates.paid.type=…
 //! ```
-//! One file each; [`TRANSFORMS`] is the table of their names. Most exist for the key and for the value: the same code with another
+//! [`TRANSFORMS`] lists the built-in ones. Most have a key and a value variant, which differ only in their
 //! [`Part`].
 
 mod add_field;
@@ -60,32 +60,32 @@ use crate::data::{SchemaAndValue, Struct, Value};
 use crate::error::{Error, Result};
 use crate::record::ConnectRecord;
 
-/// Changes one record after the other.
+/// Transforms one record at a time.
 pub trait Transform: Send {
-    /// The record as it goes on, or nothing when it ends here. `offset` is that in Kafka, for sinks.
+    /// Returns the transformed record, or `None` to drop it. `offset` is the Kafka offset of a sink record.
     ///
     /// # Errors
     /// A record that it cannot be applied to.
     fn apply(&mut self, record: ConnectRecord, offset: Option<i64>) -> Result<Option<ConnectRecord>>;
 }
 
-/// What of a record a transform works on.
+/// The part of a record that a transform operates on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Part {
     /// `…$Key`
     Key,
     /// `…$Value`
     Value,
-    /// All of it: there is one form only.
+    /// The whole record. The transform has no key or value variant.
     Record,
 }
 
-/// A transform in the table.
+/// The definition of a transform class.
 #[derive(Clone, Copy, Debug)]
 pub struct TransformPlugin {
-    /// Its full Java name.
+    /// Its fully qualified Java class name.
     pub class: &'static str,
-    /// Its configuration, without the prefix.
+    /// Its config keys, without the prefix.
     pub keys: &'static [ConfigKey],
     part: Part,
     make: fn(&Config, Part) -> Result<Box<dyn Transform>>,
@@ -118,7 +118,7 @@ macro_rules! common {
     };
 }
 
-/// All of them, as `/connector-plugins` lists them.
+/// The built-in transforms, in the order of `/connector-plugins`.
 pub const TRANSFORMS: &[TransformPlugin] = &[
     plugin!("Cast$Key", cast, Key),
     plugin!("Cast$Value", cast, Value),
@@ -200,7 +200,7 @@ pub const TRANSFORMS: &[TransformPlugin] = &[
 ];
 
 impl TransformPlugin {
-    /// The one with this full name, or with this last part of it.
+    /// Finds a transform by its fully qualified or simple class name.
     pub fn find(name: &str) -> Option<&'static Self> {
         let external = crate::external::transforms();
         // A plugin's transform with the class of a built-in one was loaded only because it replaces that one.
@@ -223,17 +223,17 @@ impl TransformPlugin {
         crate::external::transforms().iter().any(|plugin| plugin.class == self.class)
     }
 
-    /// The transform, configured.
+    /// Creates and configures the transform.
     ///
     /// # Errors
-    /// The first value that is missing or wrong.
+    /// The first missing or invalid config value.
     pub fn make(&self, properties: &Properties) -> Result<Box<dyn Transform>> {
         (self.make)(&Config::parse(&[self.keys], properties)?, self.part)
     }
 }
 
 impl Part {
-    /// That part of a record.
+    /// Returns this part of a record.
     fn of(self, record: &mut ConnectRecord) -> &mut SchemaAndValue {
         match self {
             Self::Key => &mut record.key,
@@ -242,7 +242,7 @@ impl Part {
     }
 }
 
-/// The value as a struct, for a transform that has a schema before it.
+/// Returns the value as a struct, as a transform requires of data with a schema.
 fn require_struct(value: Value, purpose: &str) -> Result<Struct> {
     match value {
         Value::Struct(value) => Ok(value),
@@ -253,7 +253,7 @@ fn require_struct(value: Value, purpose: &str) -> Result<Struct> {
     }
 }
 
-/// The value as a map, for a transform that has no schema before it.
+/// Returns the value as a map, as a transform requires of schemaless data.
 fn require_map(value: Value, purpose: &str) -> Result<Box<crate::data::Map>> {
     match value {
         Value::Map(value) => Ok(value),

@@ -1,11 +1,11 @@
-//! What runs connectors and tasks: each on a thread of its own, with converters, transforms, retries, offsets and dead letters
-//! around the calls that a connector's author sees.
+//! Runs connectors and tasks, each on its own thread. It wraps their calls with converters, transforms,
+//! retries, offset commits and the dead letter queue.
 //!
 //! ```text
 //! source task ─ poll ─► transforms ─► converters ─► producer ─ acknowledged ─► offsets
 //! consumer ─► converters ─► transforms ─► put ─ sink task ─ pre_commit ─► the group's offsets
 //! ```
-//! What is to run, and where, is decided in [`crate::herder`].
+//! [`crate::herder`] decides what runs where.
 
 mod clients;
 mod config;

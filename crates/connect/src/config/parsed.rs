@@ -1,5 +1,5 @@
-//! A configuration that was read by its tables. Invariant: every key of the tables has a value of the key's type, so that who asks
-//! for one by its name and type gets it.
+//! A parsed configuration. Invariant: every defined key has a value of its declared type or null, so the
+//! typed getters cannot fail.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -8,8 +8,8 @@ use std::time::Duration;
 use super::{ConfigKey, ConfigValue, DefaultValue, Properties};
 use crate::error::{Error, Result};
 
-/// A valid configuration. Asking for a key that stands in none of its tables, or as another type, is a mistake of the program and
-/// panics.
+/// A validated configuration. The getters panic for an undefined key or the wrong type, which is a
+/// programming error.
 #[derive(Clone, Default)]
 pub struct Config {
     values: BTreeMap<&'static str, ConfigValue>,
@@ -17,10 +17,10 @@ pub struct Config {
 }
 
 impl Config {
-    /// Reads the properties by these tables. Other keys are kept in [`Config::originals`].
+    /// Parses the properties against these key tables. Other keys are kept in [`Config::originals`].
     ///
     /// # Errors
-    /// The first key that is missing or wrong, in Kafka's words.
+    /// The first missing or invalid key, with Kafka's message.
     pub fn parse(tables: &[&'static [ConfigKey]], properties: &Properties) -> Result<Self> {
         let mut values = BTreeMap::new();
         for key in tables.iter().copied().flatten() {
@@ -34,12 +34,12 @@ impl Config {
         self.values.get(name).unwrap_or_else(|| panic!("no table has the key {name}"))
     }
 
-    /// Text; empty when there is none.
+    /// Returns a string, or the empty string for null.
     pub fn string(&self, name: &str) -> &str {
         self.optional(name).unwrap_or_default()
     }
 
-    /// Text or a password, if there is one.
+    /// Returns a string or password, or `None` for null.
     pub fn optional(&self, name: &str) -> Option<&str> {
         match self.value(name) {
             ConfigValue::Null => None,
@@ -48,7 +48,7 @@ impl Config {
         }
     }
 
-    /// true or false; false when there is none.
+    /// Returns a boolean, or false for null.
     pub fn boolean(&self, name: &str) -> bool {
         match self.value(name) {
             ConfigValue::Null => false,
@@ -57,7 +57,7 @@ impl Config {
         }
     }
 
-    /// A whole number; 0 when there is none.
+    /// Returns an integer, or 0 for null.
     pub fn int(&self, name: &str) -> i64 {
         match self.value(name) {
             ConfigValue::Null => 0,
@@ -66,7 +66,7 @@ impl Config {
         }
     }
 
-    /// A number with a fraction; 0 when there is none.
+    /// Returns a floating-point number, or 0 for null.
     pub fn double(&self, name: &str) -> f64 {
         match self.value(name) {
             ConfigValue::Null => 0.0,
@@ -75,17 +75,17 @@ impl Config {
         }
     }
 
-    /// A whole number that is a size or a count; a negative one is 0.
+    /// Returns an integer as a size or count. A negative value gives 0.
     pub fn size(&self, name: &str) -> usize {
         usize::try_from(self.int(name)).unwrap_or(0)
     }
 
-    /// A whole number of milliseconds; a negative one is no time.
+    /// Returns an integer of milliseconds as a duration. A negative value gives zero.
     pub fn millis(&self, name: &str) -> Duration {
         Duration::from_millis(u64::try_from(self.int(name)).unwrap_or(0))
     }
 
-    /// Words; none when there is no list.
+    /// Returns a list, which is empty for null.
     pub fn list(&self, name: &str) -> &[String] {
         match self.value(name) {
             ConfigValue::Null => &[],
@@ -94,26 +94,26 @@ impl Config {
         }
     }
 
-    /// All that was given, as it was written.
+    /// Returns all properties, unparsed.
     pub fn originals(&self) -> &Properties {
         &self.originals
     }
 
-    /// What was given under names that begin so, without that beginning.
+    /// Returns the properties whose names have this prefix, with the prefix removed.
     pub fn with_prefix(&self, prefix: &str) -> Properties {
         let all = self.originals.iter();
         all.filter_map(|(name, value)| Some((name.strip_prefix(prefix)?.to_owned(), value.clone()))).collect()
     }
 }
 
-/// Passwords stay out of logs; the originals may hold some.
+/// Omits the originals, which may contain passwords.
 impl fmt::Debug for Config {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_map().entries(&self.values).finish()
     }
 }
 
-/// The value that holds for a key; the error is the whole sentence.
+/// Returns the given or default value of a key. The error is a complete message.
 pub(super) fn read(
     name: &str,
     key: &ConfigKey,

@@ -1,39 +1,39 @@
-//! What is wrong with a configuration, key by key: the answer of `PUT /connector-plugins/{plugin}/config/validate`.
+//! Per-key validation results: the response of `PUT /connector-plugins/{plugin}/config/validate`.
 
 use super::{ConfigKey, ConfigValue, Properties, Validator, parsed::read};
 use crate::unused;
 
-/// One key, its value, and what is to say about both.
+/// The definition, value and validation errors of one key.
 #[derive(Clone, Debug)]
 pub struct ConfigInfo {
-    /// Its whole name: with `transforms.mask.` before it where the key belongs to a transform.
+    /// The full name, including a prefix such as `transforms.mask.`.
     pub name: String,
-    /// Its line of the table.
+    /// The key's definition.
     pub key: ConfigKey,
-    /// The heading that it stands under.
+    /// The group that a UI shows it in.
     pub group: Option<String>,
-    /// Its place there.
+    /// Its position in the group.
     pub order: i32,
-    /// Its name for people, where that is another than the table's.
+    /// The display name, if it overrides that of the definition.
     pub display_name: Option<String>,
-    /// What holds when none is given.
+    /// The default value.
     pub default: Option<String>,
-    /// The value that holds, or one that its type allows and its validator does not.
+    /// The parsed value. It is also set if it has the right type but fails the validator.
     pub value: Option<ConfigValue>,
-    /// The same as it was written.
+    /// The unparsed value.
     pub given: Option<String>,
-    /// Values to choose from.
+    /// Recommended values.
     pub recommended: Vec<String>,
-    /// Whole sentences.
+    /// Validation errors, as complete messages.
     pub errors: Vec<String>,
-    /// Whether it means anything beside the other values.
+    /// Whether the key is relevant, given the other values.
     pub visible: bool,
 }
 
-/// All keys of a configuration.
+/// The validation results of a configuration.
 #[derive(Clone, Debug, Default)]
 pub struct Validation {
-    /// In the order of the tables.
+    /// One entry per key, in definition order.
     pub configs: Vec<ConfigInfo>,
     properties: Properties,
     /// Whether the connector may read keys that its table lacks. Then only the worker's keys can be unknown.
@@ -41,24 +41,24 @@ pub struct Validation {
 }
 
 impl Validation {
-    /// Of these properties; nothing is judged yet.
+    /// Creates an empty result for these properties. No key is checked yet.
     pub fn new(properties: &Properties) -> Self {
         Self { properties: properties.clone(), ..Self::default() }
     }
 
-    /// Judges the values of a table.
+    /// Validates the keys of a table.
     pub fn check(&mut self, keys: &'static [ConfigKey]) {
         for key in keys {
             self.check_as(key.name.to_owned(), key, key.group.map(str::to_owned), key.order);
         }
     }
 
-    /// Takes a value as given that the worker sets itself.
+    /// Adds a property that the worker sets itself.
     pub(crate) fn assume(&mut self, name: String, value: &str) {
         self.properties.insert(name, value.to_owned());
     }
 
-    /// Judges the value of one key under a name and a heading of its own.
+    /// Validates one key under a different name and group.
     pub fn check_as(&mut self, name: String, key: &ConfigKey, group: Option<String>, order: i32) {
         let given = self.properties.get(&name).cloned();
         let read = read(&name, key, given.as_deref());
@@ -86,12 +86,12 @@ impl Validation {
         }
     }
 
-    /// What was given, whether or not a table knows it.
+    /// Returns all given properties, including undefined ones.
     pub fn properties(&self) -> &Properties {
         &self.properties
     }
 
-    /// The value that holds for a key, as text; none also when it is wrong.
+    /// Returns the effective value of a key as text, or `None` if it is null or invalid.
     pub fn value(&self, name: &str) -> Option<String> {
         let info = self.configs.iter().find(|info| info.name == name && info.errors.is_empty())?;
         match info.value.as_ref()? {
@@ -100,28 +100,28 @@ impl Validation {
         }
     }
 
-    /// Adds a sentence to a key.
+    /// Adds an error message to a key.
     pub fn error(&mut self, name: &str, sentence: impl Into<String>) {
         if let Some(info) = self.configs.iter_mut().find(|info| info.name == name) {
             info.errors.push(sentence.into());
         }
     }
 
-    /// Offers values to choose from.
+    /// Sets the recommended values of a key.
     pub fn recommend(&mut self, name: &str, values: Vec<String>) {
         if let Some(info) = self.configs.iter_mut().find(|info| info.name == name) {
             info.recommended = values;
         }
     }
 
-    /// This key means nothing beside the other values.
+    /// Marks a key as irrelevant, given the other values.
     pub fn hide(&mut self, name: &str) {
         if let Some(info) = self.configs.iter_mut().find(|info| info.name == name) {
             info.visible = false;
         }
     }
 
-    /// Keys that no table has, each with the nearest name that one has.
+    /// Returns the undefined keys, each with the most similar defined name.
     pub fn unknown(&self) -> Vec<(String, Option<String>)> {
         const CLIENTS: [&str; 6] = [
             "producer.override.",
@@ -155,7 +155,8 @@ impl Validation {
         unknown.map(|name| (name.clone(), nearest(name))).collect()
     }
 
-    /// A message for each given key that has no effect: unknown ones, and those accepted only for compatibility.
+    /// Returns a warning for each given key that has no effect: unknown ones, and those accepted only for
+    /// compatibility.
     pub fn warnings(&self) -> Vec<String> {
         let unknown = self.unknown().into_iter().map(|(name, nearest)| {
             let hint = nearest.map(|nearest| format!("; did you mean {nearest}?")).unwrap_or_default();
@@ -172,13 +173,14 @@ impl Validation {
         unknown.chain(inert).collect()
     }
 
-    /// How many keys have errors.
+    /// Returns the number of keys with errors.
     pub fn error_count(&self) -> usize {
         self.configs.iter().filter(|info| !info.errors.is_empty()).count()
     }
 }
 
-/// As Kafka, which also holds the limits against the null that it has in the place of a value that does not read.
+/// Returns the errors of an invalid value. Like Kafka, it treats an unparsable value as null and also runs
+/// the range validator on that.
 fn errors(name: &str, key: &ConfigKey, given: Option<&str>, error: &str) -> Vec<String> {
     let limited = matches!(key.validator, Validator::AtLeast(_) | Validator::Between(..));
     let unread = given.is_some() && error.contains(": Not a number");

@@ -1,25 +1,25 @@
-//! One value: from the text that a person wrote to what the key's type makes of it. The sentences are Kafka's.
+//! Parses and validates one config value. The error messages are Kafka's.
 
 use std::fmt;
 
 use super::{ConfigKey, Type, Validator};
 
-/// A value that was read.
+/// A parsed config value.
 #[derive(Clone, PartialEq)]
 pub enum ConfigValue {
-    /// None was given, and none is the default.
+    /// Not given, and the default is null.
     Null,
-    /// Of a [`Type::Boolean`].
+    /// The value of a [`Type::Boolean`].
     Boolean(bool),
-    /// Of a [`Type::String`] or [`Type::Class`].
+    /// The value of a [`Type::String`] or [`Type::Class`].
     String(String),
-    /// Of a [`Type::Int`], [`Type::Short`] or [`Type::Long`].
+    /// The value of a [`Type::Int`], [`Type::Short`] or [`Type::Long`].
     Integer(i64),
-    /// Of a [`Type::Double`].
+    /// The value of a [`Type::Double`].
     Double(f64),
-    /// Of a [`Type::List`].
+    /// The value of a [`Type::List`].
     List(Vec<String>),
-    /// Of a [`Type::Password`].
+    /// The value of a [`Type::Password`].
     Password(String),
 }
 
@@ -37,11 +37,11 @@ impl fmt::Debug for ConfigValue {
     }
 }
 
-/// What stands for a password wherever values are shown.
+/// The placeholder that is shown instead of a password.
 pub(crate) const HIDDEN: &str = "[hidden]";
 
 impl ConfigValue {
-    /// Reads and judges a value; the error is the whole sentence.
+    /// Parses and validates a value. The error is a complete message.
     pub(crate) fn parse(name: &str, key: &ConfigKey, text: &str) -> Result<Self, String> {
         let shown = if key.kind == Type::Password { HIDDEN } else { text };
         let invalid = |why: &str| format!("Invalid value {shown} for configuration {name}: {why}");
@@ -50,7 +50,7 @@ impl ConfigValue {
         Ok(value)
     }
 
-    /// Reads a value without judging it.
+    /// Parses a value without running the validator.
     pub(crate) fn of_type(kind: Type, text: &str) -> Result<Self, String> {
         let trimmed = text.trim();
         let integer = |name: &str, low: i64, high: i64| match trimmed.parse::<i64>() {
@@ -75,7 +75,7 @@ impl ConfigValue {
         }
     }
 
-    /// As the REST API shows it.
+    /// Returns the value as the REST API shows it.
     pub fn shown(&self) -> Option<String> {
         match self {
             Self::Null => None,

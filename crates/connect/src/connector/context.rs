@@ -1,4 +1,4 @@
-//! What connectors and tasks can ask of their worker. Every context can be made without one, for tests.
+//! The contexts through which connectors and tasks call their worker. Tests can create each without a worker.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fmt;
@@ -12,32 +12,33 @@ use client::TopicPartition;
 use crate::error::{Error, Result};
 use crate::record::{ConnectRecord, OffsetMap, SinkRecord};
 
-/// The source offsets that are stored for a connector, by source partition. The order of fields makes no difference.
+/// A connector's stored source offsets, by source partition. Lookups ignore the order of a partition's
+/// fields.
 #[derive(Clone, Debug, Default)]
 pub struct StoredOffsets {
     by_partition: Arc<RwLock<HashMap<String, (OffsetMap, OffsetMap)>>>,
 }
 
 impl StoredOffsets {
-    /// The offset stored for this source partition.
+    /// Returns the offset stored for this source partition.
     pub fn get(&self, partition: &OffsetMap) -> Option<OffsetMap> {
         let all = self.by_partition.read().unwrap_or_else(PoisonError::into_inner);
         all.get(&canonical(partition)).map(|(_, offset)| offset.clone())
     }
 
-    /// All of them.
+    /// Returns all source partitions with their offsets.
     pub fn all(&self) -> Vec<(OffsetMap, OffsetMap)> {
         let all = self.by_partition.read().unwrap_or_else(PoisonError::into_inner);
         all.values().cloned().collect()
     }
 
-    /// The source partition as it was stored first.
+    /// Returns the source partition with the field order in which it was first stored.
     pub(crate) fn as_stored(&self, partition: &OffsetMap) -> Option<OffsetMap> {
         let all = self.by_partition.read().unwrap_or_else(PoisonError::into_inner);
         all.get(&canonical(partition)).map(|(partition, _)| partition.clone())
     }
 
-    /// Stores an offset, or forgets it.
+    /// Stores an offset, or deletes it for `None`.
     pub fn set(&self, partition: OffsetMap, offset: Option<OffsetMap>) {
         let mut all = self.by_partition.write().unwrap_or_else(PoisonError::into_inner);
         let key = canonical(&partition);
@@ -48,60 +49,60 @@ impl StoredOffsets {
     }
 }
 
-/// The same text for equal maps.
+/// Returns a serialization that does not depend on field order.
 fn canonical(map: &OffsetMap) -> String {
     let mut value = serde_json::Value::Object(map.clone());
     value.sort_all_objects();
     value.to_string()
 }
 
-/// What a connector has asked for since the worker looked last.
+/// A connector's pending requests to the worker.
 #[derive(Debug, Default)]
 pub(crate) struct ConnectorRequests {
     pub(crate) reconfigure: bool,
     pub(crate) error: Option<Error>,
 }
 
-/// The worker, as a connector sees it.
+/// A connector's interface to the worker.
 #[derive(Clone, Debug, Default)]
 pub struct ConnectorContext {
-    /// What its tasks have stored.
+    /// The source offsets that the connector's tasks have committed.
     pub offsets: StoredOffsets,
     requests: Arc<Mutex<ConnectorRequests>>,
     news: Arc<tokio::sync::Notify>,
 }
 
 impl ConnectorContext {
-    /// Over these offsets.
+    /// Creates a context with these stored offsets.
     pub fn new(offsets: StoredOffsets) -> Self {
         Self { offsets, ..Self::default() }
     }
 
-    /// The source has changed so that the work has to be split anew: `task_configs` is called again soon.
+    /// Asks the worker to call `task_configs` again, because the external system has changed.
     pub fn request_task_reconfiguration(&self) {
         lock(&self.requests).reconfigure = true;
         self.news.notify_one();
     }
 
-    /// The connector cannot go on: it is FAILED with this error.
+    /// Fails the connector with this error.
     pub fn raise_error(&self, error: Error) {
         lock(&self.requests).error = Some(error);
         self.news.notify_one();
     }
 
-    /// Waits until the connector has asked for something; for tests of connectors.
+    /// Waits until the connector makes a request. For tests of connectors.
     pub async fn asked(&self) {
         self.requests().await;
     }
 
-    /// Waits until something is asked for, and takes it.
+    /// Waits for pending requests, and takes them.
     pub(crate) async fn requests(&self) -> ConnectorRequests {
         self.news.notified().await;
         std::mem::take(&mut *lock(&self.requests))
     }
 }
 
-/// The worker, as a source's task sees it.
+/// A source task's interface to the worker.
 #[derive(Clone, Debug, Default)]
 pub struct SourceTaskContext {
     offsets: StoredOffsets,
@@ -122,39 +123,40 @@ pub struct SourceReports {
     pub offsets: Vec<(Arc<OffsetMap>, OffsetMap)>,
 }
 
-/// How far a source is with something that ends, such as a snapshot.
+/// The progress of a finite operation, such as a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Progress {
-    /// What it is: `snapshot of public.orders`.
+    /// The operation, such as `snapshot of public.orders`.
     pub what: String,
-    /// How much is done.
+    /// The amount completed.
     pub done: u64,
-    /// Of how much, if that is known.
+    /// The total amount, if known.
     pub total: Option<u64>,
 }
 
 impl SourceTaskContext {
-    /// Over these offsets.
+    /// Creates a context with these stored offsets.
     pub fn new(offsets: StoredOffsets) -> Self {
         Self { offsets, ..Self::default() }
     }
 
-    /// The same over these offsets.
+    /// Returns a clone with other stored offsets.
     pub(crate) fn with_offsets(&self, offsets: StoredOffsets) -> Self {
         Self { offsets, ..self.clone() }
     }
 
-    /// For somebody who only looks: see [`SourceTaskContext::is_preview`].
+    /// Creates the context of a preview: see [`SourceTaskContext::is_preview`].
     pub fn for_preview() -> Self {
         Self { preview: true, ..Self::default() }
     }
 
-    /// Whether the records are only shown: the task must leave nothing behind at the source, such as a replication slot.
+    /// Returns whether this is a preview. If so, the task must create no state in the source, such as a
+    /// replication slot.
     pub fn is_preview(&self) -> bool {
         self.preview
     }
 
-    /// Shows how far the task is, until `None` ends that.
+    /// Reports the task's progress. `None` clears it.
     pub fn progress(&self, progress: Option<Progress>) {
         *lock(&self.progress) = progress;
     }
@@ -186,7 +188,8 @@ impl SourceTaskContext {
         std::mem::take(&mut *lock(&self.reports))
     }
 
-    /// How many of the polls that returned records are in Kafka, counted from the first. In a transaction, only after its commit.
+    /// Returns how many non-empty polls, counted from the first, are delivered to Kafka. In a transaction
+    /// they count only after its commit.
     pub fn delivered_polls(&self) -> u64 {
         self.delivered_polls.load(Ordering::Relaxed)
     }
@@ -200,28 +203,28 @@ impl SourceTaskContext {
         &self.offsets
     }
 
-    /// What the task said last.
+    /// Returns the progress that the task last reported.
     pub fn last_progress(&self) -> Option<Progress> {
         lock(&self.progress).clone()
     }
 
-    /// Where this source partition was left off; nothing when it was never read.
+    /// Returns the stored offset of a source partition, or `None` if it has none.
     pub fn offset(&self, source_partition: &OffsetMap) -> Option<OffsetMap> {
         self.offsets.get(source_partition)
     }
 }
 
-/// Takes records that a sink cannot write.
+/// Handles records that a sink cannot write (KIP-610).
 #[async_trait]
 pub trait ErrantRecordReporter: Send + Sync {
-    /// Handles the record as `errors.tolerance` and the dead-letter topic say.
+    /// Applies `errors.tolerance` to the record, and writes it to the dead letter queue if there is one.
     ///
     /// # Errors
-    /// When nothing is tolerated, or when the dead letter cannot be written.
+    /// Errors are not tolerated, or the write to the dead letter queue failed.
     async fn report(&self, record: &SinkRecord, error: &Error) -> Result<()>;
 }
 
-/// What a sink's task has asked for since the worker looked last.
+/// A sink task's pending requests to the worker.
 #[derive(Debug, Default)]
 pub(crate) struct SinkRequests {
     pub(crate) offsets: BTreeMap<TopicPartition, i64>,
@@ -231,7 +234,7 @@ pub(crate) struct SinkRequests {
     pub(crate) resume: BTreeSet<TopicPartition>,
 }
 
-/// The worker, as a sink's task sees it.
+/// A sink task's interface to the worker.
 #[derive(Clone, Default)]
 pub struct SinkTaskContext {
     requests: Arc<Mutex<SinkRequests>>,
@@ -240,27 +243,27 @@ pub struct SinkTaskContext {
 }
 
 impl SinkTaskContext {
-    /// With a place for records that cannot be written.
+    /// Creates a context with an errant record reporter.
     pub fn new(reporter: Arc<dyn ErrantRecordReporter>) -> Self {
         Self { reporter: Some(reporter), ..Self::default() }
     }
 
-    /// Reads this partition from `offset` on, whatever is committed.
+    /// Seeks the partition to `offset`, regardless of the committed offset.
     pub fn offset(&self, partition: TopicPartition, offset: i64) {
         lock(&self.requests).offsets.insert(partition, offset);
     }
 
-    /// After the retriable error that follows, the records come again after this time.
+    /// Sets the backoff before records are redelivered after the next retriable error.
     pub fn timeout(&self, timeout: Duration) {
         lock(&self.requests).timeout = Some(timeout);
     }
 
-    /// Offsets are committed soon, and not only when `offset.flush.interval.ms` is over.
+    /// Requests an offset commit before `offset.flush.interval.ms` elapses.
     pub fn request_commit(&self) {
         lock(&self.requests).commit = true;
     }
 
-    /// Gives no records of these partitions until `resume`.
+    /// Pauses consumption of these partitions until `resume`.
     pub fn pause(&self, partitions: &[TopicPartition]) {
         let mut requests = lock(&self.requests);
         for partition in partitions {
@@ -269,7 +272,7 @@ impl SinkTaskContext {
         }
     }
 
-    /// Goes on with these partitions.
+    /// Resumes consumption of these partitions.
     pub fn resume(&self, partitions: &[TopicPartition]) {
         let mut requests = lock(&self.requests);
         for partition in partitions {
@@ -278,10 +281,10 @@ impl SinkTaskContext {
         }
     }
 
-    /// This record cannot be written, for a reason that lies in it. When `Ok` comes back it counts as done: go on with the next.
+    /// Reports a bad record. On `Ok` it counts as handled, and the task continues with the next.
     ///
     /// # Errors
-    /// `error` itself when nothing is tolerated: give it back from `put`.
+    /// `error` itself if errors are not tolerated. The task should return it from `put`.
     pub async fn report(&self, record: &SinkRecord, error: Error) -> Result<()> {
         match &self.reporter {
             Some(reporter) => reporter.report(record, &error).await,

@@ -1,5 +1,5 @@
-//! `SimpleHeaderConverter`: values as text, and texts as the values that they look like: `42` is an int8, `[1,2]` a list, `hello`
-//! text.
+//! `SimpleHeaderConverter`: writes values as text, and infers the type when reading: `42` is an int8, `[1,2]`
+//! an array, `hello` a string.
 
 use bytes::Bytes;
 
@@ -28,7 +28,7 @@ impl Converter for SimpleHeaderConverter {
     }
 }
 
-/// Text inside of a list or a map is quoted.
+/// Writes a value as text. Strings inside an array or map are quoted.
 fn write(text: &mut String, value: &Value, inside: bool) {
     match value {
         Value::String(string) if inside => {
@@ -65,7 +65,7 @@ fn write(text: &mut String, value: &Value, inside: bool) {
     }
 }
 
-/// The value that a text looks like, with its schema.
+/// Parses text, and infers its type and schema.
 pub(crate) fn parse(text: &str) -> SchemaAndValue {
     let value = match text.trim() {
         "" => Value::from(text),
@@ -77,7 +77,7 @@ pub(crate) fn parse(text: &str) -> SchemaAndValue {
     SchemaAndValue { schema: schema_of(&value), value }
 }
 
-/// The narrowest type that holds the number.
+/// Parses a number into the narrowest type that holds it.
 fn number(text: &str) -> Option<Value> {
     if !text.starts_with(|first: char| first.is_ascii_digit() || "+-.".contains(first)) {
         return None;
@@ -103,7 +103,7 @@ fn number(text: &str) -> Option<Value> {
     })
 }
 
-/// A list or a map as JSON writes it.
+/// Parses an array or map in JSON syntax.
 fn collection(text: &str) -> Option<Value> {
     if !text.starts_with(['[', '{']) {
         return None;
@@ -123,7 +123,7 @@ fn from_json(json: &serde_json::Value) -> Value {
     }
 }
 
-/// The schema that a value alone implies; none when its elements differ.
+/// Infers the schema of a value. Returns `None` if its elements differ in type.
 pub(crate) fn schema_of(value: &Value) -> Option<SchemaRef> {
     let schema = match value {
         Value::Null => return None,
@@ -147,7 +147,7 @@ pub(crate) fn schema_of(value: &Value) -> Option<SchemaRef> {
     Some(schema.into())
 }
 
-/// The schema that all of them have.
+/// Returns the schema that all the values share, if any.
 fn shared<'a>(mut values: impl Iterator<Item = &'a Value>) -> Option<SchemaRef> {
     let first = schema_of(values.next()?)?;
     values.all(|value| schema_of(value).as_ref() == Some(&first)).then_some(first)

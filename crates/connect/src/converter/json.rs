@@ -1,8 +1,8 @@
-//! `JsonConverter`: JSON alone, or in an envelope `{"schema": …, "payload": …}`.
+//! `JsonConverter`: plain JSON, or JSON in an envelope `{"schema": …, "payload": …}`.
 //!
 //! ```text
-//! bytes ─ serde ─► Value as JSON has it ─ payload.rs, by the schema ─► Value       (reading)
-//! Value ─ write.rs, by the schema ─► bytes                                         (writing)
+//! bytes ─ serde ─► schemaless Value ─ payload.rs applies the schema ─► Value       (reading)
+//! Value ─ write.rs, following the schema ─► bytes                                  (writing)
 //! ```
 
 mod logical;
@@ -107,7 +107,7 @@ pub(crate) fn read_schema(text: &str) -> Result<SchemaRef> {
     Ok(schema::read(&read::parse(text.as_bytes())?)?.into())
 }
 
-/// Reads a payload. Without a text it is null.
+/// Reads a payload. A missing one is null.
 pub(crate) fn read_data(text: Option<&str>, schema: Option<&SchemaRef>) -> Result<SchemaAndValue> {
     let value = match (text.map(|text| read::parse(text.as_bytes())).transpose()?, schema) {
         (Some(json), Some(schema)) => payload::typed(schema, json, false)?,
@@ -127,15 +127,15 @@ pub(crate) fn write_data(json: &mut Vec<u8>, data: &SchemaAndValue) -> Result<()
 
 struct JsonConverter {
     schemas: bool,
-    /// Of every message (KIP-1054).
+    /// The schema of every message, if configured (KIP-1054).
     fixed: Option<SchemaRef>,
     numeric: bool,
     /// `logical.format=text`. The key is not in the table, which REST lists as Apache Kafka does.
     text: bool,
     defaults: bool,
-    /// The schema that was read last, in both forms: most topics have one.
+    /// Caches the last schema read, as JSON and parsed. Most topics have only one.
     read: Mutex<Option<(Value, SchemaRef)>>,
-    /// The schema that was written last.
+    /// Caches the last schema written.
     written: Mutex<Option<(SchemaRef, Arc<[u8]>)>>,
 }
 

@@ -1,4 +1,4 @@
-//! Converters for values that are one number, one text or some bytes: the formats of Kafka's serializers.
+//! Converters for primitive values (numbers, strings and bytes), in the formats of Kafka's serializers.
 
 use std::sync::LazyLock;
 
@@ -21,7 +21,7 @@ pub(super) const STRING_KEYS: &[ConfigKey] = &[
     .validator(Validator::OneOfAnyCase(&["UTF-8", "UTF8"])),
 ];
 
-/// What one type needs: its schema when it is read, and both ways.
+/// The converter of one primitive type: its schema, serializer and deserializer.
 struct Plain {
     schema: &'static LazyLock<SchemaRef>,
     write: fn(&SchemaAndValue) -> Result<Bytes>,

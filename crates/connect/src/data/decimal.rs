@@ -1,4 +1,4 @@
-//! Numbers as people write them, of any length: Java's `BigDecimal`.
+//! Arbitrary-precision decimals, like Java's `BigDecimal`.
 
 use std::fmt;
 use std::str::FromStr;
@@ -8,30 +8,30 @@ use num_bigint::{BigInt, Sign};
 
 use crate::error::Error;
 
-/// `unscaled` · 10^-`scale`. Equal are only those with the same scale.
+/// `unscaled` · 10^-`scale`. Decimals with different scales are never equal.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Decimal {
-    /// All digits.
+    /// The unscaled value.
     pub unscaled: BigInt,
-    /// How many of them stand behind the point.
+    /// The number of digits after the decimal point.
     pub scale: i32,
 }
 
-/// More digits than any database has. Without a limit `1e999999999` would fill the memory.
+/// More digits than any database supports. Without a limit, `1e999999999` would exhaust memory.
 const DIGITS_MAX: u32 = 100_000;
 
 impl Decimal {
-    /// Of these digits.
+    /// Creates a decimal from its unscaled value and scale.
     pub fn new(unscaled: impl Into<BigInt>, scale: i32) -> Self {
         Self { unscaled: unscaled.into(), scale }
     }
 
-    /// Of the digits as a schema's value has them: two's complement, big-endian.
+    /// Decodes Connect's encoding of the unscaled value: big-endian two's complement.
     pub fn from_bytes(bytes: &[u8], scale: i32) -> Self {
         Self { unscaled: BigInt::from_signed_bytes_be(bytes), scale }
     }
 
-    /// The digits as a schema's value has them.
+    /// Returns the unscaled value in big-endian two's complement.
     pub fn to_bytes(&self) -> Vec<u8> {
         self.unscaled.to_signed_bytes_be()
     }
@@ -45,7 +45,7 @@ impl Decimal {
         Some(Self { unscaled, scale: scale.try_into().ok()? })
     }
 
-    /// The same number with another scale; nothing when digits would be lost.
+    /// Returns the same number with another scale, or `None` if digits would be lost.
     pub fn rescaled(&self, scale: i32) -> Option<Self> {
         if scale.abs_diff(self.scale) > DIGITS_MAX {
             return None;
@@ -54,7 +54,7 @@ impl Decimal {
         Some(number.with_scale(scale.into())).filter(|rescaled| *rescaled == number).and_then(Self::from_big)
     }
 
-    /// The same number without trailing zeros after the point.
+    /// Returns the same number without trailing fractional zeros.
     pub fn normalized(&self) -> Self {
         if self.unscaled.sign() == Sign::NoSign {
             return Self::default();
@@ -72,12 +72,12 @@ impl Decimal {
             .any(|text| text.parse::<Self>().is_ok_and(|printed| printed.normalized() == exact))
     }
 
-    /// The nearest number with 53 bits.
+    /// Returns the nearest `f64`.
     pub fn to_f64(&self) -> f64 {
         format!("{}e{}", self.unscaled, -i64::from(self.scale)).parse().unwrap_or(f64::NAN)
     }
 
-    /// Without an exponent, unless that would take more than 100,000 digits.
+    /// Formats without an exponent, unless that would take more than 100,000 digits.
     pub fn to_plain_string(&self) -> String {
         if self.scale.unsigned_abs() > DIGITS_MAX {
             return format!("{}E{}", self.unscaled, -i64::from(self.scale));
@@ -89,7 +89,8 @@ impl Decimal {
     }
 }
 
-/// As Java writes it: with an exponent where the number would have more than five zeros behind the point, or a negative scale.
+/// Formats like Java: with an exponent if the scale is negative or more than five zeros follow the decimal
+/// point.
 impl fmt::Display for Decimal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let digits = self.unscaled.magnitude().to_string();

@@ -1,13 +1,13 @@
-//! Headers of a record: in order, and several may share a name.
+//! Record headers. They are ordered, and keys may repeat.
 
 use super::{SchemaAndValue, Value};
 
 /// One header.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Header {
-    /// Its name.
+    /// The header's key.
     pub key: String,
-    /// What it says.
+    /// The header's value.
     pub value: SchemaAndValue,
 }
 
@@ -16,27 +16,27 @@ pub struct Header {
 pub struct Headers(pub Vec<Header>);
 
 impl Headers {
-    /// Adds one behind the others.
+    /// Appends a header.
     pub fn add(&mut self, key: impl Into<String>, value: SchemaAndValue) {
         self.0.push(Header { key: key.into(), value });
     }
 
-    /// The value of the last one with this name.
+    /// Returns the value of the last header with this key.
     pub fn last(&self, key: &str) -> Option<&Value> {
         self.0.iter().rev().find(|header| header.key == key).map(|header| &header.value.value)
     }
 
-    /// Drops all with this name.
+    /// Removes all headers with this key.
     pub fn remove(&mut self, key: &str) {
         self.0.retain(|header| header.key != key);
     }
 
-    /// All of them, in order.
+    /// Iterates over the headers in order.
     pub fn iter(&self) -> std::slice::Iter<'_, Header> {
         self.0.iter()
     }
 
-    /// Whether there are none.
+    /// Returns whether there are no headers.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }

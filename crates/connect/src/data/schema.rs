@@ -1,4 +1,4 @@
-//! What a value is: its type, whether it may be absent, and the name that makes a logical type of it.
+//! Connect schemas: a value's type, whether it is optional, and the name that marks a logical type.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -8,10 +8,10 @@ use indexmap::IndexMap;
 
 use super::Value;
 
-/// Schemas are shared by all values of a column.
+/// A shared schema. All values of a column refer to the same one.
 pub type SchemaRef = Arc<Schema>;
 
-/// The type of a value, with what it consists of.
+/// The type of a value, with the schemas of its elements or fields.
 #[derive(Clone, Debug, PartialEq)]
 #[expect(missing_docs, reason = "the names say it")]
 pub enum Kind {
@@ -33,16 +33,16 @@ pub enum Kind {
 #[derive(Clone, Debug, Default)]
 pub struct Fields(IndexMap<Arc<str>, SchemaRef>);
 
-/// A type that a schema's name makes of another one.
+/// A logical type: a primitive type whose schema name gives it a meaning.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Logical {
-    /// Bytes that are the digits of a number with so many of them behind the point.
+    /// Bytes that hold the unscaled value of a decimal with this scale.
     Decimal(i32),
-    /// An int32 that is a day.
+    /// An int32 of days since the epoch.
     Date,
-    /// An int32 that is a time of day.
+    /// An int32 of milliseconds since midnight.
     Time,
-    /// An int64 that is a moment.
+    /// An int64 of milliseconds since the epoch.
     Timestamp,
 }
 
@@ -55,13 +55,13 @@ pub struct Schema {
     pub optional: bool,
     /// Its name, such as `shop.item`.
     pub name: Option<String>,
-    /// The version of what has this name.
+    /// The version of the named schema.
     pub version: Option<i32>,
-    /// For people.
+    /// Its documentation.
     pub doc: Option<String>,
     /// Annotations.
     pub parameters: BTreeMap<String, String>,
-    /// Holds where a value is null.
+    /// The default value, which replaces a null.
     pub default: Option<Value>,
 }
 
@@ -88,7 +88,7 @@ plain! {
 }
 
 impl Schema {
-    /// A required value of this type.
+    /// Creates a required schema of this type.
     pub fn of(kind: Kind) -> Self {
         Self {
             kind,
@@ -101,17 +101,17 @@ impl Schema {
         }
     }
 
-    /// Elements of one schema.
+    /// Creates an array schema.
     pub fn array(of: impl Into<SchemaRef>) -> Self {
         Self::of(Kind::Array(of.into()))
     }
 
-    /// Keys of one schema and values of another.
+    /// Creates a map schema.
     pub fn map(keys: impl Into<SchemaRef>, values: impl Into<SchemaRef>) -> Self {
         Self::of(Kind::Map(keys.into(), values.into()))
     }
 
-    /// Fields by name. Of two with the same name the last one counts, at the first one's place.
+    /// Creates a struct schema. A repeated field name keeps its first position and takes its last schema.
     pub fn structure<N: Into<Arc<str>>, S: Into<SchemaRef>>(
         fields: impl IntoIterator<Item = (N, S)>,
     ) -> Self {
@@ -119,63 +119,63 @@ impl Schema {
         Self::of(Kind::Struct(Fields(fields.collect())))
     }
 
-    /// A number with so many digits behind the point.
+    /// Creates a `Decimal` schema with this scale.
     pub fn decimal(scale: i32) -> Self {
         Self::bytes().named(DECIMAL).version(1).parameter(SCALE, scale.to_string())
     }
 
-    /// A day.
+    /// Creates a `Date` schema.
     pub fn date() -> Self {
         Self::int32().named(DATE).version(1)
     }
 
-    /// A time of day.
+    /// Creates a `Time` schema.
     pub fn time() -> Self {
         Self::int32().named(TIME).version(1)
     }
 
-    /// A moment.
+    /// Creates a `Timestamp` schema.
     pub fn timestamp() -> Self {
         Self::int64().named(TIMESTAMP).version(1)
     }
 
-    /// May be null.
+    /// Allows null.
     pub fn optional(mut self) -> Self {
         self.optional = true;
         self
     }
 
-    /// With a name.
+    /// Sets the name.
     pub fn named(mut self, name: impl Into<String>) -> Self {
         self.name = Some(name.into());
         self
     }
 
-    /// With a version.
+    /// Sets the version.
     pub fn version(mut self, version: i32) -> Self {
         self.version = Some(version);
         self
     }
 
-    /// With a text for people.
+    /// Sets the documentation.
     pub fn doc(mut self, doc: impl Into<String>) -> Self {
         self.doc = Some(doc.into());
         self
     }
 
-    /// With an annotation.
+    /// Adds a parameter.
     pub fn parameter(mut self, name: impl Into<String>, value: impl Into<String>) -> Self {
         self.parameters.insert(name.into(), value.into());
         self
     }
 
-    /// With a value that holds where there is none.
+    /// Sets the default value.
     pub fn default(mut self, value: impl Into<Value>) -> Self {
         self.default = Some(value.into());
         self
     }
 
-    /// The logical type, if the name says that it is one.
+    /// Returns the logical type that the schema's name denotes, if any.
     pub fn logical(&self) -> Option<Logical> {
         match (self.name.as_deref()?, &self.kind) {
             (DECIMAL, Kind::Bytes) => Some(Logical::Decimal(
@@ -188,7 +188,7 @@ impl Schema {
         }
     }
 
-    /// The fields of a struct; none of any other type.
+    /// Returns the fields of a struct. They are empty for any other type.
     pub fn fields(&self) -> &Fields {
         static NONE: LazyLock<Fields> = LazyLock::new(Fields::default);
         match &self.kind {
@@ -199,40 +199,40 @@ impl Schema {
 }
 
 impl Fields {
-    /// The schema of a field.
+    /// Returns the schema of a field.
     pub fn get(&self, name: &str) -> Option<&SchemaRef> {
         self.0.get(name)
     }
 
-    /// The place of a field.
+    /// Returns the index of a field.
     pub fn index_of(&self, name: &str) -> Option<usize> {
         self.0.get_index_of(name)
     }
 
-    /// Names and schemas, in order.
+    /// Iterates over names and schemas in order.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = (&Arc<str>, &SchemaRef)> {
         self.0.iter()
     }
 
-    /// How many there are.
+    /// Returns the number of fields.
     pub fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// Whether there are none.
+    /// Returns whether there are no fields.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 }
 
-/// The order counts.
+/// Field order is significant.
 impl PartialEq for Fields {
     fn eq(&self, other: &Self) -> bool {
         self.0.iter().eq(other.0.iter())
     }
 }
 
-/// As Kafka's messages name types.
+/// Formats the type's name as Kafka's messages do.
 impl fmt::Display for Kind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {

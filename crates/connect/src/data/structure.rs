@@ -13,7 +13,7 @@ pub struct Struct {
 }
 
 impl Struct {
-    /// All fields null. Panics when the schema is not that of a struct.
+    /// Creates a struct whose fields are all null. Panics if the schema is not a struct schema.
     pub fn new(schema: impl Into<SchemaRef>) -> Self {
         let schema = schema.into();
         assert!(
@@ -25,7 +25,7 @@ impl Struct {
         Self { schema, values }
     }
 
-    /// Of values in the order of the fields; whether they fit their schemas is the caller's word.
+    /// Creates a struct from values in field order. They are not validated against the field schemas.
     ///
     /// # Errors
     /// When there are more or fewer values than fields.
@@ -37,12 +37,12 @@ impl Struct {
         Ok(Self { schema, values })
     }
 
-    /// Its schema.
+    /// Returns the schema.
     pub fn schema(&self) -> &SchemaRef {
         &self.schema
     }
 
-    /// The value of a field, null or not; nothing when there is no such field.
+    /// Returns a field's value, which may be null, or `None` if there is no such field.
     pub fn get(&self, name: &str) -> Option<&Value> {
         self.values.get(self.schema.fields().index_of(name)?)
     }
@@ -62,7 +62,7 @@ impl Struct {
         Ok(())
     }
 
-    /// The same with this field set.
+    /// Sets a field, and returns the struct.
     ///
     /// # Errors
     /// Those of [`Struct::put`].
@@ -71,23 +71,23 @@ impl Struct {
         Ok(self)
     }
 
-    /// Names and values, in the order of the fields.
+    /// Iterates over names and values in field order.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = (&str, &Value)> {
         self.schema.fields().iter().map(|(name, _)| &**name).zip(&self.values)
     }
 
-    /// The values, in the order of the fields.
+    /// Returns the values in field order.
     pub fn values(&self) -> &[Value] {
         &self.values
     }
 
-    /// The values, taken out.
+    /// Consumes the struct, and returns its values.
     pub fn into_values(self) -> Vec<Value> {
         self.values
     }
 }
 
-/// As Kafka writes it: fields that are null are left out.
+/// Formats like Kafka's `Struct.toString`, which omits null fields.
 impl fmt::Display for Struct {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Struct{")?;

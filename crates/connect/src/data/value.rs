@@ -9,7 +9,8 @@ use indexmap::{Equivalent, IndexMap};
 use super::{Decimal, Kind, Logical, Schema, Struct};
 use crate::error::{Error, Result};
 
-/// A value. Numbers of different widths are different values, and a float equals itself bit by bit, as in Java's collections.
+/// A Connect value. As in Java's collections, numbers of different widths are unequal, and floats are
+/// compared bitwise.
 #[derive(Clone, Debug, Default)]
 #[expect(missing_docs, reason = "the names say it")]
 pub enum Value {
@@ -36,17 +37,17 @@ pub enum Value {
     Timestamp(i64),
 }
 
-/// Keys and values in the order in which they came. `map.get("name")` finds a text key.
+/// A map in insertion order. `map.get("name")` looks up a string key.
 pub type Map = IndexMap<Value, Value>;
 
 impl Value {
-    /// A map with text keys.
+    /// Creates a map with string keys.
     pub fn map<K: Into<String>, V: Into<Value>>(entries: impl IntoIterator<Item = (K, V)>) -> Self {
         let entries = entries.into_iter().map(|(key, value)| (Value::String(key.into()), value.into()));
         Self::Map(Box::new(entries.collect()))
     }
 
-    /// About how much memory it takes, with all that is in it.
+    /// Returns its approximate memory use, including nested values.
     pub fn memory_bytes(&self) -> usize {
         let inside = match self {
             Self::String(text) => text.len(),
@@ -59,12 +60,12 @@ impl Value {
         size_of::<Self>() + inside
     }
 
-    /// Whether it is null.
+    /// Returns whether the value is null.
     pub fn is_null(&self) -> bool {
         matches!(self, Self::Null)
     }
 
-    /// The text, if it is one.
+    /// Returns the string, if the value is one.
     pub fn as_str(&self) -> Option<&str> {
         match self {
             Self::String(text) => Some(text),
@@ -72,7 +73,7 @@ impl Value {
         }
     }
 
-    /// The whole number, of whatever width.
+    /// Returns the integer, if the value is one of any width.
     pub fn as_i64(&self) -> Option<i64> {
         match self {
             Self::Int8(value) => Some((*value).into()),
@@ -83,7 +84,7 @@ impl Value {
         }
     }
 
-    /// The field of a struct, or what a map has under this text.
+    /// Returns a struct's field, or a map's entry for this string key.
     pub fn field(&self, name: &str) -> Option<&Value> {
         match self {
             Self::Struct(value) => value.get(name),
@@ -92,7 +93,7 @@ impl Value {
         }
     }
 
-    /// The type that the value alone has; nothing for null and for what consists of others.
+    /// Returns the name of the value's type.
     pub fn kind(&self) -> &'static str {
         match self {
             Self::Null => "null",
@@ -115,10 +116,10 @@ impl Value {
         }
     }
 
-    /// Whether the value is what the schema says, down to its last element.
+    /// Validates the value against a schema, recursively.
     ///
     /// # Errors
-    /// What does not fit.
+    /// The first mismatch.
     pub fn check(&self, schema: &Schema) -> Result<()> {
         let fits = match (self, &schema.kind, schema.logical()) {
             (Self::Null, ..) if schema.optional || schema.default.is_some() => true,
@@ -185,7 +186,7 @@ impl PartialEq for Value {
 
 impl Eq for Value {}
 
-/// Of text alone it is that of the text, so that a map can be asked by one.
+/// A string hashes like a `str`, so that a map can be queried with one.
 impl Hash for Value {
     fn hash<H: Hasher>(&self, state: &mut H) {
         match self {
@@ -200,7 +201,7 @@ impl Hash for Value {
             Self::String(value) => value.hash(state),
             Self::Bytes(value) => value.hash(state),
             Self::Array(values) => values.hash(state),
-            // Equal maps may have another order.
+            // Equal maps may differ in order.
             Self::Map(map) => map.len().hash(state),
             Self::Struct(value) => value.values().hash(state),
             Self::Decimal(value) => value.hash(state),
@@ -236,7 +237,7 @@ impl<T: Into<Value>> From<Option<T>> for Value {
     }
 }
 
-/// As Kafka Connect writes a value as text: Java's `toString`, but bytes are shown as text and moments as ISO 8601.
+/// Formats like Java's `toString`, except that bytes are shown as text, and dates and times as ISO 8601.
 impl fmt::Display for Value {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

@@ -1,5 +1,6 @@
-//! Who runs what, decided by the leader: everything has an owner at once, and as little as possible moves (KIP-415, without its wait for
-//! workers that might come back).
+//! The leader's assignor: incremental cooperative rebalancing (KIP-415), which moves as few connectors and
+//! tasks as possible. Unlike Kafka's, it reassigns a lost worker's share at once, without a scheduled
+//! rebalance delay.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,10 +8,10 @@ use super::protocol::Work;
 use crate::status::TaskId;
 use crate::store::{Snapshot, Target};
 
-/// For each member what it starts and what it ends.
+/// The newly assigned and the revoked work of each member.
 pub(super) type Decided = BTreeMap<String, (Work, Work)>;
 
-/// All that should run in the cluster.
+/// Returns all connectors and tasks that should run in the cluster.
 pub(super) fn work_of(configs: &Snapshot) -> Work {
     let connectors: BTreeSet<_> = configs.connectors.keys().cloned().collect();
     let running = connectors.iter().filter(|name| configs.target(name) != Target::Stopped);
@@ -19,10 +20,10 @@ pub(super) fn work_of(configs: &Snapshot) -> Work {
     Work { tasks: tasks.collect(), connectors }
 }
 
-/// Shares `all` out among members that run something already.
+/// Balances `all` across the members, given their current assignments.
 ///
-/// What nobody runs goes to whoever has least. A member with more than its share ends the rest of it, which goes to others in the next
-/// generation, when it has ended.
+/// Unassigned work goes to the least loaded member. An overloaded member's excess is revoked, and is
+/// reassigned in the next generation, once it has stopped.
 pub(super) fn decide(all: &Work, members: &BTreeMap<String, Work>) -> Decided {
     let connectors = share(&all.connectors, members, |work| &work.connectors);
     let tasks = share(&all.tasks, members, |work| &work.tasks);
@@ -46,7 +47,7 @@ fn share<T: Ord + Clone>(
     let mut shares = Shares::new();
     let mut kept: BTreeMap<&String, Vec<T>> = BTreeMap::new();
     for (member, work) in members {
-        // What is no more, and what an earlier member has too, ends.
+        // Revoke work that no longer exists or that an earlier member also runs.
         let (keep, end) = of(work).iter().cloned().partition::<Vec<_>, _>(|one| free.remove(one));
         shares.insert(member.clone(), (BTreeSet::new(), end.into_iter().collect()));
         kept.insert(member, keep);
@@ -54,7 +55,7 @@ fn share<T: Ord + Clone>(
     if members.is_empty() {
         return shares;
     }
-    // Members differ by one at most: so many have one more than the others, first those that have it already.
+    // Loads differ by at most one. `larger` members get one extra, preferably those that already have it.
     let (least, mut larger) = (all.len() / members.len(), all.len() % members.len());
     for (member, keep) in &mut kept {
         let most = if keep.len() > least && larger > 0 {
@@ -82,7 +83,7 @@ mod tests {
         Work { connectors: BTreeSet::new(), tasks: (0..count).map(|task| TaskId::new("c", task)).collect() }
     }
 
-    /// Carries generations out until nobody has to end anything, and gives what each runs and how many generations it took.
+    /// Rebalances until nothing is revoked. Returns each member's load and the number of generations.
     fn settle(all: &Work, members: &mut BTreeMap<String, Work>) -> (Vec<usize>, usize) {
         for generation in 1..10 {
             let decided = decide(all, members);
@@ -108,15 +109,15 @@ mod tests {
         let named = |names: &[&str]| names.iter().map(|name| ((*name).to_owned(), Work::default())).collect();
         let mut members: BTreeMap<String, Work> = named(&["a"]);
         assert_eq!(settle(&tasks(10), &mut members), (vec![10], 1));
-        // Two come: what moves ends first.
+        // Two members join: work is revoked before it moves.
         members.extend(named(&["b", "c"]) as BTreeMap<_, _>);
         assert_eq!(settle(&tasks(10), &mut members), (vec![4, 3, 3], 2));
-        // One dies: what it had is run by others at once.
+        // A member dies: its work is reassigned at once.
         let kept = members["b"].clone();
         members.remove("a");
         assert_eq!(settle(&tasks(10), &mut members), (vec![5, 5], 1));
         assert!(kept.tasks.is_subset(&members["b"].tasks));
-        // Work ends.
+        // Tasks are removed.
         assert_eq!(settle(&tasks(2), &mut members).0, [1, 1]);
         assert_eq!(settle(&tasks(0), &mut members).0, [0, 0]);
         assert!(decide(&tasks(3), &BTreeMap::new()).is_empty());

@@ -1,12 +1,12 @@
-//! A worker's life in its group: it joins, runs what it is given, and joins again when something changes.
+//! A worker's group membership: it joins, runs its assignment, and rejoins on a rebalance.
 //!
 //! ```text
-//! join ─► the leader decides ─► sync ─► start what is new, end what is revoked ─► heartbeats
-//!   ▲                                                    │ ended                    │
-//!   └────────────────────────────────────────────────────┴── a rebalance, new work ◄┘
+//! JoinGroup ─► leader assigns ─► SyncGroup ─► start assigned, stop revoked ─► heartbeats
+//!   ▲                                                    │ revoked               │
+//!   └────────────────────────────────────────────────────┴─ rebalance, new work ◄┘
 //! ```
-//! Invariant: a worker that the group may have given up runs nothing: after a session without an answered heartbeat it ends its work
-//! by itself.
+//! Invariant: a worker that may have been evicted from the group runs nothing. After a session timeout
+//! without a successful heartbeat, it stops its connectors and tasks itself.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,10 +25,10 @@ use crate::error::{Error, Result};
 use crate::herder::{Assignment, Herder, Share};
 use crate::store::{Change, SessionKey};
 
-/// What a member needs beside its place in the group.
+/// The state of a worker's group membership.
 pub(super) struct Member {
     pub(super) member: GroupMember,
-    /// The same group, for those who take out members that are gone.
+    /// A second handle on the group, used to remove dead members.
     pub(super) group: Arc<GroupMember>,
     pub(super) peers: Peers,
     pub(super) herder: Herder,
@@ -37,31 +37,31 @@ pub(super) struct Member {
     pub(super) assignment: watch::Sender<Assignment>,
     pub(super) heartbeat: Duration,
     pub(super) session: Duration,
-    /// What it was given.
+    /// The current assignment.
     pub(super) work: Work,
 }
 
-/// Why heartbeats end.
+/// The reason why the heartbeat loop ended.
 enum Next {
-    /// The group shares its work out anew.
+    /// The group is rebalancing.
     Rejoin,
-    /// It went on without this worker.
+    /// The worker was, or may have been, evicted from the group.
     Lost,
-    /// The worker ends.
+    /// The worker is shutting down.
     Leave,
 }
 
-/// How long a rebalance waits for tasks that end.
+/// How long a rebalance waits for revoked tasks to stop.
 const END_MAX: Duration = Duration::from_secs(8);
 
-/// The wait after the coordinator could not be asked.
+/// The backoff after a failed request to the coordinator.
 const RETRY: Duration = Duration::from_millis(200);
 
-/// How old a session key may become.
+/// The age at which the session key is rotated.
 const KEY_AGE_MAX_MS: i64 = 3600 * 1000;
 
 impl Member {
-    /// Takes part until `ended` says so, then leaves.
+    /// Participates in the group until `ended` is set, then leaves it.
     pub(super) async fn run(mut self, mut ended: watch::Receiver<bool>) {
         let mut answered = Instant::now();
         while !*ended.borrow() {
@@ -81,7 +81,7 @@ impl Member {
         }
     }
 
-    /// What to do after the group refused something.
+    /// Decides the next step after a group request failed.
     async fn after(&mut self, error: &Error, answered: Instant) -> Next {
         let code = error.code();
         if [ErrorCode::UNKNOWN_MEMBER_ID, ErrorCode::ILLEGAL_GENERATION, ErrorCode::FENCED_INSTANCE_ID]
@@ -98,7 +98,7 @@ impl Member {
         if answered.elapsed() > self.session { Next::Lost } else { Next::Rejoin }
     }
 
-    /// Ends everything: others may run it already.
+    /// Stops all connectors and tasks, which other workers may already be running.
     async fn lose(&mut self) {
         self.work = Work::default();
         let leader = self.assignment.borrow().leader.clone();
@@ -106,7 +106,7 @@ impl Member {
         self.carried_out().await;
     }
 
-    /// One generation of the group, from the join to the reason for another one.
+    /// Runs one generation, from JoinGroup until the next rebalance.
     async fn generation(
         &mut self,
         answered: &mut Instant,
@@ -148,14 +148,15 @@ impl Member {
         });
         self.look_after(joined.members, &decision).await;
         if end {
-            // What was revoked is free for others when it has ended.
+            // Revoked work can be reassigned only after it has stopped.
             self.carried_out().await;
             return Ok(Next::Rejoin);
         }
         self.beat(leads.then_some(all), answered, ended).await
     }
 
-    /// Watches all other workers, so that somebody misses each whoever else dies. Only the leader is told who they are.
+    /// Monitors all other workers, so that each death is detected even if several die. JoinGroup lists the
+    /// members only to the leader.
     async fn look_after(&mut self, mut members: Vec<(String, Bytes)>, decision: &Decision) {
         if members.is_empty() {
             members = self.group.members().await.unwrap_or_default();
@@ -180,7 +181,7 @@ impl Member {
         });
     }
 
-    /// The leader's part: who runs what, and the key with which workers sign.
+    /// As the leader, computes the assignments and maintains the session key that signs internal requests.
     async fn lead(&self, joined: &Joined, version: i16) -> Result<(Vec<(String, Bytes)>, Work)> {
         self.herder.catch_up().await?;
         let configs = self.herder.configs_now();
@@ -211,7 +212,8 @@ impl Member {
         Ok((decisions.collect(), all))
     }
 
-    /// Heartbeats, until there is a reason to join again. The leader knows what it shared out.
+    /// Sends heartbeats until the worker must rejoin. The leader also rejoins when the work that it assigned
+    /// changes.
     async fn beat(
         &mut self,
         shared_out: Option<Work>,
@@ -219,7 +221,7 @@ impl Member {
         ended: &mut watch::Receiver<bool>,
     ) -> Result<Next> {
         let mut configs = self.herder.watch_configs();
-        // What changed since the leader decided counts as well.
+        // Also detect config changes since the assignment was computed.
         configs.mark_changed();
         let mut beat = tokio::time::interval_at(Instant::now() + self.heartbeat, self.heartbeat);
         loop {
@@ -243,7 +245,7 @@ impl Member {
         }
     }
 
-    /// Waits until what should run here does, and nothing else.
+    /// Waits until the running connectors and tasks match the assignment.
     async fn carried_out(&self) {
         let wanted = self.assignment.borrow().clone();
         let mut done = self.herder.carried_out();

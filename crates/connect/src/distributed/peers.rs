@@ -1,7 +1,8 @@
-//! Whether other workers are alive, faster than their group notices: a connection to a worker's REST port breaks the moment its
-//! process dies, and another one is refused.
+//! Detects dead workers before their session times out: a connection to a worker's REST port breaks as soon
+//! as its process dies, and a new one is refused.
 //!
-//! A machine that is cut off refuses nothing. Its workers are missed when their session is over, as in Kafka Connect.
+//! A partitioned host refuses no connections. Its workers are detected by the session timeout, as in Kafka
+//! Connect.
 
 use std::time::Duration;
 
@@ -9,20 +10,21 @@ use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 
-/// Looks after other workers until it is dropped, also while the group shares out its work: that waits for whoever is gone.
+/// Monitors other workers until it is dropped. This continues during a rebalance, which would otherwise wait
+/// for a dead member.
 #[derive(Default)]
 pub(super) struct Peers {
     _watching: JoinSet<()>,
 }
 
-/// Between the two tries that decide.
+/// The delay between the two refused connections that mark a worker as dead.
 const AGAIN: Duration = Duration::from_millis(100);
 
-/// Between looks at a worker that closes its connections.
+/// The delay between probes of a worker that closes its connections.
 const PAUSE: Duration = Duration::from_secs(1);
 
 impl Peers {
-    /// Of these member ids and REST addresses. `remove` is called with the id of each that is gone.
+    /// Monitors these member ids and REST addresses, and calls `remove` with the id of each dead member.
     pub(super) fn watch<R>(
         peers: impl IntoIterator<Item = (String, String)>,
         remove: impl Fn(String) -> R + Clone + Send + 'static,
@@ -44,7 +46,7 @@ impl Peers {
     }
 }
 
-/// Waits until nobody listens there.
+/// Waits until connections to the address are refused.
 async fn gone(address: &str) {
     let refused = async || {
         let connected = TcpStream::connect(address).await;
@@ -52,7 +54,7 @@ async fn gone(address: &str) {
     };
     loop {
         if let Ok(mut stream) = TcpStream::connect(address).await {
-            // Nobody writes to it: this ends when the connection does.
+            // The peer sends nothing, so the read returns when the connection closes.
             let _ = stream.read(&mut [0; 1]).await;
         }
         if refused().await {

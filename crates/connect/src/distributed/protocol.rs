@@ -1,4 +1,4 @@
-//! What workers tell each other through their group: Kafka Connect's own bytes, versions 1 ("compatible") and 2 ("sessioned").
+//! Kafka Connect's embedded group protocol, versions 1 ("compatible") and 2 ("sessioned").
 //!
 //! ```text
 //! metadata     version i16 │ url │ config offset i64 │ allocation: an assignment as bytes, or null
@@ -12,7 +12,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use crate::status::TaskId;
 
-/// The protocols that a worker has, best first, with the version that each puts into its bytes.
+/// The supported protocols in order of preference, each with its version.
 pub(super) const PROTOCOLS: [(&str, i16); 2] = [("sessioned", 2), ("compatible", 1)];
 
 /// Connectors and tasks.
@@ -22,18 +22,18 @@ pub(super) struct Work {
     pub(super) tasks: BTreeSet<TaskId>,
 }
 
-/// What a worker says when it joins.
+/// The member metadata that a worker sends in JoinGroup.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Metadata {
     /// Its REST address.
     pub(super) url: String,
-    /// How far it knows the configurations.
+    /// The offset up to which it has read the config topic.
     pub(super) config_offset: i64,
-    /// What it runs.
+    /// Its current assignment.
     pub(super) allocation: Work,
 }
 
-/// What the leader decides for a worker.
+/// The assignment that the leader sends to a worker in SyncGroup.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Decision {
     /// The leader's member id.
@@ -41,9 +41,9 @@ pub(super) struct Decision {
     /// Its REST address.
     pub(super) leader_url: String,
     pub(super) config_offset: i64,
-    /// To be started, beside what it runs.
+    /// Work to start, in addition to the current assignment.
     pub(super) new: Work,
-    /// To be ended.
+    /// Work to stop.
     pub(super) revoked: Work,
 }
 
@@ -80,7 +80,7 @@ impl Work {
         }
     }
 
-    /// Null is nothing.
+    /// Decodes a nullable array. Null is read as empty.
     fn take(bytes: &mut Bytes) -> Option<Self> {
         let mut work = Self::default();
         for _ in 0..bytes.try_get_i32().ok()?.max(0) {
@@ -123,7 +123,7 @@ impl Metadata {
         bytes.freeze()
     }
 
-    /// Nothing for bytes that are something else.
+    /// Returns `None` for malformed bytes.
     pub(super) fn decode(mut bytes: Bytes) -> Option<Self> {
         bytes.try_get_i16().ok()?;
         let (url, config_offset) = (take_text(&mut bytes)?, bytes.try_get_i64().ok()?);
@@ -149,7 +149,7 @@ impl Decision {
         bytes.freeze()
     }
 
-    /// Nothing for bytes that are something else.
+    /// Returns `None` for malformed bytes.
     pub(super) fn decode(mut bytes: Bytes) -> Option<Self> {
         let _version = bytes.try_get_i16().ok()?;
         let _error = bytes.try_get_i16().ok()?;

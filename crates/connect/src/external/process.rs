@@ -72,7 +72,7 @@ impl Process {
     /// Starts the plugin that a configuration names, with the connector's deadline for each call.
     pub(super) async fn of(config: &Properties) -> Result<(Self, External)> {
         let external = super::find(config)?;
-        // A little earlier than the worker gives the task up, which would leave the process running.
+        // Time out shortly before the worker abandons the task, which would leave the process running.
         let timeout = crate::worker::deadline(config).mul_f64(0.9);
         let name = config.get("name").map_or(external.plugin.class, String::as_str);
         Ok((Self::start(&external.command, name, timeout).await?, external))
@@ -88,7 +88,7 @@ impl Process {
                 command
             }
         };
-        // In a group of its own, Ctrl-C does not end it before the worker has stopped it.
+        // In its own process group, Ctrl-C does not kill it before the worker has stopped it.
         let spawned = command
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())

@@ -1,4 +1,5 @@
-//! Records and offsets as the plugin protocol has them. Values and schemas are those of `JsonConverter`; a message has each schema once.
+//! Encodes records and offsets for the plugin protocol. Values and schemas use `JsonConverter`'s format, and
+//! a message carries each schema once.
 
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -1,9 +1,11 @@
-//! Exactly-once delivery of sources: whoever wrote for a connector before it got its present tasks writes no more (KIP-618).
+//! Zombie fencing for exactly-once sources (KIP-618): a connector's previous tasks are fenced before its new
+//! ones write.
 //!
 //! ```text
-//! new tasks ──► the first one that starts asks the leader ──► each earlier transactional id gets another epoch ──► tasks-fencing-N
+//! new task configs ─► first task asks the leader ─► old transactional ids get a new epoch ─► tasks-fencing-N
 //! ```
-//! Invariant: a task writes only when the topic of configurations says that all earlier ones are fenced, and that it is still current.
+//! Invariant: a task writes only after the config topic records that all previous tasks are fenced, and only
+//! if its own configuration is still current.
 
 use std::sync::Arc;
 
@@ -22,10 +24,10 @@ fn transactional_id(group: &str, connector: &str, task: usize) -> String {
 }
 
 impl Herder {
-    /// The leader's part: no task of an earlier configuration can write when this is done.
+    /// Fences the producers of all tasks of the connector's previous configurations. Runs on the leader.
     ///
     /// # Errors
-    /// 404; 500 when the cluster does not answer.
+    /// 404 for an unknown connector; 500 if the cluster is unavailable.
     pub async fn fence(&self, name: &str) -> std::result::Result<(), Refusal> {
         let _turn = self.shared.writing.lock().await;
         self.shared.configs.catch_up().await?;
@@ -45,7 +47,7 @@ impl Herder {
         Ok(self.shared.configs.write([Change::Fenced(name.to_owned(), now.tasks_of(name).len())]).await?)
     }
 
-    /// For a source's task that was made of this; nothing where sources write at once.
+    /// Returns the fence of a source task with this configuration, or `None` if exactly-once is disabled.
     pub(super) fn fence_of(
         &self,
         forward: &Forward,
@@ -70,7 +72,7 @@ struct OfTask {
     id: TaskId,
     transactional_id: String,
     made_of: (Properties, Properties),
-    /// Tasks have runtimes of their own; the worker's clients live on this one.
+    /// The worker's runtime, on which its clients run. Each task has a separate one.
     home: Handle,
 }
 

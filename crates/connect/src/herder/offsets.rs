@@ -1,4 +1,5 @@
-//! Offsets over REST (KIP-875): read, set and forgotten; of a source in the worker's store, of a sink in its consumer group.
+//! Reads, alters and resets offsets over REST (KIP-875): a source's in the offset store, a sink's in its
+//! consumer group.
 
 use std::collections::BTreeMap;
 
@@ -22,10 +23,10 @@ const PARTITION: &str = "kafka_partition";
 const OFFSET: &str = "kafka_offset";
 
 impl Herder {
-    /// `{"offsets": [{"partition": …, "offset": …}]}`
+    /// Returns a connector's offsets as `{"offsets": [{"partition": …, "offset": …}]}`.
     ///
     /// # Errors
-    /// 404.
+    /// 404 for an unknown connector.
     pub async fn offsets(&self, name: &str) -> Result<Json> {
         let config = self.config(name)?;
         let offsets = if self.plugin_of(&config)?.is_source() {
@@ -47,10 +48,10 @@ impl Herder {
         Ok(json!({ "offsets": offsets }))
     }
 
-    /// Sets offsets of a stopped connector; null forgets one.
+    /// Alters the offsets of a stopped connector. A null offset deletes it.
     ///
     /// # Errors
-    /// 404; 400 when it is not stopped, or when it could not go on from there.
+    /// 404 for an unknown connector; 400 if it is not stopped or rejects the offsets.
     pub async fn alter_offsets(&self, name: &str, body: &Json) -> Result<Json> {
         let config = self.config(name)?;
         let given = body["offsets"].as_array().filter(|offsets| !offsets.is_empty());
@@ -72,10 +73,10 @@ impl Herder {
         self.apply(name, &plugin, changes, "altered").await
     }
 
-    /// Forgets all offsets of a stopped connector.
+    /// Deletes all offsets of a stopped connector.
     ///
     /// # Errors
-    /// 404; 400 when it is not stopped.
+    /// 404 for an unknown connector; 400 if it is not stopped.
     pub async fn reset_offsets(&self, name: &str) -> Result<Json> {
         let config = self.config(name)?;
         let plugin = self.plugin_of(&config)?;
@@ -149,7 +150,7 @@ impl Herder {
         })?)
     }
 
-    /// The consumer group of a sink, and whom to ask about it.
+    /// Returns an admin client for a sink, and the id of its consumer group.
     async fn group(&self, name: &str) -> Result<(Admin, String)> {
         let config = self.shared.providers.resolve(&self.config(name)?)?;
         let admin = admin_options(self.worker(), &config)?.admin().await.map_err(Error::from)?;

@@ -1,4 +1,5 @@
-//! Makes run here what should run here: connectors, their tasks, and after a failure the same again, after growing waits.
+//! The reconciliation loop: starts and stops this worker's connectors and tasks, and restarts failed ones
+//! with exponential backoff.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, PoisonError};
@@ -19,40 +20,41 @@ use crate::worker::{
     Listener, RunningConnector, RunningTask, TaskSetup, Wanted, start_connector, start_task,
 };
 
-/// What happens, or is wished, outside of the configurations.
+/// An event or request that does not come through the config store.
 pub(super) enum Order {
-    /// A connector runs, or splits its work so. The number is that of its start: what an earlier one says does not count.
+    /// A connector has started (`None`) or generated task configs. The number identifies its instance, so
+    /// that events of earlier instances are ignored.
     Tasks(String, u64, Option<Vec<Properties>>),
     /// A connector ended.
     ConnectorEnded(String, u64, Result<()>),
     /// A task ended.
     TaskEnded(TaskId, u64, Result<()>),
-    /// Somebody wants a task to start anew, and waits until its earlier life is over and its status says so.
+    /// Restart a task, and reply once its previous instance has stopped and its status is updated.
     RestartTask(TaskId, oneshot::Sender<()>),
-    /// A task says how it gets on; in this queue, so that the last status written is the last one that held.
+    /// A task's status. It goes through this queue so that statuses are written in order.
     Say(TaskId, u64, Status),
     /// A task used a topic.
     Topic(TaskId, String),
 }
 
-/// Something that runs, or that ran and will run again.
+/// A connector or task that is running, or is stopped and may restart.
 struct Entry<T, C> {
-    /// Made of this; another one needs another start.
+    /// The configuration that it was started with. A change requires a restart.
     made_of: C,
     number: u64,
     phase: Phase<T>,
-    /// Failures since it last ran for long.
+    /// Consecutive failures, reset after a long enough run.
     failures: u32,
     since: Instant,
 }
 
 enum Phase<T> {
     Up(T, JoinHandle<()>),
-    /// Starts again then, if ever.
+    /// Stopped, with the time of the restart if one is scheduled.
     Down(Option<Instant>),
 }
 
-/// The wait after the leader did not take the tasks of a connector.
+/// The backoff after the leader failed to write a connector's task configs.
 const WRITE_AGAIN: Duration = Duration::from_millis(500);
 
 struct Runner {
@@ -60,10 +62,10 @@ struct Runner {
     forward: Forward,
     connectors: BTreeMap<String, Entry<RunningConnector, (Properties, Target)>>,
     tasks: BTreeMap<TaskId, Entry<Arc<RunningTask>, (Properties, Properties)>>,
-    /// The last restart request that was carried out, by connector.
+    /// The last restart request that was applied, by connector.
     restarts: BTreeMap<String, u64>,
     count: u64,
-    /// What is still to be said of connectors and tasks, the last of each: one write takes as long as many.
+    /// The latest unwritten status of each connector and task. They are written in one batch.
     said: Said,
 }
 
@@ -73,7 +75,7 @@ struct Said {
     tasks: BTreeMap<TaskId, Status>,
 }
 
-/// Runs until `ended` says so.
+/// Runs the reconciliation loop until `ended` is set.
 pub(super) async fn run(
     herder: Herder,
     forward: Forward,
@@ -82,7 +84,7 @@ pub(super) async fn run(
 ) {
     let mut configs = herder.shared.configs.watch();
     let mut assignment = herder.shared.assignment.clone();
-    // What was asked for before this worker began is done.
+    // Ignore restart requests from before this worker started.
     let restarts =
         configs.borrow().restarts.iter().map(|(name, request)| (name.clone(), request.number)).collect();
     let mut runner = Runner {
@@ -137,7 +139,7 @@ impl Share {
 }
 
 impl Runner {
-    /// Ends what should not run, or not like this, and starts what is missing.
+    /// Stops what is unassigned or has a changed configuration, and starts what is missing.
     async fn reconcile(&mut self, now: &Snapshot, mine: &Assignment) {
         let connectors = now.connectors.iter().filter(|(name, _)| mine.share.has_connector(name));
         let connectors: BTreeMap<_, _> =
@@ -169,11 +171,12 @@ impl Runner {
                 if now.target(&id.connector) == Target::Started { Wanted::Run } else { Wanted::Pause };
             self.start_task(id, made_of, wanted, mine.generation);
         }
-        // What has ended here may start elsewhere when this is done, and has the last word then.
+        // Write statuses now: once this returns, revoked work may start elsewhere, and that status must come
+        // last.
         self.tell().await;
     }
 
-    /// Carries out requests that came through the configurations.
+    /// Applies the restart requests in the config store.
     async fn restart(&mut self, now: &Snapshot, connectors: &BTreeMap<String, (Properties, Target)>) {
         for (name, request) in &now.restarts {
             let done = self.restarts.insert(name.clone(), request.number).unwrap_or(0);
@@ -194,7 +197,7 @@ impl Runner {
         self.restarts.retain(|name, _| now.restarts.contains_key(name));
     }
 
-    /// Tells tasks to end, all at once, and waits for them as long as `task.shutdown.graceful.timeout.ms` says.
+    /// Stops tasks concurrently, and waits for up to `task.shutdown.graceful.timeout.ms`.
     async fn end_tasks(&mut self, ids: Vec<TaskId>) {
         let graceful = self.herder.shared.worker.values().millis("task.shutdown.graceful.timeout.ms");
         let deadline = Instant::now() + graceful;
@@ -209,7 +212,7 @@ impl Runner {
             if let Phase::Up(_, mut ended) = entry.phase {
                 if tokio::time::timeout_at(deadline, &mut ended).await.is_err() {
                     tracing::warn!(task = %id, "the task does not end: it is given up");
-                    // Its thread writes nothing once nobody waits for it.
+                    // An abandoned task's thread writes nothing more.
                     ended.abort();
                 }
                 self.say_task(&id, State::Unassigned, None);
@@ -217,13 +220,13 @@ impl Runner {
         }
     }
 
-    /// The same for connectors.
+    /// Stops connectors concurrently, and waits for up to `task.shutdown.graceful.timeout.ms`.
     async fn end_connectors(&mut self, names: Vec<String>) {
         let graceful = self.herder.shared.worker.values().millis("task.shutdown.graceful.timeout.ms");
         let deadline = Instant::now() + graceful;
         let mut ending = Vec::new();
         for name in names {
-            // Each ends when it is dropped.
+            // Dropping the handle stops the connector.
             if let Some(Entry { phase: Phase::Up(_, ended), .. }) = self.connectors.remove(&name) {
                 ending.push((name, ended));
             }
@@ -237,7 +240,7 @@ impl Runner {
         }
     }
 
-    /// Forgets how connectors and tasks got on that are no more; the leader does so for all.
+    /// Deletes the statuses of connectors and tasks that no longer exist. Only the leader does this.
     async fn forget(&mut self, now: &Snapshot, mine: &Assignment) {
         if mine.leader.is_some() || mine.share == Share::Nothing {
             return;
@@ -348,7 +351,7 @@ impl Runner {
             let _ = orders.send(Order::TaskEnded(own, number, result));
         });
         if herder.statuses.task(&id).is_some() {
-            // Until it runs: people see who has it now.
+            // Until the task runs, its status shows its new worker.
             let status = self.herder.status(&id.connector, State::Restarting, None, generation);
             self.said.tasks.insert(id.clone(), status);
         }
@@ -396,7 +399,7 @@ impl Runner {
             Order::RestartTask(id, done) => {
                 if self.tasks.contains_key(&id) {
                     self.end_tasks(vec![id.clone()]).await;
-                    // It keeps its owner.
+                    // The task stays on this worker.
                     self.say_task(&id, State::Restarting, None);
                     self.tell().await;
                 }
@@ -419,7 +422,7 @@ impl Runner {
         }
     }
 
-    /// Has the tasks written that a connector wants, if they differ from those that there are.
+    /// Has the leader write a connector's task configs, if they differ from the stored ones.
     async fn split(&self, name: String, number: u64, tasks: Vec<Properties>) {
         let herder = &self.herder.shared;
         let now = herder.configs.now();
@@ -458,7 +461,7 @@ impl Runner {
         self.said.tasks.insert(id.clone(), self.herder.status(&id.connector, state, trace, generation));
     }
 
-    /// Writes down what was said. What is no more has no status.
+    /// Writes the pending statuses, except those of deleted connectors and tasks.
     async fn tell(&mut self) {
         let Said { connectors, tasks } = std::mem::take(&mut self.said);
         if connectors.is_empty() && tasks.is_empty() {
@@ -488,12 +491,13 @@ impl<T, C> Entry<T, C> {
         if let Phase::Down(again) = self.phase { again } else { None }
     }
 
-    /// Whether it waits for another start, and long enough.
+    /// Returns whether a scheduled restart is due.
     fn is_due(&self) -> bool {
         self.again().is_some_and(|again| again <= Instant::now())
     }
 
-    /// It ended. When that was a failure, decides when it starts again, and gives what its status says.
+    /// Records that it has stopped. After a failure, schedules the restart and returns the trace for its
+    /// status.
     fn failed(&mut self, result: Result<()>, connector: &Properties) -> Option<String> {
         let Err(error) = result else {
             self.phase = Phase::Down(None);
@@ -509,14 +513,14 @@ impl<T, C> Entry<T, C> {
         }
         let wait = delay.saturating_mul(1 << self.failures.min(20)).min(longest);
         self.failures += 1;
-        // A configuration that is wrong stays wrong until it changes.
+        // A configuration error persists until the configuration changes.
         let again = !delay.is_zero() && error.kind() != ErrorKind::Config;
         self.phase = Phase::Down(again.then(|| Instant::now() + wait));
         Some(trace(&error))
     }
 }
 
-/// As tools look for it: the exception's class, then the sentence.
+/// Formats a trace as tools expect it: the exception class, then the message.
 fn trace(error: &Error) -> String {
     format!("{}: {error}\n", error.class())
 }
@@ -528,7 +532,8 @@ fn plugin_of(plugins: &[Plugin], config: &Properties) -> Result<Plugin> {
     find_plugin(plugins, class).copied().ok_or_else(missing)
 }
 
-/// A task's configuration as Kafka Connect stores it: with its class and topics, and without what secrets stand for.
+/// Completes a task config as Kafka Connect stores it: with its class and topics, and with unresolved secret
+/// references.
 fn complete(mut task: Properties, connector: &Properties, plugin: &Plugin, herder: &Herder) -> Properties {
     let class = plugin.class.strip_suffix("Connector").unwrap_or(plugin.class);
     task.insert("task.class".to_owned(), format!("{class}Task"));
@@ -562,7 +567,7 @@ impl Herder {
     }
 }
 
-/// A task's way to the status store.
+/// Passes a task's status updates to the runner, which writes them to the status store.
 struct Voice {
     herder: Herder,
     number: u64,

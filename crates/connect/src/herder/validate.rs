@@ -1,4 +1,5 @@
-//! `PUT /connector-plugins/{plugin}/config/validate`: every key of a connector's configuration, its value, and what is wrong with it.
+//! `PUT /connector-plugins/{plugin}/config/validate`: reports the value and errors of every key of a
+//! connector's configuration.
 
 use std::time::Duration;
 
@@ -18,18 +19,18 @@ use crate::transform::check_chain;
 use crate::{external, unused};
 
 impl Herder {
-    /// The connector that a configuration names.
+    /// Returns the connector plugin that a configuration names.
     ///
     /// # Errors
-    /// When it names none, or one that is not here.
+    /// `connector.class` is missing or unknown.
     pub fn plugin_of(&self, config: &Properties) -> Result<Plugin, Refusal> {
         named(self.plugins(), config)
     }
 
-    /// Judges a configuration, with the worker's converters where it names none.
+    /// Validates a configuration. Converters default to the worker's.
     ///
     /// # Errors
-    /// When it names no connector that is here.
+    /// `connector.class` is missing or unknown.
     pub async fn validate(&self, given: &Properties) -> Result<Validation, Refusal> {
         let converters = |part: &str| self.worker().values().string(&format!("{part}.converter")).to_owned();
         let mut validation = judge_with(self.plugins(), &self.shared.providers, converters, given).await?;
@@ -57,7 +58,7 @@ impl Herder {
         records.map_err(|error| Refusal::new(400, providers.redactor(given)(&error.to_string())))
     }
 
-    /// What a source's configuration wants that this cluster has not, or nobody has.
+    /// Rejects exactly-once settings that this cluster has not enabled, or that are not supported.
     fn check_exactly_once(&self, validation: &mut Validation) {
         let is = |validation: &Validation, key: &str, value: &str| {
             validation.value(key).is_some_and(|given| given.eq_ignore_ascii_case(value))
@@ -74,10 +75,10 @@ impl Herder {
     }
 }
 
-/// Judges a configuration without a worker. The plugins on `CONNECT_PLUGIN_PATH` are added.
+/// Validates a configuration without a worker. The plugins on `CONNECT_PLUGIN_PATH` are added.
 ///
 /// # Errors
-/// When it names no connector that is here.
+/// `connector.class` is missing or unknown.
 pub async fn judge(
     plugins: &[Plugin],
     providers: &Providers,
@@ -117,7 +118,7 @@ async fn judge_with(
     given: &Properties,
 ) -> Result<Validation, Refusal> {
     let plugin = named(plugins, given)?;
-    // A secret that is missing is the task's to say: it may be there when it starts.
+    // A missing secret is left for the task to report, because it may exist by the time the task starts.
     let resolved = providers.resolve(given).unwrap_or_else(|_| given.clone());
     let mut validation = check_tables(&plugin, converters, &resolved);
     for (name, message) in unused::refused(&validation) {
@@ -218,7 +219,7 @@ fn check_converters(validation: &mut Validation, plugin: &Plugin, converters: im
                             key.order,
                         );
                     }
-                    // Kafka names these keys without what stands before them.
+                    // Kafka reports these keys without their prefix.
                     let prefix = format!("{name}.");
                     for info in validation.configs.iter_mut().filter(|info| info.name.starts_with(&prefix)) {
                         info.errors.iter_mut().for_each(|error| *error = error.replace(&prefix, ""));
@@ -230,7 +231,7 @@ fn check_converters(validation: &mut Validation, plugin: &Plugin, converters: im
     }
 }
 
-/// A version that is not given is the one that there is.
+/// An unset version defaults to the installed one.
 fn set(validation: &mut Validation, name: &str, version: &str) {
     if let Some(info) = validation.configs.iter_mut().find(|info| info.name == name) {
         info.default = Some(version.to_owned());
@@ -241,7 +242,7 @@ fn set(validation: &mut Validation, name: &str, version: &str) {
     }
 }
 
-/// A sink reads topics by name or by pattern, and never its own dead letters.
+/// Checks that a sink has either `topics` or `topics.regex`, and does not consume its own dead letter queue.
 fn check_topics(validation: &mut Validation) {
     let value = |name: &str| validation.value(name).unwrap_or_default();
     let (topics, regex, letters) =
@@ -278,7 +279,7 @@ fn check_topics(validation: &mut Validation) {
     }
 }
 
-/// As the REST API has it.
+/// Returns a validation result in the format of the REST API.
 pub fn to_json(plugin: &str, validation: &Validation) -> Json {
     let mut groups: Vec<&str> = Vec::new();
     for group in validation.configs.iter().filter_map(|info| info.group.as_deref()) {
@@ -310,7 +311,7 @@ pub fn to_json(plugin: &str, validation: &Validation) -> Json {
     response
 }
 
-/// One line of `GET /connector-plugins/{plugin}/config`.
+/// Returns one entry of `GET /connector-plugins/{plugin}/config`.
 fn definition(info: &ConfigInfo) -> Json {
     let ConfigKey { kind, importance, doc, width, dependents, display_name, .. } = info.key;
     json!({
@@ -328,7 +329,7 @@ fn definition(info: &ConfigInfo) -> Json {
     })
 }
 
-/// The configuration of something that has a table.
+/// Returns the key definitions of a plugin in the format of the REST API.
 pub(crate) fn definitions(tables: &[&'static [ConfigKey]]) -> Json {
     let mut validation = Validation::new(&Properties::new());
     tables.iter().for_each(|keys| validation.check(keys));

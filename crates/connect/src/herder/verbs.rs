@@ -1,4 +1,4 @@
-//! What people ask of a cluster over REST: one function each. Those that change something are for the leader.
+//! The herder's REST operations, one function each. Those that write must run on the leader.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,20 +14,20 @@ use crate::status::{State, Status, TaskId};
 use crate::store::{Change, RestartRequest, Snapshot, Target};
 use crate::worker::OffsetStore;
 
-/// Why something is not done, with the HTTP status that says it.
+/// A REST error: an HTTP status and a message.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct Refusal {
     /// The HTTP status.
     pub status: u16,
-    /// The sentence.
+    /// The error message.
     pub message: String,
 }
 
 type Result<T> = std::result::Result<T, Refusal>;
 
 impl Refusal {
-    /// A refusal with this status.
+    /// Creates an error with this HTTP status.
     pub fn new(status: u16, message: impl Into<String>) -> Self {
         Self { status, message: message.into() }
     }
@@ -48,15 +48,15 @@ impl Herder {
         self.shared.configs.now()
     }
 
-    /// The names of all connectors.
+    /// Returns the names of all connectors.
     pub fn names(&self) -> Vec<String> {
         self.now().connectors.keys().cloned().collect()
     }
 
-    /// A connector's configuration, as it was given.
+    /// Returns a connector's configuration, with secret references unresolved.
     ///
     /// # Errors
-    /// 404.
+    /// 404 for an unknown connector.
     pub fn config(&self, name: &str) -> Result<Properties> {
         self.now().connectors.get(name).cloned().ok_or_else(|| not_found(name))
     }
@@ -70,10 +70,10 @@ impl Herder {
         }
     }
 
-    /// `{name, config, tasks, type}`
+    /// Returns a connector's `{name, config, tasks, type}`.
     ///
     /// # Errors
-    /// 404.
+    /// 404 for an unknown connector.
     pub fn info(&self, name: &str) -> Result<Json> {
         let config = self.config(name)?;
         let tasks = (0..self.now().tasks_of(name).len()).map(|task| json!({"connector": name, "task": task}));
@@ -82,10 +82,10 @@ impl Herder {
         )
     }
 
-    /// The tasks with their configurations.
+    /// Returns a connector's tasks with their configurations.
     ///
     /// # Errors
-    /// 404.
+    /// 404 for an unknown connector.
     pub fn tasks(&self, name: &str) -> Result<Json> {
         self.config(name)?;
         let now = self.now();
@@ -95,10 +95,10 @@ impl Herder {
             .collect())
     }
 
-    /// How a connector and its tasks get on.
+    /// Returns the status of a connector and its tasks.
     ///
     /// # Errors
-    /// 404.
+    /// 404 if the connector has no status.
     pub fn status_of(&self, name: &str) -> Result<Json> {
         let connector = self.shared.statuses.connector(name);
         let connector =
@@ -111,20 +111,20 @@ impl Herder {
         )
     }
 
-    /// How a task gets on.
+    /// Returns the status of a task.
     ///
     /// # Errors
-    /// 404.
+    /// 404 if the task has no status.
     pub fn task_status(&self, id: &TaskId) -> Result<Json> {
         let status = self.shared.statuses.task(id);
         let status = status.ok_or_else(|| Refusal::new(404, format!("No status found for task {id}")))?;
         Ok(with_id(id.task, state_json(&status)))
     }
 
-    /// Makes a connector.
+    /// Creates a connector.
     ///
     /// # Errors
-    /// 400 for a wrong configuration, 409 when there is one of that name.
+    /// 400 for an invalid configuration; 409 if the name is in use.
     pub async fn create(&self, name: &str, config: Properties, initial: Option<Target>) -> Result<Json> {
         let config = self.checked(name, config).await?;
         let _turn = self.shared.writing.lock().await;
@@ -137,10 +137,10 @@ impl Herder {
         self.info(name)
     }
 
-    /// Makes or changes a connector. True: it is new.
+    /// Creates or updates a connector. The flag is true if it was created.
     ///
     /// # Errors
-    /// 400 for a wrong configuration.
+    /// 400 for an invalid configuration.
     pub async fn put_config(&self, name: &str, config: Properties) -> Result<(bool, Json)> {
         let config = self.checked(name, config).await?;
         let _turn = self.shared.writing.lock().await;
@@ -149,10 +149,10 @@ impl Herder {
         Ok((new, self.info(name)?))
     }
 
-    /// Changes some keys of a connector's configuration; none removes one.
+    /// Updates some keys of a connector's configuration. `None` removes a key.
     ///
     /// # Errors
-    /// 404; 400 when what comes of it is wrong.
+    /// 404 for an unknown connector; 400 if the resulting configuration is invalid.
     pub async fn patch_config(&self, name: &str, patch: BTreeMap<String, Option<String>>) -> Result<Json> {
         let mut config = self.config(name)?;
         for (key, value) in patch {
@@ -164,7 +164,7 @@ impl Herder {
         self.put_config(name, config).await.map(|(_, info)| info)
     }
 
-    /// The configuration with its name in it, if there is nothing wrong with it.
+    /// Validates a configuration, and returns it with `name` set.
     async fn checked(&self, name: &str, mut config: Properties) -> Result<Properties> {
         if config.get("name").is_some_and(|own| own != name) {
             let own = &config["name"];
@@ -190,34 +190,34 @@ impl Herder {
         ))
     }
 
-    /// Removes a connector.
+    /// Deletes a connector.
     ///
     /// # Errors
-    /// 404.
+    /// 404 for an unknown connector.
     pub async fn delete(&self, name: &str) -> Result<()> {
         let _turn = self.shared.writing.lock().await;
         self.config(name)?;
         Ok(self.shared.configs.write([Change::Deleted(name.to_owned())]).await?)
     }
 
-    /// Runs, pauses or stops a connector.
+    /// Sets a connector's target state: started, paused or stopped.
     ///
     /// # Errors
-    /// 404.
+    /// 404 for an unknown connector.
     pub async fn set_target(&self, name: &str, target: Target) -> Result<()> {
         let _turn = self.shared.writing.lock().await;
         self.config(name).map_err(|_| Refusal::new(404, format!("Unknown connector {name}")))?;
-        // Whoever resumes a stopped connector has its work split anew.
+        // Stopping deletes the task configs. They are generated again on resume.
         let tasks = (target == Target::Stopped).then(|| Change::Tasks(name.to_owned(), Vec::new()));
         let changes = tasks.into_iter().chain([Change::Target(name.to_owned(), target)]);
         Ok(self.shared.configs.write(changes).await?)
     }
 
-    /// The leader's part of splitting a connector's work: the worker that runs it says how. One that was stopped meanwhile
-    /// gets no tasks.
+    /// Writes the task configs that a connector generated. Runs on the leader. A connector that has been
+    /// stopped in the meantime gets no tasks.
     ///
     /// # Errors
-    /// 404.
+    /// 404 for an unknown connector.
     pub async fn put_tasks(&self, name: &str, tasks: Vec<Properties>) -> Result<()> {
         let _turn = self.shared.writing.lock().await;
         self.config(name)?;
@@ -227,11 +227,11 @@ impl Herder {
         Ok(self.shared.configs.write([Change::Tasks(name.to_owned(), tasks)]).await?)
     }
 
-    /// Starts a connector anew, and as wished its tasks. Gives the status that it is in then, when tasks or only failed parts are
-    /// meant.
+    /// Restarts a connector, and optionally its tasks. With `include_tasks` or `only_failed`, returns the
+    /// resulting status (KIP-745).
     ///
     /// # Errors
-    /// 404.
+    /// 404 for an unknown connector.
     pub async fn restart(&self, name: &str, include_tasks: bool, only_failed: bool) -> Result<Option<Json>> {
         let _turn = self.shared.writing.lock().await;
         if !self.now().connectors.contains_key(name) {
@@ -256,15 +256,15 @@ impl Herder {
         Ok(Some(status))
     }
 
-    /// Starts a task anew, if it runs here. Gives the address of the worker that has it, if it is another one.
+    /// Restarts a task if it runs on this worker. Otherwise returns the address of its worker.
     ///
     /// # Errors
-    /// 404.
+    /// 404 for an unknown connector or task.
     pub fn restart_task(&self, id: &TaskId) -> Result<Option<String>> {
         self.restart_task_then(id, oneshot::channel().0)
     }
 
-    /// The same; `done` is told when the task's earlier life here is over.
+    /// Like [`Self::restart_task`], and signals `done` when the task's previous instance has stopped.
     pub(crate) fn restart_task_then(&self, id: &TaskId, done: oneshot::Sender<()>) -> Result<Option<String>> {
         let now = self.now();
         if !now.connectors.contains_key(&id.connector) {
@@ -287,19 +287,19 @@ impl Herder {
         Ok(Some(owner.worker_id))
     }
 
-    /// The topics that a connector used.
+    /// Returns a connector's active topics (KIP-558).
     ///
     /// # Errors
-    /// 404; 403 when that is not kept.
+    /// 403 if topic tracking is disabled.
     pub fn topics(&self, name: &str) -> Result<Json> {
         self.tracking("topic.tracking.enable", "Topic tracking is disabled.")?;
         Ok(json!({ name: {"topics": self.shared.statuses.topics(name)} }))
     }
 
-    /// Forgets the topics that a connector used.
+    /// Resets a connector's active topics.
     ///
     /// # Errors
-    /// 403 when that is not allowed.
+    /// 403 if topic tracking or its reset is disabled.
     pub async fn reset_topics(&self, name: &str) -> Result<()> {
         self.tracking("topic.tracking.enable", "Topic tracking is disabled.")?;
         self.tracking("topic.tracking.allow.reset", "Topic tracking reset is disabled.")?;
@@ -310,7 +310,7 @@ impl Herder {
         self.worker().values().boolean(key).then_some(()).ok_or_else(|| Refusal::new(403, refusal))
     }
 
-    /// The offsets of a source, as stored.
+    /// Returns the stored offsets of a source.
     pub(super) async fn source_offsets(&self, name: &str) -> Result<Vec<Json>> {
         let stored = self.shared.offsets.read(name).await?;
         let all = stored.all().into_iter();

@@ -1,4 +1,4 @@
-//! Answers as Kafka Connect gives them: errors are `{"error_code": 404, "message": "…"}`.
+//! Responses in Kafka Connect's format: an error is `{"error_code": 404, "message": "…"}`.
 
 use axum::Json;
 use axum::body::Bytes;
@@ -15,12 +15,12 @@ impl IntoResponse for Refusal {
     }
 }
 
-/// What a route gives.
+/// The result of a handler.
 pub(super) type Answer<T = Json<Value>> = Result<T, Refusal>;
 
-/// The body as JSON.
+/// Parses a request body as JSON.
 pub(super) fn body(bytes: &Bytes) -> Answer<Value> {
-    // Kafka Connect answers 500 to a body that it cannot read.
+    // Kafka Connect responds with 500 to a malformed body.
     serde_json::from_slice(bytes).map_err(|error| Refusal::new(500, format!("the body is no JSON: {error}")))
 }
 

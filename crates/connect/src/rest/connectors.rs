@@ -1,4 +1,4 @@
-//! `/connectors` and what is below.
+//! The handlers of `/connectors` and its subpaths.
 
 use std::collections::BTreeMap;
 
@@ -28,7 +28,7 @@ pub(super) async fn list(State(service): Context, RawQuery(query): RawQuery) -> 
     }
     let mut all = serde_json::Map::new();
     for name in names {
-        // One that is removed meanwhile is left out.
+        // Skip a connector that was deleted in the meantime.
         let mut one = serde_json::Map::new();
         for what in &wanted {
             let part = match *what {
@@ -45,7 +45,7 @@ pub(super) async fn list(State(service): Context, RawQuery(query): RawQuery) -> 
     Ok(Json(all.into()))
 }
 
-/// A configuration out of a body: texts, and numbers and truth values as one writes them.
+/// Reads a configuration from a request body. Numbers and booleans become strings.
 fn properties(json: &Value) -> Answer<BTreeMap<String, Option<String>>> {
     let map = json.as_object().ok_or_else(|| Refusal::new(400, "the configuration is no object"))?;
     let text = |value: &Value| match value {
@@ -172,14 +172,14 @@ pub(super) async fn restart_task(
             forward::pass_on(&owner, "POST", &path, Bytes::new(), forward::Sender::of(&request)).await
         }
         None => {
-            // From now on RUNNING is said of the new life.
+            // After this, a RUNNING status refers to the new instance.
             let _ = restarted.await;
             Ok(StatusCode::NO_CONTENT.into_response())
         }
     }
 }
 
-/// From the worker that runs the connector.
+/// Internal: receives task configs from the worker that runs the connector.
 pub(super) async fn put_tasks(
     State(service): Context,
     Path(name): Name,
@@ -194,7 +194,7 @@ pub(super) async fn put_tasks(
     Ok(StatusCode::OK)
 }
 
-/// From a worker that is about to start a task of the connector.
+/// Internal: fences zombies for a worker that is about to start one of the connector's tasks.
 pub(super) async fn fence(
     State(service): Context,
     Path(name): Name,

@@ -1,6 +1,7 @@
-//! What one worker asks of another: requests that only the leader carries out, and tasks that a connector wants.
+//! Requests between workers: forwarded REST requests, and internal ones that write task configs or fence
+//! zombies.
 //!
-//! Those between workers alone are signed with the session key of the configurations (KIP-507):
+//! Internal requests are signed with the session key from the config topic (KIP-507):
 //! `X-Connect-Authorization` is the HMAC of the body in base64.
 
 use std::sync::Arc;
@@ -26,21 +27,21 @@ use crate::herder::{Asked, Forward, Herder, Refusal};
 const SIGNATURE: &str = "X-Connect-Authorization";
 const ALGORITHM: &str = "X-Connect-Request-Signature-Algorithm";
 
-/// Set on what was passed on once: nobody passes it on again.
+/// Marks a forwarded request, so that it is not forwarded again.
 const PASSED_ON: &str = "X-Ottla-Passed-On";
 
-/// As long as Kafka Connect waits.
+/// Kafka Connect's REST request timeout.
 const TIMEOUT: Duration = Duration::from_secs(90);
 
-/// The largest body.
+/// The maximum body size.
 const BODY_MAX: usize = 64 * 1024 * 1024;
 
-/// `http://a:8083/` is `a:8083`.
+/// Returns the `host:port` of a URL: `a:8083` for `http://a:8083/`.
 pub(crate) fn address_of(url: &str) -> &str {
     url.split_once("://").map_or(url, |(_, address)| address).trim_end_matches('/')
 }
 
-/// Passes a request on when another worker leads.
+/// Forwards a request if another worker is the leader.
 pub(super) async fn to_leader(State(service): State<Service>, request: Request, next: Next) -> Response {
     let Some(leader) = service.herder.assignment().leader else { return next.run(request).await };
     if request.headers().contains_key(PASSED_ON) {
@@ -56,7 +57,7 @@ pub(super) async fn to_leader(State(service): State<Service>, request: Request, 
     passed_on.into_response()
 }
 
-/// How a request reaches another worker, and on whose behalf.
+/// The transport and the caller's identity for a request to another worker.
 #[derive(Default)]
 pub(super) struct Sender {
     access: Arc<Access>,
@@ -117,7 +118,7 @@ pub(super) async fn pass_on(
     tokio::time::timeout(TIMEOUT, ask).await.unwrap_or_else(|_| Err(Refusal::new(500, "Request timed out")))
 }
 
-/// Asks the leader, signed.
+/// Returns a function that sends signed internal requests to the leader.
 pub fn forward(configs: impl Fn() -> Option<Vec<u8>> + Send + Sync + 'static) -> Forward {
     forward_by(Access::default(), configs)
 }
@@ -151,7 +152,7 @@ pub(crate) fn forward_by(
     })
 }
 
-/// Whether another worker of this cluster sent it.
+/// Verifies that a worker of this cluster signed the request.
 pub(super) fn check_signature(
     herder: &Herder,
     caller: &Caller,

@@ -1,4 +1,4 @@
-//! `/admin/loggers`: how much the process says.
+//! `/admin/loggers`: reads and sets log levels.
 
 use std::collections::BTreeMap;
 
@@ -11,12 +11,12 @@ use super::Service;
 use super::answers::{Answer, body};
 use crate::herder::Refusal;
 
-/// The levels of the process's loggers; which there are is the process's to say.
+/// The log levels of the process. The implementation decides which loggers exist.
 pub trait Levels: Send + Sync {
-    /// Name and level of each that has one of its own.
+    /// Returns the name and level of each logger that has an explicit level.
     fn all(&self) -> BTreeMap<String, String>;
 
-    /// Sets the level of a logger and of all below it, and gives their names.
+    /// Sets the level of a logger and its descendants, and returns their names.
     fn set(&self, logger: &str, level: &str) -> Vec<String>;
 }
 

@@ -1,4 +1,4 @@
-//! The server itself, and what connectors can be made of.
+//! The handlers of `/` and `/connector-plugins`.
 
 use std::collections::BTreeMap;
 

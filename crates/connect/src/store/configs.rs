@@ -1,15 +1,16 @@
-//! The connectors of a cluster, their tasks, and what is wanted of them.
+//! The config store: connector configs, task configs and target states.
 //!
 //! ```text
-//! connector-N        {"properties": {…}}                          null: it was deleted
-//! task-N-i           {"properties": {…}}                          counts from the next commit on
-//! commit-N           {"tasks": n}                                 tasks 0 to n-1 are whole
+//! connector-N        {"properties": {…}}                          null: deleted
+//! task-N-i           {"properties": {…}}                          takes effect at the next commit
+//! commit-N           {"tasks": n}                                 tasks 0 to n-1 are complete
 //! target-state-N     {"state": "PAUSED", "state.v2": "STOPPED"}
-//! tasks-fencing-N    {"task-count": n}                            no earlier tasks write transactions any more, and now there are n
+//! tasks-fencing-N    {"task-count": n}                            previous tasks are fenced; now there are n
 //! restart-connector-N {"include-tasks": true, "only-failed": false}
 //! session-key        {"key": "…", "algorithm": "HmacSHA256", "creation-timestamp": 0}
 //! ```
-//! Invariant: the tasks of a [`Snapshot`] are of one commit; a set that is not whole leaves the one before it.
+//! Invariant: a connector's task configs in a [`Snapshot`] come from one commit. An incomplete set leaves the
+//! previous one in place.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -24,7 +25,7 @@ use super::{Log, Replay};
 use crate::config::Properties;
 use crate::error::Result;
 
-/// What is wanted of a connector.
+/// The target state of a connector.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[expect(missing_docs, reason = "the names say it")]
 pub enum Target {
@@ -34,64 +35,65 @@ pub enum Target {
     Stopped,
 }
 
-/// Somebody wants a connector to start anew.
+/// A request to restart a connector (KIP-745).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RestartRequest {
-    /// Counts all requests.
+    /// The request's sequence number.
     pub number: u64,
-    /// Its tasks as well.
+    /// Whether its tasks restart too.
     pub include_tasks: bool,
-    /// Only what has failed.
+    /// Whether only failed instances restart.
     pub only_failed: bool,
 }
 
-/// With what workers sign what they ask of each other.
+/// The key that signs internal requests between workers (KIP-507).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SessionKey {
     /// The key.
     pub key: Vec<u8>,
-    /// When it was made, in milliseconds since the epoch.
+    /// Its creation time, in milliseconds since the epoch.
     pub created: i64,
 }
 
-/// All of it at one point of the log.
+/// The state of the config store at one offset.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Snapshot {
-    /// Configurations by the connectors' names.
+    /// Connector configs, by name.
     pub connectors: BTreeMap<String, Properties>,
-    /// The configurations of their tasks.
+    /// Task configs, by connector.
     pub tasks: BTreeMap<String, Vec<Properties>>,
-    /// The connectors' configurations that these tasks were made of.
+    /// The connector configs from which those task configs were generated.
     pub applied: BTreeMap<String, Properties>,
-    /// What is wanted; nothing: that they run.
+    /// Target states. A connector without an entry is started.
     pub targets: BTreeMap<String, Target>,
-    /// The last request of each.
+    /// The last restart request of each connector.
     pub restarts: BTreeMap<String, RestartRequest>,
-    /// Under how many transactional ids the tasks of a connector may write.
+    /// The task count records: how many transactional ids each connector's tasks may be using.
     pub fenced: BTreeMap<String, usize>,
-    /// Connectors that got other tasks since then: the earlier ones may still write.
+    /// Connectors with new task configs since their task count record. Their previous tasks are not fenced
+    /// yet.
     pub unfenced: BTreeSet<String>,
-    /// The last one.
+    /// The latest session key.
     pub session_key: Option<SessionKey>,
-    /// Tasks that wait for their commit.
+    /// Task configs that await their commit record.
     uncommitted: BTreeMap<String, BTreeMap<usize, Properties>>,
     /// How many entries were replayed.
     pub offset: i64,
 }
 
-/// The state with its log.
+/// The config store: the current snapshot and its log.
 pub struct Configs {
     state: watch::Sender<Arc<Snapshot>>,
     log: Box<dyn Log>,
 }
 
 impl Snapshot {
-    /// What is wanted of a connector.
+    /// Returns a connector's target state.
     pub fn target(&self, connector: &str) -> Target {
         self.targets.get(connector).copied().unwrap_or_default()
     }
 
-    /// Its tasks; none when it is not there.
+    /// Returns a connector's task configs, which are empty if it does not exist.
     pub fn tasks_of(&self, connector: &str) -> &[Properties] {
         self.tasks
             .get(connector)
@@ -99,7 +101,7 @@ impl Snapshot {
             .map_or(&[], Vec::as_slice)
     }
 
-    /// Takes an entry in. What is not understood is from a later version, and passed over.
+    /// Applies an entry. Unknown entries are assumed to come from a later version, and are skipped.
     fn replay(&mut self, key: &str, value: Option<&Json>) {
         self.offset += 1;
         let properties = value.and_then(|value| value["properties"].as_object()).map(|map| {
@@ -182,22 +184,22 @@ impl Target {
     }
 }
 
-/// One change of the state.
+/// A write to the config store.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Change {
-    /// A connector is there, with this configuration.
+    /// Creates or updates a connector.
     Connector(String, Properties),
-    /// A connector is gone, and what was wanted of it.
+    /// Deletes a connector and its target state.
     Deleted(String),
-    /// These are all its tasks.
+    /// Replaces a connector's task configs.
     Tasks(String, Vec<Properties>),
-    /// This is wanted of it.
+    /// Sets a connector's target state.
     Target(String, Target),
-    /// Its earlier tasks cannot write any more; there are so many now.
+    /// Records that a connector's previous tasks are fenced, with its current task count.
     Fenced(String, usize),
-    /// It is to start anew.
+    /// Requests a restart of a connector.
     Restart(String, RestartRequest),
-    /// There is a new key.
+    /// Rotates the session key.
     SessionKey(SessionKey),
 }
 
@@ -239,13 +241,13 @@ impl Change {
 }
 
 impl Configs {
-    /// Over the log that `open` makes.
+    /// Creates the store on the log that `open` returns.
     pub fn new(open: impl FnOnce(Replay) -> Box<dyn Log>) -> Self {
         let (state, replay) = Self::replayed();
         Self { state, log: open(replay) }
     }
 
-    /// The same for a log that takes time to open.
+    /// Like [`Self::new`], for a log that opens asynchronously.
     ///
     /// # Errors
     /// Those of `open`.
@@ -269,12 +271,12 @@ impl Configs {
         (state, replay)
     }
 
-    /// The state now.
+    /// Returns the current snapshot.
     pub fn now(&self) -> Arc<Snapshot> {
         self.state.borrow().clone()
     }
 
-    /// Hears of every change.
+    /// Subscribes to changes.
     pub fn watch(&self) -> watch::Receiver<Arc<Snapshot>> {
         self.state.subscribe()
     }
@@ -291,7 +293,7 @@ impl Configs {
         self.log.append(entries.map(bytes).collect()).await
     }
 
-    /// Waits for what others wrote.
+    /// Waits until the writes of other workers have been replayed.
     ///
     /// # Errors
     /// Those of the log.
@@ -304,7 +306,8 @@ impl Configs {
 mod tests {
     use super::*;
 
-    /// What an Apache Kafka 4.3.0 worker wrote while a connector was made, stopped, resumed, changed and paused.
+    /// Recorded from an Apache Kafka 4.3.0 worker while a connector was created, stopped, resumed, updated
+    /// and paused.
     const RECORDED: &str = include_str!("../../testdata/config-topic.txt");
 
     #[test]

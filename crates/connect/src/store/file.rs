@@ -1,7 +1,7 @@
-//! A log in one file, for the offsets of a worker that stands alone (`offset.storage.file.filename`).
+//! A log in one file, for a standalone worker's offsets (`offset.storage.file.filename`).
 //!
-//! The file is that of Kafka Connect: a Java `HashMap<byte[], byte[]>` as `ObjectOutputStream` writes it. Each change writes a new
-//! file beside it and puts that in its place, so that a crash leaves the old or the new one.
+//! The format is Kafka Connect's: a Java `HashMap<byte[], byte[]>` as `ObjectOutputStream` writes it. Each
+//! change writes a temporary file and renames it, so a crash leaves either the old or the new file.
 //!
 //! ```text
 //! AC ED 00 05                        stream
@@ -32,10 +32,10 @@ pub struct FileLog {
 }
 
 impl FileLog {
-    /// Reads the file, if it is there, into this state.
+    /// Replays the file, if it exists.
     ///
     /// # Errors
-    /// A file that cannot be read, or that is another one.
+    /// The file is unreadable, or is not an offsets file.
     pub fn open(path: &Path, replay: Replay) -> Result<Self> {
         let failed =
             |why: String| Error::config(format!("the offsets in {} cannot be read: {why}", path.display()));
@@ -113,7 +113,7 @@ fn serialize(entries: &BTreeMap<Bytes, Bytes>) -> Bytes {
     file.freeze()
 }
 
-/// Nothing when it is not such a file.
+/// Returns `None` if the bytes are not an offsets file.
 fn parse(mut file: Bytes) -> Option<BTreeMap<Bytes, Bytes>> {
     take(&mut file, MAP_HEAD)?;
     // Load factor, threshold, `77 08`, buckets.

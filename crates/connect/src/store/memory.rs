@@ -1,15 +1,15 @@
-//! A log that ends with the process.
+//! A log that is not persisted.
 
 use async_trait::async_trait;
 
 use super::{Entry, Log, Replay};
 use crate::error::Result;
 
-/// Replays at once and keeps nothing.
+/// Replays each entry immediately, and stores nothing.
 pub struct MemoryLog(Replay);
 
 impl MemoryLog {
-    /// For this state.
+    /// Creates a log that passes its entries to `replay`.
     pub fn new(replay: Replay) -> Self {
         Self(replay)
     }

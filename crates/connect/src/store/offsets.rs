@@ -16,11 +16,11 @@ use crate::worker::{OffsetStore, SourceOffset};
 
 type ByConnector = Arc<Mutex<HashMap<String, StoredOffsets>>>;
 
-/// The state with its log.
+/// The offset store: all source offsets and their log.
 pub struct Offsets {
     state: ByConnector,
     log: Arc<dyn Log>,
-    /// Tasks have runtimes of their own; the log's clients live on this one.
+    /// The worker's runtime, on which the log's clients run. Each task has a separate one.
     home: tokio::runtime::Handle,
 }
 
@@ -30,13 +30,13 @@ fn of(state: &ByConnector, connector: &str) -> StoredOffsets {
 }
 
 impl Offsets {
-    /// Over the log that `open` makes. The current runtime must last as long as this.
+    /// Creates the store on the log that `open` returns. The current runtime must outlive it.
     pub fn new(open: impl FnOnce(Replay) -> Box<dyn Log>) -> Self {
         let (state, replay) = Self::replayed();
         Self { state, log: open(replay).into(), home: tokio::runtime::Handle::current() }
     }
 
-    /// The same for a log that takes time to open.
+    /// Like [`Self::new`], for a log that opens asynchronously.
     ///
     /// # Errors
     /// Those of `open`.
@@ -62,7 +62,7 @@ impl Offsets {
     fn entries(&self, connector: &str, offsets: Vec<SourceOffset>) -> Vec<Entry> {
         let known = of(&self.state, connector);
         let entry = |(partition, offset): SourceOffset| {
-            // Compaction goes by bytes: a partition keeps the order of fields in which it was written first.
+            // Compaction compares key bytes, so a source partition keeps the field order of its first write.
             let partition = known.as_stored(&partition).unwrap_or_else(|| (*partition).clone());
             let key = Json::Array(vec![connector.into(), Json::Object(partition)]).to_string();
             (Bytes::from(key), offset.map(|offset| Json::Object(offset).to_string().into()))

@@ -1,4 +1,4 @@
-//! How connectors and tasks get on, and which topics they used.
+//! The status store: the statuses of connectors and tasks, and their active topics.
 //!
 //! ```text
 //! status-connector-N, status-task-N-i   {"state", "trace", "worker_id", "generation", "version"}
@@ -15,7 +15,7 @@ use super::{Entry, Log, Replay};
 use crate::error::Result;
 use crate::status::{State, Status, TaskId};
 
-/// The state with its log.
+/// The status store: the current statuses and their log.
 pub struct Statuses {
     state: Arc<RwLock<Known>>,
     log: Box<dyn Log>,
@@ -85,13 +85,13 @@ fn entry(key: String, status: Option<&Status>) -> Entry {
 }
 
 impl Statuses {
-    /// Over the log that `open` makes.
+    /// Creates the store on the log that `open` returns.
     pub fn new(open: impl FnOnce(Replay) -> Box<dyn Log>) -> Self {
         let (state, replay) = Self::replayed();
         Self { state, log: open(replay) }
     }
 
-    /// The same for a log that takes time to open.
+    /// Like [`Self::new`], for a log that opens asynchronously.
     ///
     /// # Errors
     /// Those of `open`.
@@ -115,35 +115,35 @@ impl Statuses {
         look(&self.state.read().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// How a connector gets on.
+    /// Returns a connector's status.
     pub fn connector(&self, name: &str) -> Option<Status> {
         self.look(|known| known.connectors.get(name).cloned())
     }
 
-    /// All connectors that have a status, or whose tasks have one.
+    /// Returns all connectors that have a status, or whose tasks have one.
     pub fn connectors(&self) -> BTreeSet<String> {
         let tasks = |known: &Known| known.tasks.keys().map(|id| id.connector.clone()).collect::<Vec<_>>();
         self.look(|known| known.connectors.keys().cloned().chain(tasks(known)).collect())
     }
 
-    /// How its tasks get on.
+    /// Returns the statuses of a connector's tasks.
     pub fn tasks(&self, name: &str) -> BTreeMap<usize, Status> {
         let mine =
             |(id, status): (&TaskId, &Status)| (id.connector == name).then(|| (id.task, status.clone()));
         self.look(|known| known.tasks.iter().filter_map(mine).collect())
     }
 
-    /// How a task gets on.
+    /// Returns a task's status.
     pub fn task(&self, id: &TaskId) -> Option<Status> {
         self.look(|known| known.tasks.get(id).cloned())
     }
 
-    /// Topics that a connector used.
+    /// Returns a connector's active topics.
     pub fn topics(&self, name: &str) -> Vec<String> {
         self.look(|known| known.topics.get(name).into_iter().flatten().cloned().collect())
     }
 
-    /// Says how connectors (by their names) and tasks get on, all at once; none forgets one.
+    /// Writes the statuses of connectors and tasks in one batch. `None` deletes a status.
     ///
     /// # Errors
     /// Those of the log.
@@ -159,7 +159,7 @@ impl Statuses {
         self.log.append(connectors.chain(tasks).collect()).await
     }
 
-    /// A connector used a topic.
+    /// Records that a connector used a topic.
     ///
     /// # Errors
     /// Those of the log.
@@ -170,7 +170,7 @@ impl Statuses {
         self.log.append(vec![(topic_key(topic, &id.connector), Some(value.into()))]).await
     }
 
-    /// Forgets which topics a connector used.
+    /// Resets a connector's active topics.
     ///
     /// # Errors
     /// Those of the log.
@@ -179,7 +179,7 @@ impl Statuses {
         self.log.append(topics.iter().map(|topic| (topic_key(topic, name), None)).collect()).await
     }
 
-    /// Forgets a connector, its tasks and its topics.
+    /// Deletes the statuses and active topics of a connector and its tasks.
     ///
     /// # Errors
     /// Those of the log.

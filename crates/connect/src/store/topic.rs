@@ -12,18 +12,18 @@ use crate::config::Properties;
 use crate::error::{Error, Result};
 use crate::worker::{WorkerConfig, consumer_options, make_topic, producer_options};
 
-/// The topic, as it is made where it is missing.
+/// The settings with which the topic is created if it does not exist.
 #[derive(Clone, Debug)]
 pub struct TopicSettings {
     /// Its name.
     pub topic: String,
-    /// Its partitions.
+    /// Its partition count.
     pub partitions: i32,
-    /// Its replicas.
+    /// Its replication factor.
     pub replication_factor: i16,
 }
 
-/// Writes to the topic, and replays it from its first record on.
+/// Writes to the topic, and replays it from the beginning.
 pub struct TopicLog {
     topic: Arc<str>,
     producer: Producer,
@@ -32,10 +32,10 @@ pub struct TopicLog {
 }
 
 impl TopicLog {
-    /// Opens the topic and replays what is in it. Lives on the current runtime.
+    /// Opens the topic and replays it to its end. The log runs on the current runtime.
     ///
     /// # Errors
-    /// When it cannot be made or read.
+    /// The topic cannot be created or read.
     pub async fn open(worker: &WorkerConfig, settings: &TopicSettings, replay: Replay) -> Result<Self> {
         let log = Self::start(worker, settings, replay).await?;
         log.catch_up().await?;

@@ -1,4 +1,5 @@
-//! `Cast`: fields, or the whole, as another type. Whole numbers that do not fit lose their upper bits, as in Java.
+//! `Cast`: casts fields, or the whole key or value, to another type. As in Java, narrowing an integer drops
+//! its high bits.
 
 use std::collections::BTreeMap;
 
@@ -75,7 +76,7 @@ struct Cast {
 
 const PURPOSE: &str = "cast types";
 
-/// The value as another type.
+/// Casts a value to another type.
 fn cast(value: &Value, to: &Kind) -> Result<Value> {
     if value.is_null() {
         return Ok(Value::Null);
@@ -150,7 +151,7 @@ impl Number {
     }
 }
 
-/// The schema of a value that was cast: it keeps being optional, and its default.
+/// Returns the schema after a cast, which keeps optionality and the default.
 fn cast_schema(schema: &Schema, to: &Kind) -> Result<Schema> {
     let default = schema.default.as_ref().map(|default| cast(default, to)).transpose()?;
     Ok(Schema { optional: schema.optional, default, ..Schema::of(to.clone()) })
@@ -174,7 +175,7 @@ impl Transform for Cast {
         let Some(schema) = &data.schema else {
             let mut map = require_map(value, PURPOSE)?;
             for (name, to) in &self.fields {
-                // A field that is not there is null from now on, as with Kafka.
+                // As in Kafka, a missing field is added as null.
                 let value = map.entry(name.as_str().into()).or_default();
                 *value = cast(value, to).map_err(|error| error.within(format!("field {name}")))?;
             }

@@ -8,7 +8,7 @@ use crate::config::{
 use crate::error::{Error, Result};
 use crate::record::ConnectRecord;
 
-/// Transforms in order, each with what it is applied to.
+/// A sequence of transforms, each with an optional predicate.
 #[derive(Default)]
 pub struct Chain {
     links: Vec<Link>,
@@ -20,7 +20,7 @@ struct Link {
     negate: bool,
 }
 
-/// What every transform and predicate has beside its own keys.
+/// A key that every transform and predicate has in addition to its own.
 const TYPE: ConfigKey = ConfigKey::new("type", Type::Class, Importance::High, "The class.").wide(Width::Long);
 
 const VERSION: ConfigKey =
@@ -28,7 +28,7 @@ const VERSION: ConfigKey =
         .null()
         .wide(Width::Long);
 
-/// What a transform has besides: the records that it is applied to.
+/// The keys that attach a predicate to a transform.
 const APPLIED: &[ConfigKey] = &[
     ConfigKey::new(
         "predicate",
@@ -41,24 +41,24 @@ const APPLIED: &[ConfigKey] = &[
 ];
 
 impl Chain {
-    /// Of a connector's configuration.
+    /// Builds the chain from a connector's configuration.
     ///
     /// # Errors
-    /// Names without a type, types that there are not, wrong values.
+    /// An alias without a type, an unknown type, or an invalid value.
     pub fn parse(properties: &Properties) -> Result<Self> {
         let links = aliases(properties, "transforms").into_iter().map(|alias| link(properties, &alias));
         Ok(Self { links: links.collect::<Result<_>>()? })
     }
 
-    /// Whether there is nothing to do.
+    /// Returns whether the chain has no transforms.
     pub fn is_empty(&self) -> bool {
         self.links.is_empty()
     }
 
-    /// The record as it leaves the chain, or nothing when it ended in it.
+    /// Applies all transforms. Returns `None` if one drops the record.
     ///
     /// # Errors
-    /// That of the transform that it cannot be applied to.
+    /// The error of the first transform that fails.
     pub fn apply(&mut self, mut record: ConnectRecord, offset: Option<i64>) -> Result<Option<ConnectRecord>> {
         for link in &mut self.links {
             if link.predicate.as_ref().is_some_and(|matches| matches(&record) == link.negate) {
@@ -79,13 +79,13 @@ fn aliases(properties: &Properties, key: &str) -> Vec<String> {
     names.map(str::trim).filter(|name| !name.is_empty()).map(str::to_owned).collect()
 }
 
-/// What stands behind a prefix.
+/// Returns the properties with this prefix, with the prefix removed.
 fn below(properties: &Properties, prefix: &str) -> Properties {
     let all = properties.iter();
     all.filter_map(|(name, value)| Some((name.strip_prefix(prefix)?.to_owned(), value.clone()))).collect()
 }
 
-/// The sentence with whole names in it: the tables know only `field`, people wrote `transforms.mask.field`.
+/// Qualifies the key names in an error message: `field` becomes `transforms.mask.field`.
 fn with_prefix(error: Error, prefix: &str, keys: &[&[ConfigKey]]) -> Error {
     let mut text = error.to_string();
     for key in keys.iter().copied().flatten() {
@@ -142,7 +142,7 @@ fn not_found(class: &str, prefix: &str) -> Error {
     ))
 }
 
-/// Adds the keys of the chain to a validation, each under its whole name.
+/// Validates the keys of the chain, each under its prefixed name.
 pub fn check_chain(validation: &mut Validation) {
     let properties = validation.properties().clone();
     for alias in aliases(&properties, "transforms") {
@@ -172,7 +172,7 @@ pub fn check_chain(validation: &mut Validation) {
     }
 }
 
-/// Puts what a transform finds wrong beside its type, unless a key says so already.
+/// Attaches a transform's own error to its `type` key, unless one of its keys already has an error.
 fn judge(validation: &mut Validation, prefix: &str, error: &Error, keys: &[ConfigKey]) {
     let wrong =
         validation.configs.iter().any(|info| info.name.starts_with(prefix) && !info.errors.is_empty());
@@ -182,7 +182,7 @@ fn judge(validation: &mut Validation, prefix: &str, error: &Error, keys: &[Confi
     }
 }
 
-/// The type first, then its version, then everything else by importance and name.
+/// Validates one transform or predicate: its type, its version, then the other keys by importance and name.
 fn check_link(
     validation: &mut Validation,
     prefix: &str,

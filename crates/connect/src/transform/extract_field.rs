@@ -1,4 +1,4 @@
-//! `ExtractField`: one field takes the place of the whole.
+//! `ExtractField`: replaces the key or value with one of its fields.
 
 use super::path::{FieldPath, SYNTAX};
 use super::{Part, Transform, require_map, require_struct};
@@ -64,7 +64,7 @@ impl Transform for ExtractField {
     }
 }
 
-/// The value, or for a null the default of its schema where that is wished.
+/// Returns the value, or with `defaults` the schema's default for a null.
 pub(super) fn or_default(value: &Value, schema: &crate::data::Schema, defaults: bool) -> Value {
     match (value, &schema.default) {
         (Value::Null, Some(default)) if defaults => default.clone(),

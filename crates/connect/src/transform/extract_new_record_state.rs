@@ -1,4 +1,4 @@
-//! `ExtractNewRecordState`: of a change in Debezium's envelope the row as it is now, so that sinks see plain rows.
+//! `ExtractNewRecordState`: unwraps Debezium's envelope to the `after` row, so that sinks see plain rows.
 
 use std::sync::Arc;
 
@@ -31,7 +31,7 @@ const fn key(name: &'static str, doc: &'static str) -> ConfigKey {
     ConfigKey::new(name, kind, Importance::Medium, doc).null()
 }
 
-/// What becomes of a delete.
+/// How a delete event is handled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Deleted {
     Drop,
@@ -39,11 +39,11 @@ enum Deleted {
     Tombstone,
 }
 
-/// A field of the envelope: where it stands, and its new name.
+/// Envelope fields to add: the path of each, and its new name.
 type Added = Vec<(Vec<String>, String)>;
 
 struct ExtractNewRecordState {
-    /// About a field of `add.fields` that does not exist.
+    /// Whether a missing field of `add.fields` has been logged.
     has_warned: bool,
     deleted: Deleted,
     tombstones: bool,
@@ -54,7 +54,7 @@ struct ExtractNewRecordState {
     fields: Added,
     headers: Added,
     route: Option<String>,
-    /// The schema of an envelope, and that of the row that comes of it.
+    /// Caches the last envelope schema with the resulting row schema.
     last: Option<(SchemaRef, SchemaRef)>,
 }
 
@@ -106,7 +106,7 @@ pub(super) fn make(config: &Config, _part: Part) -> Result<Box<dyn Transform>> {
 
 const DELETED: &str = "__deleted";
 
-/// A field of the envelope, or else of its source.
+/// Looks a field up in the envelope, and then in its `source`.
 fn find(envelope: &SchemaAndValue, path: &[String]) -> Option<SchemaAndValue> {
     let walk = |path: &mut dyn Iterator<Item = &str>| {
         let mut data = envelope.clone();
@@ -136,7 +136,7 @@ impl Transform for ExtractNewRecordState {
         let (Some(operation), Some(_)) =
             (envelope.value.field("op").and_then(Value::as_str), envelope.value.field("source"))
         else {
-            // A heartbeat or the like.
+            // Not a change event, such as a heartbeat.
             return Ok(Some(record));
         };
         let gone = operation == "d";

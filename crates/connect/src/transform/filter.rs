@@ -1,4 +1,4 @@
-//! `Filter`: ends every record's way; useful behind a predicate.
+//! `Filter`: drops every record. It is used with a predicate.
 
 use super::{Part, Transform};
 use crate::config::{Config, ConfigKey};

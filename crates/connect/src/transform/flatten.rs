@@ -48,7 +48,7 @@ impl Flatten {
         }
     }
 
-    /// What is inside of something optional is optional.
+    /// Collects the flattened fields. Those of an optional struct become optional.
     fn fields(
         &self,
         from: &Schema,
@@ -74,7 +74,7 @@ impl Flatten {
     }
 }
 
-/// The values of all fields that are no structs; those of an absent struct are null.
+/// Collects the values of all leaf fields. Those of a null struct are null.
 fn values(schema: &Schema, value: Option<&Struct>, to: &mut Vec<Value>) {
     for (index, (_, schema)) in schema.fields().iter().enumerate() {
         let inner = value.map_or(&Value::Null, |value| &value.values()[index]);

@@ -1,4 +1,4 @@
-//! `HeaderFrom`: fields become headers, moved or copied.
+//! `HeaderFrom`: moves or copies fields to headers.
 
 use super::extract_field::{DEFAULTS, or_default};
 use super::schemas::{Rebuilt, with_fields};
@@ -41,7 +41,7 @@ pub(super) fn make(config: &Config, part: Part) -> Result<Box<dyn Transform>> {
 
 struct HeaderFrom {
     part: Part,
-    /// Field and header.
+    /// Pairs of field name and header name.
     fields: Vec<(String, String)>,
     moves: bool,
     defaults: bool,

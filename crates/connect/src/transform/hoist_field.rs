@@ -1,4 +1,4 @@
-//! `HoistField`: puts the whole into one field of a new struct or map.
+//! `HoistField`: wraps the key or value in a struct or map with one field.
 
 use super::schemas::Rebuilt;
 use super::{Part, Transform};

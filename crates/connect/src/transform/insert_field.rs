@@ -1,4 +1,4 @@
-//! `InsertField`: where and when a record stands in Kafka, or a fixed text, as fields of it.
+//! `InsertField`: inserts the record's topic, partition, offset or timestamp, or a static value, as fields.
 
 use super::schemas::{Rebuilt, with_fields};
 use super::{Part, Transform, require_map, require_struct};

@@ -1,4 +1,5 @@
-//! `MaskField`: an empty value of the same type, or a replacement, in the place of what nobody should see.
+//! `MaskField`: replaces sensitive fields with the empty value of their type, or with a configured
+//! replacement.
 
 use super::extract_field::{DEFAULTS, or_default};
 use super::{Part, Transform, require_map, require_struct};
@@ -70,7 +71,7 @@ impl MaskField {
     }
 }
 
-/// What a type has instead of nothing.
+/// Returns the empty value of the same type.
 fn empty(value: &Value) -> Value {
     match value {
         Value::Null | Value::Struct(_) => Value::Null,
@@ -102,7 +103,7 @@ impl Transform for MaskField {
             (None, value) => {
                 let mut map = require_map(value, PURPOSE)?;
                 for field in &self.fields {
-                    // A field that is not there is null from now on, as with Kafka.
+                    // As in Kafka, a missing field is added as null.
                     let value = map.entry(field.as_str().into()).or_default();
                     *value = if value.is_null() { Value::Null } else { self.masked(value)? };
                 }

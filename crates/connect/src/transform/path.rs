@@ -1,11 +1,11 @@
-//! The way to a field: one name, or with `field.syntax.version=V2` names between dots, where backticks hold a name that has dots
-//! itself (KIP-821).
+//! Field paths (KIP-821): a single name or, with `field.syntax.version=V2`, dotted names. Backticks quote a
+//! name that contains dots.
 
 use crate::config::{ConfigKey, Importance, Type, Validator};
 use crate::data::{Kind, SchemaRef, Value};
 use crate::error::{Error, Result};
 
-/// Chooses between the two.
+/// Selects the path syntax.
 pub(super) const SYNTAX: ConfigKey = ConfigKey::new(
     "field.syntax.version",
     Type::String,
@@ -16,15 +16,15 @@ pub(super) const SYNTAX: ConfigKey = ConfigKey::new(
 .default("V1")
 .validator(Validator::OneOf(&["V1", "V2"]));
 
-/// Names from the outside in; at least one.
+/// Field names, outermost first. There is at least one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct FieldPath(Vec<String>);
 
 impl FieldPath {
-    /// Reads a path.
+    /// Parses a path.
     ///
     /// # Errors
-    /// A backtick without its second.
+    /// An unmatched backtick.
     pub(super) fn parse(text: &str, syntax: &str) -> Result<Self> {
         if syntax != "V2" {
             return Ok(Self(vec![text.to_owned()]));
@@ -57,7 +57,7 @@ impl FieldPath {
         }
     }
 
-    /// The schema of the field, below this one.
+    /// Returns the schema at this path within `schema`.
     pub(super) fn schema(&self, schema: &SchemaRef) -> Option<SchemaRef> {
         self.0.iter().try_fold(schema.clone(), |schema, step| match &schema.kind {
             Kind::Map(_, values) => Some(values.clone()),
@@ -65,7 +65,7 @@ impl FieldPath {
         })
     }
 
-    /// The field's value, below this one.
+    /// Returns the value at this path within `value`.
     pub(super) fn value<'a>(&self, value: &'a Value) -> Option<&'a Value> {
         self.0.iter().try_fold(value, |value, step| value.field(step))
     }

@@ -6,20 +6,20 @@ use crate::config::{Config, ConfigKey, Importance, Type, Validator};
 use crate::error::{Error, Result};
 use crate::record::ConnectRecord;
 
-/// Judges a record.
+/// Tests a record.
 pub(super) type Predicate = Box<dyn Fn(&ConnectRecord) -> bool + Send>;
 
-/// A predicate in the table.
+/// The definition of a predicate class.
 #[derive(Clone, Copy, Debug)]
 pub struct PredicatePlugin {
-    /// Its full Java name.
+    /// Its fully qualified Java class name.
     pub class: &'static str,
-    /// Its configuration, without the prefix.
+    /// Its config keys, without the prefix.
     pub keys: &'static [ConfigKey],
     pub(super) make: fn(&Config) -> Result<Predicate>,
 }
 
-/// All of them, as `/connector-plugins` lists them.
+/// The built-in predicates, in the order of `/connector-plugins`.
 pub const PREDICATES: &[PredicatePlugin] = &[
     PredicatePlugin {
         class: "org.apache.kafka.connect.transforms.predicates.HasHeaderKey",
@@ -56,7 +56,7 @@ pub const PREDICATES: &[PredicatePlugin] = &[
 ];
 
 impl PredicatePlugin {
-    /// The one with this full name, or with this last part of it.
+    /// Finds a predicate by its fully qualified or simple class name.
     pub fn find(name: &str) -> Option<&'static Self> {
         PREDICATES.iter().find(|plugin| name == plugin.class || plugin.class.rsplit('.').next() == Some(name))
     }

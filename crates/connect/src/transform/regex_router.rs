@@ -1,4 +1,4 @@
-//! `RegexRouter`: another topic for records whose topic matches whole.
+//! `RegexRouter`: renames the topic of records whose whole topic name matches a pattern.
 
 use formats::regex::Regex;
 
@@ -23,9 +23,9 @@ pub(super) fn make(config: &Config, _part: Part) -> Result<Box<dyn Transform>> {
 
 /// Replaces names that match a pattern as a whole.
 pub(super) struct Rename {
-    /// Decides.
+    /// The anchored pattern, which decides whether a name matches.
     whole: Regex,
-    /// Is replaced. Of `a|ab` that is the `a` of a topic `ab`, as in Java.
+    /// The unanchored pattern, whose first match is replaced. As in Java, for `a|ab` that is the `a` of `ab`.
     first: Regex,
     replacement: String,
 }

@@ -1,4 +1,4 @@
-//! `ReplaceField`: leaves fields out and gives others new names.
+//! `ReplaceField`: drops and renames fields.
 
 use std::collections::BTreeMap;
 

@@ -1,16 +1,16 @@
-//! The schema that a transform makes of another one, made once and not for each record.
+//! Caches a transform's output schema, so that it is not rebuilt for each record.
 
 use crate::data::{Schema, SchemaRef};
 use crate::error::Result;
 
-/// The last schema that came, and what was made of it. Nearly all topics have one schema for long.
+/// The last input schema with its output schema. A topic's schema rarely changes.
 #[derive(Debug, Default)]
 pub(super) struct Rebuilt {
     last: Option<(SchemaRef, SchemaRef)>,
 }
 
 impl Rebuilt {
-    /// What `make` makes of the schema.
+    /// Returns the cached output schema, or builds it with `make`.
     pub(super) fn of(
         &mut self,
         schema: &SchemaRef,
@@ -27,7 +27,7 @@ impl Rebuilt {
     }
 }
 
-/// A struct with other fields under the same name.
+/// Returns a struct schema with the same name and other fields.
 pub(super) fn with_fields<N: Into<std::sync::Arc<str>>>(
     schema: &Schema,
     fields: impl IntoIterator<Item = (N, SchemaRef)>,

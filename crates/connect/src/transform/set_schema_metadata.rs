@@ -1,4 +1,4 @@
-//! `SetSchemaMetadata`: another name or version for the schema.
+//! `SetSchemaMetadata`: sets the schema's name or version.
 
 use super::schemas::Rebuilt;
 use super::{Part, Transform};
@@ -34,7 +34,7 @@ impl Transform for SetSchemaMetadata {
         let part = self.part;
         let data = part.of(&mut record);
         let Some(schema) = &data.schema else {
-            // A tombstone has none, and needs none.
+            // A tombstone needs no schema.
             return if data.value.is_null() {
                 Ok(Some(record))
             } else {

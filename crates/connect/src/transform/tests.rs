@@ -1,4 +1,5 @@
-//! Converters and transforms against what Apache Kafka's own made of the same records (`testdata/record-transforms.sh`).
+//! Compares converters and transforms with Apache Kafka's recorded output for the same records
+//! (`testdata/record-transforms.sh`).
 
 use bytes::Bytes;
 use serde_json::{Value as Json, json};
@@ -68,7 +69,7 @@ fn records_become_what_apache_kafka_makes_of_them() {
         let parse = |line: &str| serde_json::from_str::<Json>(line).expect("a line is JSON");
         let (outcome, expect) = (outcome(&parse(case)), parse(expect));
         let found = outcome.as_ref().map_or_else(|_| json!({"error": true}), Json::clone);
-        // What Kafka refuses or loses, and why it is otherwise here.
+        // `differs` marks and explains a deliberate difference, where Kafka rejects or loses data.
         let differs = parse(case).get("differs").is_some();
         if (found != expect) != differs {
             let why = outcome.err().map(|error| error.to_string()).unwrap_or_default();

@@ -1,4 +1,4 @@
-//! `TimestampConverter`: a moment as text, as a number, or as one of the types that Kafka Connect has for it.
+//! `TimestampConverter`: converts timestamps between strings, Unix time and Connect's logical types.
 
 use super::date_format::DateFormat;
 use super::extract_field::{DEFAULTS, or_default};
@@ -69,7 +69,7 @@ const PURPOSE: &str = "converting timestamp formats";
 const DAY_MS: i64 = 24 * 3600 * 1000;
 
 impl TimestampConverter {
-    /// The moment in milliseconds, whatever it was.
+    /// Converts any supported representation to milliseconds since the epoch.
     fn moment(&self, value: &Value) -> Result<i64> {
         match value {
             Value::Timestamp(ms) => Ok(*ms),

@@ -1,4 +1,4 @@
-//! `TimestampRouter`: the time of a record as a part of its topic's name.
+//! `TimestampRouter`: adds the record's timestamp to its topic name.
 
 use super::date_format::DateFormat;
 use super::{Part, Transform};

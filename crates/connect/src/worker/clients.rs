@@ -1,4 +1,5 @@
-//! The clients of a task: the worker's settings, those under `producer.` and the like, then the connector's overrides.
+//! Configures a task's clients from the worker's settings, then those under `producer.` and the like, then
+//! the connector's overrides.
 
 use client::{AutoOffsetReset, ClientOptions, ConsumerOptions, ProducerOptions, Secured, Security};
 
@@ -6,7 +7,7 @@ use super::config::WorkerConfig;
 use crate::config::Properties;
 use crate::error::{Error, Result};
 
-/// Which client it is.
+/// The kind of client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Client {
     Producer,
@@ -24,7 +25,7 @@ impl Client {
     }
 }
 
-/// What holds for a client, the strongest last.
+/// Returns a client's settings in order of increasing precedence.
 fn settings(worker: &WorkerConfig, connector: &Properties, client: Client) -> Result<Vec<(String, String)>> {
     let originals = worker.originals();
     let below = |properties: &Properties, prefix: &str| -> Vec<(String, String)> {
@@ -51,7 +52,7 @@ fn settings(worker: &WorkerConfig, connector: &Properties, client: Client) -> Re
         Security::check_untrusted(name, value)
             .map_err(|error| Error::config(format!("{}override.{error}", client.name())))?;
     }
-    // Names without a prefix are meant for all clients, but for those of the worker's own place in its group.
+    // Unprefixed settings apply to all clients, except those of the worker's own group membership.
     let own = ["group.id", "client.id", "session.timeout.ms", "heartbeat.interval.ms"];
     let shared = originals.iter().filter(|(name, _)| !own.contains(&name.as_str()));
     let shared = shared.map(|(name, value)| (name.clone(), value.clone()));
@@ -63,13 +64,15 @@ fn apply(
     mut set: impl FnMut(&str, &str) -> std::result::Result<bool, client::Error>,
 ) -> Result<()> {
     for (name, value) in settings {
-        // What no client knows is for other parts of the worker, or for Java alone.
+        // Settings that no client knows are ignored here: they are for other parts of the worker, or only for
+        // Java.
         set(&name, &value).map_err(|error| Error::config(error.to_string()))?;
     }
     Ok(())
 }
 
-/// The producer of a source's task or of dead letters: nothing is lost, and nothing out of order.
+/// Returns the producer options of a source task or dead letter queue. By default, no record is lost or
+/// reordered.
 pub(crate) fn producer(
     worker: &WorkerConfig,
     connector: &Properties,
@@ -77,14 +80,14 @@ pub(crate) fn producer(
 ) -> Result<Secured<ProducerOptions>> {
     let mut options = Secured::from(ProducerOptions::new(""));
     options.client.client_id = client_id.to_owned();
-    // As Kafka Connect does, it waits for the cluster however long that takes.
+    // Like Kafka Connect, wait for the cluster indefinitely.
     let ever = std::time::Duration::from_millis(i32::MAX as u64);
     (options.max_block, options.delivery_timeout) = (ever, ever);
     apply(settings(worker, connector, Client::Producer)?, |name, value| options.set(name, value))?;
     Ok(options)
 }
 
-/// The consumer of a sink's task.
+/// Returns the consumer options of a sink task.
 pub(crate) fn consumer(
     worker: &WorkerConfig,
     connector: &Properties,
@@ -100,7 +103,7 @@ pub(crate) fn consumer(
     Ok(options)
 }
 
-/// An admin client, or what all clients share.
+/// Returns the options of an admin client.
 pub(crate) fn admin(worker: &WorkerConfig, connector: &Properties) -> Result<Secured<ClientOptions>> {
     let mut options = Secured::from(ClientOptions::new(""));
     apply(settings(worker, connector, Client::Admin)?, |name, value| options.set(name, value))?;

@@ -145,10 +145,10 @@ pub struct WorkerConfig {
 }
 
 impl WorkerConfig {
-    /// Reads it.
+    /// Parses a worker configuration.
     ///
     /// # Errors
-    /// What is missing or wrong.
+    /// A missing or invalid setting.
     pub fn parse(properties: &Properties) -> Result<Self> {
         Ok(Self { config: Config::parse(&[KEYS], properties)? })
     }
@@ -189,12 +189,12 @@ impl WorkerConfig {
         )
     }
 
-    /// All that was given.
+    /// Returns all properties, unparsed.
     pub fn originals(&self) -> &Properties {
         self.config.originals()
     }
 
-    /// The values of the table.
+    /// Returns the parsed values.
     pub(crate) fn values(&self) -> &Config {
         &self.config
     }

@@ -1,4 +1,5 @@
-//! A connector on its thread: it says how its work is split into tasks, at once and whenever its source changes.
+//! Runs a connector on its own thread. It generates task configs at startup and whenever it requests a
+//! reconfiguration.
 
 use std::sync::Arc;
 
@@ -13,13 +14,13 @@ use crate::connector_keys;
 use crate::error::{Error, Result};
 use crate::plugin::Plugin;
 
-/// A connector that was started; it ends when this is dropped.
+/// A handle on a running connector. Dropping it stops the connector.
 pub(crate) struct RunningConnector {
     _end: watch::Sender<()>,
 }
 
-/// Starts a connector; `properties` have no secrets to resolve. `tell` hears nothing when it runs, and then how its work is split. The
-/// future is ready when it has ended.
+/// Starts a connector. The secrets in `properties` are already resolved. `tell` receives `None` once it runs,
+/// and then each set of task configs. The future completes when it has stopped.
 pub(crate) fn start_connector(
     name: &str,
     plugin: Plugin,
@@ -43,7 +44,7 @@ pub(crate) fn start_connector(
         let mut result = Ok(());
         let mut tries = 0;
         'split: loop {
-            // What it asks may be away, and nobody waits for the answer then.
+            // The external system may be unavailable, so shutdown cancels the call.
             let asked = tokio::select! {
                 asked = heart.call("taskConfigs", running.task_configs(&config, tasks_max)) => asked,
                 _ = ended.changed() => break,

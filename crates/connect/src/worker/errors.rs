@@ -1,4 +1,4 @@
-//! What `errors.*` says about things that fail: what is tried again, which records are left out, and where they go then.
+//! Error handling as configured by `errors.*` (KIP-298): retries, tolerance and the dead letter queue.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use crate::error::{Error, Result};
 use crate::record::ConnectRecord;
 use crate::status::TaskId;
 
-/// Where something went wrong; the names are those of Kafka Connect's dead letters.
+/// The processing stage that failed. The names are those in Kafka Connect's dead letter headers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Stage {
     TaskPoll,
@@ -40,7 +40,7 @@ impl Stage {
     }
 }
 
-/// A task's rules.
+/// A task's error handling policy.
 pub(super) struct Errors {
     task: TaskId,
     retry_timeout: Option<Duration>,
@@ -57,11 +57,12 @@ struct DeadLetters {
     producer: Producer,
 }
 
-/// The first wait before something is tried again; it doubles.
+/// The initial retry backoff, which doubles.
 const FIRST_DELAY: Duration = Duration::from_millis(300);
 
 impl Errors {
-    /// Of a connector's configuration. Makes the topic of dead letters where it is not there yet.
+    /// Reads the policy from a connector's configuration, and creates the dead letter topic if it does not
+    /// exist.
     pub(super) async fn new(worker: &WorkerConfig, task: &TaskId, config: &Config) -> Result<Self> {
         let topic = config.string("errors.deadletterqueue.topic.name").to_owned();
         let timeout = config.int("errors.retry.timeout");
@@ -71,7 +72,7 @@ impl Errors {
         };
         Ok(Self {
             task: task.clone(),
-            // Nothing: for ever.
+            // `None` retries forever.
             retry_timeout: u64::try_from(timeout).ok().map(Duration::from_millis),
             delay_max: config.millis("errors.retry.delay.max.ms"),
             tolerate: config.string("errors.tolerance") == "all",
@@ -81,22 +82,23 @@ impl Errors {
         })
     }
 
-    /// When a call that failed first at `since` and since then `tries` times may be made again; nothing when that is over.
+    /// Returns when to retry a call that first failed at `since` and has been retried `tries` times, or
+    /// `None` after the retry timeout.
     pub(super) fn retry_at(&self, since: Instant, tries: u32) -> Option<Instant> {
         let delay = FIRST_DELAY.saturating_mul(1 << tries.min(20)).min(self.delay_max);
         let at = Instant::now() + delay;
         self.retry_timeout.is_none_or(|timeout| at <= since + timeout).then_some(at)
     }
 
-    /// Whether a record that cannot be handled is left out.
+    /// Returns whether bad records are skipped (`errors.tolerance=all`).
     pub(super) fn tolerates(&self) -> bool {
         self.tolerate
     }
 
-    /// Leaves a record out: `letter` is its key, value and headers as bytes.
+    /// Skips a record. `letter` has its serialized key, value and headers for the dead letter queue.
     ///
     /// # Errors
-    /// `error` itself where nothing is tolerated; that of the dead letter when it cannot be written.
+    /// `error` itself if errors are not tolerated, or the error of the write to the dead letter queue.
     pub(super) async fn skip(
         &self,
         stage: Stage,
@@ -180,7 +182,7 @@ impl DeadLetters {
     }
 }
 
-/// A record that has no bytes, yet or any more, as text.
+/// Renders a record as text, for a dead letter whose serialized form is unavailable.
 pub(super) fn as_text(record: &ConnectRecord) -> Record {
     let text = |data: &SchemaAndValue| (!data.value.is_null()).then(|| data.value.to_string().into());
     let mut letter = Record::new("");

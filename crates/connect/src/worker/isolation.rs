@@ -1,8 +1,8 @@
-//! A thread and a runtime for each connector and each task, so that a panic, an endless loop or a call that blocks ends one of them
-//! and leaves the others alone.
+//! Gives each connector and task its own thread and runtime, so that a panic, an endless loop or a blocking
+//! call fails only that one.
 //!
-//! A thread cannot be ended from outside. One that is given up goes on until its call returns; nothing listens to it any more, and
-//! the runtime that it drives sends nothing, as it is the same thread that would have to.
+//! A thread cannot be killed. An abandoned one continues until its call returns, but its results are ignored.
+//! Its clients send nothing meanwhile, because the stuck thread is the one that drives their runtime.
 
 use std::cell::RefCell;
 use std::panic::{self, PanicHookInfo};
@@ -14,10 +14,10 @@ use tokio::sync::{Notify, oneshot};
 
 use crate::error::{Error, Result};
 
-/// What the thread and those who watch it share.
+/// The state that the thread shares with its watchdog.
 #[derive(Debug, Default)]
 pub(super) struct Heart {
-    /// The call of the connector that is under way, and since when.
+    /// The name and start time of the connector call in progress.
     call: Mutex<Option<(&'static str, Instant)>>,
     panic: Mutex<Option<String>>,
     panicked: Notify,
@@ -30,7 +30,7 @@ thread_local! {
 }
 
 impl Heart {
-    /// Waits for a call of the connector; [`Isolated::ended`] notices when it takes too long.
+    /// Awaits a connector call. [`Isolated::ended`] detects when it exceeds the deadline.
     pub(super) async fn call<T>(&self, name: &'static str, call: impl Future<Output = T>) -> T {
         *lock(&self.call) = Some((name, Instant::now()));
         service::panics::failpoint("connector");
@@ -39,7 +39,7 @@ impl Heart {
         result
     }
 
-    /// Whether nobody waits for this thread any more: it must not write anything.
+    /// Returns whether this thread has been abandoned. If so, it must not write anything.
     pub(super) fn is_given_up(&self) -> bool {
         self.given_up.load(Ordering::Acquire)
     }
@@ -60,7 +60,7 @@ fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Work on a thread of its own.
+/// A future that runs on its own thread.
 #[derive(Debug)]
 pub(super) struct Isolated {
     heart: Arc<Heart>,
@@ -68,11 +68,11 @@ pub(super) struct Isolated {
     deadline: Duration,
 }
 
-/// How often calls are looked at for being late.
+/// How often the watchdog checks the call deadline.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 
 impl Isolated {
-    /// Starts a thread with this name, and on it what `main` makes.
+    /// Starts a named thread that runs the future that `main` returns.
     pub(super) fn start<F: Future<Output = Result<()>>>(
         name: &str,
         deadline: Duration,
@@ -82,7 +82,7 @@ impl Isolated {
         let heart = Arc::new(Heart::default());
         let (done, result) = oneshot::channel();
         let own = heart.clone();
-        // Linux keeps 15 bytes of a name.
+        // Linux limits thread names to 15 bytes.
         let thread = std::thread::Builder::new().name(name.chars().take(15).collect());
         let started = thread.spawn(move || {
             HEART.with(|heart| *heart.borrow_mut() = Some(own.clone()));
@@ -94,7 +94,7 @@ impl Isolated {
             let outcome = match runtime {
                 Ok(runtime) => {
                     let outcome = runtime.block_on(main(own));
-                    // Reads that block, as of a terminal, would keep it for ever.
+                    // A normal shutdown would wait forever for a blocking read, such as from a terminal.
                     runtime.shutdown_background();
                     outcome
                 }
@@ -110,7 +110,7 @@ impl Isolated {
         Self { heart, result, deadline }
     }
 
-    /// Waits until the work has ended, by itself, by a panic or by taking too long.
+    /// Waits until the future completes, panics or exceeds the call deadline.
     pub(super) async fn ended(&mut self) -> Result<()> {
         let mut look = tokio::time::interval(LOOK_EVERY);
         loop {
@@ -139,8 +139,8 @@ impl Drop for Isolated {
     }
 }
 
-/// From now on a panic on a task's thread is that task's end. Where panics abort the process, such a thread
-/// sleeps for ever instead of coming to that point; what it had in memory is lost to the process.
+/// Installs a panic hook that makes a panic on a task's thread fail that task. If panics abort the process,
+/// the thread sleeps forever instead, and its memory is leaked.
 fn listen_for_panics() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
@@ -197,7 +197,7 @@ mod tests {
             tokio::spawn(async { panic!("aside") }).await.map_err(|_| Error::fatal(""))
         });
         assert!(spawned.await.starts_with("the connector panicked: aside ("));
-        // One that waits for ever, and one that does not even give its thread back.
+        // One call that never completes, and one that blocks its thread.
         let late = "poll has not returned for 0 s: the task is given up";
         assert_eq!(
             outcome(|heart| async move { heart.call("poll", std::future::pending()).await }).await,

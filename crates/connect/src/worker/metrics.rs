@@ -1,17 +1,17 @@
-//! What a task has done so far, for `/metrics` and for whoever watches.
+//! Per-task counters, for `/metrics` and the herder.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
 macro_rules! counters {
     ($($name:ident $about:literal,)*) => {
-        /// Counters of a task; they begin anew with it.
+        /// A task's counters. They reset when it restarts.
         #[derive(Debug, Default)]
         pub struct TaskMetrics {
             $(#[doc = $about] pub $name: AtomicU64,)*
         }
 
         impl TaskMetrics {
-            /// Name, meaning and value of each.
+            /// Returns the name, description and value of each counter.
             pub fn values(&self) -> Vec<(&'static str, &'static str, u64)> {
                 vec![$((stringify!($name), $about, self.$name.load(Ordering::Relaxed)),)*]
             }
@@ -31,7 +31,7 @@ counters! {
 }
 
 impl TaskMetrics {
-    /// Counts.
+    /// Adds to a counter.
     pub(super) fn add(counter: &AtomicU64, count: usize) {
         counter.fetch_add(count as u64, Ordering::Relaxed);
     }

@@ -1,4 +1,4 @@
-//! Where the offsets of sources are kept.
+//! The interface of the source offset store.
 
 use std::sync::Arc;
 
@@ -9,24 +9,25 @@ use crate::connector::StoredOffsets;
 use crate::error::Result;
 use crate::record::OffsetMap;
 
-/// A source partition with its offset; none to forget it.
+/// A source partition with its offset. `None` deletes the offset.
 pub type SourceOffset = (Arc<OffsetMap>, Option<OffsetMap>);
 
-/// Keeps the offsets of all sources, each connector's apart.
+/// Stores source offsets, separately for each connector.
 #[async_trait]
 pub trait OffsetStore: Send + Sync {
-    /// Those of a connector, with all that was stored before this call, by whichever worker.
+    /// Returns a connector's offsets, including all that any worker stored before this call.
     ///
     /// # Errors
     /// When they cannot be read.
     async fn read(&self, connector: &str) -> Result<StoredOffsets>;
 
-    /// Stores offsets; when this returns they survive the worker.
+    /// Stores offsets. They are durable when it returns.
     ///
     /// # Errors
-    /// When they cannot be written: the old ones stand.
+    /// A failed write. The previous offsets remain.
     async fn store(&self, connector: &str, offsets: Vec<SourceOffset>) -> Result<()>;
 
-    /// The records that store them, for a transaction that holds other records too. Stores without a topic have none.
+    /// Returns the records that store these offsets, to be sent in the source's transaction. They are empty
+    /// if the store has no topic.
     fn records(&self, connector: &str, offsets: Vec<SourceOffset>) -> Vec<Record>;
 }

@@ -1,6 +1,7 @@
-//! The way of a source's records into Kafka: as they come, or in transactions that hold their offsets, too (KIP-618).
+//! A source task's producer: plain, or transactional with the source offsets in the same transaction
+//! (KIP-618).
 //!
-//! Invariant: in transactions, records and the offsets behind them count together or not at all, for whoever reads what is committed.
+//! Invariant: with transactions, `read_committed` consumers see records and their source offsets atomically.
 
 use client::{Cluster, Delivery, Producer, Record, RecordMetadata, TransactionError, TransactionalProducer};
 
@@ -15,7 +16,8 @@ pub(super) enum Outlet {
 }
 
 impl Outlet {
-    /// For this task. When it is back no earlier life of the task can write any more.
+    /// Creates the task's producer. With transactions, all earlier instances of the task are fenced when it
+    /// returns.
     pub(super) async fn open(task: &Task) -> Result<Self> {
         let setup = &task.setup;
         let client_id = format!("connector-producer-{}", setup.id);
@@ -48,7 +50,7 @@ impl Outlet {
         Ok(())
     }
 
-    /// Sends a record; the delivery says what became of it.
+    /// Sends a record, and returns the future of its delivery.
     pub(super) async fn send(&mut self, record: Record) -> Result<Delivery> {
         match self {
             Self::AtOnce(producer) => Ok(producer.send(record).await?),
@@ -60,7 +62,7 @@ impl Outlet {
         }
     }
 
-    /// The same with a callback.
+    /// Sends a record, and reports its delivery to a callback.
     pub(super) async fn send_then(
         &mut self,
         record: Record,
@@ -76,14 +78,15 @@ impl Outlet {
         }
     }
 
-    /// Waits until all that was sent is acknowledged or lost; a transaction does so at its end.
+    /// Waits until all sent records are acknowledged or have failed. A transaction flushes when it ends
+    /// instead.
     pub(super) async fn flush(&self) {
         if let Self::AtOnce(producer) = self {
             producer.flush().await;
         }
     }
 
-    /// Ends the transaction: all that was sent since the last one counts, or nothing of it.
+    /// Commits or aborts the open transaction.
     pub(super) async fn end(&mut self, commit: bool) -> Result<()> {
         let Self::InTransactions(producer) = self else { return Ok(()) };
         let Some(mut transaction) = producer.current() else { return Ok(()) };
@@ -92,7 +95,7 @@ impl Outlet {
     }
 }
 
-/// The task begins again whatever it was: then it has another epoch.
+/// Converts any transaction error alike, because the task restarts with a new producer epoch in every case.
 fn plain(error: TransactionError) -> Error {
     let (TransactionError::Retriable(error)
     | TransactionError::Abortable(error)

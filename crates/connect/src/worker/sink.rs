@@ -1,7 +1,7 @@
-//! The thread of a sink's task: the group's consumer, converters, transforms, `put`, and commits of what the sink has safe.
+//! The loop of a sink task: consumer, converters, transforms, `put`, and offset commits.
 //!
-//! The consumer tells of partitions that come and go in the middle of a poll, so that it and the loop share the sink ([`Core`]).
-//! Invariant: what is committed was in `pre_commit` after it was in `put`.
+//! The rebalance listener is called during a poll, so it shares the sink with the loop ([`Core`]). Invariant:
+//! an offset is committed only after its records went through `put` and then `pre_commit`.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
@@ -25,33 +25,33 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::record::{ConnectRecord, SinkRecord};
 use crate::status::State;
 
-/// What the loop and the consumer's listener share.
+/// The state that the loop shares with the rebalance listener.
 struct Core {
     task: Task,
     sink: Box<dyn SinkTask>,
     context: SinkTaskContext,
-    /// What the sink has not taken yet.
+    /// Records that `put` has not accepted yet.
     batch: Vec<SinkRecord>,
-    /// Behind what was read: the batch, and records that the sink never sees.
+    /// The offsets after the consumed records, including the batch and dropped records.
     read: SinkOffsets,
-    /// Behind what the sink took.
+    /// The offsets after the records that `put` accepted.
     taken: SinkOffsets,
     /// The part of `taken` that the sink has marked as durable. It is committed even after a failure.
     written: SinkOffsets,
-    /// What was committed last, to go back to.
+    /// The last committed offsets, to which a rewind seeks.
     committed: SinkOffsets,
-    /// What the sink wants no records of.
+    /// The partitions that the sink has paused.
     paused: BTreeSet<TopicPartition>,
     used: HashSet<Arc<str>>,
 }
 
-/// How long a turn lasts without records: a sink may want to finish something because time passes.
+/// The poll timeout. `put` is called even without records, so that a sink can act on elapsed time.
 const TURN: Duration = Duration::from_secs(1);
 
-/// How long a `put` may go on that was under way when the task was told to end.
+/// The grace period of a `put` that is in progress when the task is stopped.
 const LAST_PUT: Duration = Duration::from_secs(1);
 
-/// Runs the task to its end.
+/// Runs the task until it stops or fails.
 pub(super) async fn run(task: Task, mut sink: Box<dyn SinkTask>) -> Result<()> {
     let (name, client_id) = (&task.setup.id.connector, format!("connector-consumer-{}", task.setup.id));
     let options = clients::consumer(&task.setup.worker, &task.setup.connector, name, &client_id)?;
@@ -94,7 +94,8 @@ pub(super) async fn run(task: Task, mut sink: Box<dyn SinkTask>) -> Result<()> {
     result.and(closed.map_err(Error::from))
 }
 
-/// Takes the earlier lives of a task out of its group: when a worker dies, its partitions would wait there until the session is over.
+/// Removes the task's earlier instances from its group. After a worker crash, they would hold their
+/// partitions until the session timeout.
 async fn succeed(admin: Admin, group: &str, client_id: &str) {
     let Some(Ok(described)) = admin.describe_consumer_groups(&[group]).await.remove(group) else { return };
     let members = described.members.into_iter();
@@ -119,7 +120,8 @@ fn subscribe(consumer: &mut Consumer, task: &Task) -> Result<()> {
     Ok(())
 }
 
-/// Until the task was to end some time ago: others wait for its partitions, and what it writes to may be away.
+/// Completes when the grace period after a stop request has elapsed. The rebalance must not wait for an
+/// unavailable external system.
 async fn too_late(wanted: &mut watch::Receiver<Wanted>) {
     let _ = wanted.wait_for(|wanted| *wanted == Wanted::End).await;
     tokio::time::sleep(LAST_PUT).await;
@@ -128,7 +130,7 @@ async fn too_late(wanted: &mut watch::Receiver<Wanted>) {
 async fn work(consumer: &mut Consumer, core: &Arc<Mutex<Core>>, interval: Duration) -> Result<()> {
     let mut wanted = core.lock().await.task.wanted.clone();
     let (mut commit_at, mut shown) = (Instant::now() + interval, None);
-    // A call that failed is made again then; since when it fails, and how often it did.
+    // After a failed `put`: the time of the retry, the time of the first failure, and the number of retries.
     let mut retry: Option<(Instant, Instant, u32)> = None;
     let mut held = false;
     loop {
@@ -141,7 +143,7 @@ async fn work(consumer: &mut Consumer, core: &Arc<Mutex<Core>>, interval: Durati
             core.lock().await.task.state(state);
             shown = Some(state);
         }
-        // Without records of its own a poll keeps the task in its group.
+        // Polling with paused partitions keeps the task in its group.
         let hold = now == Wanted::Pause || retry.is_some();
         if hold {
             consumer.pause(&consumer.assignment())?;
@@ -203,7 +205,7 @@ impl Core {
         let mut last: Option<(TopicPartition, i64)> = None;
         for record in records {
             let origin = TopicPartition { topic: record.topic.clone(), partition: record.partition };
-            // Records come partition by partition: the last one of each counts.
+            // Records are grouped by partition, and only the last offset of each is needed.
             match &mut last {
                 Some((partition, next)) if *partition == origin => *next = record.offset.0 + 1,
                 last => self.read.extend(last.replace((origin.clone(), record.offset.0 + 1))),
@@ -265,7 +267,7 @@ impl Core {
         task.chain.apply(converted, Some(record.offset.0)).map_err(|error| (Stage::Transformation, error))
     }
 
-    /// Gives the batch to the sink. Gives back when to try again, if that is to be.
+    /// Passes the batch to the sink. After a retriable error, returns the retry state.
     async fn put(
         &mut self,
         retry: Option<(Instant, Instant, u32)>,
@@ -287,7 +289,7 @@ impl Core {
         if !error.is_retriable() {
             return Err(error);
         }
-        // A sink that is away is waited for, whatever errors.retry.timeout says: the records stay in Kafka.
+        // Retry an unavailable sink regardless of errors.retry.timeout: the records remain in Kafka.
         let (since, tries) = retry.map_or((Instant::now(), 0), |(_, since, tries)| (since, tries + 1));
         let wished = self.context.take_timeout().map(|timeout| Instant::now() + timeout);
         let at = wished.or_else(|| self.task.errors.retry_at(since, tries));
@@ -302,7 +304,7 @@ impl Core {
         Ok(Some((at, since, tries)))
     }
 
-    /// Does what the sink asked of its context; true when it wants a commit.
+    /// Applies the requests that the sink made through its context. Returns whether it requested a commit.
     fn follow(&mut self, consumer: &mut Consumer) -> Result<bool> {
         let requests = self.context.take_requests();
         let assigned: HashSet<_> = consumer.assignment().into_iter().collect();
@@ -322,7 +324,7 @@ impl Core {
         Ok(requests.commit)
     }
 
-    /// Commits what the sink has safe, of all partitions or of these.
+    /// Commits the offsets that `pre_commit` returns, for all partitions or only these.
     async fn commit(&mut self, consumer: &mut Consumer, only: Option<&[TopicPartition]>) -> Result<()> {
         let mine = |partition: &TopicPartition| only.is_none_or(|only| only.contains(partition));
         let taken: SinkOffsets = self
@@ -359,7 +361,7 @@ impl Core {
                 self.committed.extend(news);
             }
             Err(error) => {
-                // The group goes on without this commit; records may come twice then, as after any crash.
+                // Continue without this commit. Records may be redelivered, as after a crash.
                 TaskMetrics::add(&self.task.metrics.commit_failures, 1);
                 tracing::warn!(task = %self.task.setup.id, %error, "offsets are not committed");
             }
@@ -367,7 +369,7 @@ impl Core {
         Ok(())
     }
 
-    /// Reads on from what was committed last.
+    /// Seeks back to the last committed offsets.
     fn rewind(&mut self, consumer: &mut Consumer) -> Result<()> {
         for partition in consumer.assignment() {
             if let Some(offset) = self.committed.get(&partition) {
@@ -417,7 +419,7 @@ impl Core {
     }
 }
 
-/// A record as it was read.
+/// Copies a consumed record for the dead letter queue.
 fn letter(record: &ConsumerRecord) -> Record {
     let mut letter = Record::new("");
     (letter.key, letter.value) = (record.key.clone(), record.value.clone());
@@ -426,7 +428,7 @@ fn letter(record: &ConsumerRecord) -> Record {
     letter
 }
 
-/// Tells the sink of partitions that come and go.
+/// The rebalance listener, which calls the sink's `open` and `close`.
 struct Listener(Arc<Mutex<Core>>);
 
 fn told(result: Result<()>) -> std::result::Result<(), client::Error> {

@@ -1,5 +1,5 @@
-//! The thread of a source's task: `poll`, transforms, converters, the producer, and offsets behind what is acknowledged, or in one
-//! transaction with it.
+//! The loop of a source task: `poll`, transforms, converters and the producer. Source offsets are committed
+//! after their records are acknowledged, or in the same transaction.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -27,7 +27,7 @@ struct Source {
     submitted: Submitted,
     lost: Arc<Lost>,
     commit_at: Instant,
-    /// The last record had no offset: the source can go on only behind a later one.
+    /// Whether the last record had no offset, so that the source cannot resume until a later one has.
     is_between_offsets: bool,
     /// When the open transaction must commit, even between offsets, to stay within its timeout.
     transaction_deadline: Option<Instant>,
@@ -35,7 +35,7 @@ struct Source {
     context: SourceTaskContext,
 }
 
-/// A record that Kafka did not take, told by the producer's task.
+/// Send failures, reported by the producer's callbacks.
 #[derive(Debug, Default)]
 struct Lost {
     any: AtomicBool,
@@ -59,9 +59,9 @@ impl Lost {
     }
 }
 
-/// Runs the task to its end.
+/// Runs the task until it stops or fails.
 pub(super) async fn run(task: Task, source: Box<dyn SourceTask>, context: SourceTaskContext) -> Result<()> {
-    // In this order: the offsets of an earlier life of the task change no more.
+    // Fence first, so that no earlier instance of the task can change the offsets after they are read.
     let outlet = Outlet::open(&task).await?;
     let stored = task.setup.offsets.read(&task.setup.id.connector).await?;
     let creation = task.setup.worker.values().boolean("topic.creation.enable");
@@ -84,7 +84,7 @@ pub(super) async fn run(task: Task, source: Box<dyn SourceTask>, context: Source
     let result = source.work(source.context.clone()).await;
     let heart = source.task.heart.clone();
     if !heart.is_given_up() {
-        // What was given to Kafka is waited for, so that nothing is read twice after a good end.
+        // Wait for in-flight records, so that a graceful stop causes no duplicates.
         let graceful = source.task.setup.worker.values().millis("task.shutdown.graceful.timeout.ms");
         let ending = async {
             source.outlet.flush().await;
@@ -111,7 +111,8 @@ impl Source {
         self.task.setup.worker.values().millis("offset.flush.interval.ms")
     }
 
-    /// Whether offsets are to be committed now. A transaction ends where one stands.
+    /// Returns whether offsets should be committed now. A transaction normally ends only at a record with an
+    /// offset.
     fn is_commit_due(&self) -> bool {
         let is_late = Instant::now() >= self.commit_at;
         if !self.outlet.is_transactional() {
@@ -150,7 +151,7 @@ impl Source {
         }
     }
 
-    /// One `poll` and what comes of it.
+    /// Calls `poll` once, and sends its records.
     async fn turn(&mut self) -> Result<()> {
         if !self.outlet.is_transactional() {
             self.context.add_delivered_polls(self.submitted.take_delivered());
@@ -218,7 +219,7 @@ impl Source {
         self.task.errors.skip(Stage::KafkaProduce, error, None, || record, &self.task.metrics).await
     }
 
-    /// Sends a record and forgets it.
+    /// Sends a record without waiting for its acknowledgement.
     async fn send(&mut self, record: ConnectRecord, pending: &Pending) -> Result<()> {
         let Some(record) = self.prepare(record).await? else {
             pending.done();
@@ -248,7 +249,7 @@ impl Source {
         Ok(())
     }
 
-    /// Sends a record and waits, for sources that want to hear of each.
+    /// Sends a record and waits for its acknowledgement, for sources that want `commit_record`.
     async fn send_and_tell(&mut self, record: SourceRecord, pending: &Pending) -> Result<()> {
         let metadata = match self.prepare(record.record.clone()).await? {
             Some(prepared) => Some(self.outlet.send(prepared).await?.await?),
@@ -259,10 +260,10 @@ impl Source {
         self.source.commit_record(&record, metadata.as_ref())
     }
 
-    /// The record as it goes to Kafka; nothing when it ends before.
+    /// Transforms and serializes a record. Returns `None` if it is dropped or skipped.
     async fn prepare(&mut self, record: ConnectRecord) -> Result<Option<Record>> {
         let task = &mut self.task;
-        // A dead letter needs the record as it was; without one nobody does.
+        // Only the dead letter queue needs the record from before the transforms.
         let original = (task.errors.tolerates() && !task.chain.is_empty()).then(|| record.clone());
         let changed = match task.chain.apply(record, None) {
             Ok(Some(changed)) => changed,
@@ -297,8 +298,8 @@ impl Source {
         Ok(Some(converted))
     }
 
-    /// Stores the offsets behind which everything is in Kafka. A failure is logged: the next time comes. In a transaction it ends the
-    /// task, which begins again at what is committed.
+    /// Commits the offsets whose records are all acknowledged. A failure is logged, and the next commit
+    /// retries. In a transaction it fails the task, which restarts from the committed offsets.
     async fn commit(&mut self) -> Result<()> {
         self.commit_at = Instant::now() + self.commit_interval();
         let is_transactional = self.outlet.is_transactional();
@@ -333,7 +334,7 @@ impl Source {
     }
 }
 
-/// The bytes of a record; the error says which part has none.
+/// Serializes a record. The error names the converter that failed.
 fn convert(task: &Task, record: &ConnectRecord) -> std::result::Result<Record, (Stage, Error)> {
     let topic = &record.topic;
     let headers = record.headers.iter().map(|header| {
@@ -357,7 +358,7 @@ fn convert(task: &Task, record: &ConnectRecord) -> std::result::Result<Record, (
     Ok(converted)
 }
 
-/// A record that has no bytes, as text.
+/// Renders a record that could not be serialized as a dead letter.
 fn letter(record: Option<&ConnectRecord>) -> Record {
     record.map_or_else(|| Record::new(""), super::errors::as_text)
 }

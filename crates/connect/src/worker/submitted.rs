@@ -1,5 +1,5 @@
-//! What a source gave and Kafka has not acknowledged yet. Invariant: an offset is given out for storing only when its records and
-//! all before them are done.
+//! Tracks a source's unacknowledged records. Invariant: an offset becomes committable only when its record
+//! and all earlier ones are acknowledged or skipped.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use crate::record::{OffsetMap, SourceRecord};
 
-/// The records of each `poll` that are under way.
+/// The in-flight records of each `poll`.
 #[derive(Debug, Default)]
 pub(super) struct Submitted {
     polls: VecDeque<Poll>,
@@ -21,12 +21,12 @@ struct Poll {
     offsets: Vec<(Arc<OffsetMap>, OffsetMap)>,
 }
 
-/// How many records of a `poll` are not done.
+/// The number of unacknowledged records of one `poll`.
 #[derive(Clone, Debug)]
 pub(super) struct Pending(Arc<AtomicUsize>);
 
 impl Pending {
-    /// One more is done: acknowledged, or left out on purpose.
+    /// Marks one record as acknowledged or skipped.
     pub(super) fn done(&self) {
         let before = self.0.fetch_sub(1, Ordering::AcqRel);
         debug_assert!(before > 0, "more records are done than there were");
@@ -34,10 +34,10 @@ impl Pending {
 }
 
 impl Submitted {
-    /// What a `poll` gave.
+    /// Starts tracking the records of a `poll`.
     pub(super) fn add(&mut self, records: &[SourceRecord]) -> Pending {
         let mut offsets: Vec<(Arc<OffsetMap>, OffsetMap)> = Vec::new();
-        // The last one of each partition counts. From behind there is mostly one partition, found at once.
+        // Keep the last offset of each source partition. There is usually only one partition.
         for record in records.iter().rev() {
             let Some(offset) = &record.source_offset else { continue };
             let same = |known: &Arc<OffsetMap>| {
@@ -69,7 +69,7 @@ impl Submitted {
         self.polls.push_front(Poll { left: Pending(Arc::default()), offsets });
     }
 
-    /// Takes the offsets that may be stored now.
+    /// Takes the offsets that are committable now.
     pub(super) fn take_done(&mut self) -> Vec<(Arc<OffsetMap>, OffsetMap)> {
         self.take(|poll| poll.left.0.load(Ordering::Acquire) == 0)
     }

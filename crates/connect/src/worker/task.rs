@@ -1,4 +1,4 @@
-//! A task that runs here, seen from outside: what it is given, how it is told to pause or end, and what it tells.
+//! Starts and controls a task on this worker: its setup, its target state and its status reports.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,7 +20,7 @@ use crate::plugin::{Plugin, Tasks};
 use crate::status::{State, TaskId};
 use crate::transform::Chain;
 
-/// What somebody wants of a task.
+/// The target state of a task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Wanted {
     Run,
@@ -28,48 +28,48 @@ pub(crate) enum Wanted {
     End,
 }
 
-/// Hears what a task has to say: its state, with the reason when it failed, and topics that it used.
+/// Receives a task's state changes, with the trace of a failure, and the topics that it uses.
 pub(crate) trait Listener: Send + Sync {
     fn state(&self, task: &TaskId, state: State, trace: Option<String>);
     fn topic(&self, task: &TaskId, topic: &str);
 }
 
-/// Keeps tasks of earlier configurations, and earlier lives of this one, from writing (KIP-618).
+/// Fences the tasks of previous configurations, and earlier instances of this task (KIP-618).
 #[async_trait::async_trait]
 pub(crate) trait Fence: Send + Sync {
-    /// As whom the task writes its transactions.
+    /// Returns the task's transactional id.
     fn transactional_id(&self) -> &str;
 
-    /// Returns when no task of an earlier configuration can write any more.
+    /// Returns once all tasks of previous configurations are fenced.
     async fn raise(&self) -> Result<()>;
 
-    /// Whether the task is still one that its connector has.
+    /// Returns whether the task's configuration is still current.
     async fn is_current(&self) -> Result<bool>;
 }
 
-/// All that a task needs.
+/// The inputs for starting a task.
 #[derive(Clone)]
 pub(crate) struct TaskSetup {
     pub(crate) id: TaskId,
     pub(crate) plugin: Plugin,
     pub(crate) worker: Arc<WorkerConfig>,
-    /// Both without secrets to resolve.
+    /// The connector's configuration. Here and in `task`, secrets are already resolved.
     pub(crate) connector: Properties,
     pub(crate) task: Properties,
     pub(crate) offsets: Arc<dyn OffsetStore>,
-    /// There for sources whose records and offsets are written in transactions.
+    /// Set for exactly-once sources.
     pub(crate) fence: Option<Arc<dyn Fence>>,
     pub(crate) listener: Arc<dyn Listener>,
 }
 
-/// A task that was started.
+/// A handle on a running task.
 pub(crate) struct RunningTask {
     wanted: watch::Sender<Wanted>,
     pub(crate) metrics: Arc<TaskMetrics>,
     context: Option<SourceTaskContext>,
 }
 
-/// What the thread of a task works with.
+/// The state on a task's own thread.
 pub(super) struct Task {
     pub(super) setup: TaskSetup,
     pub(super) config: Config,
@@ -84,18 +84,18 @@ pub(super) struct Task {
 }
 
 impl RunningTask {
-    /// Says what is wanted of it from now on.
+    /// Sets the task's target state.
     pub(crate) fn want(&self, wanted: Wanted) {
         self.wanted.send_if_modified(|now| std::mem::replace(now, wanted) != wanted);
     }
 
-    /// How far it is with a snapshot or the like.
+    /// Returns the progress that the task last reported, such as that of a snapshot.
     pub(crate) fn progress(&self) -> Option<Progress> {
         self.context.as_ref().and_then(SourceTaskContext::last_progress)
     }
 }
 
-/// Starts a task. The future that comes back is ready when it has ended: `Ok` when that was wanted.
+/// Starts a task. The returned future completes when it stops, with `Ok` if the stop was requested.
 pub(crate) fn start_task(
     setup: TaskSetup,
     first: Wanted,
@@ -116,7 +116,7 @@ pub(crate) fn start_task(
     (running, async move { isolated.ended().await })
 }
 
-/// How long one call of the connector may take.
+/// Returns the deadline of one connector call (`task.deadline.ms`).
 pub(crate) fn deadline(connector: &Properties) -> Duration {
     let config = Config::parse(&[connector_keys::OTTLA], connector);
     config.map_or(Duration::from_secs(300), |config| config.millis("task.deadline.ms"))
@@ -137,7 +137,7 @@ impl Task {
         };
         let tables =
             [connector_keys::CONNECTOR, common[0], common[1], connector_keys::OTTLA, setup.plugin.keys];
-        // What the task's own configuration leaves out stands in the connector's.
+        // The task's configuration overrides the connector's.
         let mut properties = setup.connector.clone();
         properties.extend(setup.task.clone());
         let config = Config::parse(&tables, &properties)?;
@@ -155,19 +155,20 @@ impl Task {
         })
     }
 
-    /// Says how it gets on.
+    /// Reports the task's state.
     pub(super) fn state(&self, state: State) {
         self.say(state, None);
     }
 
-    /// The same, with what holds it up.
+    /// Reports the task's state with a trace, such as the error that it is retrying.
     pub(super) fn say(&self, state: State, trace: Option<String>) {
         if !self.heart.is_given_up() {
             self.setup.listener.state(&self.setup.id, state, trace);
         }
     }
 
-    /// Ends a task whose records take too much memory. It would again: it waits for another configuration.
+    /// Fails a task whose records exceed `task.memory.max.bytes`. A restart would fail again, so this is a
+    /// configuration error.
     pub(super) fn check_memory(&self, bytes: usize) -> Result<()> {
         let most = self.config.size("task.memory.max.bytes");
         if bytes <= most {
@@ -178,12 +179,12 @@ impl Task {
         )))
     }
 
-    /// Whether it is to end; then also when nobody is left to say so.
+    /// Returns the target state, which is `End` once the handle is dropped.
     pub(super) fn wanted(&self) -> Wanted {
         if self.wanted.has_changed().is_err() { Wanted::End } else { *self.wanted.borrow() }
     }
 
-    /// Makes a call again as long as its errors are retriable and `errors.retry.timeout` is not over.
+    /// Retries a call after retriable errors, until `errors.retry.timeout` elapses.
     pub(super) async fn retry<T>(&self, what: &str, mut call: impl AsyncFnMut() -> Result<T>) -> Result<T> {
         let (since, mut tries) = (tokio::time::Instant::now(), 0);
         loop {
@@ -204,7 +205,7 @@ impl Task {
     }
 }
 
-/// The connector's converter with its own settings, or else the worker's with the worker's.
+/// Creates the connector's converter with the connector's settings, or else the worker's with the worker's.
 pub(crate) fn converter(worker: &WorkerConfig, connector: &Config, part: &str) -> Result<Box<dyn Converter>> {
     let key = format!("{part}.converter");
     let (class, mut settings) = match connector.originals().get(&key) {

@@ -1,4 +1,4 @@
-//! Topics that a task makes: those of a source as `topic.creation.*` says (KIP-158), and those of dead letters.
+//! Creates topics for tasks: a source's according to `topic.creation.*` (KIP-158), and dead letter topics.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -11,7 +11,8 @@ use formats::regex::Regex;
 use crate::config::Properties;
 use crate::error::{Error, Result};
 
-/// Makes a topic that is not there. A cluster too small for so many replicas gives it its default.
+/// Creates a topic unless it exists. If the cluster has too few brokers for the replication factor, its
+/// default is used.
 pub(crate) async fn make(
     admin: &Admin,
     topic: &str,
@@ -50,7 +51,7 @@ pub(crate) async fn make(
     made.map_err(|error| Error::from(error).within(format!("cannot make the topic {topic}")))
 }
 
-/// What a source's configuration says about the topics that it writes to.
+/// A source's `topic.creation.*` settings.
 #[derive(Debug)]
 pub(super) struct TopicCreation {
     groups: Vec<Group>,
@@ -67,7 +68,7 @@ struct Group {
 }
 
 impl TopicCreation {
-    /// Nothing when the configuration leaves it to the brokers.
+    /// Returns `None` if topic creation is left to the brokers.
     pub(super) fn parse(properties: &Properties) -> Result<Option<Self>> {
         if !properties.contains_key("topic.creation.default.replication.factor") {
             return Ok(None);
@@ -78,7 +79,7 @@ impl TopicCreation {
         Ok(Some(Self { groups: groups.collect::<Result<_>>()?, seen: HashSet::new() }))
     }
 
-    /// Makes the topic when this is its first record and it is not there.
+    /// Creates the topic before its first record, unless it exists.
     pub(super) async fn before(&mut self, admin: &Admin, topic: &Arc<str>) -> Result<()> {
         if self.seen.contains(topic) {
             return Ok(());

@@ -1,4 +1,4 @@
-//! What JSON has, made into what the schema says.
+//! Applies a schema to a parsed JSON payload.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -6,7 +6,7 @@ use base64::engine::general_purpose::STANDARD;
 use crate::data::{Decimal, Kind, Logical, Map, SchemaRef, Struct, Value};
 use crate::error::{Error, Result};
 
-/// The value that the schema makes of one without; `defaults`: a null becomes the schema's default.
+/// Converts a schemaless value to the schema's type. With `defaults`, a null becomes the schema's default.
 pub(super) fn typed(schema: &SchemaRef, json: Value, defaults: bool) -> Result<Value> {
     if json.is_null() {
         return match &schema.default {
@@ -69,7 +69,7 @@ fn typed_logical(logical: Logical, json: Value) -> Option<Value> {
     }
 }
 
-/// An object, or a list of pairs.
+/// Converts a JSON object, or an array of pairs, to a map.
 fn map(keys: &SchemaRef, values: &SchemaRef, json: Value, defaults: bool) -> Result<Option<Value>> {
     let mut map = Map::new();
     match json {

@@ -1,4 +1,4 @@
-//! Values to JSON, by their schema if they have one.
+//! Serializes values as JSON, following their schema if they have one.
 
 use std::io::Write;
 
@@ -8,10 +8,10 @@ use base64::engine::general_purpose::STANDARD;
 use crate::data::{Kind, Schema, Struct, Value};
 use crate::error::{Error, Result};
 
-/// How values are written.
+/// Serialization options.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Writer {
-    /// Decimals are numbers, and not base64 of their digits.
+    /// Decimals are written as numbers instead of base64 of the unscaled value.
     pub(super) numeric: bool,
     /// Logical types are written as readable numbers and strings.
     pub(super) text: bool,
@@ -76,7 +76,7 @@ impl Writer {
         Ok(())
     }
 
-    /// An object when all keys are texts, or else a list of pairs.
+    /// Writes a map as an object if all keys are strings, and otherwise as an array of pairs.
     fn map(self, json: &mut Vec<u8>, schema: Option<&Schema>, map: &crate::data::Map) -> Result<()> {
         let (keys, values) = match schema.map(|schema| &schema.kind) {
             Some(Kind::Map(keys, values)) => (Some(&**keys), Some(&**values)),
@@ -127,7 +127,7 @@ pub(super) fn string(json: &mut Vec<u8>, text: &str) -> Result<()> {
     serde_json::to_writer(json, text).map_err(|error| Error::data(error.to_string()))
 }
 
-/// JSON has no such numbers; Kafka Connect writes their names.
+/// Returns Java's name for NaN or an infinity, which Kafka Connect writes because JSON has no such numbers.
 fn java_float(value: f64) -> &'static str {
     if value.is_nan() {
         "NaN"

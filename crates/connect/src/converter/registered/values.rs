@@ -79,7 +79,7 @@ pub(super) fn schema_for(kind: &SqlType, child: &dyn Fn(Child<'_>, &SqlType) -> 
     }
 }
 
-/// The schema of a value that has none.
+/// Infers the schema of a schemaless value.
 pub(super) fn schema_of(value: &Value) -> Result<SchemaRef> {
     Ok(SchemaRef::new(match value {
         Value::Struct(value) => return Ok(value.schema().clone()),
@@ -141,7 +141,7 @@ fn scalar(value: &Value) -> Result<Datum> {
         Value::Int16(number) => Datum::Integer((*number).into()),
         Value::Int32(number) => Datum::Integer(*number),
         Value::Int64(number) => Datum::Bigint(*number),
-        // By its digits, so that JSON has 1.1 and not 1.100000023841858.
+        // Converted through its decimal form, so that JSON has 1.1 and not 1.100000023841858.
         Value::Float32(number) => Datum::Double(number.to_string().parse().unwrap_or(f64::from(*number))),
         Value::Float64(number) => Datum::Double(*number),
         Value::Boolean(truth) => Datum::Boolean(*truth),
