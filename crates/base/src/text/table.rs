@@ -2,6 +2,10 @@
 //!
 //! What a row means is for the reader to say; here only lines become cells.
 
+mod separator;
+
+pub use separator::{SEPARATORS, declared_separator, detect_separator};
+
 /// A row that is not blank.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Row {
@@ -11,31 +15,20 @@ pub struct Row {
     pub cells: Vec<String>,
 }
 
-/// What stands between cells, the most usual first.
-const SEPARATORS: [char; 4] = [',', ';', '\t', '|'];
-
-/// The rows of a text. The separator is the one that most lines have, unless a first line `sep=;` names it, as Excel writes
+/// The rows of a text. The separator is detected, unless a first line `sep=;` names it, as Excel writes
 /// and reads it; where there is none, blanks are. Quotes around a cell go, doubled ones inside stay as one.
 pub fn rows(text: &str) -> Vec<Row> {
     let text = text.replace("\r\n", "\n").replace('\r', "\n");
-    let mut lines = (1..).zip(text.lines()).peekable();
-    let named = lines.next_if(|(_, line)| line.starts_with("sep=") && line.chars().count() == 5);
-    let separator = named.and_then(|(_, line)| line.chars().last()).or_else(|| separator(&text));
+    let mut lines = (1..).zip(text.lines());
+    let declared = declared_separator(&text).inspect(|_| _ = lines.next());
+    // If separators occur only in quotes, the text is CSV with one column.
+    let one_column = || text.contains(SEPARATORS.map(char::from)).then_some(',');
+    let separator = declared.or_else(|| detect_separator(&text).map(char::from)).or_else(one_column);
     let row = |(line, text): (usize, &str)| match separator {
         Some(separator) => Row { line, cells: cells(text, separator) },
         None => Row { line, cells: text.split_whitespace().map(str::to_owned).collect() },
     };
     lines.map(row).filter(|row| !row.cells.is_empty()).collect()
-}
-
-/// Numbers may have commas of their own: of two that are in as many lines the more frequent one counts.
-fn separator(text: &str) -> Option<char> {
-    let weight = |separator: &char| {
-        let lines = text.lines().filter(|line| line.contains(*separator)).count();
-        (lines, text.matches(*separator).count())
-    };
-    // The first of equals is what `max_by_key` gives of the reversed list.
-    SEPARATORS.into_iter().rev().max_by_key(weight).filter(|separator| text.contains(*separator))
 }
 
 fn cells(line: &str, separator: char) -> Vec<String> {
@@ -84,6 +77,7 @@ mod tests {
         check("sep=;\nt;\"a;\"\"b\"", &[(2, &["t", "a;\"b"])]);
         check("\"a,\"\"b\", \"0\",5", &[(1, &["a,\"b", "0", "5"])]);
         check("TOPIC   PARTITION\nt       0\n", &[(1, &["TOPIC", "PARTITION"]), (2, &["t", "0"])]);
+        check("\"a, b\"\nc d", &[(1, &["a, b"]), (2, &["c d"])]);
         check("", &[]);
     }
 }

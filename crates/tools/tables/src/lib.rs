@@ -2,14 +2,13 @@
 
 pub mod workbook;
 
-use std::collections::BTreeMap;
-
+pub use base::text::table::SEPARATORS;
 use encoding_rs::{Encoding, UTF_8, UTF_16BE, UTF_16LE, WINDOWS_1252};
 
 /// A row's number and its cells, without the empty ones at its end.
 pub type Row = (usize, Vec<String>);
 
-/// The number of rows from which the separator and the header are guessed.
+/// The number of rows from which the header is guessed.
 pub const SAMPLE: usize = 50;
 
 /// Guesses the encoding of text. `bytes` may end within a character if they are not the whole file.
@@ -47,18 +46,14 @@ pub fn records(text: &str, separator: u8) -> impl Iterator<Item = csv::StringRec
     reader.into_records().map(|record| record.expect("the input is UTF-8 in memory"))
 }
 
-/// Chooses the separator that gives most rows the same number of cells. A decimal comma does not split the header, so it loses.
+/// Detects the separator with [`base::text::table::detect_separator`]. A text without any gets the comma.
 pub fn separator(text: &str) -> u8 {
-    let score = |separator: &u8| {
-        let mut widths = BTreeMap::<usize, usize>::new();
-        records(text, *separator)
-            .take(SAMPLE)
-            .filter(|record| record.len() > 1)
-            .for_each(|record| *widths.entry(record.len()).or_default() += 1);
-        widths.into_iter().map(|(width, rows)| (rows, width)).max()
-    };
-    // Of equal ones, the last wins.
-    b"|\t;,".iter().copied().max_by_key(score).unwrap_or(b',')
+    base::text::table::detect_separator(text).unwrap_or(b',')
+}
+
+/// Returns the separator that a first line such as `sep=;` declares, if it is an ASCII character.
+pub fn declared_separator(text: &str) -> Option<u8> {
+    u8::try_from(base::text::table::declared_separator(text)?).ok().filter(u8::is_ascii)
 }
 
 /// Removes the blank cells at the end of a row.

@@ -72,11 +72,10 @@ impl Columns {
     /// are too few to know.
     pub(super) fn find(format: &Format, first: &[String], more: bool) -> Result<Option<(Self, usize)>> {
         // Spreadsheets write such a line for each other.
-        let said =
-            first.first().and_then(|line| line.strip_prefix("sep=")).and_then(|rest| rest.bytes().next());
-        let skipped = usize::from(said.is_some()).max(format.skipped_lines.unwrap_or(0));
+        let declared = first.first().and_then(|line| tables::declared_separator(line));
+        let skipped = usize::from(declared.is_some()).max(format.skipped_lines.unwrap_or(0));
         let Some(first) = first.get(skipped..) else { return Ok(None) };
-        let separator = format.separator.or(said).unwrap_or_else(|| likely_separator(first));
+        let separator = format.separator.or(declared).unwrap_or_else(|| tables::separator(&first.join("\n")));
         if !format.header.is_empty() {
             return Ok(Some((Self::new(separator, format.header.clone()), skipped)));
         }
@@ -142,19 +141,6 @@ impl Columns {
         let value = |cell: String| if cell.is_empty() { Value::Null } else { Value::String(cell) };
         Struct::of(self.schema.clone(), cells.into_iter().map(value).collect()).map(|row| Some(row.into()))
     }
-}
-
-pub(super) const SEPARATORS: [u8; 4] = *b"|\t;,";
-
-/// The one that the first records have alike, and most of.
-fn likely_separator(first: &[String]) -> u8 {
-    let count = |separator: u8| {
-        let widths: Vec<_> = first.iter().take(20).map(|text| split(text, separator).len()).collect();
-        let widest = widths.iter().copied().max().unwrap_or(1);
-        (widths.iter().filter(|width| **width == widest && widest > 1).count(), widest)
-    };
-    // Of equals the last one counts.
-    SEPARATORS.into_iter().max_by_key(|separator| count(*separator)).unwrap_or(b',')
 }
 
 /// The cells of a record.

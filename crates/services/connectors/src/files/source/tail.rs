@@ -299,7 +299,7 @@ impl Tail {
     fn separators(&self) -> &[u8] {
         let known =
             self.columns.as_ref().map(|columns| &columns.separator).or(self.format.separator.as_ref());
-        known.map_or(&rows::SEPARATORS, std::slice::from_ref)
+        known.map_or(&tables::SEPARATORS, std::slice::from_ref)
     }
 
     /// Whether the writer seems to have finished.

@@ -28,10 +28,7 @@ impl Csv {
     pub(super) fn new(mut text: Text, config: &Config) -> Result<Self> {
         let code = |name: &str| Some(config.int(name) as u8).filter(|code| *code != 0);
         // Excel names the separator in a first line.
-        let named = match text.sample().strip_prefix("sep=").map(str::as_bytes) {
-            Some([separator @ ..0x80, b'\r' | b'\n', ..]) => Some(*separator),
-            _ => None,
-        };
+        let named = tables::declared_separator(text.sample());
         let mut lines = 0;
         while lines < config.size("csv.skip.lines").max(named.is_some().into()) && text.line()?.is_some() {
             lines += 1;
