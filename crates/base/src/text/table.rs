@@ -1,6 +1,7 @@
-//! Tables as people save them: CSV of any separator, with whatever stands around the rows.
+//! Splits user-supplied text tables into cells: CSV with any common separator, or columns separated by
+//! whitespace.
 //!
-//! What a row means is for the reader to say; here only lines become cells.
+//! Interpreting the rows, including any title or header, is left to the caller.
 
 mod separator;
 
@@ -9,14 +10,15 @@ pub use separator::{SEPARATORS, declared_separator, detect_separator};
 /// A row that is not blank.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Row {
-    /// Its line in the file, from 1.
+    /// Its line number, from 1.
     pub line: usize,
-    /// Its cells without blanks around them; empty ones at its end are left out.
+    /// Its trimmed cells, without trailing empty ones.
     pub cells: Vec<String>,
 }
 
-/// The rows of a text. The separator is detected, unless a first line `sep=;` names it, as Excel writes
-/// and reads it; where there is none, blanks are. Quotes around a cell go, doubled ones inside stay as one.
+/// Returns the non-blank rows of a text. The separator is declared by a first line such as `sep=;`, or else
+/// detected. Without one, whitespace separates cells. Enclosing quotes are removed, and a doubled quote
+/// becomes one.
 pub fn rows(text: &str) -> Vec<Row> {
     let text = text.replace("\r\n", "\n").replace('\r', "\n");
     let mut lines = (1..).zip(text.lines());

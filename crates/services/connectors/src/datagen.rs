@@ -1,9 +1,9 @@
-//! A source of sample data: records that look real, by a schema that says how, as fast or as slow as one wants.
+//! The Datagen source: generates realistic sample records from a schema, at a configurable rate.
 //!
-//! The schemas are Avro's with `arg.properties`, as people have them for the generator of this name in Java; `generator/samples.json`
-//! has the ready ones.
+//! Schemas are Avro with `arg.properties`, as in Confluent's Datagen connector. `datagen/samples.json` has
+//! the built-in ones.
 //!
-//! Invariant: the same seed gives the same records, also over a restart.
+//! Invariant: the same seed gives the same records, even across a restart.
 
 mod pattern;
 mod shape;

@@ -1,5 +1,5 @@
-//! The HTTP sink: records as the bodies of requests, alone or many in one, and each request with a key by which the other side can tell
-//! that it has it already.
+//! The HTTP sink: sends records as request bodies, singly or in batches. Each request has an idempotency key,
+//! by which the server can deduplicate.
 //!
 //! Invariant: a request that is repeated has the same body and the same `Idempotency-Key`, `topic-partition-first offset-last offset`;
 //! no batch spans partitions.

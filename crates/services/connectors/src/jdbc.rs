@@ -1,12 +1,12 @@
-//! JDBC source and sink, as people know them from Java, for PostgreSQL, MySQL, MariaDB and SQLite. The drivers are built in.
+//! The JDBC source and sink, for PostgreSQL, MySQL, MariaDB and SQLite. The drivers are built in.
 //!
 //! ```text
 //! source.rs ── query, rows ──┐                        ┌── postgres.rs
 //!                            ├── trait Database ──────┼── mysql.rs
 //! sink.rs ──── changes ──────┘   database.rs          └── sqlite.rs
-//!                                dialect.rs: the SQL    types.rs, moment.rs: the values
+//!                                dialect.rs: the SQL    types.rs: the values
 //! ```
-//! Invariant: names and defaults of the configuration are those of the connectors whose class names they answer to.
+//! Invariant: setting names and defaults are those of the Java connectors whose class names these use.
 
 mod database;
 mod dialect;
@@ -91,7 +91,7 @@ const QUOTE: ConfigKey = ConfigKey::new(
 .validator(Validator::OneOfAnyCase(&["always", "never"]))
 .shown(DATABASE, 7, Width::Medium, "Quote Identifiers");
 
-/// The older name of the same, with a truth value.
+/// The older, boolean form of `quote.sql.identifiers`.
 const QUOTE_OLD: ConfigKey = ConfigKey::new(
     "sql.quote.identifiers",
     Type::Boolean,
@@ -115,7 +115,7 @@ fn quoted(config: &Config) -> bool {
     !config.string(QUOTE.name).eq_ignore_ascii_case("never") && config.boolean(QUOTE_OLD.name)
 }
 
-/// How a connector comes to its database.
+/// A connector's connection settings.
 #[derive(Clone, Debug)]
 struct Connecting {
     address: Address,
@@ -144,7 +144,7 @@ impl Connecting {
         })
     }
 
-    /// As often as the configuration says.
+    /// Connects, with up to `connection.attempts` attempts.
     async fn patiently(&self) -> Result<Box<dyn Database>> {
         for attempt in 1.. {
             match self.once().await {

@@ -22,7 +22,7 @@ mod syslog;
 
 use connect::Plugin;
 
-/// All of them.
+/// The built-in connector plugins.
 pub const PLUGINS: &[Plugin] = &[
     postgres_cdc::SOURCE,
     mysql_cdc::MARIADB,

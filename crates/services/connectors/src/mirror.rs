@@ -1,14 +1,15 @@
-//! MirrorMaker: topics of another cluster with their partitions, configs and records, and the offsets of its groups.
+//! MirrorMaker 2: replicates another cluster's topics (partitions, configs and records) and consumer group
+//! offsets.
 //!
 //! ```text
-//! source.rs       records, byte by byte, partition by partition; topics are made and follow the source's configs
-//! checkpoint.rs   the offsets of groups, translated to the mirrored topics
-//! heartbeat.rs    a record each second, whose copies show that a flow works
-//! policy.rs       which topics and groups, and what they are called here
+//! source.rs       copies records unchanged, by partition; creates remote topics and syncs their configs
+//! checkpoint.rs   translates group offsets to the remote topics
+//! heartbeat.rs    emits heartbeats, whose copies show that a replication flow works
+//! policy.rs       selects topics, and names their copies
 //! ```
-//! The connectors run in a worker of the cluster that gets the copies.
+//! The connectors run in a worker of the target cluster.
 //!
-//! Invariant: a group that goes on here may read records twice, and misses none.
+//! Invariant: a group that fails over to the target may read records twice, but misses none.
 
 mod checkpoint;
 mod heartbeat;
@@ -31,7 +32,7 @@ const fn key(name: &'static str, kind: Type, doc: &'static str) -> ConfigKey {
     ConfigKey::new(name, kind, Importance::High, doc)
 }
 
-/// What both connectors have.
+/// The settings that the mirror connectors share.
 const KEYS: &[ConfigKey] = &[
     key("source.cluster.alias", Type::String, "Alias of the source cluster; prefixes the names of its mirrored topics."),
     key("target.cluster.alias", Type::String, "Alias of the target cluster (this one).").default("target"),
@@ -78,7 +79,7 @@ async fn create_compacted(config: &Config, name: &str, setting: &str) -> Result<
     Ok(())
 }
 
-/// A string as in Kafka's protocol, after its length.
+/// Encodes a length-prefixed string, as in Kafka's protocol.
 fn prefixed(text: &str) -> Vec<u8> {
     [&(text.len() as u16).to_be_bytes(), text.as_bytes()].concat()
 }

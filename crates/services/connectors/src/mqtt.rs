@@ -1,6 +1,7 @@
-//! The MQTT source, with the settings of Confluent's connector.
+//! The MQTT source and sink, with the settings of Confluent's connectors.
 //!
-//! Invariant: a message is acknowledged only after its record is in Kafka. Until then the MQTT broker keeps it for the session.
+//! Invariant: the source acknowledges a message only after its record is in Kafka. Until then the MQTT broker
+//! keeps it for the session.
 
 mod config;
 mod session;

@@ -1,16 +1,16 @@
-//! PostgreSQL change capture: all rows of the chosen tables first, then every change in the order of its commit, in Debezium's envelope
-//! and by its configuration.
+//! PostgreSQL change data capture, with Debezium's settings and envelope: a snapshot of the selected tables,
+//! then every change in commit order.
 //!
 //! ```text
-//! snapshot.rs ── rows as of one moment ──┐
-//!                                        ├─► table.rs: schemas and values ─► envelope.rs: key, before, after, source ─► topic
-//! stream.rs ──── the log from there on ──┘   columns.rs
+//! snapshot.rs ── consistent snapshot ──┐
+//!                                      ├─► table.rs: schemas and values ─► change event ─► topic
+//! stream.rs ──── WAL from that LSN ────┘   columns.rs
 //!   log.rs, pgoutput.rs
 //! ```
-//! [`mysql`] shares `selection.rs`, `layout.rs`, `envelope.rs`, `heartbeat.rs` and `signal.rs`.
+//! The envelope, table selection, heartbeats and signals are in `common/cdc`.
 //!
-//! Invariant: an offset stands at the last record of a transaction. After a crash a transaction that was under way comes whole again;
-//! none is left out.
+//! Invariant: only the last record of a transaction carries an offset. After a crash, a partly delivered
+//! transaction is repeated whole, and none is skipped.
 
 mod columns;
 mod config;

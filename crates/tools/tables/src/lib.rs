@@ -1,4 +1,5 @@
-//! Reads files as people save them: workbooks, and the encoding, separator and header of text. Errors are sentences for the user.
+//! Reads user-supplied tables: workbooks, and the encoding, separator and header of CSV text. Errors are
+//! messages for the user.
 
 pub mod workbook;
 

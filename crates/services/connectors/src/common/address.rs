@@ -1,22 +1,22 @@
-//! `jdbc:…` addresses, as configurations have them.
+//! JDBC URLs and database credentials.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Which database, where, and what is said about the connection.
+/// A parsed JDBC URL.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Address {
     /// `postgresql`, `mysql`, `mariadb`, `sqlite`.
     pub(crate) kind: String,
-    /// With ports, where they are given. None for a file.
+    /// Hosts with optional ports. Empty for SQLite.
     pub(crate) hosts: Vec<(String, Option<u16>)>,
     /// The database, or the file.
     pub(crate) database: String,
-    /// What stands behind the `?`, names in small letters.
+    /// The query parameters, with lowercase names.
     pub(crate) parameters: BTreeMap<String, String>,
 }
 
-/// Who connects, and how long that may take.
+/// Database credentials, and the connect timeout.
 #[derive(Clone, Debug)]
 pub(crate) struct Login {
     pub(crate) user: Option<String>,
@@ -45,7 +45,7 @@ impl std::str::FromStr for Address {
     fn from_str(text: &str) -> Result<Self, String> {
         let example = "an address looks like jdbc:postgresql://host:5432/database";
         let rest = text.trim().strip_prefix("jdbc:").ok_or_else(|| example.to_owned())?;
-        // Drivers that balance load say so here: `jdbc:mysql:loadbalance://`.
+        // A load-balancing mode may follow the driver name: `jdbc:mysql:loadbalance://`.
         let (kind, rest) = rest.split_once(':').ok_or_else(|| example.to_owned())?;
         let (place, parameters) = rest.split_once('?').unwrap_or((rest, ""));
         let mut address = Self { kind: kind.to_ascii_lowercase(), ..Self::default() };
@@ -80,7 +80,7 @@ impl std::str::FromStr for Address {
     }
 }
 
-/// `host`, `host:5432` or `[::1]:5432`.
+/// Parses `host`, `host:5432` or `[::1]:5432`.
 fn read_host(text: &str) -> Result<(String, Option<u16>), String> {
     let (host, port) = match text.strip_prefix('[').and_then(|text| text.split_once(']')) {
         Some((host, rest)) => (host, rest.strip_prefix(':')),
@@ -90,7 +90,7 @@ fn read_host(text: &str) -> Result<(String, Option<u16>), String> {
     Ok((host.to_owned(), port))
 }
 
-/// Without `%20` and the like.
+/// Decodes percent-encoding.
 fn decoded(text: &str) -> String {
     let mut bytes = Vec::with_capacity(text.len());
     let mut rest = text;

@@ -1,6 +1,6 @@
 //! Hexadecimal decoding.
 
-/// Pairs of hexadecimal digits.
+/// Decodes pairs of hexadecimal digits.
 pub(crate) fn read_hex(text: &str) -> Option<Vec<u8>> {
     let digit = |byte: u8| (byte as char).to_digit(16);
     let pairs = text.as_bytes().chunks_exact(2);

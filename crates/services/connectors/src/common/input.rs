@@ -14,7 +14,7 @@ pub(crate) const ROW_MAX: usize = 16 << 20;
 /// The limit for what is held in memory whole: a workbook, a JSON array or a binary file.
 pub(crate) const WHOLE_MAX: u64 = 256 << 20;
 
-/// Errors of the content make the file a bad one; others may pass.
+/// Classifies a read error. Malformed or unreadable content is a data error, and any other is fatal.
 pub(crate) fn read_failed(error: io::Error) -> Error {
     match error.kind() {
         ErrorKind::InvalidData

@@ -18,7 +18,7 @@ static JSON: LazyLock<Box<dyn Converter>> = LazyLock::new(|| {
     converter::make("JsonConverter", &settings).expect("its settings are its own")
 });
 
-/// Without a schema, numbers of any length as numbers.
+/// Formats a value as JSON without a schema. Decimals of any length are written as numbers.
 pub(crate) fn text(value: &Value) -> String {
     let schema = match value {
         Value::Struct(value) => Some(value.schema().clone()),

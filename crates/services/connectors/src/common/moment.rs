@@ -1,4 +1,5 @@
-//! Days, times and moments as databases write them, and back. Everything is counted in microseconds, the finest that all of them have.
+//! Parses and formats dates, times and timestamps in SQL syntax. The unit is the microsecond, the finest that
+//! all supported databases have.
 
 use chrono::{Datelike, NaiveDate};
 use jiff::Timestamp;
@@ -8,10 +9,11 @@ const UTC: &str = "UTC";
 const SECOND: i64 = 1_000_000;
 const DAY: i64 = 24 * 3600 * SECOND;
 
-/// What stands for `infinity`, and negative for `-infinity`: PostgreSQL's own driver for Java gives these milliseconds.
+/// The milliseconds that represent `infinity`, negated for `-infinity`, as in PostgreSQL's JDBC driver.
 pub(crate) const INFINITY_MS: i64 = 9_223_372_036_825_200_000;
 
-/// Where a moment without a zone was, as `db.timezone` says: a name such as `Europe/Berlin`, or hours such as `+02:00`.
+/// The time zone of local timestamps, as in `db.timezone`: a name such as `Europe/Berlin`, or an offset such
+/// as `+02:00`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Zone {
     Named(&'static str),
@@ -43,7 +45,7 @@ impl std::str::FromStr for Zone {
     }
 }
 
-/// As a database's session takes it.
+/// Formats the zone for a database session.
 impl std::fmt::Display for Zone {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
@@ -55,8 +57,8 @@ impl std::fmt::Display for Zone {
 }
 
 impl Zone {
-    /// Microseconds since the epoch of what a clock on a wall there shows. An hour that comes twice is the first one, one that is
-    /// skipped is the one behind it.
+    /// Converts a local time to microseconds since the epoch. An ambiguous time takes its first occurrence,
+    /// and a time in a daylight saving gap moves forward.
     pub(crate) fn to_epoch(self, local: i64) -> i64 {
         let offset = match self {
             Self::Named(UTC) => 0,
@@ -73,7 +75,7 @@ impl Zone {
         local.saturating_sub(i64::from(offset) * SECOND)
     }
 
-    /// What a clock on a wall there shows, with its distance to UTC in seconds.
+    /// Returns the local time and its UTC offset in seconds.
     fn to_local(self, micros: i64) -> (i64, i32) {
         let offset = match self {
             Self::Named(UTC) => 0,
@@ -88,12 +90,12 @@ fn rules(name: &str) -> TimeZone {
     TimeZone::get(name).expect("the name is from the same table")
 }
 
-/// The moment, or the last one that zones have rules for.
+/// Clamps a timestamp to the range that has time zone rules.
 fn nearest(micros: i64) -> Timestamp {
     Timestamp::from_microsecond(micros).unwrap_or(if micros < 0 { Timestamp::MIN } else { Timestamp::MAX })
 }
 
-/// `2024-02-29`, also with five digits of a year and ` BC`: days since the epoch.
+/// Parses `2024-02-29` to days since the epoch. It accepts five-digit years and ` BC`.
 pub(crate) fn read_date(text: &str) -> Option<i32> {
     match text {
         "infinity" => return Some(i32::MAX),
@@ -111,7 +113,7 @@ pub(crate) fn read_date(text: &str) -> Option<i32> {
 /// 1970-01-01 in days since the year 1.
 const EPOCH_DAY: i32 = 719_163;
 
-/// `23:59:59.123456`, also without seconds or with a zone, which is left out: microseconds since midnight.
+/// Parses `23:59:59.123456` to microseconds since midnight. Seconds are optional, and a zone is ignored.
 pub(crate) fn read_time(text: &str) -> Option<i64> {
     let text = text.split(['+', ' ', 'Z']).next()?;
     let (negative, text) = text.strip_prefix('-').map_or((false, text), |text| (true, text));
@@ -138,7 +140,8 @@ fn read_fraction(text: &str) -> Option<i64> {
     Some(value * 10_i64.pow(6 - digits.len() as u32))
 }
 
-/// `2024-02-29 23:59:59.123456`, also with `T`, with a zone behind it, or a day alone: microseconds since the epoch.
+/// Parses `2024-02-29 23:59:59.123456` to microseconds since the epoch. It accepts a `T`, a trailing zone, or
+/// a date alone.
 pub(crate) fn read_timestamp(text: &str, zone: Zone) -> Option<i64> {
     match text {
         "infinity" => return Some(i64::MAX),
@@ -159,7 +162,7 @@ pub(crate) fn read_timestamp(text: &str, zone: Zone) -> Option<i64> {
     }
 }
 
-/// `+02`, `-03:30` or `+05:30:12`.
+/// Parses a UTC offset to seconds: `+02`, `-03:30` or `+05:30:12`.
 fn zone_seconds(text: &str) -> Option<i32> {
     let (sign, text) = match text.split_at_checked(1)? {
         ("+", rest) => (1, rest),
@@ -178,7 +181,7 @@ fn zone_seconds(text: &str) -> Option<i32> {
     Some(sign * seconds)
 }
 
-/// Milliseconds as a logical timestamp has them.
+/// Converts microseconds to the milliseconds of Connect's `Timestamp`.
 pub(crate) fn to_ms(micros: i64) -> i64 {
     match micros {
         i64::MAX => INFINITY_MS,
@@ -187,7 +190,8 @@ pub(crate) fn to_ms(micros: i64) -> i64 {
     }
 }
 
-/// As all databases read it, in the zone's own time: `2024-02-29 23:59:59.123456`, and the zone behind it if that is wanted.
+/// Formats a timestamp in the zone's local time as `2024-02-29 23:59:59.123456`, optionally followed by its
+/// offset.
 pub(crate) fn write_timestamp(micros: i64, zone: Zone, with_zone: bool) -> String {
     let (local, offset) = zone.to_local(micros);
     let days = local.div_euclid(DAY);
@@ -255,7 +259,7 @@ mod tests {
         check("2024-02-29 12:00:00+02", "UTC", 1_709_200_800_000_000, "2024-02-29 10:00:00");
         check("2024-02-29 12:00:00-03:30", "+01:00", 1_709_220_600_000_000, "2024-02-29 16:30:00");
         check("2024-02-29", "Europe/Berlin", 1_709_161_200_000_000, "2024-02-29 00:00:00");
-        // The hour that is skipped in spring, and the one that comes twice in autumn.
+        // The daylight saving gap in spring, and the overlap in autumn.
         check("2024-03-31 02:30:00", "Europe/Berlin", 1_711_848_600_000_000, "2024-03-31 03:30:00");
         check("2024-10-27 02:30:00", "Europe/Berlin", 1_729_989_000_000_000, "2024-10-27 02:30:00");
         assert_eq!(read_date("0044-03-15 BC"), Some(-735_160));

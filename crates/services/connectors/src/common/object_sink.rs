@@ -1,10 +1,12 @@
-//! The object sink: many records in each object of an S3-compatible store, of HDFS or of a folder, as JSON lines, Avro or Parquet.
+//! The connector and task of the S3 and HDFS sinks. They batch records into objects of JSON lines, Avro or
+//! Parquet.
 //!
 //! ```text
-//! records ─ layout.rs: which folder ─► one open object each ─ flush.size, rotate… ─► all of the partition are stored ─► commit
+//! records ─ layout.rs ─► an open object per directory ─ flush.size, rotate… ─► upload the partition ─► commit
 //! ```
-//! Invariant: an object is named by the first offset in it, and offsets are committed only where no object of the partition is open. After
-//! a crash the same records begin the same objects, which take the place of those that were stored and not committed.
+//! Invariant: an object is named after its first offset, and the committed offset never passes the first
+//! record of an open object. After a crash the same records start the same objects, which overwrite any that
+//! were uploaded but not committed.
 
 mod companion;
 mod layout;
@@ -70,7 +72,7 @@ const S3: &[ConfigKey] = &[
 pub(crate) const FORMATS: &str =
     "JsonFormat, AvroFormat, ParquetFormat, or ByteArrayFormat or StringFormat for one value a line.";
 
-/// The settings of both sinks.
+/// The settings that the S3 and HDFS sinks share.
 pub(crate) const FILES: &[ConfigKey] = &[
     key("avro.codec", Type::String, "The compression of Avro files.").default("null").validator(Validator::OneOfAnyCase(&avro_file::Codec::NAMES)),
     key("parquet.codec", Type::String, "The compression of Parquet files.").default("snappy").validator(Validator::OneOfAnyCase(&["none", "snappy", "gzip", "zstd"])),
@@ -125,7 +127,7 @@ impl Connector for ObjectSink {
         Ok(vec![config.originals().clone(); tasks_max])
     }
 
-    /// It keeps no offsets of its own.
+    /// The connector manages no offsets externally.
     async fn alter_offsets(&self, _config: &Properties, _changes: &OffsetChanges) -> Result<bool> {
         Ok(true)
     }
@@ -139,7 +141,7 @@ pub(crate) struct ObjectSinkTask {
     layout: Option<Layout>,
     format: Format,
     flush_size: usize,
-    /// In milliseconds of records, and of the clock.
+    /// `rotate.interval.ms`, in record time. `schedule` is in wall-clock time.
     interval: Option<i64>,
     schedule: Option<Duration>,
     ignore_nulls: bool,
@@ -150,11 +152,11 @@ pub(crate) struct ObjectSinkTask {
     partitions: BTreeMap<TopicPartition, Partition>,
 }
 
-/// What is open of a partition.
+/// The open objects of a topic partition.
 #[derive(Default)]
 struct Partition {
     objects: Vec<Object>,
-    /// The offset behind the last record that was taken: in a repeated `put` those before it come again.
+    /// The offset after the last buffered record. A retried `put` redelivers earlier ones, which are skipped.
     next: i64,
 }
 
@@ -163,7 +165,7 @@ struct Object {
     topic: std::sync::Arc<str>,
     companions: Companions,
     folder: String,
-    /// The offset of its first record, and its time.
+    /// The offset of its first record. `begin` is that record's timestamp.
     first: i64,
     begin: i64,
     /// The offset of its last record.
@@ -217,7 +219,7 @@ impl SinkTask for ObjectSinkTask {
     }
 
     async fn put(&mut self, records: &[SinkRecord]) -> Result<()> {
-        // What is still to be stored from a `put` that failed goes first.
+        // First upload the objects that are due, including those that a failed `put` left.
         let old = |partition: &Partition| {
             let late =
                 |object: &Object| self.schedule.is_some_and(|schedule| object.since.elapsed() >= schedule);
@@ -243,7 +245,7 @@ impl SinkTask for ObjectSinkTask {
         objects.map(|object| object.body.memory_bytes() + object.companions.memory_bytes()).sum()
     }
 
-    /// Only where nothing is open.
+    /// Holds each partition's offset back to the first record of its open objects.
     async fn pre_commit(&mut self, mut offsets: SinkOffsets) -> Result<SinkOffsets> {
         for (partition, offset) in &mut offsets {
             let open = self
@@ -255,7 +257,7 @@ impl SinkTask for ObjectSinkTask {
         Ok(offsets)
     }
 
-    /// Whoever has the partition next begins the open objects anew.
+    /// Discards the open objects. The partition's next owner writes them again.
     async fn close(&mut self, partitions: &[TopicPartition]) -> Result<()> {
         for partition in partitions {
             self.partitions.remove(partition);

@@ -1,5 +1,5 @@
-//! Rows as a Parquet file. Each value is taken apart into its leaves, with the levels by which readers put it together again: how deep it
-//! is defined, and at which depth it repeats.
+//! Writes rows as a Parquet file. Nested values are shredded into leaf columns with definition and repetition
+//! levels.
 
 use std::sync::Arc;
 
@@ -115,7 +115,7 @@ fn check_decimals(schema: &Schema, value: &Value) -> Result<()> {
     }
 }
 
-/// The whole file.
+/// Encodes rows as a complete file.
 pub(crate) fn write(schema: Option<&Schema>, rows: &[SchemaAndValue], codec: ColumnCodec) -> Result<Vec<u8>> {
     let rows: Vec<_> = rows.iter().map(|row| &row.value).collect();
     match schema {
@@ -166,7 +166,7 @@ pub(crate) fn write_rows(schema: &Schema, rows: &[&Value], codec: ColumnCodec) -
     file.into_inner().map_err(failed)
 }
 
-/// The type of a column, with an empty column for each of its leaves.
+/// Returns the Parquet type of a field, and adds an empty column for each of its leaves.
 fn describe(name: &str, schema: &Schema, columns: &mut Vec<Column>) -> Result<TypePtr> {
     let repetition = if schema.optional { Repetition::OPTIONAL } else { Repetition::REQUIRED };
     let id = schema.parameters.get(FIELD_ID).and_then(|id| id.parse().ok());
@@ -266,9 +266,9 @@ fn describe(name: &str, schema: &Schema, columns: &mut Vec<Column>) -> Result<Ty
 
 #[derive(Clone, Copy, Default)]
 struct Levels {
-    /// How many optional and repeated ancestors are there.
+    /// The definition level: the number of optional and repeated ancestors that are present.
     defined: i16,
-    /// At which depth the value repeats, and how deep it is.
+    /// The repetition level. `depth` is the number of repeated ancestors.
     repeated: i16,
     depth: i16,
 }
@@ -372,7 +372,7 @@ fn take_apart(
             values.push(fitted(number, schema)?.to_bytes().into())
         }
         (Leaf::Bytes(values), Value::String(text)) => values.push(text.as_str().into()),
-        // In a column that has seen other types, too.
+        // A column with mixed types is written as text.
         (Leaf::Bytes(values), other) if schema.kind == Kind::String && !other.is_null() => {
             values.push(crate::common::json::text(other).into_bytes().into());
         }
@@ -389,7 +389,8 @@ fn take_apart(
     Ok(())
 }
 
-/// One schema for values that came without: all fields that any of them has, each optional. Where types differ it is text.
+/// Infers one schema for schemaless values: the union of their fields, all optional. Conflicting types become
+/// strings.
 fn infer<'a>(values: impl Iterator<Item = &'a Value>) -> Schema {
     let mut found: Option<Schema> = None;
     for value in values {

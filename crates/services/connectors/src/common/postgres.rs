@@ -54,7 +54,7 @@ pub(crate) async fn open(address: &Address, login: &Login) -> Result<Client> {
     Ok(client)
 }
 
-/// What the server or the driver said, and what may help.
+/// Converts a server or driver error, and classifies it by its SQLSTATE.
 pub(crate) fn failed(what: &str, error: &tokio_postgres::Error) -> Error {
     let Some(said) = error.as_db_error() else {
         let why = std::error::Error::source(error).map_or_else(|| error.to_string(), ToString::to_string);
@@ -69,7 +69,7 @@ pub(crate) fn failed(what: &str, error: &tokio_postgres::Error) -> Error {
             Error::retriable(text)
         }
         code => match code.code().get(..2) {
-            // Connections, rollbacks, resources, a server that stops or starts.
+            // Connection failures, transaction rollbacks, insufficient resources, server shutdown or startup.
             Some("08" | "40" | "53" | "57") => Error::retriable(text),
             Some("21" | "22" | "23" | "54") => Error::data(text),
             _ => Error::fatal(text),
@@ -77,7 +77,7 @@ pub(crate) fn failed(what: &str, error: &tokio_postgres::Error) -> Error {
     }
 }
 
-/// Digits in all and behind the point: they share a number, which is 4 too large.
+/// Returns the precision and scale in a NUMERIC type modifier, which packs both and adds 4.
 pub(crate) fn numeric_limits(modifier: i32) -> Option<(u32, i32)> {
     let both = u32::try_from(modifier.checked_sub(4)?).ok()?;
     // The scale has 11 bits and a sign since PostgreSQL 15.
@@ -87,7 +87,7 @@ pub(crate) fn numeric_limits(modifier: i32) -> Option<(u32, i32)> {
 
 /// `{1,NULL,"a \"b\""}`. Returns `None` for more than one dimension, which the column's schema cannot hold.
 pub(crate) fn split_array(text: &str) -> Option<Vec<Option<String>>> {
-    // Bounds that do not begin at 1 stand before it: `[0:1]={…}`.
+    // A lower bound other than 1 is written as a prefix: `[0:1]={…}`.
     let text = if text.starts_with('[') { text.split_once('=')?.1 } else { text };
     let mut rest = text.strip_prefix('{')?.strip_suffix('}')?.chars().peekable();
     let mut elements = Vec::new();

@@ -4,10 +4,10 @@ use std::sync::LazyLock;
 
 use connect::{Schema, SchemaRef, Value};
 
-/// The scale of a number in a column that has no limit: more than anybody writes, as other JDBC connectors have it.
+/// The scale of an unconstrained NUMERIC column, as in other JDBC connectors.
 pub(crate) const SCALE_WITHOUT_LIMIT: i32 = 127;
 
-/// The schema of a value that came without one; nothing for null, whose type nobody knows.
+/// Infers the schema of a schemaless value. Returns `None` for null, whose type is unknown.
 pub(crate) fn schema_of(value: &Value) -> Option<SchemaRef> {
     static TEXT: LazyLock<SchemaRef> = LazyLock::new(|| Schema::string().optional().into());
     let schema = match value {

@@ -1,4 +1,5 @@
-//! The store: a folder, or S3's interface over the same client for HTTP as everything here.
+//! Object storage: a local directory, an S3-compatible service through the shared HTTP client, or a
+//! write-only store.
 
 use std::fs::{File, Metadata};
 use std::future::poll_fn;
@@ -49,7 +50,7 @@ pub(crate) struct Encryption<'a> {
 #[derive(Clone)]
 pub(crate) struct Listed {
     pub(crate) name: String,
-    /// It changes with the content.
+    /// Changes whenever the content does.
     pub(crate) version: String,
 }
 
@@ -141,7 +142,7 @@ impl Store {
         }
     }
 
-    /// Stores an object whole, in the place of one with this name.
+    /// Stores an object atomically, replacing any with this name.
     pub(crate) async fn put(&self, name: &str, bytes: Vec<u8>) -> Result<()> {
         self.put_tagged(name, bytes, TagSet::default()).await
     }
@@ -209,7 +210,7 @@ pub(crate) fn check_bucket(validation: &mut Validation) {
     }
 }
 
-/// Nobody sees a part of a file, also after a power cut.
+/// Writes a file atomically and durably, so that a partial file is never visible, even after a power failure.
 fn write(file: &Path, bytes: &[u8]) -> std::io::Result<()> {
     let folder = file.parent().unwrap_or(Path::new("."));
     std::fs::create_dir_all(folder)?;
@@ -222,7 +223,7 @@ fn write(file: &Path, bytes: &[u8]) -> std::io::Result<()> {
     File::open(folder)?.sync_all()
 }
 
-/// The store that the configuration names.
+/// Opens the store that the configuration names.
 pub(crate) fn open(config: &Config, Encryption { algorithm, key }: Encryption<'_>) -> Result<Store> {
     let address = config.string("store.url");
     if let Some(folder) = address.strip_prefix("file:") {
@@ -274,7 +275,7 @@ pub(crate) fn open(config: &Config, Encryption { algorithm, key }: Encryption<'_
     Store::s3(builder)
 }
 
-/// What may help: nothing where we are not let in, or where there is no bucket.
+/// Classifies a store error. Denied access and a missing bucket are not retriable.
 fn failed(what: &str, error: &object_store::Error) -> Error {
     let text = format!("cannot {what}: {error}");
     match error {

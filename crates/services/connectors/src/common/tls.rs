@@ -1,4 +1,4 @@
-//! TLS of connectors: what a server must show, in the words that people's configurations have for it.
+//! TLS for connectors: translates their various certificate verification settings to rustls.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ pub(crate) enum Trust {
     SignedAnyName(Option<String>),
 }
 
-/// The settings of a client.
+/// Returns a client configuration without a client certificate.
 ///
 /// # Errors
 /// When the file cannot be read or has no certificates.
@@ -34,7 +34,7 @@ pub(crate) fn client(trust: &Trust) -> Result<ClientConfig> {
 pub(crate) trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Socket for T {}
 
-/// The settings of a client with Kafka's `ssl.*` settings. Its stores may be PEM, PKCS #12 or JKS.
+/// Returns a client configuration from Kafka's `ssl.*` settings. Its stores may be PEM, PKCS #12 or JKS.
 pub(crate) fn with_stores(settings: Properties) -> Result<ClientConfig> {
     if settings.is_empty() {
         return client(&Trust::Signed(None));
@@ -43,7 +43,7 @@ pub(crate) fn with_stores(settings: Properties) -> Result<ClientConfig> {
         .map_err(|error| Error::config(error.to_string()))
 }
 
-/// The same settings, but any server certificate is accepted.
+/// Changes a configuration to accept any server certificate.
 pub(crate) fn unverified(mut config: ClientConfig) -> ClientConfig {
     let verifier = Arc::new(AnyServer(config.crypto_provider().clone(), None));
     config.dangerous().set_certificate_verifier(verifier);

@@ -1,4 +1,4 @@
-//! What a record is like: a schema in Avro's words whose `arg.properties` say which values there are.
+//! Generates values from an Avro schema whose `arg.properties` constrain them.
 
 use connect::data::{Decimal, Logical};
 use connect::{Error, Result, Schema, SchemaRef, Struct, Value};
@@ -6,7 +6,7 @@ use serde_json::Value as Json;
 
 use super::pattern::{self, Atom, LENGTH_MAX, Piece, literal};
 
-/// Numbers that follow from a seed.
+/// A seeded pseudo-random number generator.
 pub(super) struct Dice(u64);
 
 impl Dice {
@@ -21,7 +21,7 @@ impl Dice {
         mixed ^ (mixed >> 31)
     }
 
-    /// A number below this one.
+    /// Returns a number in `0..end`.
     pub(super) fn below(&mut self, end: u64) -> u64 {
         if end == 0 { 0 } else { self.next() % end }
     }
@@ -31,13 +31,13 @@ impl Dice {
     }
 }
 
-/// Which values there are.
+/// How a value is chosen.
 enum Choice {
     Any,
     Options(Vec<Json>),
-    /// From the first on, the second excluded.
+    /// A half-open range.
     Range(f64, f64),
-    /// The next one each time, and from the beginning again after the end.
+    /// A sequence that wraps around at its end.
     Iteration {
         start: i64,
         step: i64,
@@ -71,7 +71,7 @@ fn wrong(what: impl std::fmt::Display) -> Error {
     Error::config(what.to_string())
 }
 
-/// `{"min": 1, "max": 3}` or a number.
+/// Parses a length: `{"min": 1, "max": 3}` or a number.
 fn length(properties: &Json) -> (u64, u64) {
     let length = &properties["length"];
     let exact = length.as_u64();
@@ -88,7 +88,7 @@ impl Shape {
 
     /// Reads a schema.
     pub(super) fn read(json: &Json) -> Result<Self> {
-        // A choice between null and a type: it is there always.
+        // For a union of null and a type, null is never generated.
         if let Some(types) = json.as_array() {
             let one =
                 types.iter().find(|one| *one != "null").ok_or_else(|| wrong("a value that is only null"))?;
@@ -170,7 +170,7 @@ impl Shape {
         Ok(Self { kind, choice, schema: schema.into() })
     }
 
-    /// A value, the `turn`-th one.
+    /// Generates the value of the `turn`-th record.
     pub(super) fn make(&self, dice: &mut Dice, turn: u64) -> Result<Value> {
         let count = |dice: &mut Dice, least: u64, most: u64| least + dice.below(most.saturating_sub(least));
         Ok(match (&self.kind, &self.choice) {

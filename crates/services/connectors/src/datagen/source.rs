@@ -50,7 +50,7 @@ pub(crate) const PLUGIN: Plugin = Plugin {
     tasks: Tasks::Source(|| Box::<GeneratorTask>::default()),
 };
 
-/// By their names: a schema in Avro's words, and the field that is the key.
+/// The built-in samples by name, each with its Avro schema and key field.
 const SAMPLES: &str = include_str!("samples.json");
 
 struct Generator;
@@ -99,7 +99,7 @@ fn without_comments(schema: &str) -> std::borrow::Cow<'_, str> {
     })
 }
 
-/// The shape that a setting names, and the key that comes with it.
+/// Loads the schema that a setting names, with its key field if it has one.
 fn shape(setting: &str, value: &str) -> Result<(Shape, Option<String>)> {
     let wrong = |error: &dyn std::fmt::Display| Error::config(format!("{setting}: {error}"));
     let schema = match setting {
@@ -144,7 +144,7 @@ struct GeneratorTask {
 
 const COUNT: &str = "iteration";
 
-/// Records that are given at once when there is no wait between them.
+/// The batch size when there is no interval between records.
 const BATCH: u64 = 500;
 
 #[async_trait]
@@ -182,7 +182,7 @@ impl SourceTask for GeneratorTask {
             return (0..left.min(BATCH)).map(|_| self.next()).collect();
         }
         let now = Instant::now();
-        // Drawn from the number of the record, so that a wait which is dropped in the middle is the same again.
+        // Seeded by the record's number, so that a cancelled poll draws the same delay again.
         let wait = Dice::new(self.seed ^ self.made).below(self.interval.as_millis() as u64 + 1);
         let due = *self.due.get_or_insert(now + Duration::from_millis(wait));
         if due > now {

@@ -159,7 +159,7 @@ struct IndexTask {
     failures: u32,
 }
 
-/// What became of a record before its request.
+/// The outcome of preparing a record for a bulk request.
 enum Step {
     Sent,
     Skipped,
@@ -310,7 +310,7 @@ impl IndexTask {
         Ok(())
     }
 
-    /// Sends the first of these records in one request, and returns how many that were.
+    /// Sends a prefix of these records in one request, and returns its length.
     async fn write(&mut self, records: &[SinkRecord]) -> Result<usize> {
         let (mut body, mut steps) = (String::new(), Vec::new());
         let limit = usize::try_from(self.config.int("bulk.size.bytes")).unwrap_or(usize::MAX);

@@ -1,6 +1,6 @@
 //! `FileSink`: each record as a line of JSON or text, in one file or in one for each topic and partition.
 //!
-//! Invariant: what was flushed survives the machine, and a line that a crash cut off is not continued by another one.
+//! Invariant: flushed lines are fsynced, and nothing is appended to a line that a crash left incomplete.
 
 use std::collections::HashMap;
 use std::fs::{File, OpenOptions};
@@ -40,12 +40,12 @@ struct FileSink;
 #[async_trait]
 impl Connector for FileSink {
     async fn task_configs(&mut self, config: &Config, tasks_max: usize) -> Result<Vec<Properties>> {
-        // Lines of several tasks would mix in one file, unless each partition has its own.
+        // Lines of several tasks would interleave in one file, unless each partition has its own.
         let own = config.string("file").contains("${partition}");
         Ok(vec![config.originals().clone(); if own { tasks_max } else { 1 }])
     }
 
-    /// It keeps no offsets of its own.
+    /// The connector manages no offsets externally.
     async fn alter_offsets(&self, _config: &Properties, _changes: &OffsetChanges) -> Result<bool> {
         Ok(true)
     }
@@ -55,11 +55,11 @@ impl Connector for FileSink {
 struct FileSinkTask {
     name: String,
     json: bool,
-    /// Open files with the lines that they get at the end of a `put`.
+    /// The open files, each with the lines to write at the end of a `put`.
     files: HashMap<String, (File, Vec<u8>)>,
 }
 
-/// Files that are open at once; the others are opened again when they are needed.
+/// The maximum number of open files. Others are reopened on demand.
 const FILES_MAX: usize = 200;
 
 fn failed(what: &str, name: &str, error: &std::io::Error) -> Error {
@@ -70,7 +70,7 @@ fn failed(what: &str, name: &str, error: &std::io::Error) -> Error {
     }
 }
 
-/// Opens a file behind its last whole line.
+/// Opens a file for appending after its last complete line.
 fn open(name: &str) -> Result<File> {
     if let Some(folder) = Path::new(name).parent() {
         std::fs::create_dir_all(folder).map_err(|error| failed("make the folder of", name, &error))?;
@@ -106,7 +106,7 @@ impl SinkTask for FileSinkTask {
             lines.clear();
         }
         for record in records {
-            // A topic's name is no path.
+            // A topic name must not add path segments.
             let topic = record.origin.topic.replace(['/', '\\'], "_");
             let name = self
                 .name
@@ -141,7 +141,7 @@ impl FileSinkTask {
         for (name, (file, lines)) in &mut self.files {
             let before = file.seek(SeekFrom::End(0)).map_err(|error| failed("write to", name, &error))?;
             if let Err(error) = file.write_all(lines) {
-                // The same records come again: half of them must not stay.
+                // The records will be redelivered, so truncate the partial write.
                 let _ = file.set_len(before);
                 return Err(failed("write to", name, &error));
             }

@@ -1,11 +1,10 @@
-//! `FileSource`: files as programs and people write them, line by line, CSV with its columns, or JSON lines; followed while they grow and
-//! when they are rotated.
+//! `FileSource`: reads text lines, CSV rows or JSON lines. It tails files as they grow, and follows rotation.
 //!
 //! ```text
-//! tail.rs: which file, where in it ─► text.rs: records in any encoding ─► rows.rs: a line, the cells of a row, a JSON value
+//! tail.rs: file and position ─► text.rs: records in any encoding ─► rows.rs: a line, a CSV row or a JSON value
 //! ```
-//! Invariant: a file is known by its number on the disk and not by its name, so that one which was renamed is read to its end and never
-//! twice.
+//! Invariant: a file is identified by its device and inode, not its name, so a renamed file is read to its
+//! end and never twice.
 
 mod rows;
 mod tail;
@@ -108,7 +107,7 @@ impl Connector for FileSource {
 #[derive(Default)]
 struct FileSourceTask {
     context: SourceTaskContext,
-    /// As it is configured, its folder, and what names in it look like.
+    /// The configured path, its directory, and the pattern of its file names.
     wanted: Option<(String, std::path::PathBuf, Regex)>,
     /// When the directory was last listed.
     listed: Option<Instant>,
@@ -117,7 +116,7 @@ struct FileSourceTask {
     batch: usize,
     halt: bool,
     tails: Vec<Tail>,
-    /// The one whose turn it is.
+    /// The index of the file to read next, in round-robin order.
     next: usize,
 }
 
@@ -152,7 +151,7 @@ impl SourceTask for FileSourceTask {
         if self.listed.is_none_or(|at| at.elapsed() >= WAIT) {
             self.look_around()?;
         }
-        // A renamed file is older than the one that has its name now.
+        // Finish renamed files first: they are older than the file that now has their name.
         let (count, first) = (self.tails.len(), self.next);
         let leaving: Vec<_> = (0..count).filter(|index| self.tails[*index].is_leaving()).collect();
         for index in leaving.into_iter().chain((0..count).map(|turn| (first + turn) % count)) {
@@ -168,7 +167,7 @@ impl SourceTask for FileSourceTask {
 }
 
 impl FileSourceTask {
-    /// Begins with files that have appeared, and ends with those that are gone and read.
+    /// Starts tailing new files, and drops those that are gone and fully read.
     fn look_around(&mut self) -> Result<()> {
         let (Some((wanted, folder, pattern)), Some(format)) = (&self.wanted, &self.format) else {
             return Ok(());
@@ -179,7 +178,8 @@ impl FileSourceTask {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(()),
             Err(error) => return Err(Error::fatal(format!("cannot read {}: {error}", folder.display()))),
         };
-        // Whatever it is called now: what was renamed while nobody looked is still to be read.
+        // The first listing considers every name, because a file may have been rotated while the task was
+        // down.
         let is_first = self.listed.is_none();
         let mut found = HashMap::new();
         for entry in entries.flatten() {

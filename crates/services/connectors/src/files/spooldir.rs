@@ -1,7 +1,7 @@
 //! The spooldir sources: each file that appears in a directory is read once, and then moved away.
 //!
 //! ```text
-//! directory.rs ─► input.rs ─► csv.rs, elf.rs, items.rs ─► rows.rs ─► topic
+//! directory.rs ─► common/input.rs ─► csv.rs, elf.rs, items.rs ─► rows.rs ─► topic
 //! ```
 //! A file is read twice: first to check it, then to send it. So a bad row never leaves half a file in the topic.
 //!

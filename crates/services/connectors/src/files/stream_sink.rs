@@ -1,6 +1,6 @@
 //! `FileStreamSink`: the values of topics as lines of a file, as Apache Kafka's connector of this name writes them.
 //!
-//! Invariant: what `put` took stands in the file when it returns; what was flushed survives the machine.
+//! Invariant: records are written to the file before `put` returns, and fsynced before `flush` returns.
 
 use connect::config::{Config, ConfigKey, Importance, Properties, Type};
 use connect::{
@@ -31,7 +31,7 @@ impl Connector for FileStreamSink {
         Ok(vec![config.originals().clone(); tasks_max])
     }
 
-    /// It keeps no offsets of its own.
+    /// The connector manages no offsets externally.
     async fn alter_offsets(&self, _config: &Properties, _changes: &OffsetChanges) -> Result<bool> {
         Ok(true)
     }
@@ -39,7 +39,7 @@ impl Connector for FileStreamSink {
 
 #[derive(Default)]
 struct FileStreamSinkTask {
-    /// Its name for messages, and the file; nothing for the standard output.
+    /// The file, with its name for messages. `None` for standard output.
     file: Option<(String, File)>,
     lines: Vec<u8>,
 }

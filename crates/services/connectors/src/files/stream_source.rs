@@ -1,7 +1,7 @@
 //! `FileStreamSource`: the lines of a file, as Apache Kafka's connector of this name reads them, with its offsets.
 //!
-//! A line ends with `\n`, `\r` or `\r\n`; what is behind the last end waits for the rest. The file is followed as it grows. It is
-//! never opened anew: for files that are rotated there is another connector.
+//! A line ends with `\n`, `\r` or `\r\n`; an unterminated one is held back. The file is tailed but never
+//! reopened, so use `FileSource` for files that are rotated.
 
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
@@ -74,23 +74,23 @@ impl Connector for FileStreamSource {
 
 #[derive(Default)]
 struct FileStreamSourceTask {
-    /// Nothing for the standard input.
+    /// `None` for standard input.
     file: Option<String>,
     topic: Arc<str>,
     batch_size: usize,
     source_partition: Arc<OffsetMap>,
-    /// The byte that the first one of `buffer` is in the file.
+    /// The file position of `buffer[0]`.
     position: u64,
     input: Option<Box<dyn AsyncRead + Unpin + Send + Sync>>,
     buffer: Vec<u8>,
-    /// How much of `buffer` is in records already.
+    /// The consumed part of `buffer`.
     taken: usize,
 }
 
-/// Bytes of one read.
+/// The size of one read.
 const READ_SIZE: usize = 256 * 1024;
 
-/// A line that has no end by then is none: this is no text file.
+/// The maximum line length. A longer line means that this is not a text file.
 const LINE_MAX: usize = 64 * 1024 * 1024;
 
 /// How long `poll` waits for a file to appear or to grow.
@@ -134,7 +134,7 @@ impl SourceTask for FileStreamSourceTask {
 }
 
 impl FileStreamSourceTask {
-    /// Reads what is there behind the buffer's end; 0 when there is nothing yet.
+    /// Appends available input to the buffer. Returns 0 if there is none yet.
     async fn read(&mut self) -> Result<usize> {
         self.buffer.drain(..self.taken);
         self.position += self.taken as u64;
@@ -153,7 +153,7 @@ impl FileStreamSourceTask {
         read.map_err(|error| self.failed("read", &error))
     }
 
-    /// The file at the position; nothing when it is not there yet.
+    /// Opens the file at the current position. Returns `None` if it does not exist yet.
     async fn open(&self) -> Result<Option<Box<dyn AsyncRead + Unpin + Send + Sync>>> {
         let name = self.file.as_deref().unwrap_or_default();
         let mut file = match File::open(name).await {
@@ -203,7 +203,7 @@ impl FileStreamSourceTask {
     }
 }
 
-/// The length of the first line without and with its end; nothing while the end is not certain.
+/// Returns the length of the first line without and with its terminator, or `None` if it is incomplete.
 fn first_line(bytes: &[u8]) -> Option<(usize, usize)> {
     let end = memchr::memchr2(b'\n', b'\r', bytes)?;
     match (bytes[end], bytes.get(end + 1)) {

@@ -24,7 +24,7 @@ use crate::common::tls::{self, Trust};
 
 const KEYS: &[ConfigKey] = joined!(REQUESTS, oauth::KEYS, reporter::KEYS);
 
-/// Two connectors of this name are well known; their keys have the same meaning here, and one of each is enough.
+/// The settings of both Confluent's and Aiven's HTTP sinks. Where both have one, either name works.
 const REQUESTS: &[ConfigKey] = &[
     key("http.url", Type::String, "The URL. In its path and query, ${key} and ${topic} are replaced.").null(),
     key("http.api.url", Type::String, "Another name for http.url.").null(),
@@ -132,7 +132,7 @@ impl Connector for HttpSink {
         Ok(vec![config.originals().clone(); tasks_max])
     }
 
-    /// It keeps no offsets of its own.
+    /// The connector manages no offsets externally.
     async fn alter_offsets(&self, _config: &Properties, _changes: &OffsetChanges) -> Result<bool> {
         Ok(true)
     }
@@ -151,13 +151,13 @@ struct HttpSinkTask {
     on_null: String,
     method: Method,
     headers: HeaderMap,
-    /// The most records of a request, and what stands around them when there may be several.
+    /// The maximum number of records per request. `around` is the prefix, separator and suffix of a batch.
     batch: usize,
     around: Option<[String; 3]>,
     retries: usize,
     backoff: Duration,
     tries: usize,
-    /// The last offsets that were taken of a `put` that has not ended: its records come again.
+    /// The last offsets that the server accepted during an unfinished `put`, whose records are redelivered.
     taken: BTreeMap<TopicPartition, i64>,
 }
 
@@ -226,10 +226,10 @@ fn framing(config: &Config, format: Format, is_batched: bool) -> Option<[String;
     }
 }
 
-/// What became of a request.
+/// The outcome of a request.
 enum Outcome {
     Taken,
-    /// The records are at fault.
+    /// The server rejected the records themselves.
     Refused(Error),
 }
 
@@ -301,7 +301,7 @@ impl SinkTask for HttpSinkTask {
             let (batch, others) = rest.split_at(same);
             match self.send(batch).await? {
                 Outcome::Taken => self.take(batch[same - 1]),
-                // Which of them it was nobody says: each goes alone.
+                // The response does not identify the bad record, so send each one alone.
                 Outcome::Refused(_) if same > 1 => {
                     for record in batch {
                         if let Outcome::Refused(error) = self.send(&[record]).await? {
@@ -327,7 +327,7 @@ impl SinkTask for HttpSinkTask {
     }
 }
 
-/// Those of every request.
+/// Returns the headers that every request has.
 fn headers(config: &Config) -> Result<HeaderMap> {
     let mut headers = HeaderMap::new();
     let mut add = |name: &str, value: &str| -> Result<()> {
@@ -484,7 +484,8 @@ mod tests {
     use hyper::body::Incoming;
     use hyper::{Request, Response};
 
-    /// A server that answers with the first of these, the last one for ever, and keeps what it was sent.
+    /// Starts a server that responds with these statuses in turn, repeats the last one, and records its
+    /// requests.
     async fn server(answers: &[u16]) -> (String, Arc<Mutex<Vec<String>>>) {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = format!("http://{}/in?a=b", listener.local_addr().unwrap());

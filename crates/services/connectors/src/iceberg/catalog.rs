@@ -199,7 +199,7 @@ impl Catalog {
     pub(super) async fn create(&mut self, table: &str, mut definition: Json) -> Result<()> {
         let (namespace, name) = split_name(table)?;
         for depth in 1..=namespace.len() {
-            // If it is missing and cannot be created, the next request says so.
+            // If it is missing and cannot be created, the next request reports that.
             self.send(
                 Method::POST,
                 &self.namespaces(),

@@ -183,7 +183,7 @@ struct IcebergTask {
     catalog: Option<Catalog>,
     routes: Vec<(String, Option<Regex>)>,
     tables: BTreeMap<String, Table>,
-    /// The offset after the last record that was taken. A repeated `put` has those before it again.
+    /// The offset after the last buffered record. A retried `put` redelivers earlier ones, which are skipped.
     taken: BTreeMap<TopicPartition, i64>,
     /// The number of records that no table took.
     unrouted: u64,

@@ -26,11 +26,11 @@ pub(super) const SETTLE_TIME: Duration = Duration::from_secs(if cfg!(test) { 1 }
 #[derive(Clone, Copy, Default)]
 struct Written {
     next: i64,
-    /// The newest timestamp so far. A newer record below `next` is no repetition: its topic was recreated.
+    /// The newest timestamp so far. A newer record below `next` is not a duplicate: its topic was recreated.
     newest: i64,
 }
 
-/// Rows that the table had at some time.
+/// Committed rows that are still within [`SETTLE_TIME`].
 struct Unsettled {
     since: Instant,
     partition: TopicPartition,
@@ -234,7 +234,8 @@ impl Table {
         written.ok_or_else(|| Error::fatal(format!("the table property {name} is not OFFSET@TIMESTAMP")))
     }
 
-    /// Loads the table again, and drops the rows that it has meanwhile: after a lost response, or from another task.
+    /// Reloads the table, and drops buffered rows that it now contains: after a lost response, or from
+    /// another task.
     async fn reload(&mut self, catalog: &mut Catalog) -> Result<()> {
         let requested = Instant::now();
         let loaded = catalog
@@ -300,7 +301,8 @@ impl Table {
         Ok(())
     }
 
-    /// The schema that would take a value, if that is another one, with its highest field id.
+    /// Returns the evolved schema that a value needs, with its highest field id, or `None` if it is
+    /// unchanged.
     fn extended(&self, data: &SchemaAndValue) -> Result<Option<(Json, i64)>> {
         let last_id = self.loaded.metadata["last-column-id"].as_i64().unwrap_or(0);
         let (mut evolution, mut definition) = (

@@ -1,4 +1,4 @@
-//! What the JDBC connectors need of a database. `postgres.rs`, `mysql.rs` and `sqlite.rs` give it, each over its driver.
+//! The database interface of the JDBC connectors. `postgres.rs`, `mysql.rs` and `sqlite.rs` implement it.
 
 use connect::{Error, Result, SchemaRef, Value, async_trait};
 use tokio::sync::mpsc;
@@ -6,7 +6,7 @@ use tokio::sync::mpsc;
 use super::dialect::Dialect;
 use super::types::Reading;
 
-/// A table by its whole name; what the database does not have is empty.
+/// A fully qualified table name. Parts that the database does not have are empty.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(crate) struct TableId {
     pub(crate) catalog: String,
@@ -14,7 +14,7 @@ pub(crate) struct TableId {
     pub(crate) name: String,
 }
 
-/// As offsets have it: `shop.public.orders`.
+/// Formats the name as source offsets store it: `shop.public.orders`.
 impl std::fmt::Display for TableId {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         for part in [&self.catalog, &self.schema] {
@@ -30,31 +30,31 @@ impl std::fmt::Display for TableId {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct TableColumn {
     pub(crate) name: String,
-    /// Its type, in the database's words.
+    /// Its SQL type name.
     pub(crate) kind: String,
     pub(crate) nullable: bool,
     /// Whether it belongs to the primary key.
     pub(crate) key: bool,
-    /// Whether the database fills it with growing numbers.
+    /// Whether it is auto-incrementing.
     pub(crate) automatic: bool,
 }
 
-/// What is to be read.
+/// A query to run.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Query {
     pub(crate) sql: String,
     /// The name of the schema of its rows.
     pub(crate) name: Option<String>,
-    /// Of the first of these columns that is not null the exact moment is wanted beside the values.
+    /// Timestamp columns. The first non-null one is returned at full precision in [`Row::moment`].
     pub(crate) moments: Vec<String>,
     pub(crate) reading: Reading,
-    /// Rows that are given at once.
+    /// The number of rows per batch.
     pub(crate) batch: usize,
 }
 
-/// The answer, as it comes: a database is never further ahead than two batches.
+/// A streamed result set. The reader runs at most two batches ahead.
 pub(crate) struct Rows {
-    /// That of a struct.
+    /// The struct schema of a row.
     pub(crate) schema: SchemaRef,
     pub(crate) batches: mpsc::Receiver<Result<Vec<Row>>>,
 }
@@ -84,7 +84,7 @@ impl Row {
     }
 }
 
-/// How rows are written that are not deleted.
+/// `insert.mode`: how records other than deletes are written.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum InsertMode {
     #[default]
@@ -93,13 +93,13 @@ pub(crate) enum InsertMode {
     Update,
 }
 
-/// Changes of one table: what `deletes` names goes first, then `rows` are written.
+/// Changes to one table. `deletes` are applied first, then `rows`.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Changes {
-    /// Quoted as it has to be.
+    /// The table name, already quoted.
     pub(crate) table: String,
     pub(crate) mode: InsertMode,
-    /// The columns of `rows`; the first `keys` of them name a row, and are those of `deletes`.
+    /// The columns of `rows`. The first `keys` of them are the key, and the columns of `deletes`.
     pub(crate) columns: Vec<Target>,
     pub(crate) keys: usize,
     pub(crate) deletes: Vec<Vec<Value>>,
@@ -109,9 +109,9 @@ pub(crate) struct Changes {
 /// A column that is written.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Target {
-    /// Quoted as it has to be.
+    /// The column name, already quoted.
     pub(crate) name: String,
-    /// Its type, in the database's words.
+    /// Its SQL type name.
     pub(crate) kind: String,
     pub(crate) nullable: bool,
     /// An upsert leaves the value of an existing row alone.
@@ -123,19 +123,20 @@ pub(crate) struct Target {
 pub(crate) trait Database: Send {
     fn dialect(&self) -> Dialect;
 
-    /// All tables and views, with what they are: `TABLE`, `VIEW`….
+    /// Returns all tables and views with their types: `TABLE`, `VIEW`….
     async fn tables(&mut self) -> Result<Vec<(TableId, String)>>;
 
-    /// The columns of a table, in order; none when there is no such table. Without a schema it is found as a query would find it.
+    /// Returns a table's columns in order, or none if it does not exist. An unqualified name is resolved as
+    /// in a query.
     async fn columns(&mut self, table: &TableId) -> Result<Vec<TableColumn>>;
 
-    /// The database's own time, in microseconds since the epoch.
+    /// Returns the database's current time, in microseconds since the epoch.
     async fn now(&mut self) -> Result<i64>;
 
-    /// Runs a query. Another one waits until its rows are read or dropped.
+    /// Runs a query. The next query waits until these rows are read or dropped.
     async fn select(&mut self, query: Query) -> Result<Rows>;
 
-    /// Runs a statement that changes the structure.
+    /// Runs a DDL statement.
     async fn execute(&mut self, sql: &str) -> Result<()>;
 
     /// Applies the changes in order, in one transaction.
@@ -160,23 +161,23 @@ impl RowSender {
         (Self { batch: Vec::new(), size: size.max(1), sender }, batches)
     }
 
-    /// Adds a row; gives a batch that is full. Whoever gets one has to send it.
+    /// Adds a row. Returns the batch when it is full, and the caller must send it.
     pub(crate) fn add(&mut self, row: Row) -> Option<Vec<Row>> {
         self.batch.push(row);
         (self.batch.len() >= self.size).then(|| std::mem::take(&mut self.batch))
     }
 
-    /// False when nobody wants more.
+    /// Sends a batch. Returns false if the receiver is gone.
     pub(crate) async fn send(&self, rows: Vec<Row>) -> bool {
         self.sender.send(Ok(rows)).await.is_ok()
     }
 
-    /// The same on a thread that may block.
+    /// Like [`Self::send`], for a blocking thread.
     pub(crate) fn send_blocking(&self, rows: Vec<Row>) -> bool {
         self.sender.blocking_send(Ok(rows)).is_ok()
     }
 
-    /// What is left, and what went wrong.
+    /// Sends the remaining rows, and then any error.
     pub(crate) async fn finish(self, result: Result<()>) {
         if !self.batch.is_empty() {
             let _ = self.sender.send(Ok(self.batch)).await;
@@ -186,7 +187,7 @@ impl RowSender {
         }
     }
 
-    /// The same on a thread that may block.
+    /// Like [`Self::finish`], for a blocking thread.
     pub(crate) fn finish_blocking(self, result: Result<()>) {
         if !self.batch.is_empty() {
             let _ = self.sender.blocking_send(Ok(self.batch));
@@ -197,7 +198,7 @@ impl RowSender {
     }
 }
 
-/// The places of these columns in a result; letter case may differ.
+/// Returns the indexes of these columns in a result set, ignoring case.
 pub(crate) fn places(names: &[String], columns: &[&str]) -> Result<Vec<usize>> {
     let place = |name: &String| {
         let exact = columns.iter().position(|column| column == name);

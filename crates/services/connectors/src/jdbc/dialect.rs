@@ -1,4 +1,4 @@
-//! In what the SQL of the databases differs. Pure text.
+//! Generates SQL for each dialect. It does no I/O.
 
 use connect::data::{Kind, Logical};
 use connect::{Error, Result, Schema};
@@ -6,7 +6,7 @@ use connect::{Error, Result, Schema};
 use super::database::{Changes, InsertMode, TableId, Target};
 use crate::common::moment::{self, Zone};
 
-/// Whose SQL it is.
+/// A SQL dialect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Dialect {
     PostgreSql,
@@ -30,7 +30,8 @@ pub(crate) struct NewColumn<'a> {
 }
 
 impl Writing {
-    /// A name. One that is not plain is quoted whatever was said: it comes from records, and must not become anything else.
+    /// Formats an identifier. One with special characters is always quoted: it comes from records, and must
+    /// not inject SQL.
     pub(crate) fn name(&self, name: &str) -> String {
         let letter = |one: char| one.is_alphanumeric() || one == '_';
         let plain = name.chars().all(letter) && !name.starts_with(|one: char| one.is_ascii_digit());
@@ -41,7 +42,7 @@ impl Writing {
         }
     }
 
-    /// A table's name; the catalog counts where there are no schemas.
+    /// Formats a table name. In MySQL, the catalog takes the place of the schema.
     pub(crate) fn table(&self, table: &TableId) -> String {
         let first = if self.dialect == Dialect::MySql { &table.catalog } else { &table.schema };
         match first.as_str() {
@@ -50,17 +51,17 @@ impl Writing {
         }
     }
 
-    /// A moment, to compare with.
+    /// Formats a timestamp literal for a comparison.
     pub(crate) fn moment(&self, micros: i64) -> String {
         match self.dialect {
-            // What a column without a zone does not need is ignored.
+            // The offset is ignored in a comparison with a column that has no time zone.
             Dialect::PostgreSql => format!("'{}'", moment::write_timestamp(micros, self.zone, true)),
             Dialect::MySql => format!("'{}'", moment::write_timestamp(micros, self.zone, false)),
             Dialect::Sqlite => moment::to_ms(micros).to_string(),
         }
     }
 
-    /// The moment of a row: that of its first column that has one.
+    /// Returns the expression for a row's timestamp: the first of these columns that is not null.
     pub(crate) fn moment_of(&self, columns: &[String]) -> String {
         let columns: Vec<_> = columns.iter().map(|column| self.moment_column(column)).collect();
         match &columns[..] {
@@ -69,7 +70,7 @@ impl Writing {
         }
     }
 
-    /// SQLite has no type for moments: they are milliseconds, or text.
+    /// SQLite has no timestamp type, so a column holds milliseconds or text.
     fn moment_column(&self, column: &str) -> String {
         let name = self.name(column);
         match self.dialect {
@@ -80,7 +81,7 @@ impl Writing {
         }
     }
 
-    /// Makes a table with these columns.
+    /// Returns the `CREATE TABLE` statement for these columns.
     pub(crate) fn create_table(&self, table: &str, columns: &[NewColumn<'_>]) -> Result<String> {
         let mut parts = columns.iter().map(|column| self.definition(column)).collect::<Result<Vec<_>>>()?;
         let keys: Vec<_> =
@@ -88,12 +89,12 @@ impl Writing {
         if !keys.is_empty() {
             parts.push(format!("PRIMARY KEY({})", keys.join(",")));
         }
-        // Older servers make tables that cannot hold every letter.
+        // The default character set of older servers does not cover Unicode.
         let letters = if self.dialect == Dialect::MySql { " DEFAULT CHARACTER SET utf8mb4" } else { "" };
         Ok(format!("CREATE TABLE {table} ({}){letters}", parts.join(",")))
     }
 
-    /// Adds columns to a table; a statement each, which all databases take.
+    /// Returns one `ALTER TABLE` statement per column, a form that all dialects accept.
     pub(crate) fn add_columns(&self, table: &str, columns: &[NewColumn<'_>]) -> Result<Vec<String>> {
         let statement = |column: &NewColumn<'_>| {
             if !column.schema.optional && column.schema.default.is_none() {
@@ -124,7 +125,7 @@ impl Writing {
         let required = column.key || !schema.optional;
         text.push_str(match (required, self.dialect) {
             (true, _) => " NOT NULL",
-            // Without it, old servers give a moment the value now.
+            // Without an explicit NULL, old servers default a TIMESTAMP to the current time.
             (false, Dialect::MySql) => " NULL",
             (false, _) => "",
         });
@@ -240,7 +241,7 @@ impl Changes {
         &self.columns[self.keys..]
     }
 
-    /// `INSERT … {source} …` as the mode wants it.
+    /// Returns the `INSERT … {source} …` statement for the insert mode.
     pub(crate) fn insert(&self, dialect: Dialect, source: &str) -> String {
         let insert = format!("INSERT INTO {} ({}) {source}", self.table, names(&self.columns));
         if self.mode != InsertMode::Upsert {

@@ -21,7 +21,7 @@ use crate::common::address::Login;
 use crate::common::moment::{self, Zone};
 
 pub(crate) struct MySql {
-    /// Taken while rows are read.
+    /// Locked while a result set is read.
     conn: Arc<Mutex<Conn>>,
     zone: Zone,
     /// The zone in which the server converts `TIMESTAMP` columns: `zone`, or UTC if it has no time zone tables.
@@ -33,13 +33,13 @@ pub(crate) struct MySql {
 /// The server's limit.
 const PARAMETERS_MAX: usize = 65_535;
 
-/// Rows of one statement; more make it no faster.
+/// The maximum number of rows per statement. More are not faster.
 const ROWS_MAX: usize = 500;
 
-/// What one statement may carry, well below the server's `max_allowed_packet`.
+/// The maximum size of one statement, well below the server's `max_allowed_packet`.
 const BYTES_MAX: usize = 4 * 1024 * 1024;
 
-/// A connection to the first host that answers.
+/// Connects to the first reachable host.
 pub(crate) async fn connect(address: &Address, login: &Login, zone: Zone) -> Result<MySql> {
     let parameter = |name: &str| address.parameters.get(name).map(String::as_str);
     let mut refused = Error::config("no host is named");
@@ -94,7 +94,7 @@ async fn open(
     }
 }
 
-/// What the server or the driver said, and what may help.
+/// Converts a server or driver error, and classifies it by its code.
 fn failed(what: &str, error: &mysql_async::Error) -> Error {
     let mysql_async::Error::Server(said) = error else {
         let text = match error {
@@ -106,9 +106,11 @@ fn failed(what: &str, error: &mysql_async::Error) -> Error {
     };
     let text = format!("cannot {what}: {} (error {})", said.message, said.code);
     match said.code {
-        // Too many connections, a server that stops, lock wait, deadlock, interrupted, read only for now.
+        // Too many connections, server shutdown, lock wait timeout, deadlock, read-only mode, interrupted
+        // query.
         1040 | 1053 | 1203 | 1205 | 1213 | 1290 | 1317 => Error::retriable(text),
-        // Out of range, no value for the type, too long, null, no JSON, division by zero.
+        // Null, duplicate key, out of range, invalid value, no default, division by zero, too long, invalid
+        // JSON, failed constraint.
         1048 | 1062 | 1264 | 1265 | 1292 | 1364 | 1365 | 1366 | 1406 | 3140 | 4025 => Error::data(text),
         _ if matches!(said.state.get(..2), Some("22" | "23")) => Error::data(text),
         _ if said.state.starts_with("08") => Error::retriable(text),
@@ -116,10 +118,10 @@ fn failed(what: &str, error: &mysql_async::Error) -> Error {
     }
 }
 
-/// Bytes, and not text.
+/// The id of the binary character set.
 const BINARY: u16 = 63;
 
-/// What a column holds; digits are counted without sign and point.
+/// Maps a column's type. Decimal precision excludes the sign and the point.
 fn column_type(column: &mysql_async::Column) -> ColumnType {
     let unsigned = column.flags().contains(ColumnFlags::UNSIGNED_FLAG);
     let binary = column.character_set() == BINARY;
@@ -209,7 +211,7 @@ impl Database for MySql {
         let (mut sender, batches) = RowSender::new(query.batch);
         let (describe, described) = tokio::sync::oneshot::channel();
         let (session_zone, zero_dates_are_null) = (self.session_zone, self.zero_dates_are_null);
-        // The result borrows the connection, so that both live where the rows are read.
+        // The result set borrows the connection, so both move to the task that reads the rows.
         tokio::spawn(async move {
             let mut rows = match conn.exec_iter(query.sql.as_str(), ()).await {
                 Ok(rows) => rows,
@@ -286,7 +288,7 @@ impl Database for MySql {
         let mut conn = self.conn.lock().await;
         let failed = |error: mysql_async::Error| failed("write rows", &error);
         let writing = Writing { dialect: Dialect::MySql, quoted: true, zone: self.zone };
-        // Dropped before its commit it is rolled back.
+        // A transaction that is dropped before its commit is rolled back.
         let mut transaction = conn.start_transaction(TxOpts::default()).await.map_err(failed)?;
         for change in changes {
             let written = write_one(&mut transaction, change, &writing, self.session_zone).await;
@@ -312,7 +314,7 @@ fn is_instant(column: &mysql_async::Column) -> bool {
     matches!(column.column_type(), Wire::MYSQL_TYPE_TIMESTAMP | Wire::MYSQL_TYPE_TIMESTAMP2)
 }
 
-/// Values from what the server sends for them.
+/// Converts a row from the server's representation.
 fn read_row(
     row: &[Sql],
     columns: &[mysql_async::Column],
@@ -326,7 +328,8 @@ fn read_row(
         let reading = &Reading { zone: zone(column), ..*reading };
         Ok(match cell {
             Sql::NULL => Value::Null,
-            // A single bit comes as a byte, and a day that is none as zeros: JDBC's drivers give null for it.
+            // BIT(1) arrives as a byte. An invalid date arrives as zeros, and becomes null as in the JDBC
+            // drivers.
             Sql::Bytes(bytes)
                 if column.column_type() == Wire::MYSQL_TYPE_BIT && *kind == ColumnType::Int8 =>
             {

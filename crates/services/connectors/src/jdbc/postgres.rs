@@ -1,6 +1,7 @@
-//! PostgreSQL. Values go both ways as text, which every type has: nothing is there that cannot be read or written.
+//! PostgreSQL. Values are read and written in text format, which every type supports.
 //!
-//! Rows are written in columns: one array each, which the server unnests, so that a batch is one statement whatever its size.
+//! Rows are written as one array per column, which the server unnests, so a batch of any size is one
+//! statement.
 
 use std::collections::HashMap;
 
@@ -21,14 +22,14 @@ use crate::common::postgres::{failed, numeric_limits, open};
 pub(crate) struct PostgreSql {
     client: Client,
     zone: Zone,
-    /// By their text.
+    /// Prepared statements, by their SQL.
     statements: HashMap<String, Statement>,
 }
 
-/// Statements that are kept. Batches have few forms; a table that changes its columns all the time must not fill the memory.
+/// Bounds the statement cache, so that a table whose columns keep changing cannot exhaust memory.
 const STATEMENTS_MAX: usize = 200;
 
-/// A connection to the first host that answers, with a session whose texts are read alike everywhere.
+/// Connects to the first reachable host, and fixes the session's text formats.
 pub(crate) async fn connect(address: &Address, login: &Login, zone: Zone) -> Result<PostgreSql> {
     let client = open(address, login).await?;
     let session = format!(
@@ -40,7 +41,7 @@ pub(crate) async fn connect(address: &Address, login: &Login, zone: Zone) -> Res
     Ok(PostgreSql { client, zone, statements: HashMap::new() })
 }
 
-/// As `SET TIME ZONE` takes it: a bare distance to UTC would have the other sign.
+/// Formats a zone for `SET TIME ZONE`, which would invert the sign of a bare UTC offset.
 fn session_zone(zone: Zone) -> String {
     let text = zone.to_string();
     if text.starts_with(['+', '-']) {
@@ -50,7 +51,7 @@ fn session_zone(zone: Zone) -> String {
     }
 }
 
-/// The parts of a type that the catalog has.
+/// Maps a type and its modifier from the catalog.
 fn column_type(kind: &Type, modifier: i32) -> ColumnType {
     match kind.kind() {
         Kind::Array(of) => return ColumnType::Array(Box::new(column_type(of, modifier))),
@@ -184,7 +185,7 @@ impl Database for PostgreSql {
 
     async fn write(&mut self, changes: &[Changes]) -> Result<()> {
         let failed = |error: tokio_postgres::Error| failed("write rows", &error);
-        // One statement is a transaction of its own.
+        // A single statement needs no explicit transaction.
         let parts = changes
             .iter()
             .map(|one| usize::from(!one.deletes.is_empty()) + usize::from(!one.rows.is_empty()));
@@ -207,7 +208,7 @@ impl Database for PostgreSql {
     }
 }
 
-/// Values from their texts.
+/// Converts a row from text format.
 fn read_row<'a>(
     texts: impl Iterator<Item = Option<&'a str>> + Clone,
     columns: &[ColumnType],
@@ -225,7 +226,7 @@ fn read_row<'a>(
 }
 
 impl PostgreSql {
-    /// Which columns of a result are never null: those of tables that say so.
+    /// Returns which columns of a result set are declared NOT NULL in their tables.
     async fn required(&self, described: &Statement) -> std::result::Result<Vec<bool>, tokio_postgres::Error> {
         let places = || described.columns().iter().map(|column| (column.table_oid(), column.column_id()));
         let mut tables: Vec<u32> =

@@ -1,8 +1,9 @@
-//! The JDBC sink: records become rows, inserted, upserted, updated or deleted; tables are made and get columns as records need them.
+//! The JDBC sink: inserts, upserts, updates or deletes a row per record. It can create tables and add
+//! columns.
 //!
 //! ```text
-//! records ─ columns.rs: which fields, which of them are keys ─► batch.rs: statements in record order ─► one transaction
-//!                                   structure.rs: the table has these columns
+//! records ─ columns.rs: fields and keys ─► batch.rs: statements in record order ─► one transaction
+//!                         structure.rs: creates or alters the table
 //! ```
 //! Invariant: records take effect in their order, and each committed transaction is reported to the worker as written.
 
@@ -156,7 +157,7 @@ impl Connector for JdbcSink {
         Ok(vec![config.originals().clone(); tasks_max])
     }
 
-    /// It keeps no offsets of its own.
+    /// The connector manages no offsets externally.
     async fn alter_offsets(&self, _config: &Properties, _changes: &OffsetChanges) -> Result<bool> {
         Ok(true)
     }

@@ -1,7 +1,7 @@
-//! The JDBC source: rows of tables, or of a query, into topics; again and again, new ones only or all of them.
+//! The JDBC source: polls tables or a query, incrementally or in bulk.
 //!
-//! Each table is a source partition with an offset of its own. Tables are shared out among the tasks, and looked for anew every
-//! `table.poll.interval.ms`.
+//! Each table is a source partition with its own offset. Tables are divided among the tasks, and are listed
+//! again every `table.poll.interval.ms`.
 
 mod querier;
 mod tables;
@@ -290,7 +290,7 @@ impl Connector for JdbcSource {
 }
 
 impl JdbcSource {
-    /// Asks to be asked again when tables come or go.
+    /// Requests a task reconfiguration when tables are added or removed.
     fn watch(
         &mut self,
         connecting: Connecting,
@@ -336,7 +336,7 @@ struct JdbcSourceTask {
     context: SourceTaskContext,
 }
 
-/// How long `poll` waits at most when nothing is due.
+/// The longest that `poll` waits when no query is due.
 const WAIT: Duration = Duration::from_secs(1);
 
 #[async_trait]
@@ -360,7 +360,7 @@ impl SourceTask for JdbcSourceTask {
     }
 
     async fn poll(&mut self) -> Result<Vec<SourceRecord>> {
-        // One that has begun goes on; else the one that waits longest.
+        // Continue an open result set, or else run the query that is due first.
         let next = self.queriers.iter_mut().min_by_key(|querier| (!querier.is_reading(), querier.due));
         let Some(querier) = next else {
             tokio::time::sleep(WAIT).await;

@@ -1,6 +1,6 @@
-//! SQLite: a file, and values that have their type themselves, whatever their column is declared as.
+//! SQLite. It is dynamically typed: a value's type need not be the one that its column declares.
 //!
-//! Moments are milliseconds, or text: what other programs write is read either way.
+//! Timestamps may be stored as milliseconds or as text, and both are read.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
@@ -18,15 +18,15 @@ use crate::common::address::Address;
 use crate::common::moment::{self, Zone};
 
 pub(crate) struct Sqlite {
-    /// Taken while rows are read.
+    /// Locked while a result set is read.
     connection: Arc<Mutex<Connection>>,
     zone: Zone,
 }
 
-/// How long one waits for another program that writes.
+/// The busy timeout: how long to wait for another writer.
 const BUSY: Duration = Duration::from_secs(10);
 
-/// Opens the file; there is a new one if there was none.
+/// Opens the database file, and creates it if it does not exist.
 pub(crate) fn connect(address: &Address, zone: Zone) -> Result<Sqlite> {
     let what = format!("open {}", address.database);
     let connection = Connection::open(&address.database).map_err(|error| failed(&what, &error))?;
@@ -47,7 +47,7 @@ fn failed(what: &str, error: &rusqlite::Error) -> Error {
     }
 }
 
-/// What a column is declared for. SQLite takes any word; the rules are its own.
+/// Maps a declared column type. SQLite accepts any name, and matches it by its type affinity rules.
 fn column_type(declared: Option<&str>) -> ColumnType {
     let name = declared.unwrap_or_default().to_ascii_uppercase();
     let has = |part: &str| name.contains(part);
@@ -61,12 +61,12 @@ fn column_type(declared: Option<&str>) -> ColumnType {
         () if has("DATE") => ColumnType::Date,
         () if has("TIME") => ColumnType::Time,
         () if has("DEC") || has("NUMERIC") => ColumnType::Decimal(limits(&name)),
-        // Of an expression, or without a type.
+        // An expression, or an untyped column.
         () => ColumnType::Text,
     }
 }
 
-/// `DECIMAL(10,2)`.
+/// Parses the precision and scale of `DECIMAL(10,2)`.
 fn limits(name: &str) -> Option<(u32, i32)> {
     let inside = name.split_once('(')?.1.split_once(')')?.0;
     let (precision, scale) = inside.split_once(',').unwrap_or((inside, "0"));
@@ -122,7 +122,7 @@ impl Database for Sqlite {
         changes.iter().try_for_each(check_digits)?;
         let writing = Writing { dialect: Dialect::Sqlite, quoted: true, zone: self.zone };
         let mut connection = lock(&self.connection);
-        // Dropped before its commit it is rolled back.
+        // A transaction that is dropped before its commit is rolled back.
         let transaction = connection.transaction().map_err(failed)?;
         for change in changes {
             write_one(&transaction, change, &writing).map_err(|error| failed(error).within(&change.table))?;
@@ -136,7 +136,7 @@ fn columns(connection: &Connection, table: &str) -> rusqlite::Result<Vec<TableCo
         connection.prepare("SELECT name, type, \"notnull\", pk FROM pragma_table_info(?1)")?;
     let rows = statement.query_map([table], |row| {
         let (kind, key): (String, i64) = (row.get(1)?, row.get(3)?);
-        // The row's number needs no word for it.
+        // An INTEGER primary key is the rowid, which increments without AUTOINCREMENT.
         let automatic = key == 1 && kind.eq_ignore_ascii_case("INTEGER");
         Ok(TableColumn {
             name: row.get(0)?,
@@ -159,7 +159,7 @@ fn read(connection: &Connection, query: &Query, mut sender: RowSender, describe:
         Ok(statement) => statement,
         Err(error) => return drop(describe.send(Err(error))),
     };
-    // Only of a table it is known which columns are never null.
+    // NOT NULL is known only for a table, not for a custom query.
     let table =
         query.name.as_deref().map(|table| columns(connection, table).unwrap_or_default()).unwrap_or_default();
     let required = |name: &str| table.iter().any(|column| column.name == name && !column.nullable);
@@ -217,7 +217,7 @@ fn read_moment(cell: ValueRef<'_>, zone: Zone) -> Option<i64> {
 
 const DAY_MS: i64 = 24 * 3600 * 1000;
 
-/// A value as its column is declared, whatever it was stored as.
+/// Converts a value to its column's declared type, whatever its storage class.
 fn read_cell(cell: ValueRef<'_>, kind: &ColumnType, reading: &Reading) -> Result<Value> {
     Ok(match (kind, cell) {
         (_, ValueRef::Null) => Value::Null,
@@ -250,7 +250,8 @@ fn shown(cell: ValueRef<'_>) -> String {
     }
 }
 
-/// In a column for numbers SQLite keeps 64 bits of a whole one and 15 digits of any other: more would be rounded without a word.
+/// Rejects numbers that SQLite would silently round: a numeric column keeps 64-bit integers, and 15 digits of
+/// any other number.
 fn check_digits(changes: &Changes) -> Result<()> {
     let exact = |kind: &str| {
         ["CHAR", "CLOB", "TEXT", "BLOB"].iter().any(|part| kind.to_ascii_uppercase().contains(part))
@@ -269,7 +270,7 @@ fn check_digits(changes: &Changes) -> Result<()> {
     Ok(())
 }
 
-/// A whole number of 64 bits.
+/// Converts a decimal to an `i64`, if that is exact.
 fn number_of(number: &connect::data::Decimal) -> Option<i64> {
     i64::try_from(number.rescaled(0)?.unscaled).ok()
 }

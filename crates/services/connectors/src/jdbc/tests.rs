@@ -1,5 +1,5 @@
-//! Source and sink against real databases, without Kafka between them: what the source reads is converted to bytes and back, and given to
-//! the sink.
+//! Tests the source and sink against real databases, without Kafka: the source's records are serialized,
+//! deserialized and passed to the sink.
 
 mod bad_input;
 mod failures;
@@ -33,7 +33,7 @@ fn number() -> usize {
 }
 
 impl Place {
-    /// One of each database that can be had here.
+    /// Returns one database of each kind that is available.
     async fn all() -> Vec<Self> {
         let (postgres, mariadb, mysql) = tokio::join!(Self::postgres(), Self::mariadb(), Self::mysql());
         [Some(Self::sqlite()), postgres, mariadb, mysql].into_iter().flatten().collect()
@@ -82,7 +82,7 @@ impl Place {
         Connecting::of(&config).unwrap().patiently().await.unwrap()
     }
 
-    /// Statements, one after the other.
+    /// Runs statements in order.
     async fn run(&self, sql: &str) {
         let mut database = self.open().await;
         for statement in sql.split(";\n").filter(|statement| !statement.trim().is_empty()) {
@@ -132,7 +132,7 @@ struct Source {
 }
 
 impl Source {
-    /// What comes until nothing more does, with its offsets stored as a worker would store them.
+    /// Polls until no more records arrive, and stores their offsets as a worker would.
     async fn read(&mut self) -> Result<Vec<SourceRecord>> {
         let mut all = Vec::new();
         loop {
@@ -149,7 +149,7 @@ impl Source {
         }
     }
 
-    /// The same as text.
+    /// Like `read`, but returns the records as text.
     async fn texts(&mut self) -> Vec<String> {
         let records = self.read().await.unwrap();
         let text = |record: &SourceRecord| match &record.record.value.value {
@@ -162,7 +162,7 @@ impl Source {
     }
 }
 
-/// Through bytes, as through a topic.
+/// Serializes and deserializes records, as a topic would.
 fn carried(records: Vec<SourceRecord>) -> Vec<SinkRecord> {
     let json = converter::make("JsonConverter", &Properties::new()).unwrap();
     let carry = |data: &connect::SchemaAndValue| {

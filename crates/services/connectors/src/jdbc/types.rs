@@ -1,6 +1,6 @@
-//! What a column holds, whatever database it is in, and which schema and values Connect sees of it.
+//! Database-independent column types, and their Connect schemas and values.
 //!
-//! Invariant: nothing is rounded or cut. A value that its schema cannot hold is an error that names it.
+//! Invariant: nothing is rounded or truncated. A value that its schema cannot hold is an error that names it.
 
 use connect::config::Config;
 use connect::data::Decimal;
@@ -25,7 +25,7 @@ pub(crate) enum ColumnType {
     Bytes,
     /// Bytes that are written `\x00ff`.
     HexBytes,
-    /// Digits in all and behind the point, if the column limits them.
+    /// With precision and scale, if the column is constrained.
     Decimal(Option<(u32, i32)>),
     Date,
     Time,
@@ -33,7 +33,7 @@ pub(crate) enum ColumnType {
     Array(Box<ColumnType>),
 }
 
-/// `numeric.mapping`: which numbers with a fixed number of digits become plain ones.
+/// `numeric.mapping`: which NUMERIC columns become primitive numbers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum NumericMapping {
     #[default]
@@ -43,13 +43,13 @@ pub(crate) enum NumericMapping {
     BestFitEagerDouble,
 }
 
-/// `timestamp.granularity`: what a moment becomes.
+/// `timestamp.granularity`: how a timestamp is represented.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Granularity {
     /// Connect's own timestamp, in milliseconds.
     #[default]
     Logical,
-    /// A number of so many nanoseconds since the epoch, or the same as text.
+    /// A count since the epoch, with its unit in nanoseconds, and whether it is written as a string.
     Count(i64, bool),
     /// `2024-02-29T12:00:00.123456`.
     Iso,
@@ -76,13 +76,13 @@ pub(crate) const GRANULARITIES: &[&str] = &[
 ];
 
 impl Reading {
-    /// As the configuration of a source says; it has been validated.
+    /// Reads the options from a validated source configuration.
     pub(crate) fn of(config: &Config) -> Result<Self> {
         let numeric = match config.string("numeric.mapping").to_ascii_lowercase().as_str() {
             "precision_only" => NumericMapping::PrecisionOnly,
             "best_fit" => NumericMapping::BestFit,
             "best_fit_eager_double" => NumericMapping::BestFitEagerDouble,
-            // The older key for the same.
+            // The older key for `precision_only`.
             _ if config.boolean("numeric.precision.mapping") => NumericMapping::PrecisionOnly,
             _ => NumericMapping::None,
         };
@@ -99,7 +99,7 @@ impl Reading {
     }
 }
 
-/// The plain number that holds all of a column's digits, if the mapping wants one.
+/// Returns the primitive type that `numeric.mapping` selects for this precision and scale, if any.
 fn mapped(mapping: NumericMapping, limits: Option<(u32, i32)>) -> Option<ColumnType> {
     let (precision, scale) = limits.unwrap_or((u32::MAX, i32::MAX));
     match mapping {
@@ -117,7 +117,7 @@ fn mapped(mapping: NumericMapping, limits: Option<(u32, i32)>) -> Option<ColumnT
 }
 
 impl ColumnType {
-    /// The schema of a value that is there.
+    /// Returns the schema of a non-null value.
     pub(crate) fn schema(&self, reading: &Reading) -> Schema {
         match self {
             Self::Int8 => Schema::int8(),
@@ -144,7 +144,7 @@ impl ColumnType {
         }
     }
 
-    /// Reads a value from the text that a database gives for it.
+    /// Parses a value from the database's text format.
     pub(crate) fn read(&self, bytes: &[u8], reading: &Reading) -> Result<Value> {
         if *self == Self::Bytes {
             return Ok(Value::Bytes(bytes.to_vec().into()));
@@ -201,7 +201,7 @@ impl ColumnType {
     }
 }
 
-/// A moment as `timestamp.granularity` wants it.
+/// Converts a timestamp according to `timestamp.granularity`.
 pub(crate) fn moment_value(micros: i64, granularity: Granularity) -> Value {
     match granularity {
         Granularity::Logical => Value::Timestamp(moment::to_ms(micros)),

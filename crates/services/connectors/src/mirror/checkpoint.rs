@@ -1,6 +1,7 @@
-//! `MirrorCheckpointConnector`: lets the groups of the source cluster resume here.
+//! `MirrorCheckpointConnector`: lets the source cluster's groups resume on the target cluster.
 //!
-//! Translated offsets go to the checkpoint topic, and optionally to the group itself, unless it has members here.
+//! Translated offsets go to the checkpoint topic, and optionally to the group itself, unless it has members
+//! on the target.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -274,7 +275,8 @@ impl Followed {
             partition: partition.partition,
         };
         let copies: Vec<_> = partitions.iter().map(copy).collect();
-        // In this order: whatever is copied meanwhile, the end of the copy does not stand behind what was read.
+        // Read the target's end offsets first, so that they cannot cover records copied after the source was
+        // examined.
         let ends_here = here.end_offsets(&copies).await?;
         let committed = there.committed(partitions).await?;
         let offsets: Vec<_> = committed
@@ -301,7 +303,7 @@ impl Followed {
                     metadata: read.metadata.to_string(),
                 },
             ));
-            // The group may have consumed here already. It never moves back.
+            // The group may already have consumed on the target. Its offset never moves back.
             if current.get(&copy).and_then(Option::as_ref).is_none_or(|current| current.offset.0 < offset) {
                 new.insert(copy, OffsetAndMetadata::new(offset.into()));
             }

@@ -1,4 +1,4 @@
-//! Which topics are copied, and what they are called here.
+//! The replication policy: which topics are copied, and the names of their copies.
 
 use connect::config::Config;
 use connect::{Error, Result};

@@ -1,4 +1,5 @@
-//! `MirrorSourceConnector`: records of the other cluster, unchanged, into partitions of the same number.
+//! `MirrorSourceConnector`: copies the source cluster's records unchanged, into partitions of the same
+//! number.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, LazyLock};
@@ -54,7 +55,7 @@ struct MirrorSource {
     watcher: Option<tokio::task::JoinHandle<()>>,
 }
 
-/// The topics that are copied, with the numbers of their partitions.
+/// Returns the topics to copy, with their partition counts.
 async fn topics(source: &Admin, policy: &Policy) -> Result<BTreeMap<Arc<str>, i32>> {
     let names: Vec<_> =
         source.list_topics(false).await?.into_iter().filter(|topic| policy.takes(topic)).collect();
@@ -66,7 +67,7 @@ async fn topics(source: &Admin, policy: &Policy) -> Result<BTreeMap<Arc<str>, i3
     Ok(topics)
 }
 
-/// Makes the copies that are missing, gives them the partitions that they lack, and the configs of their topics.
+/// Creates missing remote topics, adds missing partitions, and syncs topic configs.
 async fn follow(
     config: &Config,
     source: &Admin,

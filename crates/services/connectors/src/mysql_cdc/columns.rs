@@ -52,9 +52,9 @@ pub(super) enum Type {
     Point,
     Geometry,
     Vector,
-    /// MariaDB's.
+    /// A MariaDB type.
     Uuid,
-    /// MariaDB's, with its length in bytes.
+    /// A MariaDB type, with its length in bytes.
     Inet(usize),
 }
 

@@ -1,4 +1,4 @@
-//! The configuration, by Debezium's names.
+//! The settings, with Debezium's names.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -66,7 +66,7 @@ struct Running {
     settings: Arc<Settings>,
     context: SourceTaskContext,
     phase: Phase,
-    /// The position behind the last poll that succeeded. A reconnect resumes here.
+    /// The position after the last successful poll. A reconnect resumes here.
     resume: Option<Position>,
 }
 
@@ -74,7 +74,7 @@ enum Phase {
     Disconnected,
     Snapshot(Box<Snapshot>),
     Stream(Box<Stream>),
-    /// Only the snapshot was wanted.
+    /// The snapshot is complete, and streaming is disabled.
     Finished,
 }
 

@@ -1,4 +1,4 @@
-//! What the types of PostgreSQL become, in Debezium's words: a schema for each, and the value from the text that the server sends.
+//! Maps PostgreSQL types to Debezium's schemas, and parses values from the server's text format.
 
 use connect::data::Decimal;
 use connect::{Error, Result, Schema, SchemaRef, Struct, Value};
@@ -22,7 +22,7 @@ pub(super) enum Durations {
     Text,
 }
 
-/// How values are shown.
+/// The settings that choose representations.
 #[derive(Clone, Debug)]
 pub(super) struct Forms {
     pub(super) decimals: Decimals,
@@ -31,19 +31,19 @@ pub(super) struct Forms {
     pub(super) unavailable: String,
 }
 
-/// A type as the catalog has it, domains resolved.
+/// A type from the catalog, with domains resolved.
 #[derive(Clone, Debug, Default)]
 pub(super) struct SqlType {
     pub(super) name: String,
-    /// Digits or length, as the column limits them; -1 if it does not.
+    /// The type modifier (precision or length), or -1 if there is none.
     pub(super) modifier: i32,
-    /// Of an enumeration.
+    /// The labels of an enum.
     pub(super) labels: Vec<String>,
-    /// Of an array.
+    /// The element type of an array.
     pub(super) element: Option<Box<SqlType>>,
 }
 
-/// What to do with the text.
+/// How a value's text is parsed.
 #[derive(Clone, Debug, PartialEq)]
 enum Reader {
     Boolean,
@@ -54,9 +54,9 @@ enum Reader {
     Float64,
     Text,
     Bytes,
-    /// With so many digits behind the point.
+    /// With this scale.
     Decimal(i32),
-    /// With as many as the number has.
+    /// With the scale of each value.
     VariableScale,
     /// Read as the inner type, after the currency sign and separators are removed.
     Money(Box<Reader>),
@@ -90,7 +90,7 @@ impl Form {
     pub(super) fn of(kind: &SqlType, forms: &Forms) -> Self {
         let form = |schema, reader| Self { schema, reader };
         let connect = forms.times == Times::Connect;
-        // How many digits a second has; 6 if the column does not say.
+        // The number of fractional second digits, which defaults to 6.
         let fraction = if kind.modifier < 0 { 6 } else { kind.modifier };
         if let Some(element) = &kind.element {
             let of = Self::of(element, forms);
@@ -174,7 +174,7 @@ impl Form {
         })
     }
 
-    /// Stands for a value that the server did not send because it did not change.
+    /// Returns the placeholder for an unchanged TOAST value, which the server does not send.
     pub(super) fn unavailable(&self, placeholder: &str) -> Result<Value> {
         let scalar = |reader: &Reader| match reader {
             Reader::Text | Reader::Hstore | Reader::ZonedMoment(_) | Reader::ZonedTime => {
@@ -201,7 +201,8 @@ impl Form {
         value.ok_or_else(|| Error::data("the server omitted this unchanged value and its type has no placeholder: use REPLICA IDENTITY FULL"))
     }
 
-    /// Stands for a value that must be there and is not known, as in the key-only image of a row that was deleted.
+    /// Returns the zero value for a required column that is unknown, as in the key-only image of a deleted
+    /// row.
     pub(super) fn nothing(&self) -> Value {
         match &self.reader {
             Reader::Boolean | Reader::Bit => Value::Boolean(false),
@@ -284,7 +285,7 @@ impl Reader {
             Self::Duration => Value::Int64(read_duration(text)?),
             Self::Bit => Value::Boolean(text == "1"),
             Self::Bits => {
-                // The first bit is the highest one; the lowest byte comes first.
+                // The text has the most significant bit first, and the bytes are little-endian.
                 let mut bytes = vec![0_u8; text.len().div_ceil(8)];
                 for (index, bit) in text.bytes().rev().enumerate() {
                     bytes[index / 8] |= u8::from(bit == b'1') << (index % 8);

@@ -1,9 +1,9 @@
-//! The replication connection: the server's log as events, and back to the server how far everything is safe.
+//! The logical replication connection: receives WAL events, and confirms the flushed LSN to the server.
 //!
 //! ```text
-//! startup, login ─► commands (a slot is made) ─► START_REPLICATION ─► copy data both ways
+//! startup, login ─► commands (create a slot) ─► START_REPLICATION ─► CopyBoth stream
 //! ```
-//! Once reading has begun a task of its own answers the server, so that a slow reader is no dead one.
+//! While streaming, a separate task sends status updates, so that the server does not time out a slow reader.
 
 use std::time::Duration;
 
@@ -23,23 +23,23 @@ use crate::common::tls::{self, Socket};
 /// 2000-01-01 in microseconds since the epoch.
 const POSTGRES_EPOCH: i64 = 946_684_800_000_000;
 
-/// Texts read alike in every session.
+/// Session options that fix the text formats of values.
 const OPTIONS: &str = "-c DateStyle=ISO -c IntervalStyle=iso_8601 -c bytea_output=hex -c extra_float_digits=1 -c TimeZone=UTC -c lc_monetary=C";
 
-/// What the log has.
+/// An event of the replication stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Event {
-    /// A transaction, with the time of its commit in microseconds since the epoch.
+    /// The start of a transaction, with its commit time in microseconds since the epoch.
     Begin { transaction: u32, micros: i64 },
-    /// One message of the output plugin, and its place.
+    /// One message of the output plugin, with its LSN.
     Change { lsn: u64, data: Bytes },
-    /// The transaction is over; the log goes on at `end`.
+    /// The end of a transaction. `end` is the LSN after its commit.
     Commit { end: u64 },
-    /// There is nothing more up to here.
+    /// A keepalive: there are no further changes before `end`.
     Idle { end: u64 },
 }
 
-/// A connection that waits for commands.
+/// A replication connection that is not streaming yet.
 pub(super) struct Log {
     socket: Box<dyn Socket>,
     received: BytesMut,
@@ -87,7 +87,7 @@ impl Log {
         self.socket.flush().await.map_err(|error| broken(&error))
     }
 
-    /// The next message: its kind and what is in it. One that is dropped in the middle loses nothing.
+    /// Returns the type and body of the next message. It is cancellation safe.
     async fn receive(&mut self) -> Result<(u8, Bytes)> {
         loop {
             if let Some(length) = self.received.get(1..5) {
@@ -157,7 +157,7 @@ impl Log {
         }
     }
 
-    /// Runs a command; its rows as text.
+    /// Runs a command, and returns its rows as text.
     pub(super) async fn command(&mut self, sql: &str) -> Result<Vec<Vec<Option<String>>>> {
         let mut message = BytesMut::new();
         frontend::query(sql, &mut message).map_err(|error| Error::config(error.to_string()))?;
@@ -254,7 +254,7 @@ impl Log {
     }
 }
 
-/// Asks for TLS as `database.sslmode` says.
+/// Negotiates TLS according to `database.sslmode`.
 async fn encrypted(mut socket: TcpStream, host: &str, settings: &Settings) -> Result<Box<dyn Socket>> {
     let mode = settings.address.parameters.get("sslmode").map_or("prefer", String::as_str);
     if mode == "disable" {
@@ -280,7 +280,7 @@ async fn encrypted(mut socket: TcpStream, host: &str, settings: &Settings) -> Re
     }
 }
 
-/// What the server said no with.
+/// Converts an ErrorResponse.
 fn refused(what: &str, body: &[u8]) -> Error {
     let field = |wanted: u8| {
         let mut fields = body.split(|byte| *byte == 0).filter(|field| field.first() == Some(&wanted));
@@ -288,7 +288,7 @@ fn refused(what: &str, body: &[u8]) -> Error {
     };
     let (code, text) = (field(b'C'), format!("cannot {what}: {}", field(b'M')));
     match code.get(..2) {
-        // 55006: somebody else reads the slot, most often this connector's own task before it was restarted.
+        // 55006: the slot is in use, usually by this connector's previous task instance.
         _ if code == "55006" => Error::retriable(text),
         Some("08" | "53" | "57") => Error::retriable(text),
         _ => Error::fatal(text),
@@ -305,7 +305,7 @@ fn read_row(mut body: Bytes) -> Option<Vec<Option<String>>> {
     (0..count).map(cell).collect()
 }
 
-/// An event, if the message has one, and whether the server wants to hear how far we are.
+/// Returns the message's event, if any, and whether the server requests a status update.
 fn read_event(mut body: Bytes) -> Result<(Option<Event>, bool)> {
     let mut read = || -> std::result::Result<_, bytes::TryGetError> {
         Ok(match body.try_get_u8()? {
@@ -340,7 +340,7 @@ fn read_event(mut body: Bytes) -> Result<(Option<Event>, bool)> {
     read().map_err(|_| malformed())
 }
 
-/// Everything before `position` was written, flushed and applied.
+/// Encodes a standby status update: everything before `position` is written, flushed and applied.
 fn status(position: u64) -> Vec<u8> {
     let now =
         std::time::SystemTime::now().duration_since(std::time::SystemTime::UNIX_EPOCH).unwrap_or_default();
@@ -356,7 +356,7 @@ fn status(position: u64) -> Vec<u8> {
     message
 }
 
-/// The log, being read.
+/// The receiving end of the replication stream.
 pub(super) struct Reader {
     events: mpsc::Receiver<Result<Event>>,
     applied: watch::Sender<u64>,
@@ -364,12 +364,12 @@ pub(super) struct Reader {
 }
 
 impl Reader {
-    /// The next event. One that is dropped in the middle loses nothing.
+    /// Returns the next event. It is cancellation safe.
     pub(super) async fn next(&mut self) -> Result<Event> {
         self.events.recv().await.unwrap_or_else(|| Err(Error::retriable("the log is not read any more")))
     }
 
-    /// The server may forget what is before this.
+    /// Confirms an LSN, which lets the server discard the WAL before it.
     pub(super) fn applied(&self, position: u64) {
         self.applied.send_if_modified(|known| {
             let more = position > *known;

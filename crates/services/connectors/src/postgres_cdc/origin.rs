@@ -14,10 +14,10 @@ pub(super) struct Origin {
     pub(super) database: Arc<str>,
     /// `true`, `first`, `last` or `false`.
     pub(super) snapshot: &'static str,
-    /// When it was committed, in microseconds since the epoch.
+    /// The commit time, in microseconds since the epoch.
     pub(super) micros: i64,
     pub(super) transaction: Option<i64>,
-    /// Its place in the log, and that of the last commit before it.
+    /// The change's LSN. `last_commit` is that of the preceding commit.
     pub(super) lsn: u64,
     pub(super) last_commit: Option<u64>,
 }

@@ -1,10 +1,10 @@
-//! The messages of PostgreSQL's own output plugin, version 1. Pure: bytes in, changes out.
+//! Parses the messages of the `pgoutput` plugin, protocol version 1. It does no I/O.
 
 use connect::{Error, Result};
 
 use super::table::Cell;
 
-/// What a table looks like from here on.
+/// A Relation message: a table's definition for the changes that follow.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Relation {
     pub(super) id: u32,
@@ -16,7 +16,7 @@ pub(super) struct Relation {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct RelationColumn {
     pub(super) name: String,
-    /// Whether it belongs to what identifies a row.
+    /// Whether it is part of the replica identity.
     pub(super) key: bool,
     pub(super) kind: u32,
     pub(super) modifier: i32,
@@ -30,7 +30,7 @@ pub(super) enum Change {
         relation: u32,
         new: Vec<Cell>,
     },
-    /// The old row, if it is known: whole, or its key alone.
+    /// `old` is the whole old row or only its key, if the server sends it.
     Update {
         relation: u32,
         old: Option<Vec<Cell>>,
@@ -43,11 +43,11 @@ pub(super) enum Change {
     Truncate {
         relations: Vec<u32>,
     },
-    /// Types, origins and what later versions add.
+    /// Type and Origin messages, and those of later protocol versions.
     Other,
 }
 
-/// Reads from the front.
+/// A cursor over a message.
 struct Reader<'a>(&'a [u8]);
 
 impl<'a> Reader<'a> {

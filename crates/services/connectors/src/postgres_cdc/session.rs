@@ -1,4 +1,4 @@
-//! An ordinary connection beside the log's: what tables are like, and which are published.
+//! The SQL connection beside the replication connection: it describes tables, and manages the publication.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -78,7 +78,7 @@ impl Session {
         Ok(parents)
     }
 
-    /// Makes the publication if there is none and the configuration wants it made.
+    /// Creates the publication if it is missing and `publication.autocreate.mode` allows it.
     pub(super) async fn publish(&mut self) -> Result<()> {
         let name = self.settings.publication.clone();
         let failed = |error: tokio_postgres::Error| {
@@ -152,7 +152,7 @@ impl Session {
         Ok(())
     }
 
-    /// A table as the catalog has it now.
+    /// Describes a table from the current catalog.
     pub(super) async fn describe(&mut self, table: u32, schema: &str, name: &str) -> Result<Table> {
         let sql = "SELECT a.attname::text, a.atttypid, a.atttypmod FROM pg_attribute a \
                    WHERE a.attrelid = $1 AND a.attnum > 0 AND NOT a.attisdropped AND a.attgenerated = '' ORDER BY a.attnum";
@@ -162,7 +162,7 @@ impl Session {
         self.table(table, schema, name, columns).await
     }
 
-    /// A table as the log has it from here on. What the log leaves out comes from the catalog, which may be ahead.
+    /// Describes a table from a Relation message. What that omits comes from the catalog, which may be newer.
     pub(super) async fn follow(&mut self, relation: &Relation) -> Result<Table> {
         let columns = relation
             .columns
@@ -210,7 +210,7 @@ impl Session {
         Table::new(schema, name, described, &self.settings)
     }
 
-    /// A type by its number, with what it is made of.
+    /// Resolves a type by its OID, including its base or element type.
     async fn kind(&mut self, number: u32, modifier: i32) -> Result<SqlType> {
         let mut kind = match self.types.get(&number) {
             Some(kind) => kind.clone(),
@@ -221,7 +221,7 @@ impl Session {
                 let row = self.client.query_opt(sql, &[&number]).await;
                 let row = row.map_err(|error| postgres_failed("read a type", &error))?;
                 let kind = match row {
-                    // A type that was dropped since: its values are still texts.
+                    // The type has since been dropped. Its values can still be read as text.
                     None => SqlType { modifier: -1, ..SqlType::default() },
                     Some(row) => {
                         let (base, element): (u32, u32) = (row.get(1), row.get(3));

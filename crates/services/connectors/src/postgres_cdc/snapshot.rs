@@ -1,4 +1,4 @@
-//! The rows that are there already, all as of the moment at which the slot begins.
+//! Reads the existing rows of all tables as of the slot's consistent point.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -27,17 +27,17 @@ pub(super) struct Snapshot {
     tables: Vec<(u32, String, String)>,
     open: Option<(Table, Rows)>,
     origin: Origin,
-    /// The last record, until it is known whether more come: it carries the offset.
+    /// The last record, held back until it is known whether it ends the snapshot and so carries the offset.
     held: Option<SourceRecord>,
     done: u64,
-    /// As the statistics of the tables have it.
+    /// The estimated row count, from table statistics.
     expected: Option<u64>,
     ended: bool,
 }
 
 impl Snapshot {
-    /// Sees the database as it was when the slot was made, or as it is now when there is a slot already: its changes up to now come once
-    /// more then. `requested` is a signal, with the position of its transaction.
+    /// Begins a snapshot as of the slot's creation. For an existing slot it is as of now, so that slot's
+    /// pending changes are delivered again. `requested` is a signal, with the position of its transaction.
     pub(super) async fn begin(
         session: Session,
         mut slot: Option<Slot>,
@@ -104,7 +104,7 @@ impl Snapshot {
         }
     }
 
-    /// The next rows; nothing when all were given.
+    /// Returns the next rows, or `None` at the end.
     pub(super) async fn next(&mut self) -> Result<Option<Vec<SourceRecord>>> {
         if self.ended {
             return Ok(None);
@@ -174,7 +174,7 @@ impl Snapshot {
         Ok(Some(records))
     }
 
-    /// The names of a table's columns, as its description has them.
+    /// Returns a table's column list, in the order of its description.
     async fn columns(&mut self, table: u32) -> Result<String> {
         let sql = "SELECT attname::text FROM pg_attribute WHERE attrelid = $1 AND attnum > 0 AND NOT attisdropped AND attgenerated = '' \
                    ORDER BY attnum";

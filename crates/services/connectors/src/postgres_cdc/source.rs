@@ -37,7 +37,7 @@ impl Connector for PostgresCapture {
     }
 
     async fn task_configs(&mut self, config: &Config, _tasks_max: usize) -> Result<Vec<Properties>> {
-        // There is one log, and its order must stay.
+        // One task reads the WAL, to keep its order.
         Ok(vec![config.originals().clone()])
     }
 
@@ -50,7 +50,8 @@ impl Connector for PostgresCapture {
     }
 }
 
-/// Where the log is read on: behind the last transaction that was whole.
+/// Returns the LSN at which streaming resumes: after the last complete transaction. An offset is `{"lsn": …,
+/// "lsn_proc": …, "lsn_commit": …, "txId": …, "ts_usec": …}`.
 pub(super) fn position_of(offset: &OffsetMap) -> Option<u64> {
     let number = |name: &str| offset.get(name).and_then(serde_json::Value::as_u64);
     number("lsn_commit").or_else(|| number("lsn_proc")).or_else(|| number("lsn"))
@@ -67,12 +68,12 @@ struct CaptureTask {
     stored: u64,
 }
 
-/// What it is at.
+/// The phase of the task.
 #[derive(Default)]
 enum Phase {
     Snapshot(Box<Snapshot>),
     Stream(Box<Stream>),
-    /// Only the snapshot was wanted.
+    /// The snapshot is complete, and streaming is disabled.
     Finished,
     /// Before the start, and after an error.
     #[default]

@@ -1,4 +1,4 @@
-//! The log: every transaction when it is committed, and back to the server how far everything is safe.
+//! Streams committed transactions as records, and confirms stored offsets to the replication slot.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use crate::common::cdc::heartbeat::Heartbeat;
 use crate::common::cdc::signal::{COMMIT_WAIT, Request};
 use crate::common::postgres::failed as postgres_failed;
 
-/// A slot that is there, and a connection that waits to read it.
+/// An existing replication slot, with a connection that is ready to stream from it.
 pub(super) struct Slot {
     log: Log,
     settings: Arc<Settings>,
@@ -29,7 +29,7 @@ pub(super) struct Slot {
     confirmed: u64,
     /// Whether `position` continues an earlier offset without a gap.
     pub(super) resumes: bool,
-    /// What the database was like when the slot was made, for as long as nothing is read.
+    /// The snapshot that was exported when the slot was created. It is valid until streaming starts.
     pub(super) snapshot: Option<String>,
 }
 
@@ -37,7 +37,7 @@ pub(super) struct Slot {
 /// recreated or consumed elsewhere. Other offsets may trail their slot after an idle period.
 const LEADS_SLOT: &str = "leads_slot";
 
-/// As the log is read on from there.
+/// Returns the source offset that resumes at this LSN.
 pub(super) fn offset(position: u64, transaction: Option<i64>, micros: i64) -> OffsetMap {
     let mut offset = OffsetMap::new();
     for name in ["lsn", "lsn_proc", "lsn_commit"] {
@@ -52,7 +52,7 @@ pub(super) fn offset(position: u64, transaction: Option<i64>, micros: i64) -> Of
 }
 
 impl Slot {
-    /// The configuration's slot, made if there is none. `resume` is the connector's last offset.
+    /// Opens the configured slot, and creates it if it is missing. `resume` is the connector's last offset.
     pub(super) async fn open(
         settings: &Arc<Settings>,
         session: &mut Session,
@@ -126,7 +126,7 @@ impl Slot {
         Ok(())
     }
 
-    /// Leaves no slot behind.
+    /// Drops the replication slot.
     pub(super) async fn drop(self, session: &Session) -> Result<()> {
         let Self { log, settings, .. } = self;
         drop(log);
@@ -135,7 +135,7 @@ impl Slot {
 }
 
 pub(super) async fn drop_slot(session: &Session, slot: &str) -> Result<()> {
-    // The server takes a moment to notice that nobody reads any more.
+    // The slot stays active for a moment after its connection closes.
     let mut tries = 0;
     loop {
         match session.client.execute("SELECT pg_drop_replication_slot($1)", &[&slot]).await {
@@ -156,7 +156,7 @@ pub(super) struct Stream {
     partition: Arc<OffsetMap>,
     tables: HashMap<u32, Option<Table>>,
     origin: Origin,
-    /// The last record, until it is known whether its transaction ends with it.
+    /// The last record, held back until it is known whether it ends its transaction.
     held: Option<SourceRecord>,
     in_transaction: bool,
     /// The last position that was returned as an offset.
@@ -200,7 +200,7 @@ impl Stream {
         })
     }
 
-    /// Everything up to here is stored: the server may forget it.
+    /// Confirms that offsets up to this LSN are stored, so the server may discard that WAL.
     pub(super) fn stored(&mut self, position: u64) {
         // An offset from before a failover may lie beyond this server's log.
         if position <= self.seen {
@@ -208,7 +208,7 @@ impl Stream {
         }
     }
 
-    /// The next changes; none when there were none for a while.
+    /// Returns the next changes, or none after the poll interval.
     pub(super) async fn next(&mut self) -> Result<Vec<SourceRecord>> {
         if self.is_paused() {
             return Box::pin(self.requested_rows()).await;
@@ -216,7 +216,7 @@ impl Stream {
         let (mut records, deadline) = (Vec::new(), Instant::now() + self.settings.patience);
         self.beat(&mut records).await?;
         while records.len() < self.settings.batch && !self.is_paused() {
-            // The first change is waited for; those that are there already come with it.
+            // Wait for the first change, then add only those that have already arrived.
             let deadline =
                 if records.is_empty() { deadline } else { Instant::now() + Duration::from_millis(1) };
             let Ok(event) = tokio::time::timeout_at(deadline, self.log.next()).await else { break };
@@ -357,7 +357,7 @@ impl Stream {
             return Ok(Vec::new());
         }
         let placeholder = &self.settings.forms.unavailable;
-        // What did not change stands in the old row, if that is there.
+        // Take unchanged TOAST values from the old row, if it was sent.
         let new = new.map(|new| match &old {
             Some(old) => new
                 .into_iter()

@@ -1,4 +1,4 @@
-//! Against a real PostgreSQL: rows, then changes, through crashes of the task.
+//! Tests snapshots, streaming and task crashes against a real PostgreSQL server.
 
 mod failures;
 mod rows;
@@ -90,7 +90,7 @@ async fn rows_come_first_and_then_each_change_once() {
     let offsets = StoredOffsets::default();
     let only = [("table.include.list", "public.orders"), ("publication.autocreate.mode", "filtered")];
     let mut task = database.task(&offsets, &only).await.unwrap();
-    // This one is no part of the snapshot, whenever it is read.
+    // This row is never part of the snapshot, whenever that is read.
     database.run("INSERT INTO orders VALUES (3, 'three')").await;
     let topic = "shop.public.orders";
     let first = [
@@ -110,7 +110,7 @@ async fn rows_come_first_and_then_each_change_once() {
         format!("{topic} {{id=4}} c null {{id=4,name=three}}"),
     ];
     assert_eq!(changes(&mut *task, &offsets, 6).await, second);
-    // Dropped without a word, as when a worker dies; the next one goes on behind what was stored.
+    // Drop the task without stopping it, as in a worker crash. The next one resumes at the stored offset.
     drop(task);
     database.run("ALTER TABLE orders ADD size int; INSERT INTO orders VALUES (5, 'five', 55)").await;
     let mut task = started_again(&database, &offsets, &only).await;
@@ -121,7 +121,7 @@ async fn rows_come_first_and_then_each_change_once() {
     task.stop().await;
 }
 
-/// The server takes a moment to notice that the last reader is gone.
+/// Starts a task, retrying while the slot is still active for the previous one.
 async fn started_again(
     database: &Database,
     offsets: &StoredOffsets,

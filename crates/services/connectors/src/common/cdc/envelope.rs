@@ -1,4 +1,5 @@
-//! Debezium's envelope: what a row was, what it is, what happened, and where that stands in the database's log.
+//! Debezium's change event envelope: the row before and after, the operation, and the position in the
+//! database's log.
 
 use std::sync::LazyLock;
 use std::time::SystemTime;
@@ -71,7 +72,7 @@ pub(crate) fn record(
         before.map(|row| row.value).into(),
         after.map(|row| row.value).into(),
         Value::Struct(source),
-        // Which transaction it was stands in the source.
+        // `transaction` is always null. The transaction id is in `source`.
         Value::Null,
         Value::from(operation),
         Value::Int64(now / 1000),

@@ -29,7 +29,7 @@ pub(crate) enum Adjustment {
 }
 
 impl Adjustment {
-    /// Those of fields and of schemas.
+    /// Returns the adjustments for field names and for schema names.
     pub(crate) fn of(config: &Config) -> (Self, Self) {
         let mode = |key: ConfigKey| match &*config.string(key.name).to_ascii_lowercase() {
             "avro" => Self::Underscore,

@@ -2,7 +2,7 @@
 
 use connect::{Error, OffsetChanges, OffsetMap, Result};
 
-/// The fields of its offsets: `{"server": "shop"}` → `{"lsn": …, "lsn_proc": …, "lsn_commit": …, "txId": …, "ts_usec": …}`.
+/// The key of the source partition: `{"server": "shop"}`.
 pub(crate) const SERVER: &str = "server";
 
 /// Checks the offsets that a user sets: each partition names a server, and `parse` accepts each offset.
@@ -20,7 +20,7 @@ pub(crate) fn check_offsets<T>(
     Ok(true)
 }
 
-/// Whether it is that of a snapshot which was not finished, as Debezium stores it.
+/// Returns whether an offset marks an incomplete snapshot, as Debezium stores it.
 pub(crate) fn is_unfinished(offset: &OffsetMap) -> bool {
     let snapshot = offset.get("snapshot").is_some_and(|value| value != false && !value.is_null());
     let last = offset.get("last_snapshot_record").or_else(|| offset.get("snapshot_completed"));

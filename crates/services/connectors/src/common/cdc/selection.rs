@@ -129,7 +129,7 @@ impl Selection {
             || self.takes_namespace(namespace) && self.tables.takes(&format!("{namespace}.{table}"))
     }
 
-    /// Its namespace and its name.
+    /// Returns the namespace and name of the signal table.
     pub(crate) fn signal_table(&self) -> Option<(&str, &str)> {
         self.signals.split_once('.')
     }

@@ -1,4 +1,4 @@
-//! Where objects stand: `topics/orders/partition=0/orders+0+0000000120.json`, or in folders by a field or by time.
+//! Object names: `topics/orders/partition=0/orders+0+0000000120.json`, or in directories by field or by time.
 
 use std::time::SystemTime;
 
@@ -37,7 +37,8 @@ impl Layout {
         let zone: Zone =
             config.string("timezone").parse().map_err(|error| Error::config(format!("timezone: {error}")))?;
         let time = |format: &str| {
-            // A year is YYYY here, which means the year of a week elsewhere.
+            // In Joda patterns YYYY is the calendar year, while in `SimpleDateFormat` it is the week-based
+            // year.
             let mut quoted = false;
             let format: String = format
                 .chars()
@@ -101,7 +102,7 @@ impl Layout {
                 .and_then(time_of)
                 .ok_or_else(|| Error::data(format!("the field {name} has no time")))?,
             Clock::Record => own.ok_or_else(|| Error::data("the record has no timestamp"))?,
-            // Of an interval between records their own time decides, so that it is the same after a crash.
+            // Rotation by interval uses record timestamps, so that it is deterministic after a crash.
             Clock::Wall => match &self.folders {
                 Folders::Time(..) => now(),
                 _ => own.unwrap_or(0),
@@ -120,7 +121,7 @@ impl Layout {
                     let value = field(value, name).filter(|value| !value.is_null());
                     let value =
                         value.ok_or_else(|| Error::data(format!("the record has no field {name}")))?;
-                    // A value is one folder, whatever is in it.
+                    // Escape the value, so that it stays one path segment.
                     Ok(format!(
                         "{name}={}",
                         value.to_string().replace(|one: char| one.is_control() || "/\\".contains(one), "_")
@@ -153,7 +154,7 @@ impl Layout {
     }
 }
 
-/// `a.b` is a field of a field.
+/// Looks up a dotted path of nested fields.
 fn field<'a>(value: &'a Value, path: &str) -> Option<&'a Value> {
     path.split('.').try_fold(value, |value, name| value.field(name))
 }

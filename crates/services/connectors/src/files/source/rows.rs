@@ -1,4 +1,4 @@
-//! The text of a record as a value: a line, the cells of a row by the names of its columns, or JSON.
+//! Converts the text of a record to a value: a line, a struct of CSV cells, or JSON.
 
 use std::sync::LazyLock;
 
@@ -7,7 +7,7 @@ use connect::converter::{self, Converter};
 use connect::{Error, Properties, Result, Schema, SchemaAndValue, SchemaRef, Struct, Value};
 use encoding_rs::Encoding;
 
-/// What the configuration says about the files.
+/// The configured file format.
 #[derive(Clone, Debug)]
 pub(super) struct Format {
     pub(super) kind: Kind,
@@ -68,10 +68,10 @@ impl Columns {
         Self { separator, names, schema }
     }
 
-    /// Finds out by the first records of a file: gives the columns, and how many records stand before the first row. Nothing while there
-    /// are too few to know.
+    /// Detects the columns from a file's first records. Returns them with the number of records before the
+    /// first data row, or `None` if more records are needed.
     pub(super) fn find(format: &Format, first: &[String], more: bool) -> Result<Option<(Self, usize)>> {
-        // Spreadsheets write such a line for each other.
+        // Excel declares the separator in a first line.
         let declared = first.first().and_then(|line| tables::declared_separator(line));
         let skipped = usize::from(declared.is_some()).max(format.skipped_lines.unwrap_or(0));
         let Some(first) = first.get(skipped..) else { return Ok(None) };
@@ -81,7 +81,7 @@ impl Columns {
         }
         let rows: Vec<Vec<String>> = first.iter().map(|text| split(text, separator)).collect();
         let filled = |row: &Vec<String>| row.iter().filter(|cell| !cell.trim().is_empty()).count();
-        // Titles and empty lines stand above the names: they have fewer cells than what follows.
+        // Titles and empty lines above the header have fewer cells than the rows.
         let widest = rows.iter().map(filled).max().unwrap_or(0);
         // The column of a data frame's index has no name.
         let follows_index =
@@ -120,13 +120,13 @@ impl Columns {
         Ok(Some((Self::new(separator, names), skipped + place + 1)))
     }
 
-    /// A row; nothing for an empty line.
+    /// Converts a row. Returns `None` for an empty line.
     pub(super) fn read(&self, text: &str) -> Result<Option<SchemaAndValue>> {
         if text.trim().is_empty() {
             return Ok(None);
         }
         let mut cells = split(text, self.separator);
-        // Spreadsheets end short rows early, and some programs put a separator behind each row.
+        // Spreadsheets omit trailing cells, and some programs end each row with a separator.
         while cells.len() > self.names.len() && cells.last().is_some_and(String::is_empty) {
             cells.pop();
         }
@@ -143,7 +143,7 @@ impl Columns {
     }
 }
 
-/// The cells of a record.
+/// Splits a record into cells.
 fn split(text: &str, separator: u8) -> Vec<String> {
     let mut reader = csv_core::ReaderBuilder::new().delimiter(separator).build();
     let (mut output, mut ends) = (vec![0; text.len() + 1], vec![0; text.len() + 2]);
@@ -154,7 +154,7 @@ fn split(text: &str, separator: u8) -> Vec<String> {
         (input, written, found) = (&input[read..], written + more, found + cells);
         match result {
             csv_core::ReadRecordResult::InputEmpty if !input.is_empty() => {}
-            // Told that nothing follows, it gives the last cell.
+            // The next call passes empty input, which ends the last cell.
             csv_core::ReadRecordResult::InputEmpty => {}
             _ => break,
         }
@@ -168,13 +168,13 @@ fn split(text: &str, separator: u8) -> Vec<String> {
     ends[..found].iter().map(cell).collect()
 }
 
-/// A line as it is.
+/// Converts a line to a string value.
 pub(super) fn line(text: String) -> SchemaAndValue {
     static LINE: LazyLock<SchemaRef> = LazyLock::new(|| Schema::string().into());
     SchemaAndValue::new(LINE.clone(), Value::String(text))
 }
 
-/// A line of JSON; nothing for an empty one.
+/// Parses a line of JSON. Returns `None` for an empty line.
 pub(super) fn json(text: String) -> Result<Option<SchemaAndValue>> {
     static JSON: LazyLock<Box<dyn Converter>> = LazyLock::new(|| {
         let settings: Properties = [("schemas.enable".to_owned(), "false".to_owned())].into();

@@ -28,7 +28,7 @@ const BEGIN_SIZE: usize = 64;
 const WINDOW: usize = 4096;
 const READ_SIZE: usize = 256 * 1024;
 const RECORD_MAX: usize = 64 * 1024 * 1024;
-/// Records by which the columns of a file are found.
+/// The number of records from which a file's columns are detected.
 const FIRST: usize = 20;
 /// An unterminated last line is a record once the file has been unchanged for this long.
 const QUIET: Duration = Duration::from_millis(1500);
@@ -203,12 +203,12 @@ impl Tail {
         self.position + self.taken as u64
     }
 
-    /// Whether nothing more comes from it.
+    /// Returns whether the file has been rotated away and fully read.
     pub(super) fn is_over(&self) -> bool {
         self.renamed && self.ended
     }
 
-    /// Whether its last records are still to be read.
+    /// Returns whether the file has been rotated away but has unread records.
     pub(super) fn is_leaving(&self) -> bool {
         self.renamed && !self.ended
     }

@@ -21,7 +21,7 @@ async fn start(file: &Path, offsets: &StoredOffsets, more: &[(&str, &str)]) -> R
 }
 
 impl Reading {
-    /// All that is there, with its offsets stored as a worker would.
+    /// Reads all available records, and stores their offsets as a worker would.
     async fn all(&mut self) -> Vec<String> {
         let mut all = Vec::new();
         loop {
@@ -109,15 +109,15 @@ async fn a_file_is_followed_through_its_rotation() {
     add("app.log", "five\n");
     assert_eq!(reading.all().await, ["three", "four", "five"]);
     drop(reading);
-    // The same while nobody reads.
+    // Rotated while no task runs.
     add("app.log", "six\n");
     std::fs::rename(&file, path("app.log.2")).unwrap();
     add("app.log", "seven\n");
     assert_eq!(start(&file, &offsets, &[]).await.all().await, ["six", "seven"]);
-    // Emptied where it stands.
+    // Truncated in place.
     std::fs::write(&file, "8\n").unwrap();
     assert_eq!(start(&file, &offsets, &[]).await.all().await, ["8"]);
-    // Every file that looks so.
+    // A wildcard matches every file.
     let all = path("app.log*");
     assert_eq!(start(&all, &StoredOffsets::default(), &[]).await.all().await.len(), 7);
 }

@@ -1,24 +1,24 @@
-//! Bytes of a file in whatever encoding it has, cut where records end. Positions stay those of bytes.
+//! Splits a file's bytes into records, in any encoding. Positions are byte offsets.
 
 use encoding_rs::{Encoding, UTF_8, UTF_16BE, UTF_16LE};
 
-/// The encoding of this name.
+/// Looks an encoding up by name.
 pub(super) fn encoding(name: &str) -> Result<&'static Encoding, String> {
     Encoding::for_label(name.trim().as_bytes()).ok_or_else(|| {
         "no encoding has this name; one is called utf-8, utf-16le, windows-1252 or iso-8859-15".to_owned()
     })
 }
 
-/// What a file begins with: its encoding, and how long the mark is that says so.
+/// Returns the encoding and the length of a byte order mark.
 pub(super) fn mark(bytes: &[u8]) -> Option<(&'static Encoding, usize)> {
     Encoding::for_bom(bytes)
 }
 
-/// How records are cut out of bytes.
+/// Finds record boundaries.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Cutter {
     pub(super) encoding: &'static Encoding,
-    /// Whether an end between quotation marks is none.
+    /// Whether line breaks within quotes are part of the record.
     pub(super) quoted: bool,
 }
 
@@ -27,7 +27,7 @@ impl Cutter {
         Self { encoding: encoding.unwrap_or(UTF_8), quoted }
     }
 
-    /// The length of the first record without and with its end; nothing while the end is not certain.
+    /// Returns the length of the first record without and with its terminator, or `None` if it is incomplete.
     /// A quote opens only at the start of a cell, that is, after one of `separators`.
     pub(super) fn cut(&self, bytes: &[u8], separators: &[u8]) -> Option<(usize, usize)> {
         let wide = self.encoding == UTF_16LE || self.encoding == UTF_16BE;
@@ -66,14 +66,14 @@ impl Cutter {
         }
     }
 
-    /// The text of a record. A byte that the encoding does not know is an error.
+    /// Decodes a record. Returns `None` if it is malformed in this encoding.
     pub(super) fn read(&self, bytes: &[u8]) -> Option<String> {
         let (text, wrong) = self.encoding.decode_without_bom_handling(bytes);
         (!wrong).then(|| text.into_owned())
     }
 }
 
-/// An end is `\n`, `\r` or both.
+/// Measures the terminator, which is `\n`, `\r` or `\r\n`.
 fn ended(at: usize, size: usize, unit: impl Fn(usize) -> Option<u16>) -> Option<(usize, usize)> {
     match (unit(at)?, unit(at + size)) {
         (0x0a, _) => Some((at, at + size)),

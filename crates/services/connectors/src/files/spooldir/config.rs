@@ -1,4 +1,4 @@
-//! The configuration, by the names of kafka-connect-spooldir.
+//! The settings, with the names of kafka-connect-spooldir.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Files as people save them, and what happens to them afterwards.
+//! Tests file formats and encodings, and the cleanup of finished and bad files.
 
 use std::io::Write;
 use std::time::Instant;

@@ -1,4 +1,4 @@
-//! Which of a record's fields are written, and which of them are the key of its row: `pk.mode`, `pk.fields`, `fields.whitelist`.
+//! Selects the fields to write and the primary key: `pk.mode`, `pk.fields`, `fields.whitelist`.
 
 use connect::config::Config;
 use connect::data::SchemaAndValue;
@@ -18,7 +18,7 @@ pub(super) enum KeyMode {
     RecordValue,
 }
 
-/// What the configuration says about columns.
+/// The settings that select columns.
 #[derive(Debug, Default)]
 pub(super) struct Columns {
     pub(super) mode: InsertMode,
@@ -34,9 +34,9 @@ pub(super) struct Columns {
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Column {
     pub(super) name: String,
-    /// Nothing when nobody knows the type: a null without a schema.
+    /// `None` if the type is unknown, as for a schemaless null.
     pub(super) schema: Option<SchemaRef>,
-    /// What the value says beyond its type.
+    /// Its Debezium semantic type, if any.
     pub(super) meaning: Option<Meaning>,
     pick: Pick,
 }
@@ -52,7 +52,7 @@ impl Column {
     }
 }
 
-/// Where a value stands in a record.
+/// Where in a record a column's value comes from.
 #[derive(Clone, Debug, PartialEq)]
 enum Pick {
     Topic,
@@ -63,29 +63,29 @@ enum Pick {
     ValueField(Place),
 }
 
-/// Fields of structs have places, entries of maps names.
+/// A struct field by index, or a map entry by name.
 #[derive(Clone, Debug, PartialEq)]
 enum Place {
     Index(usize),
     Name(String),
 }
 
-/// What records of one form have in common: as long as they come, nothing is looked up by its name.
+/// The column layout that records of one shape share. It is cached to avoid lookups by name.
 #[derive(Clone, Debug)]
 pub(super) struct Form {
     pub(super) columns: Vec<Column>,
-    /// How many of them, from the first, are the key.
+    /// The number of leading columns that form the key.
     pub(super) keys: usize,
     key: Seen,
     value: Seen,
     defaults: bool,
 }
 
-/// The form of a key or value.
+/// The shape of a key or value.
 #[derive(Clone, Debug)]
 enum Seen {
     Schema(SchemaRef),
-    /// Names, and types as far as they are known.
+    /// A map's entry names, with their types where known.
     Entries(Vec<(String, &'static str)>),
     Plain(&'static str),
 }
@@ -121,7 +121,7 @@ impl Seen {
 }
 
 impl Form {
-    /// Whether this record has the same form.
+    /// Returns whether a record has this shape.
     pub(super) fn fits(&self, record: &SinkRecord) -> bool {
         self.key.fits(&record.record.key) && self.value.fits(&record.record.value)
     }
@@ -131,12 +131,12 @@ impl Form {
         matches!(self.value, Seen::Entries(_))
     }
 
-    /// Whether at least its key has the same form; that is enough to delete a row.
+    /// Returns whether a record's key has this shape, which is enough for a delete.
     pub(super) fn fits_key(&self, record: &SinkRecord) -> bool {
         self.key.fits(&record.record.key)
     }
 
-    /// The first values of a record's row.
+    /// Returns the values of the first `count` columns of a record's row.
     pub(super) fn values(&self, record: &SinkRecord, count: usize) -> Vec<Value> {
         let mut values = Vec::with_capacity(self.columns.len());
         values.extend(self.columns[..count].iter().map(|column| column.pick.take(record, self.defaults)));
@@ -149,7 +149,7 @@ impl Pick {
         let field = |data: &SchemaAndValue, place: &Place| match (&data.value, place) {
             (Value::Struct(value), Place::Index(index)) => {
                 let found = value.values().get(*index).cloned().unwrap_or_default();
-                // A null stands for the default of its schema.
+                // A null is replaced by its schema's default.
                 let schema = || {
                     value.schema().fields().iter().nth(*index).and_then(|(_, schema)| schema.default.clone())
                 };
@@ -169,7 +169,7 @@ impl Pick {
     }
 }
 
-/// The fields of a struct or of a map.
+/// Returns the fields of a struct or a map.
 fn fields(data: &SchemaAndValue) -> Option<Vec<(String, Option<SchemaRef>, Place)>> {
     match &data.value {
         Value::Struct(value) => {
@@ -213,10 +213,10 @@ impl Columns {
         }
     }
 
-    /// The form of a record; without a value it has only a key.
+    /// Derives a record's column layout. A tombstone has only key columns.
     ///
     /// # Errors
-    /// What the record lacks.
+    /// The record lacks a required key or field.
     pub(super) fn form(&self, record: &SinkRecord) -> Result<Form> {
         let record = &record.record;
         let deleted = record.value.value.is_null();

@@ -1,5 +1,5 @@
-//! What numbers and texts of change capture stand for, by the names of their schemas, so that a moment becomes a moment in the next
-//! database too.
+//! Debezium's semantic types, recognized by schema name, so that a captured timestamp is written as a
+//! timestamp and not as a number.
 
 use connect::data::Decimal;
 use connect::{Schema, SchemaRef, Value};
@@ -11,9 +11,9 @@ use crate::jdbc::dialect::{Dialect, Writing};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Meaning {
     Day,
-    /// A time of day in units of so many microseconds.
+    /// A time of day, with its unit in microseconds.
     Time(i64),
-    /// A moment in such units.
+    /// A timestamp, with its unit in microseconds.
     Moment(i64),
     ZonedMoment,
     VariableScale,
@@ -45,7 +45,7 @@ impl Meaning {
         }
     }
 
-    /// The schema that a column for it is made by.
+    /// Returns the schema from which its column is created.
     pub(super) fn schema(self, given: &Schema) -> SchemaRef {
         let schema = match self {
             Self::Day => Schema::date(),
@@ -62,12 +62,12 @@ impl Meaning {
         Schema { optional: given.optional, default, ..schema }.into()
     }
 
-    /// Puts what it means in the place of the value; what does not fit stays.
+    /// Converts a value in place. A value of an unexpected type is left unchanged.
     pub(super) fn apply(self, value: &mut Value, writing: &Writing) {
         let sqlite = writing.dialect == Dialect::Sqlite;
         let moment = |micros: i64| match writing.dialect {
             Dialect::Sqlite => Value::Timestamp(moment::to_ms(micros)),
-            // Columns without a zone ignore it.
+            // Columns without a time zone ignore the offset.
             dialect => {
                 Value::String(moment::write_timestamp(micros, writing.zone, dialect == Dialect::PostgreSql))
             }

@@ -1,4 +1,5 @@
-//! Tables as they are, made and widened as records need it: `auto.create`, `auto.evolve`, `table.name.format`.
+//! Caches table definitions, and creates or alters tables as records require: `auto.create`, `auto.evolve`,
+//! `table.name.format`.
 
 use std::collections::{HashMap, HashSet};
 
@@ -18,7 +19,7 @@ pub(super) struct Structure {
     evolve: bool,
     format: String,
     mapping: HashMap<String, String>,
-    /// As they were when they were looked at.
+    /// The columns of each table when it was last described.
     tables: HashMap<TableId, Vec<TableColumn>>,
     /// The tables that this task created.
     created: HashSet<TableId>,
@@ -45,22 +46,22 @@ impl Structure {
         self.writing.expect("it is made when the task starts")
     }
 
-    /// Looks at all tables anew the next time.
+    /// Invalidates the cached table definitions.
     pub(super) fn forget(&mut self) {
         self.tables.clear();
     }
 
-    /// The table of a topic.
+    /// Returns the table for a topic.
     pub(super) fn table_of(&self, topic: &str) -> TableId {
         let name = self.mapping.get(topic).cloned().unwrap_or_else(|| self.format.replace("${topic}", topic));
         let mut parts = name.rsplitn(3, '.').map(|part| part.trim_matches(['"', '`']).to_owned());
         let name = parts.next().unwrap_or_default();
         let (schema, catalog) = (parts.next().unwrap_or_default(), parts.next().unwrap_or_default());
         match self.writing().dialect {
-            // There it is the catalog that stands before the table.
+            // MySQL qualifies a table with the catalog.
             Dialect::MySql => TableId { catalog: schema, name, ..TableId::default() },
             Dialect::Sqlite if schema.is_empty() => TableId { name, ..TableId::default() },
-            // A file has no schemas: the whole name is the table's.
+            // SQLite has no schemas, so the whole name is the table's.
             Dialect::Sqlite => TableId { name: format!("{schema}.{name}"), ..TableId::default() },
             Dialect::PostgreSql => {
                 // The server folds unquoted names.
@@ -72,8 +73,9 @@ impl Structure {
         }
     }
 
-    /// Sees to it that the table has the columns of this form. Gives its name for statements and, for each column of the form, where it is
-    /// written; nothing where neither the table nor anybody else knows the type, so that the value can only be null.
+    /// Ensures that the table has the columns of this layout. Returns its SQL name and the target of each
+    /// column. A target is `None` if the table lacks the column and its type is unknown, so the value can
+    /// only be null.
     pub(super) async fn prepare(
         &mut self,
         table: &TableId,
@@ -137,7 +139,7 @@ impl Structure {
                 refused = refused.or(database.execute(&statement).await.err());
             }
             columns = database.columns(table).await?;
-            // Another task may have been faster; then all is well.
+            // The DDL may have failed only because another task ran it first.
             if let Some(absent) = new(&columns).first() {
                 return Err(refused.unwrap_or_else(|| {
                     Error::fatal(format!("{name} has no column {} after it was added", absent.name))
@@ -176,7 +178,7 @@ impl Structure {
     }
 }
 
-/// A column by its name; names that are not quoted have no letter case.
+/// Finds a column by name. Unquoted names are case-insensitive.
 fn find<'a>(columns: &'a [TableColumn], name: &str, quoted: bool) -> Option<&'a TableColumn> {
     let exact = columns.iter().find(|column| column.name == name);
     exact.or_else(|| columns.iter().find(|column| !quoted && column.name.eq_ignore_ascii_case(name)))

@@ -1,7 +1,7 @@
-//! One table, or the query: what to ask next, and where the answer was left off.
+//! Polls one table or the custom query, and tracks its source offset.
 //!
-//! Invariant: an offset stands at a record only when nothing before it would be missing behind it. Of rows that share a moment the
-//! last one has it, so that a crash between them reads all of them again.
+//! Invariant: a record carries an offset only if resuming from it skips no row. Of rows that share a
+//! timestamp, only the last carries it, so a crash between them reads all of them again.
 
 use std::sync::Arc;
 
@@ -16,13 +16,13 @@ use crate::jdbc::database::{Database, Query, Row, Rows, TableId, places};
 use crate::jdbc::dialect::Writing;
 use crate::jdbc::types::Reading;
 
-/// What is read.
+/// A table or the custom query.
 pub(super) enum What {
     Table(TableId),
     Query(String),
 }
 
-/// How far it was read; which of the two counts is the mode's.
+/// The last incrementing value and timestamp that were read. The mode decides which are used.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Position {
     id: Option<i64>,
@@ -49,9 +49,9 @@ pub(super) struct Querier {
     base: String,
     suffix: String,
     topic: Arc<str>,
-    /// The column with the growing number, if the mode has one.
+    /// The incrementing column, if the mode has one.
     id: Option<String>,
-    /// The columns with the moment of the last change, if the mode has them.
+    /// The timestamp columns, if the mode has them.
     moments: Vec<String>,
     query: Query,
     writing: Writing,
@@ -61,15 +61,15 @@ pub(super) struct Querier {
     /// When to read next.
     pub(super) due: Instant,
     reading: Option<Open>,
-    /// Of the last answer; the same object as long as the table stays as it is.
+    /// The schema of the last result set. The same `Arc` is reused while the table is unchanged.
     schema: Option<SchemaRef>,
 }
 
-/// An answer that is being read.
+/// An open result set.
 struct Open {
     rows: Rows,
     id: Option<usize>,
-    /// The last row, until it is known whether the next one has the same moment.
+    /// The last row, held back until it is known whether the next one has the same timestamp.
     held: Option<Row>,
     done: u64,
 }
@@ -118,7 +118,7 @@ impl Querier {
         if topic.is_empty() {
             return Err(Error::config("topic.prefix is empty: with a query it is the name of the topic"));
         }
-        // Before there were protocols, the table's name was all.
+        // Fall back to the legacy source partition, which has only the table's name and no `protocol`.
         let stored = context.offset(&partition).or_else(|| context.offset(&old?));
         if database.compares_in_utc(&base, &moments).await? {
             writing.zone = crate::common::moment::Zone::default();
@@ -151,7 +151,7 @@ impl Querier {
         })
     }
 
-    /// Whether an answer has begun and not ended.
+    /// Returns whether a result set is open.
     pub(super) fn is_reading(&self) -> bool {
         self.reading.is_some()
     }
@@ -161,13 +161,13 @@ impl Querier {
         Some(connect::Progress { what: format!("rows for {}", self.topic), done: open.done, total: None })
     }
 
-    /// The next records of the answer; nothing when it has ended.
+    /// Returns the next records of the result set, or `None` at its end.
     pub(super) async fn next(&mut self, database: &mut dyn Database) -> Result<Option<Vec<SourceRecord>>> {
         let mut open = match self.reading.take() {
             Some(open) => open,
             None => self.ask(database).await?,
         };
-        // By moments alone it takes the next row to know whether this one is the last of its moment.
+        // In timestamp mode, only the next row shows whether this is the last with its timestamp.
         let alone = self.id.is_none() && !self.moments.is_empty();
         let (rows, ended) = loop {
             let received = open.rows.batches.recv().await.transpose()?;
@@ -217,7 +217,7 @@ impl Querier {
         if let Some(offset) = skipped_to {
             self.context.advance(self.source_partition.clone(), offset);
         }
-        // Only now, when nothing can fail before the records are returned.
+        // Advance only now, when nothing can fail before the records are returned.
         self.position = position;
         open.done += records.len() as u64;
         if !ended {
@@ -242,7 +242,7 @@ impl Querier {
         Ok(Open { rows, id, held: None, done: 0 })
     }
 
-    /// What lies behind the position and before `end`.
+    /// Returns the query for rows after the position and before the timestamp `end`.
     fn sql(&self, end: i64) -> String {
         let mut sql = self.base.clone();
         let id = self.id.as_ref().map(|id| self.writing.name(id));
@@ -294,7 +294,8 @@ fn whole_number(value: &Value) -> Option<i64> {
 }
 
 impl Position {
-    /// Milliseconds, and the nanoseconds of the second, as Java's timestamps have both.
+    /// Returns the source offset. Like `java.sql.Timestamp`, it has milliseconds and the nanoseconds of the
+    /// second.
     fn write(self) -> Option<OffsetMap> {
         let mut offset = OffsetMap::new();
         if let Some(id) = self.id {
@@ -317,7 +318,7 @@ impl Position {
     }
 }
 
-/// Judges offsets that somebody wants to set.
+/// Validates an offset that a user wants to set.
 pub(super) fn check_offset(partition: &OffsetMap, offset: Option<&OffsetMap>) -> Result<()> {
     if !["table", "query"].iter().any(|name| partition.contains_key(*name)) {
         return Err(Error::fatal("Partition objects should contain the key 'table' or 'query'"));
@@ -348,7 +349,7 @@ async fn first_position(
     Ok(Position { id, moment })
 }
 
-/// Finds the column with the growing number, and looks whether rows could be missed.
+/// Finds the incrementing column, and checks that the mode's columns cannot miss rows.
 async fn check_columns(
     table: &TableId,
     id: &mut Option<String>,

@@ -7,7 +7,7 @@ use serde_json::{Value as Json, json};
 
 use crate::jdbc::database::TableId;
 
-/// What the configuration wants.
+/// The configured table filters.
 pub(super) struct Wanted {
     included: Vec<String>,
     excluded: Vec<String>,
@@ -26,7 +26,7 @@ impl Wanted {
             let whole = |text: &String| whole(text).map_err(|error| error.within(key));
             config.list(key).iter().map(whole).collect()
         };
-        // `%` and `_` as in SQL; without them it is a name.
+        // `%` and `_` are wildcards, as in SQL's LIKE.
         let like = |key: &str| match config.list(key) {
             [] => Ok(None),
             names => {
@@ -55,7 +55,7 @@ impl Wanted {
         self.included.iter().filter(|name| !found.contains(*name)).map(String::as_str).collect()
     }
 
-    /// Those of the database's tables that are wanted.
+    /// Returns the tables that pass the filters.
     ///
     /// # Errors
     /// When two of them would share a topic.
@@ -100,7 +100,7 @@ fn whole(pattern: &str) -> Result<Regex> {
     Regex::new(&format!("^(?:{pattern})$")).map_err(|error| Error::config(error.to_string()))
 }
 
-/// In turn, so that each task has about as many.
+/// Divides the tables among the tasks, round-robin.
 pub(super) fn shared(tables: &[TableId], tasks_max: usize) -> Vec<Vec<TableId>> {
     let mut tasks = vec![Vec::new(); tasks_max.min(tables.len())];
     let count = tasks.len().max(1);
@@ -110,13 +110,13 @@ pub(super) fn shared(tables: &[TableId], tasks_max: usize) -> Vec<Vec<TableId>> 
     tasks
 }
 
-/// For a task's configuration.
+/// Serializes tables for a task config.
 pub(super) fn write(tables: &[TableId]) -> String {
     let table = |table: &TableId| json!([table.catalog, table.schema, table.name]);
     Json::Array(tables.iter().map(table).collect()).to_string()
 }
 
-/// What [`write`] wrote.
+/// Parses the output of [`write`].
 pub(super) fn read(text: &str) -> Result<Vec<TableId>> {
     let tables: Vec<[String; 3]> = serde_json::from_str(text)
         .map_err(|_| Error::retriable("the tables of this task are being shared out anew"))?;

@@ -1,4 +1,4 @@
-//! What is wrong is said, with its place; nothing is skipped in silence.
+//! Bad input is reported with its location, and never skipped silently.
 
 use std::sync::{Arc, Mutex};
 

@@ -1,4 +1,4 @@
-//! Which rows the source reads, and what the sink makes of them.
+//! The source's query modes and the sink's insert modes.
 
 use std::time::Duration;
 
@@ -44,7 +44,7 @@ async fn each_mode_reads_what_is_new() {
             "ab"
         );
         place.run("INSERT INTO orders VALUES (3, 'c', '2024-01-01 00:00:00.000002');\nUPDATE orders SET name = 'A', changed = '2024-01-02 00:00:00' WHERE id = 1").await;
-        // The next start goes on where the last one was.
+        // A restarted task resumes at the stored offset.
         for ((mode, offsets), expect) in modes.iter().zip(&offsets).zip(["c", "cA", "cA", "cA"]) {
             // SQLite compares in milliseconds.
             let expect = if place.url.contains("sqlite") && mode[0].1 == "timestamp" { "A" } else { expect };

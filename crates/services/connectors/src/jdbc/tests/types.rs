@@ -45,7 +45,7 @@ async fn values_of_every_kind_arrive_in_every_database() {
                 .await
                 .unwrap();
             sink.put(&records).await.unwrap();
-            // Once more changes nothing.
+            // Writing the same records again changes nothing.
             sink.put(&records).await.unwrap();
             let after = target.rows("SELECT * FROM kinds ORDER BY id").await;
             let route = format!("{} to {}", source.url, target.url);

@@ -1,4 +1,4 @@
-//! Into a folder, and into a server that speaks as much of S3 as it takes.
+//! Tests the sink against a local directory and a minimal S3 mock.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -31,7 +31,7 @@ async fn after_a_crash_each_record_stands_in_one_object() {
     let mut first = task(&settings).await;
     first.put(&records[..5]).await.unwrap();
     assert_eq!(safe(&mut first, 5).await, 3);
-    // It dies before the commit: everything comes again.
+    // The task crashes before the commit, so all records are redelivered.
     let mut second = task(&settings).await;
     second.put(&records).await.unwrap();
     assert_eq!(safe(&mut second, 8).await, 6);

@@ -108,7 +108,7 @@ impl Values {
 
 pub(super) struct Reader {
     values: Values,
-    /// Of the keys and the headers.
+    /// The objects with the keys and the headers.
     companions: [Option<Values>; 2],
     deferred: Option<Error>,
 }

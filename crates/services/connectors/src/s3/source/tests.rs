@@ -1,4 +1,4 @@
-//! From a directory, which the S3 sink or the test has filled.
+//! Tests the source against a local directory, which the S3 sink or the test has filled.
 
 use client::TopicPartition;
 use connect::{ConnectRecord, Schema, SchemaAndValue, SinkRecord, StoredOffsets, Struct};

@@ -1,4 +1,4 @@
-//! The configuration, by the names of Aiven's connector.
+//! The settings, with the names of Aiven's connector.
 
 use connect::config::{Config, ConfigKey, Properties, Type, Validator};
 use connect::{Error, Result};

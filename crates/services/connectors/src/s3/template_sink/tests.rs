@@ -1,4 +1,4 @@
-//! Into a directory.
+//! Tests the sink against a local directory.
 
 use std::io::Read;
 
