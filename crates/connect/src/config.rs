@@ -56,7 +56,7 @@ pub enum Type {
 
 /// The importance of a key in documentation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[expect(missing_docs, reason = "the names say it")]
+#[expect(missing_docs, reason = "the variant names are self-explanatory")]
 pub enum Importance {
     High,
     Medium,
@@ -65,7 +65,7 @@ pub enum Importance {
 
 /// The width of an input field.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[expect(missing_docs, reason = "the names say it")]
+#[expect(missing_docs, reason = "the variant names are self-explanatory")]
 pub enum Width {
     #[default]
     None,

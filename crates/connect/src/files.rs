@@ -29,7 +29,7 @@ pub fn read_text(path: &Path) -> Result<String> {
     let failed = |why: String| Error::config(format!("{} cannot be read: {why}", path.display()));
     let size = std::fs::metadata(path).map_err(|error| failed(error.to_string()))?.len();
     if size > SIZE_MAX {
-        return Err(failed(format!("{size} bytes are too many for a configuration")));
+        return Err(failed(format!("{size} bytes exceed the size limit of a configuration")));
     }
     let bytes = std::fs::read(path).map_err(|error| failed(error.to_string()))?;
     Ok(base::text::decode(&bytes))
@@ -60,24 +60,24 @@ fn parse_connector(text: &str, extension: &str) -> Result<ConnectorFile> {
     // Keep `y` and `no` as strings: they are valid topic names.
     let options = serde_saphyr::options! { strict_booleans: true };
     let json = if text.trim_start().starts_with('{') {
-        serde_json::from_str(text).map_err(|error| Error::config(format!("this is no JSON: {error}")))?
+        serde_json::from_str(text).map_err(|error| Error::config(format!("invalid JSON: {error}")))?
     } else if matches!(extension.to_ascii_lowercase().as_str(), "yaml" | "yml") {
         serde_saphyr::from_str_with_options(text, options)
-            .map_err(|error| Error::config(format!("this is no YAML: {error}")))?
+            .map_err(|error| Error::config(format!("invalid YAML: {error}")))?
     } else {
         let properties =
             base::config::properties::parse(text).map_err(|error| Error::config(error.to_string()))?;
         return named(properties, None, None);
     };
     let Json::Object(mut map) = json else {
-        return Err(Error::config("a connector's configuration is an object"));
+        return Err(Error::config("a connector's configuration must be an object"));
     };
     match map.remove("config") {
         Some(Json::Object(config)) => {
             let text = |key: &str| map.get(key).and_then(Json::as_str).map(str::to_owned);
             named(properties(config)?, text("name"), text("initial_state"))
         }
-        Some(_) => Err(Error::config("config is an object with the connector's configuration")),
+        Some(_) => Err(Error::config("config must be an object with the connector's configuration")),
         None => named(properties(map)?, None, None),
     }
 }
@@ -92,7 +92,7 @@ fn properties(map: serde_json::Map<String, Json>) -> Result<Properties> {
                 values.iter().map(|value| value.as_str().map_or_else(|| value.to_string(), str::to_owned));
             Ok(words.collect::<Vec<_>>().join(","))
         }
-        _ => Err(Error::config(format!("the value of {key} is no text"))),
+        _ => Err(Error::config(format!("the value of {key} is not a string"))),
     };
     let given = map.into_iter().filter(|(_, value)| !value.is_null());
     given.map(|(key, value)| Ok((key.clone(), text(&key, value)?))).collect()
@@ -142,9 +142,9 @@ mod tests {
             let error = parse_connector(text, extension).unwrap_err().to_string();
             assert!(error.starts_with(expect), "{text}: {error}");
         };
-        check("json", "{\"name\": \"a\",}", "this is no JSON: trailing comma at line 1");
-        check("yaml", "- a\n- b\n", "a connector's configuration is an object");
+        check("json", "{\"name\": \"a\",}", "invalid JSON: trailing comma at line 1");
+        check("yaml", "- a\n- b\n", "a connector's configuration must be an object");
         check("json", "{\"config\": {}}", "the connector has no name");
-        check("json", "{\"name\":\"a\",\"x\":{\"y\":1}}", "the value of x is no text");
+        check("json", "{\"name\":\"a\",\"x\":{\"y\":1}}", "the value of x is not a string");
     }
 }

@@ -116,9 +116,7 @@ async fn source(
 async fn sink(worker: Option<&WorkerConfig>, config: &Config, options: &PreviewOptions) -> Result<Records> {
     let topics = config.list("topics");
     if topics.is_empty() {
-        return Err(Error::config(
-            "a preview reads the topics of `topics`; it does not look for those of topics.regex",
-        ));
+        return Err(Error::config("a preview needs `topics`; it does not support topics.regex"));
     }
     let converter = |part: &str| {
         if let Some(worker) = worker {

@@ -29,7 +29,7 @@ impl Providers {
     /// Returns all three providers, named file, dir and env.
     pub fn all() -> Self {
         let names = Properties::from([("config.providers".to_owned(), "file,dir,env".to_owned())]);
-        Self::parse(&names).expect("these are there")
+        Self::parse(&names).expect("these providers are built in")
     }
 
     /// Resolves the `${…}` references in the properties. A reference to an undeclared provider is left

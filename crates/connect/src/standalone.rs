@@ -215,7 +215,7 @@ pub(crate) async fn listen(config: &WorkerConfig) -> Result<Endpoint> {
     urls.sort_by_key(|url| !url.to_lowercase().starts_with(&advertised));
     let (urls, mut access) = (urls.join(","), rest::load_access(config)?);
     let failed = |error: &dyn std::fmt::Display| {
-        Error::config(format!("the REST API cannot listen at {urls}: {error}"))
+        Error::config(format!("the REST API cannot listen on {urls}: {error}"))
     };
     let listener = access.listen(&urls).map_err(|error| failed(&error))?;
     Endpoint::bound(config, TcpListener::from_std(listener).map_err(|error| failed(&error))?, access).await
@@ -238,7 +238,7 @@ pub(crate) async fn cluster_id(config: &WorkerConfig) -> Result<String> {
         let admin = admin_options(&config.for_itself()?, &Properties::new())?.admin().await?;
         Ok::<_, Error>(admin.describe_cluster().await?.cluster_id)
     };
-    described.await.map_err(|error| error.within(format!("the cluster at {servers} does not answer")))
+    described.await.map_err(|error| error.within(format!("the cluster at {servers} does not respond")))
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@ use std::fmt;
 
 /// The states of Kafka Connect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[expect(missing_docs, reason = "the names say it")]
+#[expect(missing_docs, reason = "the variant names are self-explanatory")]
 pub enum State {
     Unassigned,
     Running,
@@ -34,7 +34,7 @@ impl State {
 
 impl fmt::Display for State {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (_, name) = Self::ALL.iter().find(|(state, _)| state == self).expect("all are there");
+        let (_, name) = Self::ALL.iter().find(|(state, _)| state == self).expect("every state has a name");
         f.write_str(name)
     }
 }

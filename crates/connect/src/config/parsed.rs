@@ -31,7 +31,7 @@ impl Config {
     }
 
     fn value(&self, name: &str) -> &ConfigValue {
-        self.values.get(name).unwrap_or_else(|| panic!("no table has the key {name}"))
+        self.values.get(name).unwrap_or_else(|| panic!("the config key {name} is not defined"))
     }
 
     /// Returns a string, or the empty string for null.
@@ -44,7 +44,7 @@ impl Config {
         match self.value(name) {
             ConfigValue::Null => None,
             ConfigValue::String(text) | ConfigValue::Password(text) => Some(text),
-            other => panic!("{name} is no text but {other:?}"),
+            other => panic!("{name} is not a string but {other:?}"),
         }
     }
 
@@ -53,7 +53,7 @@ impl Config {
         match self.value(name) {
             ConfigValue::Null => false,
             ConfigValue::Boolean(value) => *value,
-            other => panic!("{name} is no truth value but {other:?}"),
+            other => panic!("{name} is not a boolean but {other:?}"),
         }
     }
 
@@ -62,7 +62,7 @@ impl Config {
         match self.value(name) {
             ConfigValue::Null => 0,
             ConfigValue::Integer(value) => *value,
-            other => panic!("{name} is no whole number but {other:?}"),
+            other => panic!("{name} is not an integer but {other:?}"),
         }
     }
 
@@ -71,7 +71,7 @@ impl Config {
         match self.value(name) {
             ConfigValue::Null => 0.0,
             ConfigValue::Double(value) => *value,
-            other => panic!("{name} is no number but {other:?}"),
+            other => panic!("{name} is not a number but {other:?}"),
         }
     }
 
@@ -90,7 +90,7 @@ impl Config {
         match self.value(name) {
             ConfigValue::Null => &[],
             ConfigValue::List(words) => words,
-            other => panic!("{name} is no list but {other:?}"),
+            other => panic!("{name} is not a list but {other:?}"),
         }
     }
 

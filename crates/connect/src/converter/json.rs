@@ -75,7 +75,7 @@ pub(super) fn make(config: &Config) -> Result<Box<dyn Converter>> {
             let parsed = read::parse(text.as_bytes()).and_then(|json| schema::read(&json));
             Some(
                 parsed
-                    .map_err(|error| Error::config(format!("schema.content is no schema: {error}")))?
+                    .map_err(|error| Error::config(format!("schema.content is not a valid schema: {error}")))?
                     .into(),
             )
         }

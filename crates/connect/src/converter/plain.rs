@@ -50,7 +50,7 @@ macro_rules! numbers {
                 schema: &SCHEMA,
                 write: |data| match &data.value {
                     Value::$kind(value) => Ok(Bytes::copy_from_slice(&value.to_be_bytes())),
-                    other => Err(Error::data(format!("Failed to serialize to {}: a {} is none", $java, other.kind()))),
+                    other => Err(Error::data(format!("Failed to serialize to {}: the value is a {}", $java, other.kind()))),
                 },
                 read: |bytes| match bytes[..].try_into() {
                     Ok(bytes) => Ok(Value::$kind(<$type>::from_be_bytes(bytes))),
@@ -78,7 +78,9 @@ pub(super) fn boolean(_config: &Config) -> Result<Box<dyn Converter>> {
         schema: &SCHEMA,
         write: |data| match &data.value {
             Value::Boolean(value) => Ok(Bytes::from_static(if *value { &[1] } else { &[0] })),
-            other => Err(Error::data(format!("Failed to serialize to boolean: a {} is none", other.kind()))),
+            other => {
+                Err(Error::data(format!("Failed to serialize to boolean: the value is a {}", other.kind())))
+            }
         },
         read: |bytes| match bytes[..] {
             [0] => Ok(Value::Boolean(false)),

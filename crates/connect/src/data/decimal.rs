@@ -111,7 +111,7 @@ impl FromStr for Decimal {
     fn from_str(text: &str) -> Result<Self, Error> {
         formats::data::decimal::parse(text, DIGITS_MAX)
             .and_then(Self::from_big)
-            .ok_or_else(|| Error::data(format!("{text} is no decimal number")))
+            .ok_or_else(|| Error::data(format!("{text} is not a decimal number")))
     }
 }
 

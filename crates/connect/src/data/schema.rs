@@ -13,7 +13,7 @@ pub type SchemaRef = Arc<Schema>;
 
 /// The type of a value, with the schemas of its elements or fields.
 #[derive(Clone, Debug, PartialEq)]
-#[expect(missing_docs, reason = "the names say it")]
+#[expect(missing_docs, reason = "the variant names are self-explanatory")]
 pub enum Kind {
     Int8,
     Int16,

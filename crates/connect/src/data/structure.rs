@@ -18,7 +18,7 @@ impl Struct {
         let schema = schema.into();
         assert!(
             matches!(schema.kind, Kind::Struct(_)),
-            "a struct needs the schema of one, not {}",
+            "a struct needs a STRUCT schema, not {}",
             schema.kind
         );
         let values = vec![Value::Null; schema.fields().len()];

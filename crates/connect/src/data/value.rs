@@ -12,7 +12,7 @@ use crate::error::{Error, Result};
 /// A Connect value. As in Java's collections, numbers of different widths are unequal, and floats are
 /// compared bitwise.
 #[derive(Clone, Debug, Default)]
-#[expect(missing_docs, reason = "the names say it")]
+#[expect(missing_docs, reason = "the variant names are self-explanatory")]
 pub enum Value {
     #[default]
     Null,
@@ -124,7 +124,7 @@ impl Value {
         let fits = match (self, &schema.kind, schema.logical()) {
             (Self::Null, ..) if schema.optional || schema.default.is_some() => true,
             (Self::Null, kind, _) => {
-                return Err(Error::data(format!("null is no value for a required schema of type {kind}")));
+                return Err(Error::data(format!("null is not valid for a required schema of type {kind}")));
             }
             (Self::Decimal(value), _, Some(Logical::Decimal(scale))) => value.scale == scale,
             (Self::Date(_), _, Some(Logical::Date)) => true,
@@ -154,7 +154,7 @@ impl Value {
         };
         let what = schema.name.as_deref().map(|name| format!(" ({name})")).unwrap_or_default();
         let wrong = || {
-            Error::data(format!("a {} is no value for a schema of type {}{what}", self.kind(), schema.kind))
+            Error::data(format!("a {} is not valid for a schema of type {}{what}", self.kind(), schema.kind))
         };
         fits.then_some(()).ok_or_else(wrong)
     }

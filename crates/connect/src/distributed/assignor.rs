@@ -65,11 +65,11 @@ fn share<T: Ord + Clone>(
             least
         };
         let excess = keep.split_off(keep.len().min(most));
-        shares.get_mut(*member).expect("it is there").1.extend(excess);
+        shares.get_mut(*member).expect("the member has an entry").1.extend(excess);
     }
     for one in free {
         let (member, keep) = kept.iter_mut().min_by_key(|(_, keep)| keep.len()).expect("there are members");
-        shares.get_mut(*member).expect("it is there").0.insert(one.clone());
+        shares.get_mut(*member).expect("the member has an entry").0.insert(one.clone());
         keep.push(one);
     }
     shares

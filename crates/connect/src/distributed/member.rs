@@ -77,7 +77,7 @@ impl Member {
         }
         self.lose().await;
         if let Err(error) = self.member.leave().await {
-            tracing::warn!(%error, "the other workers may not know that this one left");
+            tracing::warn!(%error, "failed to leave the worker group");
         }
     }
 
@@ -92,7 +92,7 @@ impl Member {
             return Next::Lost;
         }
         if code != Some(ErrorCode::REBALANCE_IN_PROGRESS) {
-            tracing::warn!(%error, "the workers' group cannot be asked");
+            tracing::warn!(%error, "a request to the group coordinator failed");
             tokio::time::sleep(RETRY).await;
         }
         if answered.elapsed() > self.session { Next::Lost } else { Next::Rejoin }
@@ -127,8 +127,8 @@ impl Member {
         let (decisions, all) = if leads { self.lead(&joined, version).await? } else { Default::default() };
         let decided = self.member.sync(decisions).await?;
         *answered = Instant::now();
-        let decision =
-            Decision::decode(decided).ok_or_else(|| Error::retriable("the leader decides in other bytes"))?;
+        let decision = Decision::decode(decided)
+            .ok_or_else(|| Error::retriable("the leader's assignment cannot be decoded"))?;
         let end = !decision.revoked.is_empty();
         self.work.remove(&decision.revoked);
         self.work.add(&decision.new);
@@ -138,7 +138,7 @@ impl Member {
             leads,
             connectors = self.work.connectors.len(),
             tasks = self.work.tasks.len(),
-            "the workers shared out their work"
+            "the worker group has rebalanced"
         );
         let leader_url = crate::rest::address_of(&decision.leader_url);
         self.assignment.send_replace(Assignment {
@@ -171,7 +171,7 @@ impl Member {
             let group = group.clone();
             async move {
                 while let Err(error) = group.remove(&member).await {
-                    tracing::info!(%error, "the group cannot be told that a worker is gone");
+                    tracing::info!(%error, "failed to remove a dead worker from the group");
                     if !error.retriable() {
                         return;
                     }
@@ -231,7 +231,7 @@ impl Member {
                         Ok(()) => *answered = Instant::now(),
                         Err(error) if error.code().is_some() => return Err(error.into()),
                         Err(error) if answered.elapsed() > self.session => return Err(error.into()),
-                        Err(error) => tracing::warn!(%error, "a heartbeat was not answered"),
+                        Err(error) => tracing::warn!(%error, "a heartbeat failed"),
                     }
                 }
                 Ok(()) = configs.changed() => {
@@ -250,7 +250,7 @@ impl Member {
         let wanted = self.assignment.borrow().clone();
         let mut done = self.herder.carried_out();
         if tokio::time::timeout(END_MAX, done.wait_for(|done| *done == wanted)).await.is_err() {
-            tracing::warn!("some tasks take too long to end");
+            tracing::warn!("timed out waiting for revoked tasks to stop");
         }
     }
 }
@@ -259,5 +259,5 @@ fn random_key() -> Result<Vec<u8>> {
     use ring::rand::SecureRandom;
     let mut key = vec![0; 32];
     let read = ring::rand::SystemRandom::new().fill(&mut key);
-    read.map(|()| key).map_err(|error| Error::fatal(format!("no random numbers can be had: {error}")))
+    read.map(|()| key).map_err(|error| Error::fatal(format!("cannot generate random bytes: {error}")))
 }

@@ -38,7 +38,10 @@ impl Peers {
             watching.spawn(async move {
                 let address = crate::rest::address_of(&url);
                 gone(address).await;
-                tracing::warn!(worker = address, "a worker is gone: its work is shared out");
+                tracing::warn!(
+                    worker = address,
+                    "a worker is dead; its connectors and tasks will be reassigned"
+                );
                 remove(member).await;
             });
         }

@@ -82,7 +82,7 @@ impl OfTask {
         work: impl Future<Output = Result<T>> + Send + 'static,
     ) -> Result<T> {
         let result = self.home.spawn(work).await;
-        result.unwrap_or_else(|_| Err(Error::retriable("the worker ends")))
+        result.unwrap_or_else(|_| Err(Error::retriable("the worker is shutting down")))
     }
 }
 

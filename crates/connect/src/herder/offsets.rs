@@ -146,7 +146,7 @@ impl Herder {
         }
         let done: std::result::Result<(), client::Error> = results.into_iter().collect();
         Ok(done.map_err(|error| {
-            Error::from(error).within(format!("the offsets of the group {group} are not changed"))
+            Error::from(error).within(format!("cannot alter the offsets of the group {group}"))
         })?)
     }
 

@@ -211,7 +211,7 @@ impl Runner {
             self.observed(|observed| drop(observed.remove(&id)));
             if let Phase::Up(_, mut ended) = entry.phase {
                 if tokio::time::timeout_at(deadline, &mut ended).await.is_err() {
-                    tracing::warn!(task = %id, "the task does not end: it is given up");
+                    tracing::warn!(task = %id, "the task did not stop in time and is abandoned");
                     // An abandoned task's thread writes nothing more.
                     ended.abort();
                 }
@@ -233,7 +233,7 @@ impl Runner {
         }
         for (name, mut ended) in ending {
             if tokio::time::timeout_at(deadline, &mut ended).await.is_err() {
-                tracing::warn!(connector = name, "the connector does not end: it is given up");
+                tracing::warn!(connector = name, "the connector did not stop in time and is abandoned");
                 ended.abort();
             }
             self.say_connector(&name, State::Unassigned, None);
@@ -416,7 +416,7 @@ impl Runner {
                 if let Err(error) =
                     self.herder.shared.statuses.add_topic(&id, &topic, now.as_millis() as i64).await
                 {
-                    tracing::warn!(task = %id, %error, "it is not kept that the task uses {topic}");
+                    tracing::warn!(task = %id, %error, "cannot record {topic} as an active topic");
                 }
             }
         }
@@ -442,7 +442,7 @@ impl Runner {
             Some(leader) => (self.forward)(leader, name.clone(), Asked::Tasks(tasks)).await,
         };
         if let Err(error) = written {
-            tracing::warn!(connector = name, %error, "the tasks cannot be written yet");
+            tracing::warn!(connector = name, %error, "cannot write the task configs; retrying");
             let orders = herder.orders.clone();
             tokio::spawn(async move {
                 tokio::time::sleep(WRITE_AGAIN).await;

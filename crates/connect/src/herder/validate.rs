@@ -99,7 +99,7 @@ fn named(plugins: &[Plugin], config: &Properties) -> Result<Plugin, Refusal> {
         let short = names.iter().filter_map(|name| name.rsplit('.').next());
         let spellings = short.flat_map(|name| [name, name.trim_end_matches("Connector")]);
         let near = base::text::nearest(class.rsplit('.').next().unwrap_or_default(), spellings);
-        let near = near.map_or_else(String::new, |near| format!("; is {near} meant?"));
+        let near = near.map_or_else(String::new, |near| format!("; did you mean {near}?"));
         Refusal::new(
             400,
             format!(
@@ -199,7 +199,7 @@ fn check_converters(validation: &mut Validation, plugin: &Plugin, converters: im
         let all = ConverterPlugin::all().filter(serves).map(|converter| converter.class.to_owned()).collect();
         validation.recommend(&name, all);
         let given = validation.properties().get(&name).cloned();
-        let info = validation.configs.iter_mut().find(|info| info.name == name).expect("the table has it");
+        let info = validation.configs.iter_mut().find(|info| info.name == name).expect("the key is defined");
         info.default = Some(of_worker.clone());
         let class = given.clone().unwrap_or(of_worker);
         info.value = Some(ConfigValue::String(class.clone()));

@@ -283,7 +283,8 @@ impl Herder {
             return Ok(None);
         }
         let status = self.shared.statuses.task(id);
-        let owner = status.ok_or_else(|| Refusal::new(409, format!("Nobody has the task {id} yet")))?;
+        let owner =
+            status.ok_or_else(|| Refusal::new(409, format!("Task {id} is not assigned to a worker yet")))?;
         Ok(Some(owner.worker_id))
     }
 

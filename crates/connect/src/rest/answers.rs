@@ -21,7 +21,8 @@ pub(super) type Answer<T = Json<Value>> = Result<T, Refusal>;
 /// Parses a request body as JSON.
 pub(super) fn body(bytes: &Bytes) -> Answer<Value> {
     // Kafka Connect responds with 500 to a malformed body.
-    serde_json::from_slice(bytes).map_err(|error| Refusal::new(500, format!("the body is no JSON: {error}")))
+    serde_json::from_slice(bytes)
+        .map_err(|error| Refusal::new(500, format!("the body is not valid JSON: {error}")))
 }
 
 pub(super) async fn no_such_route() -> Refusal {

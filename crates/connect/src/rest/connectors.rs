@@ -47,7 +47,7 @@ pub(super) async fn list(State(service): Context, RawQuery(query): RawQuery) -> 
 
 /// Reads a configuration from a request body. Numbers and booleans become strings.
 fn properties(json: &Value) -> Answer<BTreeMap<String, Option<String>>> {
-    let map = json.as_object().ok_or_else(|| Refusal::new(400, "the configuration is no object"))?;
+    let map = json.as_object().ok_or_else(|| Refusal::new(400, "the configuration is not a JSON object"))?;
     let text = |value: &Value| match value {
         Value::Null => None,
         Value::String(text) => Some(text.clone()),
@@ -72,7 +72,7 @@ pub(super) async fn create(State(service): Context, bytes: Bytes) -> Answer<Resp
         Some(state) if state.eq_ignore_ascii_case("PAUSED") => Some(Target::Paused),
         Some(state) if state.eq_ignore_ascii_case("STOPPED") => Some(Target::Stopped),
         Some(state) => {
-            return Err(Refusal::new(500, format!("{state} is none of RUNNING, PAUSED and STOPPED")));
+            return Err(Refusal::new(500, format!("{state} is not one of RUNNING, PAUSED and STOPPED")));
         }
     };
     let info = service.herder.create(name, given(&body["config"])?, initial).await?;

@@ -86,7 +86,7 @@ pub(super) async fn pass_on(
     let away = |error: &dyn std::fmt::Display| {
         Refusal::new(
             500,
-            format!("IO Error trying to forward REST request: the worker {worker} does not answer: {error}"),
+            format!("IO Error trying to forward REST request: the worker {worker} does not respond: {error}"),
         )
     };
     let ask = async {
@@ -147,7 +147,7 @@ pub(crate) fn forward_by(
             let taken = answer.status().is_success();
             taken
                 .then_some(())
-                .ok_or_else(|| Error::retriable(format!("the leader answers {}", answer.status())))
+                .ok_or_else(|| Error::retriable(format!("the leader responds {}", answer.status())))
         })
     })
 }

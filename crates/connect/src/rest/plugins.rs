@@ -31,7 +31,7 @@ pub(super) async fn health(State(service): State<Service>) -> (StatusCode, Json<
         true => (200, "healthy", "Worker has completed startup and is ready to handle requests."),
         false => (503, "starting", "Worker is still starting up."),
     };
-    let code = StatusCode::from_u16(code).expect("both are there");
+    let code = StatusCode::from_u16(code).expect("200 and 503 are valid status codes");
     (code, Json(json!({"status": status, "message": message})))
 }
 
@@ -102,7 +102,8 @@ pub(super) async fn preview(
 
 fn config_of(service: &Service, name: &str, bytes: &Bytes) -> Result<Properties, Refusal> {
     let given = body(bytes)?;
-    let given = given.as_object().ok_or_else(|| Refusal::new(400, "the configuration is no object"))?;
+    let given =
+        given.as_object().ok_or_else(|| Refusal::new(400, "the configuration is not a JSON object"))?;
     let text = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
     let given = given.iter().filter(|(_, value)| !value.is_null());
     let config: Properties = given.map(|(key, value)| (key.clone(), text(value))).collect();

@@ -27,7 +27,7 @@ use crate::error::Result;
 
 /// The target state of a connector.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[expect(missing_docs, reason = "the names say it")]
+#[expect(missing_docs, reason = "the variant names are self-explanatory")]
 pub enum Target {
     #[default]
     Started,

@@ -41,7 +41,7 @@ impl FileLog {
             |why: String| Error::config(format!("the offsets in {} cannot be read: {why}", path.display()));
         let entries = match std::fs::read(path) {
             Ok(bytes) if bytes.is_empty() => BTreeMap::new(),
-            Ok(bytes) => parse(bytes.into()).ok_or_else(|| failed("it is no file of offsets".to_owned()))?,
+            Ok(bytes) => parse(bytes.into()).ok_or_else(|| failed("it is not an offsets file".to_owned()))?,
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => BTreeMap::new(),
             Err(error) => return Err(failed(error.to_string())),
         };
@@ -189,6 +189,6 @@ mod tests {
 
         std::fs::write(&path, "a=b").unwrap();
         let error = FileLog::open(&path, nothing).err().unwrap().to_string();
-        assert!(error.ends_with("it is no file of offsets"), "{error}");
+        assert!(error.ends_with("it is not an offsets file"), "{error}");
     }
 }

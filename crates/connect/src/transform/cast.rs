@@ -95,8 +95,8 @@ fn cast(value: &Value, to: &Kind) -> Result<Value> {
     }
     let wrong = |why: &str| Error::data(format!("cannot cast {} to {to}: {why}", value.kind()));
     let number = Number::of(value, to).ok_or_else(|| match value.as_str() {
-        Some(text) => wrong(&format!("{text} is no number of this type")),
-        None => wrong("it is no number, truth value or text"),
+        Some(text) => wrong(&format!("{text} is not a number of this type")),
+        None => wrong("it is not a number, boolean or string"),
     })?;
     Ok(match to {
         Kind::Int8 => Value::Int8(number.integer() as i8),
@@ -106,7 +106,7 @@ fn cast(value: &Value, to: &Kind) -> Result<Value> {
         Kind::Float32 => Value::Float32(number.float() as f32),
         Kind::Float64 => Value::Float64(number.float()),
         Kind::Boolean => Value::Boolean(number.integer() != 0),
-        other => return Err(wrong(&format!("{other} is no target"))),
+        other => return Err(wrong(&format!("{other} is not a cast target"))),
     })
 }
 

@@ -56,7 +56,7 @@ pub(crate) fn start_connector(
                     None
                 }
                 Err(error) if error.is_retriable() => {
-                    tracing::warn!(connector, %error, "the connector cannot split its work yet");
+                    tracing::warn!(connector, %error, "the connector cannot generate task configs; retrying");
                     tries += 1;
                     Some(std::time::Duration::from_millis(500 << tries.min(6)))
                 }

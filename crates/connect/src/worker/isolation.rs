@@ -49,7 +49,7 @@ impl Heart {
         let late = since.elapsed() > deadline;
         late.then(|| {
             Error::fatal(format!(
-                "{name} has not returned for {} s: the task is given up",
+                "{name} has not returned for {} s: the task is abandoned",
                 deadline.as_secs()
             ))
         })
@@ -98,13 +98,13 @@ impl Isolated {
                     runtime.shutdown_background();
                     outcome
                 }
-                Err(error) => Err(Error::retriable(format!("no runtime can be had: {error}"))),
+                Err(error) => Err(Error::retriable(format!("cannot create a runtime: {error}"))),
             };
             let _ = done.send(outcome);
         });
         if let Err(error) = started {
             let (done, result) = oneshot::channel();
-            let _ = done.send(Err(Error::retriable(format!("no thread can be had: {error}"))));
+            let _ = done.send(Err(Error::retriable(format!("cannot spawn a thread: {error}"))));
             return Self { heart, result, deadline };
         }
         Self { heart, result, deadline }
@@ -129,7 +129,7 @@ impl Isolated {
     fn panic(&self) -> Error {
         self.heart.given_up.store(true, Ordering::Release);
         let text = lock(&self.heart.panic).clone();
-        Error::fatal(format!("the connector panicked: {}", text.as_deref().unwrap_or("it does not say why")))
+        Error::fatal(format!("the connector panicked: {}", text.as_deref().unwrap_or("no panic message")))
     }
 }
 
@@ -198,7 +198,7 @@ mod tests {
         });
         assert!(spawned.await.starts_with("the connector panicked: aside ("));
         // One call that never completes, and one that blocks its thread.
-        let late = "poll has not returned for 0 s: the task is given up";
+        let late = "poll has not returned for 0 s: the task is abandoned";
         assert_eq!(
             outcome(|heart| async move { heart.call("poll", std::future::pending()).await }).await,
             late

@@ -22,12 +22,12 @@ macro_rules! counters {
 counters! {
     records_read "Records that came from the source or the topics",
     records_written "Records that went to the topics or the sink",
-    records_filtered "Records that transforms ended",
-    records_skipped "Records that were left out because they could not be handled",
+    records_filtered "Records that transforms dropped",
+    records_skipped "Records that were skipped after an error",
     dead_letters "Records that went to the dead-letter topic",
-    retries "Calls that were made again",
-    commits "Times that offsets were stored",
-    commit_failures "Times that offsets could not be stored",
+    retries "Calls that were retried",
+    commits "Successful offset commits",
+    commit_failures "Failed offset commits",
 }
 
 impl TaskMetrics {

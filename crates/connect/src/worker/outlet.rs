@@ -9,7 +9,7 @@ use super::clients;
 use super::task::Task;
 use crate::error::{Error, Result};
 
-#[expect(clippy::large_enum_variant, reason = "a task has one")]
+#[expect(clippy::large_enum_variant, reason = "a transactional task has a transactional id")]
 pub(super) enum Outlet {
     AtOnce(Producer),
     InTransactions(TransactionalProducer),
@@ -26,7 +26,7 @@ impl Outlet {
         fence.raise().await?;
         let producer = options.transactional(fence.transactional_id()).await.map_err(plain)?;
         if !fence.is_current().await? {
-            return Err(Error::retriable("the connector has other tasks by now"));
+            return Err(Error::retriable("the task's configuration has been superseded"));
         }
         Ok(Self::InTransactions(producer))
     }
@@ -56,7 +56,7 @@ impl Outlet {
             Self::AtOnce(producer) => Ok(producer.send(record).await?),
             Self::InTransactions(producer) => {
                 Self::begin(producer).await?;
-                let mut transaction = producer.current().expect("it was begun");
+                let mut transaction = producer.current().expect("a transaction is open");
                 transaction.send(record).await.map_err(plain)
             }
         }
@@ -72,7 +72,7 @@ impl Outlet {
             Self::AtOnce(producer) => Ok(producer.send_then(record, delivered).await?),
             Self::InTransactions(producer) => {
                 Self::begin(producer).await?;
-                let mut transaction = producer.current().expect("it was begun");
+                let mut transaction = producer.current().expect("a transaction is open");
                 transaction.send_then(record, delivered).await.map_err(plain)
             }
         }

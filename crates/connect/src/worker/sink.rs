@@ -106,7 +106,7 @@ async fn succeed(admin: Admin, group: &str, client_id: &str) {
         return;
     }
     if let Err(error) = admin.remove_members(group, &earlier).await {
-        tracing::info!(group, %error, "an earlier life of the task is still in its group");
+        tracing::info!(group, %error, "an earlier instance of the task is still in its group");
     }
 }
 
@@ -294,11 +294,13 @@ impl Core {
         let wished = self.context.take_timeout().map(|timeout| Instant::now() + timeout);
         let at = wished.or_else(|| self.task.errors.retry_at(since, tries));
         let at = at.unwrap_or_else(|| Instant::now() + TURN * 2);
-        tracing::warn!(task = %self.task.setup.id, %error, "put is tried again");
+        tracing::warn!(task = %self.task.setup.id, %error, "put will be retried");
         if tries == 0 {
             let place = self.batch.first().map(|first| format!(" at {}@{}", first.origin, first.offset));
-            self.task
-                .say(State::Running, Some(format!("the task waits{}: {error}", place.unwrap_or_default())));
+            self.task.say(
+                State::Running,
+                Some(format!("the task is retrying{}: {error}", place.unwrap_or_default())),
+            );
         }
         TaskMetrics::add(&self.task.metrics.retries, 1);
         Ok(Some((at, since, tries)))
@@ -341,7 +343,7 @@ impl Core {
             Err(error) if error.kind() == ErrorKind::Fatal => return Err(error),
             Err(error) => {
                 TaskMetrics::add(&self.task.metrics.commit_failures, 1);
-                tracing::warn!(task = %self.task.setup.id, %error, "the sink is not safe: records are read again");
+                tracing::warn!(task = %self.task.setup.id, %error, "the sink failed to flush; rewinding to the last committed offsets");
                 return self.rewind(consumer);
             }
         };
@@ -363,7 +365,7 @@ impl Core {
             Err(error) => {
                 // Continue without this commit. Records may be redelivered, as after a crash.
                 TaskMetrics::add(&self.task.metrics.commit_failures, 1);
-                tracing::warn!(task = %self.task.setup.id, %error, "offsets are not committed");
+                tracing::warn!(task = %self.task.setup.id, %error, "the offset commit failed");
             }
         }
         Ok(())

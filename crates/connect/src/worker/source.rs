@@ -55,7 +55,7 @@ impl Lost {
             return Ok(());
         }
         let error = self.error.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        Err(Error::from(error.unwrap_or(client::Error::Closed)).within("Kafka did not take a record"))
+        Err(Error::from(error.unwrap_or(client::Error::Closed)).within("failed to produce a record"))
     }
 }
 
@@ -215,7 +215,7 @@ impl Source {
     }
 
     async fn skip(&mut self, record: Record, error: Error) -> Result<()> {
-        let error = error.within("Kafka did not take a record");
+        let error = error.within("failed to produce a record");
         self.task.errors.skip(Stage::KafkaProduce, error, None, || record, &self.task.metrics).await
     }
 
@@ -242,7 +242,7 @@ impl Source {
         });
         let Err(error) = sent.await else { return Ok(()) };
         let Some(record) = skippable.filter(|_| !error.is_retriable()) else {
-            return Err(error.within("Kafka did not take a record"));
+            return Err(error.within("failed to produce a record"));
         };
         self.skip(record, error).await?;
         pending.done();
@@ -320,7 +320,7 @@ impl Source {
             }
             self.outlet.end(true).await?;
         } else if let Err(error) = store.store(&id.connector, changes).await {
-            tracing::error!(task = %id, %error, "offsets are not stored");
+            tracing::error!(task = %id, %error, "the source offset commit failed");
             self.submitted.put_back(offsets);
             TaskMetrics::add(&self.task.metrics.commit_failures, 1);
             return Ok(());
@@ -328,7 +328,7 @@ impl Source {
         TaskMetrics::add(&self.task.metrics.commits, 1);
         self.context.add_delivered_polls(self.submitted.take_delivered());
         if let Err(error) = self.task.heart.call("commit", self.source.commit(&offsets)).await {
-            tracing::error!(task = %id, %error, "the source did not take its offsets back");
+            tracing::error!(task = %id, %error, "the source's commit callback failed");
         }
         Ok(())
     }

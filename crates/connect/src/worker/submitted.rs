@@ -29,7 +29,7 @@ impl Pending {
     /// Marks one record as acknowledged or skipped.
     pub(super) fn done(&self) {
         let before = self.0.fetch_sub(1, Ordering::AcqRel);
-        debug_assert!(before > 0, "more records are done than there were");
+        debug_assert!(before > 0, "more records were acknowledged than sent");
     }
 }
 

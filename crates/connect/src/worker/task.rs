@@ -175,7 +175,7 @@ impl Task {
             return Ok(());
         }
         Err(Error::config(format!(
-            "the task's records take {bytes} bytes, more than task.memory.max.bytes={most}: allow more, or make its batches smaller"
+            "the task's records take {bytes} bytes, more than task.memory.max.bytes={most}: raise the limit, or reduce the batch size"
         )))
     }
 
@@ -193,7 +193,7 @@ impl Task {
                 result => return result,
             };
             let Some(at) = self.errors.retry_at(since, tries) else { return Err(error) };
-            tracing::warn!(task = %self.setup.id, %error, "{what} is tried again");
+            tracing::warn!(task = %self.setup.id, %error, "{what} will be retried");
             TaskMetrics::add(&self.metrics.retries, 1);
             tries += 1;
             let mut wanted = self.wanted.clone();

@@ -41,7 +41,7 @@ pub(crate) async fn make(
         tracing::warn!(
             topic,
             replication_factor,
-            "there are too few brokers for so many replicas: the default is taken"
+            "too few brokers for the replication factor; using the cluster's default"
         );
         made = ask(-1).await;
     }
@@ -107,7 +107,7 @@ impl Group {
             configs: Vec::new(),
         };
         if name == "default" {
-            group.include.push(Regex::new("").expect("it matches all"));
+            group.include.push(Regex::new("").expect("the default group matches every topic"));
         }
         for (key, value) in own {
             let wrong = |why: String| {

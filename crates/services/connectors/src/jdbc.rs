@@ -149,7 +149,7 @@ impl Connecting {
         for attempt in 1.. {
             match self.once().await {
                 Err(error) if error.is_retriable() && attempt < self.attempts => {
-                    tracing::warn!(%error, attempt, "the database is not there yet");
+                    tracing::warn!(%error, attempt, "the database is unavailable; retrying");
                     tokio::time::sleep(self.backoff).await;
                 }
                 result => return result,

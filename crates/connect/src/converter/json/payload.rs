@@ -16,7 +16,7 @@ pub(super) fn typed(schema: &SchemaRef, json: Value, defaults: bool) -> Result<V
         };
     }
     let found = json.kind();
-    let wrong = || Error::data(format!("{found} of JSON is no value for a schema of type {}", schema.kind));
+    let wrong = || Error::data(format!("a JSON {found} is not valid for a schema of type {}", schema.kind));
     if let Some(logical) = schema.logical() {
         return typed_logical(logical, json).ok_or_else(wrong);
     }

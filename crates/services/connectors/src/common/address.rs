@@ -72,7 +72,7 @@ impl std::str::FromStr for Address {
             }
             other => {
                 return Err(format!(
-                    "there is no driver for {other} here: those for postgresql, mysql, mariadb and sqlite are built in"
+                    "there is no driver for {other}: those for postgresql, mysql, mariadb and sqlite are built in"
                 ));
             }
         }
@@ -86,7 +86,8 @@ fn read_host(text: &str) -> Result<(String, Option<u16>), String> {
         Some((host, rest)) => (host, rest.strip_prefix(':')),
         None => text.split_once(':').map_or((text, None), |(host, port)| (host, Some(port))),
     };
-    let port = port.map(|port| port.parse().map_err(|_| format!("{port} is no port"))).transpose()?;
+    let port =
+        port.map(|port| port.parse().map_err(|_| format!("{port} is not a valid port"))).transpose()?;
     Ok((host.to_owned(), port))
 }
 

@@ -15,7 +15,7 @@ use super::input::{Text, WHOLE_MAX, read_failed};
 static JSON: LazyLock<Box<dyn Converter>> = LazyLock::new(|| {
     let settings = [("schemas.enable", "false"), ("decimal.format", "NUMERIC")];
     let settings = settings.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
-    converter::make("JsonConverter", &settings).expect("its settings are its own")
+    converter::make("JsonConverter", &settings).expect("the converter's settings are constant")
 });
 
 /// Formats a value as JSON without a schema. Decimals of any length are written as numbers.

@@ -39,9 +39,9 @@ impl std::str::FromStr for Zone {
             return Ok(Self::Named(named));
         }
         let offset = zone_seconds(bare).and_then(chrono::FixedOffset::east_opt);
-        offset.map(Self::Fixed).ok_or_else(|| {
-            "no time zone has this name; one is called UTC, +02:00 or Europe/Berlin".to_owned()
-        })
+        offset
+            .map(Self::Fixed)
+            .ok_or_else(|| "unknown time zone; use a name such as UTC, +02:00 or Europe/Berlin".to_owned())
     }
 }
 

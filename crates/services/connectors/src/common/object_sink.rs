@@ -293,9 +293,8 @@ impl ObjectSinkTask {
         let place = || format!("{}@{}", record.origin, record.offset);
         if record.record.value.value.is_null() {
             if !self.ignore_nulls {
-                let error = Error::data(
-                    "the record has no value: behavior.on.null.values=ignore leaves such records out",
-                );
+                let error =
+                    Error::data("the record has no value: behavior.on.null.values=ignore skips such records");
                 self.context.report(record, error.within(place())).await?;
             }
             self.partitions.entry(record.origin.clone()).or_default().next = record.offset + 1;

@@ -378,7 +378,7 @@ fn take_apart(
         }
         _ => {
             return Err(Error::data(format!(
-                "a {} is no value for a column of type {}",
+                "a {} is not valid for a column of type {}",
                 value.kind(),
                 schema.kind
             )));

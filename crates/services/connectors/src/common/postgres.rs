@@ -35,7 +35,7 @@ pub(crate) async fn open(address: &Address, login: &Login) -> Result<Client> {
         "require" | "verify-ca" | "verify-full" => SslMode::Require,
         other => {
             return Err(Error::config(format!(
-                "sslmode={other}: it is one of disable, allow, prefer, require, verify-ca, verify-full"
+                "sslmode={other}: it must be one of disable, allow, prefer, require, verify-ca, verify-full"
             )));
         }
     };

@@ -237,7 +237,7 @@ pub(crate) fn open(config: &Config, Encryption { algorithm, key }: Encryption<'_
     }
     let bucket = config.string("s3.bucket.name");
     if bucket.is_empty() {
-        return Err(Error::config("s3.bucket.name is not given"));
+        return Err(Error::config("s3.bucket.name is not set"));
     }
     let builder = match config.string("s3.proxy.url") {
         "" => service::objects::s3(),

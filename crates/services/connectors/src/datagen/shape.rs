@@ -149,7 +149,7 @@ impl Shape {
             }
             "record" => {
                 let (mut names, mut shapes) = (Vec::new(), Vec::new());
-                for field in json["fields"].as_array().ok_or_else(|| wrong("a record has fields"))? {
+                for field in json["fields"].as_array().ok_or_else(|| wrong("a record must have fields"))? {
                     let name = field["name"].as_str().ok_or_else(|| wrong(format!("{field} has no name")))?;
                     shapes.push(
                         Self::read(&field["type"]).map_err(|error| error.within(format!("field {name}")))?,
@@ -165,7 +165,7 @@ impl Shape {
                 );
                 (Kind::Record(shapes), schema)
             }
-            other => return Err(wrong(format!("{other} is no type that can be generated"))),
+            other => return Err(wrong(format!("values of type {other} cannot be generated"))),
         };
         Ok(Self { kind, choice, schema: schema.into() })
     }
@@ -261,7 +261,7 @@ impl Shape {
             (Json::Number(number), _) => self.of_number(number.as_f64().unwrap_or(0.0)),
             (Json::String(text), Kind::Text) => Value::from(text.as_str()),
             (Json::Null, _) if self.schema.optional => Value::Null,
-            _ => return Err(wrong(format!("{json} is no {}", self.schema.kind))),
+            _ => return Err(wrong(format!("{json} is not a valid {}", self.schema.kind))),
         })
     }
 }

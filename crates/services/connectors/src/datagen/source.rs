@@ -64,15 +64,14 @@ impl Connector for Generator {
             .collect();
         match given[..] {
             [] => validation
-                .error("quickstart", "There has to be a quickstart, a schema.string or a schema.filename"),
+                .error("quickstart", "One of quickstart, schema.string and schema.filename must be set"),
             [one] => {
                 if let Err(error) = shape(one, &validation.value(one).unwrap_or_default()) {
                     validation.error(one, error.to_string());
                 }
             }
-            [_, other, ..] => {
-                validation.error(other, "There is either a quickstart, a schema.string or a schema.filename")
-            }
+            [_, other, ..] => validation
+                .error(other, "Only one of quickstart, schema.string and schema.filename may be set"),
         }
     }
 

@@ -73,7 +73,7 @@ fn failed(what: &str, name: &str, error: &std::io::Error) -> Error {
 /// Opens a file for appending after its last complete line.
 fn open(name: &str) -> Result<File> {
     if let Some(folder) = Path::new(name).parent() {
-        std::fs::create_dir_all(folder).map_err(|error| failed("make the folder of", name, &error))?;
+        std::fs::create_dir_all(folder).map_err(|error| failed("create the directory of", name, &error))?;
     }
     let opened = OpenOptions::new().create(true).read(true).append(true).open(name);
     let mut file = opened.map_err(|error| failed("open", name, &error))?;

@@ -61,7 +61,9 @@ impl SinkTask for FileStreamSinkTask {
         for record in records {
             match record.record.value.value.as_str() {
                 Some(text) => self.lines.extend_from_slice(text.as_bytes()),
-                None => write!(self.lines, "{}", record.record.value.value).expect("memory takes all"),
+                None => {
+                    write!(self.lines, "{}", record.record.value.value).expect("writing to a Vec cannot fail")
+                }
             }
             self.lines.push(b'\n');
         }

@@ -164,7 +164,7 @@ impl FileStreamSourceTask {
         let length = file.metadata().await.map_err(|error| self.failed("open", &error))?.len();
         if length < self.position {
             return Err(Error::fatal(format!(
-                "{name} has {length} bytes, but it was read up to {}: it is another file now. Delete the offsets of this \
+                "{name} has {length} bytes, but it was read up to {}: it was truncated or replaced. Delete the offsets of this \
                  connector to read it from its beginning.",
                 self.position
             )));

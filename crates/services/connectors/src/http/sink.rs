@@ -237,7 +237,7 @@ enum Outcome {
 impl SinkTask for HttpSinkTask {
     async fn start(&mut self, context: SinkTaskContext, config: &Config) -> Result<()> {
         let address = config.optional("http.url").or_else(|| config.optional("http.api.url"));
-        let address = address.ok_or_else(|| Error::config("http.url is not given"))?;
+        let address = address.ok_or_else(|| Error::config("http.url is not set"))?;
         let client = client(config)?;
         let patience = Duration::from_secs(u64::try_from(config.int("http.timeout")).unwrap_or(30));
         address.clone_into(&mut self.url);
@@ -333,7 +333,7 @@ fn headers(config: &Config) -> Result<HeaderMap> {
     let mut add = |name: &str, value: &str| -> Result<()> {
         let wrong = |_| Error::config(format!("{name} cannot be a header with this value"));
         let name: HeaderName =
-            name.trim().parse().map_err(|_| Error::config(format!("{name:?} is no name for a header")))?;
+            name.trim().parse().map_err(|_| Error::config(format!("{name:?} is not a valid header name")))?;
         headers.insert(name, value.trim().parse::<HeaderValue>().map_err(wrong)?);
         Ok(())
     };
@@ -343,7 +343,7 @@ fn headers(config: &Config) -> Result<HeaderMap> {
     for pair in listed.chain(config.string("headers").split(separator)).filter(|pair| !pair.trim().is_empty())
     {
         let (name, value) =
-            pair.split_once(':').ok_or_else(|| Error::config(format!("{pair} is no name:value")))?;
+            pair.split_once(':').ok_or_else(|| Error::config(format!("{pair} is not name:value")))?;
         add(name, value)?;
     }
     if let Some(value) = config.optional("http.headers.authorization") {
@@ -457,7 +457,7 @@ impl HttpSinkTask {
         };
         self.tries += 1;
         if self.tries > self.retries {
-            return self.fail(records, format!("{error}. {} tries have failed", self.tries)).await;
+            return self.fail(records, format!("{error}. {} attempts have failed", self.tries)).await;
         }
         self.context.timeout(wait.unwrap_or(self.backoff));
         Err(Error::retriable(error))
@@ -471,7 +471,7 @@ impl HttpSinkTask {
 }
 
 pub(super) fn describe(answer: &Answer) -> String {
-    format!("the server answers {}: {:.500}", answer.status, answer.text)
+    format!("the server responds {}: {:.500}", answer.status, answer.text)
 }
 
 #[cfg(test)]
@@ -581,7 +581,7 @@ mod tests {
             .put(&[record(0, 1), record(0, 2)])
             .await
             .unwrap_err();
-        assert_eq!(error.to_string(), "t-0@2: the server answers 400 Bad Request: so it is");
+        assert_eq!(error.to_string(), "t-0@2: the server responds 400 Bad Request: so it is");
         assert_eq!(seen.lock().unwrap().len(), 3);
         let (address, _) = server(&[401]).await;
         let error = task(&address, &[]).await.put(&[record(0, 1)]).await.unwrap_err();
@@ -591,7 +591,7 @@ mod tests {
             .put(&[record(0, 1)])
             .await
             .unwrap_err();
-        assert!(error.to_string().ends_with("1 tries have failed"), "{error}");
+        assert!(error.to_string().ends_with("1 attempts have failed"), "{error}");
     }
 
     #[tokio::test]

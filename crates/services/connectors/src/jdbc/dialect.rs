@@ -215,7 +215,7 @@ fn type_name(dialect: Dialect, schema: &Schema, key: bool) -> Result<String> {
             return Ok(format!("{}[]", type_name(dialect, of, false)?));
         }
         (None, Kind::Array(_) | Kind::Map(..) | Kind::Struct(_), _) if key => {
-            return Err(Error::config(format!("a {} is no key for a table", schema.kind)));
+            return Err(Error::config(format!("a {} cannot be a primary key", schema.kind)));
         }
         (None, Kind::Array(_) | Kind::Map(..) | Kind::Struct(_), PostgreSql) => "JSONB",
         (None, Kind::Array(_) | Kind::Map(..) | Kind::Struct(_), MySql) => "JSON",

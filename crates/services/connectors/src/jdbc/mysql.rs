@@ -200,9 +200,9 @@ impl Database for MySql {
     async fn now(&mut self) -> Result<i64> {
         let now: std::result::Result<Option<String>, _> =
             self.conn.lock().await.query_first("SELECT CAST(UTC_TIMESTAMP(6) AS CHAR)").await;
-        let now = now.map_err(|error| failed("ask for the time", &error))?.unwrap_or_default();
+        let now = now.map_err(|error| failed("read the current time", &error))?.unwrap_or_default();
         moment::read_timestamp(&now, Zone::default())
-            .ok_or_else(|| Error::fatal(format!("the database says that it is {now}")))
+            .ok_or_else(|| Error::fatal(format!("the database returned an invalid current time: {now}")))
     }
 
     async fn select(&mut self, query: Query) -> Result<Rows> {

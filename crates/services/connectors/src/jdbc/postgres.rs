@@ -125,7 +125,7 @@ impl Database for PostgreSql {
             .client
             .query_one("SELECT (extract(epoch from clock_timestamp()) * 1000000)::int8", &[])
             .await;
-        Ok(row.map_err(|error| failed("ask for the time", &error))?.get(0))
+        Ok(row.map_err(|error| failed("read the current time", &error))?.get(0))
     }
 
     async fn select(&mut self, query: Query) -> Result<Rows> {

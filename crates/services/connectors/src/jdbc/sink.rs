@@ -146,7 +146,10 @@ impl Connector for JdbcSink {
             wrong.push(("delete.enabled", "Rows can be deleted with pk.mode=record_key only"));
         }
         if mode != "insert" && keys == "none" {
-            wrong.push(("pk.mode", "Without a key there is nothing to update or upsert by: it is kafka, record_key or record_value"));
+            wrong.push((
+                "pk.mode",
+                "Updates and upserts need a key: pk.mode must be kafka, record_key or record_value",
+            ));
         }
         for (name, error) in wrong {
             validation.error(name, error);
@@ -203,7 +206,7 @@ impl SinkTask for JdbcSinkTask {
             self.structure.forget();
             self.tries += 1;
             if self.tries > self.retries {
-                return Err(Error::fatal(format!("{error}. {} tries have failed", self.tries)));
+                return Err(Error::fatal(format!("{error}. {} attempts have failed", self.tries)));
             }
             self.context.timeout(self.backoff);
             return Err(error);

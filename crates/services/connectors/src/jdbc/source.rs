@@ -202,23 +202,17 @@ impl Connector for JdbcSource {
             ));
         }
         if mode.contains("timestamp") && given("timestamp.column.name").is_none() {
-            wrong.push((
-                "timestamp.column.name",
-                "This mode needs the column with the moment of the last change",
-            ));
+            wrong.push(("timestamp.column.name", "This mode needs a timestamp column"));
         }
         if mode.contains("incrementing") && query.is_some() && given("incrementing.column.name").is_none() {
-            wrong.push((
-                "incrementing.column.name",
-                "This mode needs the column with the growing number when there is a query",
-            ));
+            wrong.push(("incrementing.column.name", "With a query, this mode needs an incrementing column"));
         }
         if query.is_some()
             && ["table.whitelist", "table.blacklist", "table.include.list", "table.exclude.list"]
                 .iter()
                 .any(|name| given(name).is_some())
         {
-            wrong.push(("query", "There is either a query or a list of tables"));
+            wrong.push(("query", "A query and a list of tables cannot both be set"));
         }
         if query.is_some() && given("topic.prefix").is_none() {
             wrong.push(("topic.prefix", "With a query, topic.prefix is required as the name of the topic"));
@@ -229,7 +223,7 @@ impl Connector for JdbcSource {
         if given("table.whitelist").is_some() && given("table.blacklist").is_some() {
             wrong.push((
                 "table.blacklist",
-                "There is either a list of tables to copy or one of those not to copy",
+                "An include list and an exclude list of tables cannot both be set",
             ));
         }
         for (name, error) in wrong {
@@ -260,9 +254,7 @@ impl Connector for JdbcSource {
             }
             tracing::warn!("{message}");
         } else if tables.is_empty() {
-            tracing::warn!(
-                "no table of the database is wanted: the connector has nothing to do until there is one"
-            );
+            tracing::warn!("no table matches the filters; the connector is idle until one does");
         }
         let tasks = tables::shared(&tables, tasks_max);
         self.watch(connecting, database, wanted, tables, config.millis("table.poll.interval.ms"));
@@ -309,7 +301,7 @@ impl JdbcSource {
                     None => match connecting.once().await {
                         Ok(open) => open,
                         Err(error) => {
-                            tracing::warn!(%error, "new tables cannot be looked for");
+                            tracing::warn!(%error, "cannot refresh the list of tables");
                             continue;
                         }
                     },
@@ -317,7 +309,7 @@ impl JdbcSource {
                 match open.tables().await.and_then(|tables| wanted.among(tables)) {
                     Ok(tables) if tables == known => database = Some(open),
                     Ok(_) => return context.request_task_reconfiguration(),
-                    Err(error) => tracing::warn!(%error, "new tables cannot be looked for"),
+                    Err(error) => tracing::warn!(%error, "cannot refresh the list of tables"),
                 }
             }
         });

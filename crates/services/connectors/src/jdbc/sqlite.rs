@@ -228,7 +228,7 @@ fn read_cell(cell: ValueRef<'_>, kind: &ColumnType, reading: &Reading) -> Result
         (ColumnType::Bytes, ValueRef::Text(bytes) | ValueRef::Blob(bytes)) => Value::from(bytes.to_vec()),
         (ColumnType::Timestamp, cell @ (ValueRef::Integer(_) | ValueRef::Real(_) | ValueRef::Text(_))) => {
             let micros = read_moment(cell, reading.zone);
-            let micros = micros.ok_or_else(|| Error::data(format!("{} is no moment", shown(cell))))?;
+            let micros = micros.ok_or_else(|| Error::data(format!("{} is not a timestamp", shown(cell))))?;
             moment_value(micros, reading.granularity)
         }
         (ColumnType::Date, ValueRef::Integer(ms)) => {

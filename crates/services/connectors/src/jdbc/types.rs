@@ -150,10 +150,10 @@ impl ColumnType {
             return Ok(Value::Bytes(bytes.to_vec().into()));
         }
         let text = std::str::from_utf8(bytes)
-            .map_err(|_| Error::data(format!("{} is no UTF-8", String::from_utf8_lossy(bytes))))?;
+            .map_err(|_| Error::data(format!("{} is not valid UTF-8", String::from_utf8_lossy(bytes))))?;
         self.read_text(text, reading).ok_or_else(|| {
             let shown: String = text.chars().take(100).collect();
-            Error::data(format!("{shown} is no value of a column of type {self:?}"))
+            Error::data(format!("{shown} is not valid for a column of type {self:?}"))
         })
     }
 

@@ -95,7 +95,7 @@ async fn follow(
             let new = NewTopic::new(&copy).partitions(*partitions).replication_factor(replicas);
             let new = wanted.into_iter().fold(new, |new, (name, value)| new.config(name, value));
             for made in target.create_topics(&[new], false).await? {
-                made.map_err(|error| Error::from(error).within(format!("the topic {copy} cannot be made")))?;
+                made.map_err(|error| Error::from(error).within(format!("cannot create the topic {copy}")))?;
             }
             continue;
         }
@@ -156,7 +156,7 @@ impl Connector for MirrorSource {
                 match looked.await {
                     Ok(now) if now == known => {}
                     Ok(_) => return context.request_task_reconfiguration(),
-                    Err(error) => tracing::warn!(%error, "new topics cannot be looked for"),
+                    Err(error) => tracing::warn!(%error, "cannot refresh the list of topics"),
                 }
             }
         });
@@ -221,9 +221,9 @@ impl SourceTask for MirrorTask {
         let mut begin = Vec::new();
         for one in config.string("task.assigned.partitions").split(',').filter(|one| !one.is_empty()) {
             let (topic, number) =
-                one.rsplit_once(':').ok_or_else(|| Error::fatal(format!("{one} is no topic:partition")))?;
+                one.rsplit_once(':').ok_or_else(|| Error::fatal(format!("{one} is not topic:partition")))?;
             let number: i32 =
-                number.parse().map_err(|_| Error::fatal(format!("{one} is no topic:partition")))?;
+                number.parse().map_err(|_| Error::fatal(format!("{one} is not topic:partition")))?;
             let mut partition = OffsetMap::new();
             partition.insert(CLUSTER.to_owned(), config.string("source.cluster.alias").into());
             partition.insert(PARTITION.to_owned(), number.into());

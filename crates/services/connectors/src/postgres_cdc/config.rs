@@ -109,7 +109,7 @@ fn check_slot(name: &str) -> std::result::Result<(), String> {
     if !name.is_empty() && name.len() < 64 && name.bytes().all(fine) {
         return Ok(());
     }
-    Err("a slot's name has small letters, digits and underscores, at most 63".to_owned())
+    Err("a slot name must have 1 to 63 lowercase letters, digits and underscores".to_owned())
 }
 
 #[derive(Debug)]

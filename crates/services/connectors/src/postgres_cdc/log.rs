@@ -46,7 +46,7 @@ pub(super) struct Log {
 }
 
 fn broken(error: &std::io::Error) -> Error {
-    Error::retriable(format!("the connection to the log is broken: {error}"))
+    Error::retriable(format!("the replication connection is broken: {error}"))
 }
 
 fn malformed() -> Error {
@@ -62,8 +62,10 @@ impl Log {
             Error::retriable(format!("cannot connect to PostgreSQL at {host}:{port}: {why}"))
         };
         let connecting = timeout(Duration::from_secs(20), TcpStream::connect((host.as_str(), port)));
-        let socket =
-            connecting.await.map_err(|_| away(&"there is no answer"))?.map_err(|error| away(&error))?;
+        let socket = connecting
+            .await
+            .map_err(|_| away(&"the server does not respond"))?
+            .map_err(|error| away(&error))?;
         let _ = socket.set_nodelay(true);
         let mut log = Self { socket: encrypted(socket, &host, settings).await?, received: BytesMut::new() };
         let mut message = BytesMut::new();
@@ -91,7 +93,8 @@ impl Log {
     async fn receive(&mut self) -> Result<(u8, Bytes)> {
         loop {
             if let Some(length) = self.received.get(1..5) {
-                let length = u32::from_be_bytes(length.try_into().expect("they are four")) as usize;
+                let length =
+                    u32::from_be_bytes(length.try_into().expect("the slice has four bytes")) as usize;
                 if length < 4 {
                     return Err(malformed());
                 }
@@ -105,7 +108,7 @@ impl Log {
             }
             let read = self.socket.read_buf(&mut self.received).await.map_err(|error| broken(&error))?;
             if read == 0 {
-                return Err(Error::retriable("the server has ended the connection to the log"));
+                return Err(Error::retriable("the server has closed the replication connection"));
             }
         }
     }
@@ -126,7 +129,7 @@ impl Log {
                 12 => {
                     let proven = scram.as_mut().ok_or_else(malformed)?.finish(&body);
                     proven.map_err(|error| {
-                        Error::fatal(format!("the server does not know the password: {error}"))
+                        Error::fatal(format!("SCRAM verification of the server failed: {error}"))
                     })?;
                     continue;
                 }
@@ -148,7 +151,7 @@ impl Log {
                 }
                 other => {
                     return Err(Error::fatal(format!(
-                        "the server wants a kind of login ({other}) that is not known here"
+                        "the server requests an unsupported authentication method ({other})"
                     )));
                 }
             };
@@ -237,8 +240,8 @@ impl Log {
                                 due = Instant::now();
                             }
                         }
-                        b'E' => return Err(refused("read the log", &body)),
-                        b'c' => return Err(Error::retriable("the server has ended the log")),
+                        b'E' => return Err(refused("read the replication stream", &body)),
+                        b'c' => return Err(Error::retriable("the server has ended the replication stream")),
                         _ => {}
                     }
                 }
@@ -275,7 +278,9 @@ async fn encrypted(mut socket: TcpStream, host: &str, settings: &Settings) -> Re
             let socket = connector.connect(name, socket).await;
             Ok(Box::new(socket.map_err(|error| Error::retriable(format!("TLS with {host}: {error}")))?))
         }
-        _ if needed => Err(Error::fatal(format!("{host} has no TLS, and database.sslmode wants it"))),
+        _ if needed => {
+            Err(Error::fatal(format!("{host} does not support TLS, which database.sslmode requires")))
+        }
         _ => Ok(Box::new(socket)),
     }
 }
@@ -366,7 +371,10 @@ pub(super) struct Reader {
 impl Reader {
     /// Returns the next event. It is cancellation safe.
     pub(super) async fn next(&mut self) -> Result<Event> {
-        self.events.recv().await.unwrap_or_else(|| Err(Error::retriable("the log is not read any more")))
+        self.events
+            .recv()
+            .await
+            .unwrap_or_else(|| Err(Error::retriable("the replication stream has stopped")))
     }
 
     /// Confirms an LSN, which lets the server discard the WAL before it.

@@ -101,9 +101,7 @@ impl Session {
         tables.extend(self.complete_parents(&tables).await?);
         let tables = || -> Result<String> {
             if tables.is_empty() {
-                return Err(Error::config(
-                    "no table is chosen by schema.include.list and table.include.list",
-                ));
+                return Err(Error::config("no table matches schema.include.list and table.include.list"));
             }
             Ok(tables
                 .iter()
@@ -117,7 +115,7 @@ impl Session {
             (_, true) => return self.report_unpublished().await,
             ("disabled", false) => {
                 return Err(Error::fatal(format!(
-                    "there is no publication {name}, and publication.autocreate.mode=disabled forbids to make it"
+                    "there is no publication {name}, and publication.autocreate.mode=disabled forbids creating it"
                 )));
             }
             _ => format!("CREATE PUBLICATION {quoted} FOR ALL TABLES{options}"),

@@ -68,7 +68,7 @@ impl Slot {
                 let (plugin, database): (Option<String>, Option<String>) = (slot.get(0), slot.get(2));
                 if plugin.as_deref() != Some("pgoutput") || database.as_deref() != Some(&*session.database) {
                     return Err(Error::config(format!(
-                        "the replication slot {} is one of {} in the database {}: name another one in slot.name",
+                        "the replication slot {} uses the plugin {} in the database {}: choose another slot.name",
                         settings.slot,
                         plugin.as_deref().unwrap_or("physical replication"),
                         database.as_deref().unwrap_or("-"),
@@ -78,7 +78,7 @@ impl Slot {
             }
             None if position.is_some() && !settings.tolerates_gap => {
                 return Err(Error::fatal(format!(
-                    "the replication slot {} is gone, and with it the changes since the connector was there last. Delete the offsets \
+                    "the replication slot {} is gone, and with it the changes since the connector's last offset. Delete the offsets \
                      of the connector to begin with a snapshot again",
                     settings.slot
                 )));
@@ -119,8 +119,9 @@ impl Slot {
             let (high, low) = text.split_once('/')?;
             Some(u64::from_str_radix(high, 16).ok()? << 32 | u64::from_str_radix(low, 16).ok()?)
         });
-        self.position = position
-            .ok_or_else(|| Error::fatal(format!("{sql}: the server does not say where the slot begins")))?;
+        self.position = position.ok_or_else(|| {
+            Error::fatal(format!("{sql}: the server returned no consistent point for the slot"))
+        })?;
         self.snapshot = cell(2);
         self.confirmed = self.position;
         Ok(())

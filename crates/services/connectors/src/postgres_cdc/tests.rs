@@ -154,12 +154,12 @@ async fn what_is_wrong_is_said() {
         "there is no publication dbz_publication",
     )
     .await;
-    check(&offsets, &[("slot.name", "Upper")], "a slot's name has small letters").await;
+    check(&offsets, &[("slot.name", "Upper")], "a slot name must have 1 to 63 lowercase letters").await;
     check(&offsets, &[("table.include.list", "(")], "table.include.list").await;
     check(
         &offsets,
         &[("table.include.list", "none"), ("publication.autocreate.mode", "filtered")],
-        "no table is chosen",
+        "no table matches schema.include.list",
     )
     .await;
     check(&offsets, &[("database.password", "wrong")], "password authentication failed").await;

@@ -63,7 +63,7 @@ impl Layout {
             "TimeBasedPartitioner" => time(config.string("path.format"))?,
             "DailyPartitioner" => time("'year'=YYYY/'month'=MM/'day'=dd")?,
             "HourlyPartitioner" => time("'year'=YYYY/'month'=MM/'day'=dd/'hour'=HH")?,
-            other => return Err(Error::config(format!("partitioner.class: there is no {other} here"))),
+            other => return Err(Error::config(format!("partitioner.class: {other} is not supported"))),
         };
         Ok(Self {
             top: config.string("topics.dir").trim_matches('/').to_owned(),
@@ -74,7 +74,7 @@ impl Layout {
                 "RecordField" | "RecordFieldTimestampExtractor" => {
                     Clock::Field(config.string("timestamp.field").to_owned())
                 }
-                other => return Err(Error::config(format!("timestamp.extractor: there is no {other} here"))),
+                other => return Err(Error::config(format!("timestamp.extractor: {other} is not supported"))),
             },
             file: config.string("file.delim").to_owned(),
             folder: config.string("directory.delim").to_owned(),

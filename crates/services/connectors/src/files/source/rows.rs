@@ -112,7 +112,7 @@ impl Columns {
             };
             if names.contains(&name) {
                 return Err(Error::data(format!(
-                    "two columns are called {name}: name them all in csv.header"
+                    "two columns are named {name}: name them all in csv.header"
                 )));
             }
             names.push(name);
@@ -178,12 +178,12 @@ pub(super) fn line(text: String) -> SchemaAndValue {
 pub(super) fn json(text: String) -> Result<Option<SchemaAndValue>> {
     static JSON: LazyLock<Box<dyn Converter>> = LazyLock::new(|| {
         let settings: Properties = [("schemas.enable".to_owned(), "false".to_owned())].into();
-        converter::make("JsonConverter", &settings).expect("its settings are its own")
+        converter::make("JsonConverter", &settings).expect("the converter's settings are constant")
     });
     if text.trim().is_empty() {
         return Ok(None);
     }
     let opens = matches!(text.trim(), "{" | "[");
     let read = JSON.read("", Some(&text.into_bytes().into()));
-    read.map(Some).map_err(|error| if opens { error.within("a value must stand in one line") } else { error })
+    read.map(Some).map_err(|error| if opens { error.within("each value must be on one line") } else { error })
 }

@@ -284,7 +284,9 @@ impl Tail {
     fn parse(&self, bytes: &[u8]) -> Result<Option<SchemaAndValue>> {
         let text = self.cutter.read(bytes).ok_or_else(|| {
             let name = self.cutter.encoding.name();
-            Error::data(format!("it is no {name}: name the file's encoding in charset, such as windows-1252"))
+            Error::data(format!(
+                "it is not valid {name}: name the file's encoding in charset, such as windows-1252"
+            ))
         })?;
         match (&self.format.kind, &self.columns) {
             (Kind::Csv, _) if self.taken == self.buffer.len() && self.cut_terminated(bytes).is_none() => {

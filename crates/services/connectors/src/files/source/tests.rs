@@ -132,11 +132,11 @@ async fn what_cannot_be_read_is_named_with_its_place() {
         let error = reading.task.poll().await.unwrap_err().to_string();
         assert!(error.contains(expect), "{expect:?} is not in {error:?}");
     };
-    check(b"fine\nZo\xeb\n", "text", "/a: it is no UTF-8: name the file's encoding in charset").await;
+    check(b"fine\nZo\xeb\n", "text", "/a: it is not valid UTF-8: name the file's encoding in charset").await;
     check(b"{\"a\": 1}\n{\"a\": }\n", "json", "record 2 of ").await;
-    check(b"{\n\"a\": 1\n}\n", "json", "a value must stand in one line").await;
+    check(b"{\n\"a\": 1\n}\n", "json", "each value must be on one line").await;
     check(b"a,b\n1,2\n1,2,3\n", "csv", "3 cells in a file of 2 columns").await;
-    check(b"a,a\n1,2\n", "csv", "two columns are called a").await;
+    check(b"a,a\n1,2\n", "csv", "two columns are named a").await;
 
     std::fs::write(&file, "{\"a\": 1}\nno\n\n{\"a\": 2}\n").unwrap();
     let lenient = [("format", "json"), ("halt.on.error", "false")];

@@ -5,7 +5,7 @@ use encoding_rs::{Encoding, UTF_8, UTF_16BE, UTF_16LE};
 /// Looks an encoding up by name.
 pub(super) fn encoding(name: &str) -> Result<&'static Encoding, String> {
     Encoding::for_label(name.trim().as_bytes()).ok_or_else(|| {
-        "no encoding has this name; one is called utf-8, utf-16le, windows-1252 or iso-8859-15".to_owned()
+        "unknown encoding; use a name such as utf-8, utf-16le, windows-1252 or iso-8859-15".to_owned()
     })
 }
 

@@ -77,7 +77,7 @@ impl Encryption {
             "verify_identity" | "verify_full" => tls::with_stores(stores)?,
             other => {
                 return Err(Error::config(format!(
-                    "sslMode={other}: it is one of DISABLED, PREFERRED, REQUIRED, VERIFY_CA, VERIFY_IDENTITY"
+                    "sslMode={other}: it must be one of DISABLED, PREFERRED, REQUIRED, VERIFY_CA, VERIFY_IDENTITY"
                 )));
             }
         };

@@ -29,7 +29,7 @@ impl Structure {
     pub(super) fn of(config: &Config, dialect: Dialect, zone: Zone) -> Result<Self> {
         let pair = |pair: &String| match pair.split_once(':') {
             Some((topic, table)) => Ok((topic.to_owned(), table.to_owned())),
-            None => Err(Error::config(format!("topics.to.tables.mapping: {pair} is no topic:table"))),
+            None => Err(Error::config(format!("topics.to.tables.mapping: {pair} is not topic:table"))),
         };
         Ok(Self {
             writing: Some(Writing { dialect, quoted: crate::jdbc::quoted(config), zone }),
@@ -43,7 +43,7 @@ impl Structure {
     }
 
     pub(super) fn writing(&self) -> Writing {
-        self.writing.expect("it is made when the task starts")
+        self.writing.expect("it is set when the task starts")
     }
 
     /// Invalidates the cached table definitions.
@@ -118,7 +118,7 @@ impl Structure {
             let statements = if columns.is_empty() {
                 if !self.create {
                     return Err(Error::fatal(format!(
-                        "there is no table {name}, and auto.create=false forbids to make it"
+                        "there is no table {name}, and auto.create=false forbids creating it"
                     )));
                 }
                 self.created.insert(table.clone());
@@ -127,7 +127,7 @@ impl Structure {
                 let names: Vec<_> = missing.iter().map(|column| column.name).collect();
                 if !self.evolve {
                     return Err(Error::data(format!(
-                        "the table {name} lacks the columns {}, and auto.evolve=false forbids to add them",
+                        "the table {name} lacks the columns {}, and auto.evolve=false forbids adding them",
                         names.join(", ")
                     )));
                 }
@@ -135,7 +135,7 @@ impl Structure {
             };
             let mut refused = None;
             for statement in statements {
-                tracing::info!(statement, "the table is made to fit its records");
+                tracing::info!(statement, "creating or altering the table to fit its records");
                 refused = refused.or(database.execute(&statement).await.err());
             }
             columns = database.columns(table).await?;

@@ -274,7 +274,7 @@ impl Querier {
         let id = id.map(|id| {
             whole_number(&row.values[id]).ok_or_else(|| {
                 Error::fatal(format!(
-                    "{} is no whole number to go on from: {}",
+                    "{} is not an integer that can serve as an offset: {}",
                     self.id.as_deref().unwrap_or_default(),
                     row.values[id]
                 ))
@@ -326,7 +326,7 @@ pub(super) fn check_offset(partition: &OffsetMap, offset: Option<&OffsetMap>) ->
     for (name, value) in offset.into_iter().flatten() {
         if ![INCREMENTING, TIMESTAMP, NANOS].contains(&name.as_str()) || !value.is_i64() {
             return Err(Error::fatal(format!(
-                "An offset has the whole numbers '{INCREMENTING}', '{TIMESTAMP}' and '{NANOS}', and not '{name}': {value}"
+                "An offset may have the integers '{INCREMENTING}', '{TIMESTAMP}' and '{NANOS}', and not '{name}': {value}"
             )));
         }
     }
@@ -372,7 +372,9 @@ async fn check_columns(
     if let Some(id) = id {
         let column = match id.as_str() {
             "" => columns.iter().find(|column| column.automatic).ok_or_else(|| {
-                Error::config(format!("{table} has no column that the database fills with growing numbers: name one in incrementing.column.name"))
+                Error::config(format!(
+                    "{table} has no auto-incrementing column: name one in incrementing.column.name"
+                ))
             })?,
             name => find(name)?,
         };

@@ -119,7 +119,7 @@ pub(super) fn write(tables: &[TableId]) -> String {
 /// Parses the output of [`write`].
 pub(super) fn read(text: &str) -> Result<Vec<TableId>> {
     let tables: Vec<[String; 3]> = serde_json::from_str(text)
-        .map_err(|_| Error::retriable("the tables of this task are being shared out anew"))?;
+        .map_err(|_| Error::retriable("the tables of this task are being reassigned"))?;
     Ok(tables.into_iter().map(|[catalog, schema, name]| TableId { catalog, schema, name }).collect())
 }
 

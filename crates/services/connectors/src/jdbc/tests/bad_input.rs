@@ -102,7 +102,7 @@ async fn a_sentence_says_what_is_wrong() {
     );
     check(
         source(&[("mode", "bulk"), ("connection.url", "jdbc:oracle:thin:@a")]).await,
-        "there is no driver for oracle here",
+        "there is no driver for oracle",
     );
     check(
         source(&[("mode", "bulk"), ("connection.url", "jdbc:postgresql://127.0.0.1:1/a")]).await,
