@@ -1,4 +1,5 @@
-//! `Cast`: fields, or the whole, as another type. Whole numbers that do not fit lose their upper bits, as in Java.
+//! `Cast`: casts fields, or the whole key or value, to another type. As in Java, narrowing an integer drops
+//! its high bits.
 
 use std::collections::BTreeMap;
 
@@ -75,7 +76,7 @@ struct Cast {
 
 const PURPOSE: &str = "cast types";
 
-/// The value as another type.
+/// Casts a value to another type.
 fn cast(value: &Value, to: &Kind) -> Result<Value> {
     if value.is_null() {
         return Ok(Value::Null);
@@ -94,8 +95,8 @@ fn cast(value: &Value, to: &Kind) -> Result<Value> {
     }
     let wrong = |why: &str| Error::data(format!("cannot cast {} to {to}: {why}", value.kind()));
     let number = Number::of(value, to).ok_or_else(|| match value.as_str() {
-        Some(text) => wrong(&format!("{text} is no number of this type")),
-        None => wrong("it is no number, truth value or text"),
+        Some(text) => wrong(&format!("{text} is not a number of this type")),
+        None => wrong("it is not a number, boolean or string"),
     })?;
     Ok(match to {
         Kind::Int8 => Value::Int8(number.integer() as i8),
@@ -105,7 +106,7 @@ fn cast(value: &Value, to: &Kind) -> Result<Value> {
         Kind::Float32 => Value::Float32(number.float() as f32),
         Kind::Float64 => Value::Float64(number.float()),
         Kind::Boolean => Value::Boolean(number.integer() != 0),
-        other => return Err(wrong(&format!("{other} is no target"))),
+        other => return Err(wrong(&format!("{other} is not a cast target"))),
     })
 }
 
@@ -150,7 +151,7 @@ impl Number {
     }
 }
 
-/// The schema of a value that was cast: it keeps being optional, and its default.
+/// Returns the schema after a cast, which keeps optionality and the default.
 fn cast_schema(schema: &Schema, to: &Kind) -> Result<Schema> {
     let default = schema.default.as_ref().map(|default| cast(default, to)).transpose()?;
     Ok(Schema { optional: schema.optional, default, ..Schema::of(to.clone()) })
@@ -174,7 +175,7 @@ impl Transform for Cast {
         let Some(schema) = &data.schema else {
             let mut map = require_map(value, PURPOSE)?;
             for (name, to) in &self.fields {
-                // A field that is not there is null from now on, as with Kafka.
+                // As in Kafka, a missing field is added as null.
                 let value = map.entry(name.as_str().into()).or_default();
                 *value = cast(value, to).map_err(|error| error.within(format!("field {name}")))?;
             }

@@ -1,17 +1,17 @@
-//! What a task has done so far, for `/metrics` and for whoever watches.
+//! Per-task counters, for `/metrics` and the herder.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
 macro_rules! counters {
     ($($name:ident $about:literal,)*) => {
-        /// Counters of a task; they begin anew with it.
+        /// A task's counters. They reset when it restarts.
         #[derive(Debug, Default)]
         pub struct TaskMetrics {
             $(#[doc = $about] pub $name: AtomicU64,)*
         }
 
         impl TaskMetrics {
-            /// Name, meaning and value of each.
+            /// Returns the name, description and value of each counter.
             pub fn values(&self) -> Vec<(&'static str, &'static str, u64)> {
                 vec![$((stringify!($name), $about, self.$name.load(Ordering::Relaxed)),)*]
             }
@@ -22,16 +22,16 @@ macro_rules! counters {
 counters! {
     records_read "Records that came from the source or the topics",
     records_written "Records that went to the topics or the sink",
-    records_filtered "Records that transforms ended",
-    records_skipped "Records that were left out because they could not be handled",
+    records_filtered "Records that transforms dropped",
+    records_skipped "Records that were skipped after an error",
     dead_letters "Records that went to the dead-letter topic",
-    retries "Calls that were made again",
-    commits "Times that offsets were stored",
-    commit_failures "Times that offsets could not be stored",
+    retries "Calls that were retried",
+    commits "Successful offset commits",
+    commit_failures "Failed offset commits",
 }
 
 impl TaskMetrics {
-    /// Counts.
+    /// Adds to a counter.
     pub(super) fn add(counter: &AtomicU64, count: usize) {
         counter.fetch_add(count as u64, Ordering::Relaxed);
     }

@@ -1,17 +1,15 @@
-//! JDBC source and sink, as people know them from Java, for PostgreSQL, MySQL, MariaDB and SQLite. The drivers are built in.
+//! The JDBC source and sink, for PostgreSQL, MySQL, MariaDB and SQLite. The drivers are built in.
 //!
 //! ```text
 //! source.rs ── query, rows ──┐                        ┌── postgres.rs
 //!                            ├── trait Database ──────┼── mysql.rs
 //! sink.rs ──── changes ──────┘   database.rs          └── sqlite.rs
-//!                                dialect.rs: the SQL    types.rs, moment.rs: the values
+//!                                dialect.rs: the SQL    types.rs: the values
 //! ```
-//! Invariant: names and defaults of the configuration are those of the connectors whose class names they answer to.
+//! Invariant: setting names and defaults are those of the Java connectors whose class names these use.
 
-mod address;
 mod database;
 mod dialect;
-pub(crate) mod moment;
 mod mysql;
 mod postgres;
 mod sink;
@@ -19,18 +17,17 @@ mod source;
 mod sqlite;
 #[cfg(test)]
 mod tests;
-pub(crate) mod types;
+mod types;
 
 use std::time::Duration;
 
 use connect::config::{Config, ConfigKey, Importance, Type, Validator, Width};
 use connect::{Error, Result};
 
+use crate::common::address::{Address, Login};
+use crate::common::moment::Zone;
 use database::Database;
-use moment::Zone;
 
-pub(crate) use address::Address;
-pub(crate) use postgres::{failed as postgres_failed, numeric_limits, open as open_postgres};
 pub(crate) use sink::PLUGIN as SINK;
 pub(crate) use source::PLUGIN as SOURCE;
 
@@ -94,7 +91,7 @@ const QUOTE: ConfigKey = ConfigKey::new(
 .validator(Validator::OneOfAnyCase(&["always", "never"]))
 .shown(DATABASE, 7, Width::Medium, "Quote Identifiers");
 
-/// The older name of the same, with a truth value.
+/// The older, boolean form of `quote.sql.identifiers`.
 const QUOTE_OLD: ConfigKey = ConfigKey::new(
     "sql.quote.identifiers",
     Type::Boolean,
@@ -118,15 +115,7 @@ fn quoted(config: &Config) -> bool {
     !config.string(QUOTE.name).eq_ignore_ascii_case("never") && config.boolean(QUOTE_OLD.name)
 }
 
-/// Who connects, and how long that may take.
-#[derive(Clone, Debug)]
-pub(crate) struct Login {
-    user: Option<String>,
-    password: Option<String>,
-    timeout: Duration,
-}
-
-/// How a connector comes to its database.
+/// A connector's connection settings.
 #[derive(Clone, Debug)]
 struct Connecting {
     address: Address,
@@ -134,21 +123,6 @@ struct Connecting {
     zone: Zone,
     attempts: usize,
     backoff: Duration,
-}
-
-impl Login {
-    pub(crate) fn new(user: Option<&str>, password: Option<&str>) -> Self {
-        let timeout = Duration::from_secs(20);
-        Self { user: user.map(str::to_owned), password: password.map(str::to_owned), timeout }
-    }
-
-    pub(crate) fn user(&self) -> &str {
-        self.user.as_deref().unwrap_or_default()
-    }
-
-    pub(crate) fn password(&self) -> &str {
-        self.password.as_deref().unwrap_or_default()
-    }
 }
 
 impl Connecting {
@@ -170,12 +144,12 @@ impl Connecting {
         })
     }
 
-    /// As often as the configuration says.
+    /// Connects, with up to `connection.attempts` attempts.
     async fn patiently(&self) -> Result<Box<dyn Database>> {
         for attempt in 1.. {
             match self.once().await {
                 Err(error) if error.is_retriable() && attempt < self.attempts => {
-                    tracing::warn!(%error, attempt, "the database is not there yet");
+                    tracing::warn!(%error, attempt, "the database is unavailable; retrying");
                     tokio::time::sleep(self.backoff).await;
                 }
                 result => return result,

@@ -1,14 +1,15 @@
-//! MirrorMaker: topics of another cluster with their partitions, configs and records, and the offsets of its groups.
+//! MirrorMaker 2: replicates another cluster's topics (partitions, configs and records) and consumer group
+//! offsets.
 //!
 //! ```text
-//! source.rs       records, byte by byte, partition by partition; topics are made and follow the source's configs
-//! checkpoint.rs   the offsets of groups, translated to the mirrored topics
-//! heartbeat.rs    a record each second, whose copies show that a flow works
-//! policy.rs       which topics and groups, and what they are called here
+//! source.rs       copies records unchanged, by partition; creates remote topics and syncs their configs
+//! checkpoint.rs   translates group offsets to the remote topics
+//! heartbeat.rs    emits heartbeats, whose copies show that a replication flow works
+//! policy.rs       selects topics, and names their copies
 //! ```
-//! The connectors run in a worker of the cluster that gets the copies.
+//! The connectors run in a worker of the target cluster.
 //!
-//! Invariant: a group that goes on here may read records twice, and misses none.
+//! Invariant: a group that fails over to the target may read records twice, but misses none.
 
 mod checkpoint;
 mod heartbeat;
@@ -21,6 +22,8 @@ use std::time::Duration;
 use connect::config::{Config, ConfigKey, Importance, Type, Validator};
 use connect::{Error, Result};
 
+use crate::common::client_options::apply;
+
 pub(crate) use checkpoint::PLUGIN as CHECKPOINT;
 pub(crate) use heartbeat::PLUGIN as HEARTBEAT;
 pub(crate) use source::PLUGIN as SOURCE;
@@ -29,7 +32,7 @@ const fn key(name: &'static str, kind: Type, doc: &'static str) -> ConfigKey {
     ConfigKey::new(name, kind, Importance::High, doc)
 }
 
-/// What both connectors have.
+/// The settings that the mirror connectors share.
 const KEYS: &[ConfigKey] = &[
     key("source.cluster.alias", Type::String, "Alias of the source cluster; prefixes the names of its mirrored topics."),
     key("target.cluster.alias", Type::String, "Alias of the target cluster (this one).").default("target"),
@@ -44,22 +47,6 @@ const KEYS: &[ConfigKey] = &[
     key("replication.policy.separator", Type::String, "Separator between the cluster alias and the topic name.").default("."),
     key("enabled", Type::Boolean, "Whether the connector has tasks.").default("true"),
 ];
-
-/// Passes the settings with these prefixes, such as `source.cluster.`, to a Kafka client.
-pub(crate) fn apply(
-    config: &Config,
-    prefixes: &[&str],
-    mut set: impl FnMut(&str, &str) -> std::result::Result<bool, client::Error>,
-) -> Result<()> {
-    for prefix in prefixes {
-        for (name, value) in config.with_prefix(prefix) {
-            client::Security::check_untrusted(&name, &value)
-                .and_then(|()| set(&name, &value))
-                .map_err(|error| Error::config(format!("{prefix}{name}: {error}")))?;
-        }
-    }
-    Ok(())
-}
 
 /// Returns an interval of at least one second, or `None` if a negative value disables the work, as in Kafka.
 fn interval(config: &Config, name: &str) -> Option<Duration> {
@@ -92,7 +79,7 @@ async fn create_compacted(config: &Config, name: &str, setting: &str) -> Result<
     Ok(())
 }
 
-/// A string as in Kafka's protocol, after its length.
+/// Encodes a length-prefixed string, as in Kafka's protocol.
 fn prefixed(text: &str) -> Vec<u8> {
     [&(text.len() as u16).to_be_bytes(), text.as_bytes()].concat()
 }

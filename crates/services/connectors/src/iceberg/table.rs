@@ -13,7 +13,7 @@ use super::manifest::{self, DataFile, Stored};
 use super::partition::{self, Spec};
 use super::rows::Converter;
 use super::types::{self, Evolution};
-use crate::object_sink::parquet_file::{self, FIELD_ID};
+use crate::common::parquet_file::{self, FIELD_ID};
 
 /// How often a commit is repeated after a conflict, before the worker takes over the retries.
 const CONFLICTS_MAX: u32 = 10;
@@ -26,11 +26,11 @@ pub(super) const SETTLE_TIME: Duration = Duration::from_secs(if cfg!(test) { 1 }
 #[derive(Clone, Copy, Default)]
 struct Written {
     next: i64,
-    /// The newest timestamp so far. A newer record below `next` is no repetition: its topic was recreated.
+    /// The newest timestamp so far. A newer record below `next` is not a duplicate: its topic was recreated.
     newest: i64,
 }
 
-/// Rows that the table had at some time.
+/// Committed rows that are still within [`SETTLE_TIME`].
 struct Unsettled {
     since: Instant,
     partition: TopicPartition,
@@ -85,7 +85,7 @@ fn layout(metadata: &Json) -> Result<(Json, SchemaRef, Spec)> {
 
 /// A UUID, because some stores accept only the file names that Iceberg's own writers use.
 fn random_name() -> String {
-    crate::uuid(&crate::random_bytes())
+    crate::common::random::uuid(&crate::common::random::random_bytes())
 }
 
 impl Table {
@@ -234,7 +234,8 @@ impl Table {
         written.ok_or_else(|| Error::fatal(format!("the table property {name} is not OFFSET@TIMESTAMP")))
     }
 
-    /// Loads the table again, and drops the rows that it has meanwhile: after a lost response, or from another task.
+    /// Reloads the table, and drops buffered rows that it now contains: after a lost response, or from
+    /// another task.
     async fn reload(&mut self, catalog: &mut Catalog) -> Result<()> {
         let requested = Instant::now();
         let loaded = catalog
@@ -300,7 +301,8 @@ impl Table {
         Ok(())
     }
 
-    /// The schema that would take a value, if that is another one, with its highest field id.
+    /// Returns the evolved schema that a value needs, with its highest field id, or `None` if it is
+    /// unchanged.
     fn extended(&self, data: &SchemaAndValue) -> Result<Option<(Json, i64)>> {
         let last_id = self.loaded.metadata["last-column-id"].as_i64().unwrap_or(0);
         let (mut evolution, mut definition) = (
@@ -469,7 +471,7 @@ impl Table {
             None => None,
         };
         let (id, sequence) = (
-            (u128::from_be_bytes(crate::random_bytes()) >> 65) as i64,
+            (u128::from_be_bytes(crate::common::random::random_bytes()) >> 65) as i64,
             metadata["last-sequence-number"].as_i64().unwrap_or(0) + 1,
         );
         let list = format!("{}/snap-{id}-1-{}.avro", self.location("metadata"), random_name());
@@ -529,6 +531,8 @@ impl Table {
 
 /// Waits a random time, so that tasks that collide do not do so again.
 async fn back_off(attempt: u32) {
-    tokio::time::sleep(Duration::from_millis(u64::from(crate::random_bytes()[0]) * u64::from(attempt + 1)))
-        .await;
+    tokio::time::sleep(Duration::from_millis(
+        u64::from(crate::common::random::random_bytes()[0]) * u64::from(attempt + 1),
+    ))
+    .await;
 }

@@ -1,37 +1,35 @@
-//! PostgreSQL. Values go both ways as text, which every type has: nothing is there that cannot be read or written.
+//! PostgreSQL. Values are read and written in text format, which every type supports.
 //!
-//! Rows are written in columns: one array each, which the server unnests, so that a batch is one statement whatever its size.
+//! Rows are written as one array per column, which the server unnests, so a batch of any size is one
+//! statement.
 
 use std::collections::HashMap;
 
-use connect::{Error, Result, Schema, Value, async_trait};
-use tokio_postgres::config::SslMode;
-use tokio_postgres::error::SqlState;
+use connect::{Result, Schema, Value, async_trait};
 use tokio_postgres::types::{Format, IsNull, Kind, ToSql, Type, to_sql_checked};
-use tokio_postgres::{Client, Config, SimpleQueryMessage, Statement};
-use tokio_postgres_rustls::MakeRustlsConnect;
+use tokio_postgres::{Client, SimpleQueryMessage, Statement};
 
-use super::Login;
-use super::address::Address;
 use super::database::{
     Changes, Database, InsertMode, Query, Row, RowSender, Rows, TableColumn, TableId, places,
 };
 use super::dialect::{Dialect, Writing};
-use super::moment::{self, Zone};
 use super::types::{ColumnType, Reading};
-use crate::tls;
+use crate::common::address::Address;
+use crate::common::address::Login;
+use crate::common::moment::{self, Zone};
+use crate::common::postgres::{failed, numeric_limits, open};
 
 pub(crate) struct PostgreSql {
     client: Client,
     zone: Zone,
-    /// By their text.
+    /// Prepared statements, by their SQL.
     statements: HashMap<String, Statement>,
 }
 
-/// Statements that are kept. Batches have few forms; a table that changes its columns all the time must not fill the memory.
+/// Bounds the statement cache, so that a table whose columns keep changing cannot exhaust memory.
 const STATEMENTS_MAX: usize = 200;
 
-/// A connection to the first host that answers, with a session whose texts are read alike everywhere.
+/// Connects to the first reachable host, and fixes the session's text formats.
 pub(crate) async fn connect(address: &Address, login: &Login, zone: Zone) -> Result<PostgreSql> {
     let client = open(address, login).await?;
     let session = format!(
@@ -43,7 +41,7 @@ pub(crate) async fn connect(address: &Address, login: &Login, zone: Zone) -> Res
     Ok(PostgreSql { client, zone, statements: HashMap::new() })
 }
 
-/// As `SET TIME ZONE` takes it: a bare distance to UTC would have the other sign.
+/// Formats a zone for `SET TIME ZONE`, which would invert the sign of a bare UTC offset.
 fn session_zone(zone: Zone) -> String {
     let text = zone.to_string();
     if text.starts_with(['+', '-']) {
@@ -53,75 +51,7 @@ fn session_zone(zone: Zone) -> String {
     }
 }
 
-pub(crate) async fn open(address: &Address, login: &Login) -> Result<Client> {
-    let parameter = |name: &str| address.parameters.get(name).map(String::as_str);
-    let mut config = Config::new();
-    for (host, port) in &address.hosts {
-        config.host(host).port(port.unwrap_or(5432));
-    }
-    let user = login.user.as_deref().or_else(|| parameter("user")).unwrap_or("postgres");
-    config.user(user).connect_timeout(login.timeout);
-    config.application_name(parameter("applicationname").unwrap_or("ottla-connect"));
-    config.dbname(if address.database.is_empty() { user } else { &address.database });
-    if let Some(password) = login.password.as_deref().or_else(|| parameter("password")) {
-        config.password(password);
-    }
-    if let Some(schema) = parameter("currentschema") {
-        config.options(format!("-c search_path={}", schema.replace(' ', "")));
-    }
-    let asked = parameter("sslmode").unwrap_or(match parameter("ssl") {
-        Some("" | "true") => "verify-full",
-        _ => "prefer",
-    });
-    let mode = match asked {
-        "disable" => SslMode::Disable,
-        "allow" | "prefer" => SslMode::Prefer,
-        "require" | "verify-ca" | "verify-full" => SslMode::Require,
-        other => {
-            return Err(Error::config(format!(
-                "sslmode={other}: it is one of disable, allow, prefer, require, verify-ca, verify-full"
-            )));
-        }
-    };
-    config.ssl_mode(mode);
-    let hosts = address.hosts.iter().map(|(host, port)| format!("{host}:{}", port.unwrap_or(5432)));
-    let what = format!("connect to PostgreSQL at {}", hosts.collect::<Vec<_>>().join(","));
-    if mode == SslMode::Disable {
-        let (client, connection) =
-            config.connect(tokio_postgres::NoTls).await.map_err(|error| failed(&what, &error))?;
-        tokio::spawn(connection);
-        return Ok(client);
-    }
-    let tls = MakeRustlsConnect::new(tls::postgres(asked, &address.parameters)?);
-    let (client, connection) = config.connect(tls).await.map_err(|error| failed(&what, &error))?;
-    tokio::spawn(connection);
-    Ok(client)
-}
-
-/// What the server or the driver said, and what may help.
-pub(crate) fn failed(what: &str, error: &tokio_postgres::Error) -> Error {
-    let Some(said) = error.as_db_error() else {
-        let why = std::error::Error::source(error).map_or_else(|| error.to_string(), ToString::to_string);
-        return Error::retriable(format!("cannot {what}: {why}"));
-    };
-    let mut text = format!("cannot {what}: {} (SQL state {})", said.message(), said.code().code());
-    for more in [said.detail(), said.hint()].into_iter().flatten() {
-        text.push_str(&format!(". {more}"));
-    }
-    match said.code() {
-        &SqlState::LOCK_NOT_AVAILABLE | &SqlState::OBJECT_IN_USE | &SqlState::QUERY_CANCELED => {
-            Error::retriable(text)
-        }
-        code => match code.code().get(..2) {
-            // Connections, rollbacks, resources, a server that stops or starts.
-            Some("08" | "40" | "53" | "57") => Error::retriable(text),
-            Some("21" | "22" | "23" | "54") => Error::data(text),
-            _ => Error::fatal(text),
-        },
-    }
-}
-
-/// The parts of a type that the catalog has.
+/// Maps a type and its modifier from the catalog.
 fn column_type(kind: &Type, modifier: i32) -> ColumnType {
     match kind.kind() {
         Kind::Array(of) => return ColumnType::Array(Box::new(column_type(of, modifier))),
@@ -142,14 +72,6 @@ fn column_type(kind: &Type, modifier: i32) -> ColumnType {
         Type::TIMESTAMP | Type::TIMESTAMPTZ => ColumnType::Timestamp,
         _ => ColumnType::Text,
     }
-}
-
-/// Digits in all and behind the point: they share a number, which is 4 too large.
-pub(crate) fn numeric_limits(modifier: i32) -> Option<(u32, i32)> {
-    let both = u32::try_from(modifier.checked_sub(4)?).ok()?;
-    // The scale has 11 bits and a sign since PostgreSQL 15.
-    let scale = ((both & 0x7ff) as i32 ^ 1024) - 1024;
-    Some((both >> 16, scale))
 }
 
 #[async_trait]
@@ -203,7 +125,7 @@ impl Database for PostgreSql {
             .client
             .query_one("SELECT (extract(epoch from clock_timestamp()) * 1000000)::int8", &[])
             .await;
-        Ok(row.map_err(|error| failed("ask for the time", &error))?.get(0))
+        Ok(row.map_err(|error| failed("read the current time", &error))?.get(0))
     }
 
     async fn select(&mut self, query: Query) -> Result<Rows> {
@@ -263,7 +185,7 @@ impl Database for PostgreSql {
 
     async fn write(&mut self, changes: &[Changes]) -> Result<()> {
         let failed = |error: tokio_postgres::Error| failed("write rows", &error);
-        // One statement is a transaction of its own.
+        // A single statement needs no explicit transaction.
         let parts = changes
             .iter()
             .map(|one| usize::from(!one.deletes.is_empty()) + usize::from(!one.rows.is_empty()));
@@ -286,7 +208,7 @@ impl Database for PostgreSql {
     }
 }
 
-/// Values from their texts.
+/// Converts a row from text format.
 fn read_row<'a>(
     texts: impl Iterator<Item = Option<&'a str>> + Clone,
     columns: &[ColumnType],
@@ -304,7 +226,7 @@ fn read_row<'a>(
 }
 
 impl PostgreSql {
-    /// Which columns of a result are never null: those of tables that say so.
+    /// Returns which columns of a result set are declared NOT NULL in their tables.
     async fn required(&self, described: &Statement) -> std::result::Result<Vec<bool>, tokio_postgres::Error> {
         let places = || described.columns().iter().map(|column| (column.table_oid(), column.column_id()));
         let mut tables: Vec<u32> =

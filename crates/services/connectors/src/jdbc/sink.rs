@@ -1,8 +1,9 @@
-//! The JDBC sink: records become rows, inserted, upserted, updated or deleted; tables are made and get columns as records need them.
+//! The JDBC sink: inserts, upserts, updates or deletes a row per record. It can create tables and add
+//! columns.
 //!
 //! ```text
-//! records ─ columns.rs: which fields, which of them are keys ─► batch.rs: statements in record order ─► one transaction
-//!                                   structure.rs: the table has these columns
+//! records ─ columns.rs: fields and keys ─► batch.rs: statements in record order ─► one transaction
+//!                         structure.rs: creates or alters the table
 //! ```
 //! Invariant: records take effect in their order, and each committed transaction is reported to the worker as written.
 
@@ -145,7 +146,10 @@ impl Connector for JdbcSink {
             wrong.push(("delete.enabled", "Rows can be deleted with pk.mode=record_key only"));
         }
         if mode != "insert" && keys == "none" {
-            wrong.push(("pk.mode", "Without a key there is nothing to update or upsert by: it is kafka, record_key or record_value"));
+            wrong.push((
+                "pk.mode",
+                "Updates and upserts need a key: pk.mode must be kafka, record_key or record_value",
+            ));
         }
         for (name, error) in wrong {
             validation.error(name, error);
@@ -156,7 +160,7 @@ impl Connector for JdbcSink {
         Ok(vec![config.originals().clone(); tasks_max])
     }
 
-    /// It keeps no offsets of its own.
+    /// The connector manages no offsets externally.
     async fn alter_offsets(&self, _config: &Properties, _changes: &OffsetChanges) -> Result<bool> {
         Ok(true)
     }
@@ -202,7 +206,7 @@ impl SinkTask for JdbcSinkTask {
             self.structure.forget();
             self.tries += 1;
             if self.tries > self.retries {
-                return Err(Error::fatal(format!("{error}. {} tries have failed", self.tries)));
+                return Err(Error::fatal(format!("{error}. {} attempts have failed", self.tries)));
             }
             self.context.timeout(self.backoff);
             return Err(error);

@@ -1,14 +1,15 @@
-//! What a column holds, whatever database it is in, and which schema and values Connect sees of it.
+//! Database-independent column types, and their Connect schemas and values.
 //!
-//! Invariant: nothing is rounded or cut. A value that its schema cannot hold is an error that names it.
-
-use std::sync::LazyLock;
+//! Invariant: nothing is rounded or truncated. A value that its schema cannot hold is an error that names it.
 
 use connect::config::Config;
 use connect::data::Decimal;
-use connect::{Error, Result, Schema, SchemaRef, Value};
+use connect::{Error, Result, Schema, Value};
 
-use super::moment::{self, Zone};
+use crate::common::hex::read_hex;
+use crate::common::moment::{self, Zone};
+use crate::common::postgres::split_array;
+use crate::common::schemaless::SCALE_WITHOUT_LIMIT;
 
 /// The type of a column.
 #[derive(Clone, Debug, PartialEq)]
@@ -24,7 +25,7 @@ pub(crate) enum ColumnType {
     Bytes,
     /// Bytes that are written `\x00ff`.
     HexBytes,
-    /// Digits in all and behind the point, if the column limits them.
+    /// With precision and scale, if the column is constrained.
     Decimal(Option<(u32, i32)>),
     Date,
     Time,
@@ -32,7 +33,7 @@ pub(crate) enum ColumnType {
     Array(Box<ColumnType>),
 }
 
-/// `numeric.mapping`: which numbers with a fixed number of digits become plain ones.
+/// `numeric.mapping`: which NUMERIC columns become primitive numbers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum NumericMapping {
     #[default]
@@ -42,13 +43,13 @@ pub(crate) enum NumericMapping {
     BestFitEagerDouble,
 }
 
-/// `timestamp.granularity`: what a moment becomes.
+/// `timestamp.granularity`: how a timestamp is represented.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Granularity {
     /// Connect's own timestamp, in milliseconds.
     #[default]
     Logical,
-    /// A number of so many nanoseconds since the epoch, or the same as text.
+    /// A count since the epoch, with its unit in nanoseconds, and whether it is written as a string.
     Count(i64, bool),
     /// `2024-02-29T12:00:00.123456`.
     Iso,
@@ -74,17 +75,14 @@ pub(crate) const GRANULARITIES: &[&str] = &[
     "nanos_iso_datetime_string",
 ];
 
-/// The scale of a number in a column that has no limit: more than anybody writes, as other JDBC connectors have it.
-pub(crate) const SCALE_WITHOUT_LIMIT: i32 = 127;
-
 impl Reading {
-    /// As the configuration of a source says; it has been validated.
+    /// Reads the options from a validated source configuration.
     pub(crate) fn of(config: &Config) -> Result<Self> {
         let numeric = match config.string("numeric.mapping").to_ascii_lowercase().as_str() {
             "precision_only" => NumericMapping::PrecisionOnly,
             "best_fit" => NumericMapping::BestFit,
             "best_fit_eager_double" => NumericMapping::BestFitEagerDouble,
-            // The older key for the same.
+            // The older key for `precision_only`.
             _ if config.boolean("numeric.precision.mapping") => NumericMapping::PrecisionOnly,
             _ => NumericMapping::None,
         };
@@ -101,7 +99,7 @@ impl Reading {
     }
 }
 
-/// The plain number that holds all of a column's digits, if the mapping wants one.
+/// Returns the primitive type that `numeric.mapping` selects for this precision and scale, if any.
 fn mapped(mapping: NumericMapping, limits: Option<(u32, i32)>) -> Option<ColumnType> {
     let (precision, scale) = limits.unwrap_or((u32::MAX, i32::MAX));
     match mapping {
@@ -119,7 +117,7 @@ fn mapped(mapping: NumericMapping, limits: Option<(u32, i32)>) -> Option<ColumnT
 }
 
 impl ColumnType {
-    /// The schema of a value that is there.
+    /// Returns the schema of a non-null value.
     pub(crate) fn schema(&self, reading: &Reading) -> Schema {
         match self {
             Self::Int8 => Schema::int8(),
@@ -146,16 +144,16 @@ impl ColumnType {
         }
     }
 
-    /// Reads a value from the text that a database gives for it.
+    /// Parses a value from the database's text format.
     pub(crate) fn read(&self, bytes: &[u8], reading: &Reading) -> Result<Value> {
         if *self == Self::Bytes {
             return Ok(Value::Bytes(bytes.to_vec().into()));
         }
         let text = std::str::from_utf8(bytes)
-            .map_err(|_| Error::data(format!("{} is no UTF-8", String::from_utf8_lossy(bytes))))?;
+            .map_err(|_| Error::data(format!("{} is not valid UTF-8", String::from_utf8_lossy(bytes))))?;
         self.read_text(text, reading).ok_or_else(|| {
             let shown: String = text.chars().take(100).collect();
-            Error::data(format!("{shown} is no value of a column of type {self:?}"))
+            Error::data(format!("{shown} is not valid for a column of type {self:?}"))
         })
     }
 
@@ -203,7 +201,7 @@ impl ColumnType {
     }
 }
 
-/// A moment as `timestamp.granularity` wants it.
+/// Converts a timestamp according to `timestamp.granularity`.
 pub(crate) fn moment_value(micros: i64, granularity: Granularity) -> Value {
     match granularity {
         Granularity::Logical => Value::Timestamp(moment::to_ms(micros)),
@@ -215,70 +213,6 @@ pub(crate) fn moment_value(micros: i64, granularity: Granularity) -> Value {
             Value::String(moment::write_timestamp(micros, Zone::default(), false).replacen(' ', "T", 1))
         }
     }
-}
-
-/// Pairs of hexadecimal digits.
-pub(crate) fn read_hex(text: &str) -> Option<Vec<u8>> {
-    let digit = |byte: u8| (byte as char).to_digit(16);
-    let pairs = text.as_bytes().chunks_exact(2);
-    let whole = pairs.remainder().is_empty();
-    let bytes: Option<Vec<u8>> =
-        pairs.map(|pair| Some((digit(pair[0])? * 16 + digit(pair[1])?) as u8)).collect();
-    bytes.filter(|_| whole)
-}
-
-/// `{1,NULL,"a \"b\""}`. Returns `None` for more than one dimension, which the column's schema cannot hold.
-pub(crate) fn split_array(text: &str) -> Option<Vec<Option<String>>> {
-    // Bounds that do not begin at 1 stand before it: `[0:1]={…}`.
-    let text = if text.starts_with('[') { text.split_once('=')?.1 } else { text };
-    let mut rest = text.strip_prefix('{')?.strip_suffix('}')?.chars().peekable();
-    let mut elements = Vec::new();
-    let (mut element, mut quoted, mut open) = (String::new(), false, false);
-    if rest.peek().is_none() {
-        return Some(elements);
-    }
-    loop {
-        let next = rest.next();
-        match next {
-            Some('\\') => element.push(rest.next()?),
-            Some('"') => (open, quoted) = (!open, true),
-            Some('{' | '}') if !open => return None,
-            Some(',') | None if !open => {
-                let element = std::mem::take(&mut element);
-                elements.push((quoted || element != "NULL").then_some(element));
-                quoted = false;
-                if next.is_none() {
-                    return Some(elements);
-                }
-            }
-            Some(other) => element.push(other),
-            None => return None,
-        }
-    }
-}
-
-/// The schema of a value that came without one; nothing for null, whose type nobody knows.
-pub(crate) fn schema_of(value: &Value) -> Option<SchemaRef> {
-    static TEXT: LazyLock<SchemaRef> = LazyLock::new(|| Schema::string().optional().into());
-    let schema = match value {
-        Value::Null => return None,
-        Value::String(_) => return Some(TEXT.clone()),
-        Value::Int8(_) => Schema::int8(),
-        Value::Int16(_) => Schema::int16(),
-        Value::Int32(_) => Schema::int32(),
-        Value::Int64(_) => Schema::int64(),
-        Value::Float32(_) => Schema::float32(),
-        Value::Float64(_) => Schema::float64(),
-        Value::Boolean(_) => Schema::boolean(),
-        Value::Bytes(_) => Schema::bytes(),
-        Value::Decimal(_) => Schema::decimal(SCALE_WITHOUT_LIMIT),
-        Value::Date(_) => Schema::date(),
-        Value::Time(_) => Schema::time(),
-        Value::Timestamp(_) => Schema::timestamp(),
-        Value::Struct(value) => return Some(value.schema().clone()),
-        Value::Array(_) | Value::Map(_) => Schema::map(Schema::string(), Schema::string().optional()),
-    };
-    Some(schema.optional().into())
 }
 
 #[cfg(test)]

@@ -1,4 +1,5 @@
-//! `MirrorSourceConnector`: records of the other cluster, unchanged, into partitions of the same number.
+//! `MirrorSourceConnector`: copies the source cluster's records unchanged, into partitions of the same
+//! number.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, LazyLock};
@@ -13,7 +14,8 @@ use connect::{
 };
 
 use super::policy::{Policy, patterns};
-use super::{admin, apply, interval, key};
+use super::{admin, interval, key};
+use crate::common::client_options::apply;
 
 const KEYS: &[ConfigKey] = &[
     super::KEYS[0],
@@ -53,7 +55,7 @@ struct MirrorSource {
     watcher: Option<tokio::task::JoinHandle<()>>,
 }
 
-/// The topics that are copied, with the numbers of their partitions.
+/// Returns the topics to copy, with their partition counts.
 async fn topics(source: &Admin, policy: &Policy) -> Result<BTreeMap<Arc<str>, i32>> {
     let names: Vec<_> =
         source.list_topics(false).await?.into_iter().filter(|topic| policy.takes(topic)).collect();
@@ -65,7 +67,7 @@ async fn topics(source: &Admin, policy: &Policy) -> Result<BTreeMap<Arc<str>, i3
     Ok(topics)
 }
 
-/// Makes the copies that are missing, gives them the partitions that they lack, and the configs of their topics.
+/// Creates missing remote topics, adds missing partitions, and syncs topic configs.
 async fn follow(
     config: &Config,
     source: &Admin,
@@ -93,7 +95,7 @@ async fn follow(
             let new = NewTopic::new(&copy).partitions(*partitions).replication_factor(replicas);
             let new = wanted.into_iter().fold(new, |new, (name, value)| new.config(name, value));
             for made in target.create_topics(&[new], false).await? {
-                made.map_err(|error| Error::from(error).within(format!("the topic {copy} cannot be made")))?;
+                made.map_err(|error| Error::from(error).within(format!("cannot create the topic {copy}")))?;
             }
             continue;
         }
@@ -154,7 +156,7 @@ impl Connector for MirrorSource {
                 match looked.await {
                     Ok(now) if now == known => {}
                     Ok(_) => return context.request_task_reconfiguration(),
-                    Err(error) => tracing::warn!(%error, "new topics cannot be looked for"),
+                    Err(error) => tracing::warn!(%error, "cannot refresh the list of topics"),
                 }
             }
         });
@@ -219,9 +221,9 @@ impl SourceTask for MirrorTask {
         let mut begin = Vec::new();
         for one in config.string("task.assigned.partitions").split(',').filter(|one| !one.is_empty()) {
             let (topic, number) =
-                one.rsplit_once(':').ok_or_else(|| Error::fatal(format!("{one} is no topic:partition")))?;
+                one.rsplit_once(':').ok_or_else(|| Error::fatal(format!("{one} is not topic:partition")))?;
             let number: i32 =
-                number.parse().map_err(|_| Error::fatal(format!("{one} is no topic:partition")))?;
+                number.parse().map_err(|_| Error::fatal(format!("{one} is not topic:partition")))?;
             let mut partition = OffsetMap::new();
             partition.insert(CLUSTER.to_owned(), config.string("source.cluster.alias").into());
             partition.insert(PARTITION.to_owned(), number.into());

@@ -1,4 +1,5 @@
-//! Tables as they are, made and widened as records need it: `auto.create`, `auto.evolve`, `table.name.format`.
+//! Caches table definitions, and creates or alters tables as records require: `auto.create`, `auto.evolve`,
+//! `table.name.format`.
 
 use std::collections::{HashMap, HashSet};
 
@@ -7,9 +8,9 @@ use connect::data::{Kind, Logical};
 use connect::{Error, Result};
 
 use super::columns::Form;
+use crate::common::moment::Zone;
 use crate::jdbc::database::{Database, TableColumn, TableId, Target};
 use crate::jdbc::dialect::{Dialect, NewColumn, Writing};
-use crate::jdbc::moment::Zone;
 
 #[derive(Default)]
 pub(super) struct Structure {
@@ -18,7 +19,7 @@ pub(super) struct Structure {
     evolve: bool,
     format: String,
     mapping: HashMap<String, String>,
-    /// As they were when they were looked at.
+    /// The columns of each table when it was last described.
     tables: HashMap<TableId, Vec<TableColumn>>,
     /// The tables that this task created.
     created: HashSet<TableId>,
@@ -28,7 +29,7 @@ impl Structure {
     pub(super) fn of(config: &Config, dialect: Dialect, zone: Zone) -> Result<Self> {
         let pair = |pair: &String| match pair.split_once(':') {
             Some((topic, table)) => Ok((topic.to_owned(), table.to_owned())),
-            None => Err(Error::config(format!("topics.to.tables.mapping: {pair} is no topic:table"))),
+            None => Err(Error::config(format!("topics.to.tables.mapping: {pair} is not topic:table"))),
         };
         Ok(Self {
             writing: Some(Writing { dialect, quoted: crate::jdbc::quoted(config), zone }),
@@ -42,25 +43,25 @@ impl Structure {
     }
 
     pub(super) fn writing(&self) -> Writing {
-        self.writing.expect("it is made when the task starts")
+        self.writing.expect("it is set when the task starts")
     }
 
-    /// Looks at all tables anew the next time.
+    /// Invalidates the cached table definitions.
     pub(super) fn forget(&mut self) {
         self.tables.clear();
     }
 
-    /// The table of a topic.
+    /// Returns the table for a topic.
     pub(super) fn table_of(&self, topic: &str) -> TableId {
         let name = self.mapping.get(topic).cloned().unwrap_or_else(|| self.format.replace("${topic}", topic));
         let mut parts = name.rsplitn(3, '.').map(|part| part.trim_matches(['"', '`']).to_owned());
         let name = parts.next().unwrap_or_default();
         let (schema, catalog) = (parts.next().unwrap_or_default(), parts.next().unwrap_or_default());
         match self.writing().dialect {
-            // There it is the catalog that stands before the table.
+            // MySQL qualifies a table with the catalog.
             Dialect::MySql => TableId { catalog: schema, name, ..TableId::default() },
             Dialect::Sqlite if schema.is_empty() => TableId { name, ..TableId::default() },
-            // A file has no schemas: the whole name is the table's.
+            // SQLite has no schemas, so the whole name is the table's.
             Dialect::Sqlite => TableId { name: format!("{schema}.{name}"), ..TableId::default() },
             Dialect::PostgreSql => {
                 // The server folds unquoted names.
@@ -72,8 +73,9 @@ impl Structure {
         }
     }
 
-    /// Sees to it that the table has the columns of this form. Gives its name for statements and, for each column of the form, where it is
-    /// written; nothing where neither the table nor anybody else knows the type, so that the value can only be null.
+    /// Ensures that the table has the columns of this layout. Returns its SQL name and the target of each
+    /// column. A target is `None` if the table lacks the column and its type is unknown, so the value can
+    /// only be null.
     pub(super) async fn prepare(
         &mut self,
         table: &TableId,
@@ -116,7 +118,7 @@ impl Structure {
             let statements = if columns.is_empty() {
                 if !self.create {
                     return Err(Error::fatal(format!(
-                        "there is no table {name}, and auto.create=false forbids to make it"
+                        "there is no table {name}, and auto.create=false forbids creating it"
                     )));
                 }
                 self.created.insert(table.clone());
@@ -125,7 +127,7 @@ impl Structure {
                 let names: Vec<_> = missing.iter().map(|column| column.name).collect();
                 if !self.evolve {
                     return Err(Error::data(format!(
-                        "the table {name} lacks the columns {}, and auto.evolve=false forbids to add them",
+                        "the table {name} lacks the columns {}, and auto.evolve=false forbids adding them",
                         names.join(", ")
                     )));
                 }
@@ -133,11 +135,11 @@ impl Structure {
             };
             let mut refused = None;
             for statement in statements {
-                tracing::info!(statement, "the table is made to fit its records");
+                tracing::info!(statement, "creating or altering the table to fit its records");
                 refused = refused.or(database.execute(&statement).await.err());
             }
             columns = database.columns(table).await?;
-            // Another task may have been faster; then all is well.
+            // The DDL may have failed only because another task ran it first.
             if let Some(absent) = new(&columns).first() {
                 return Err(refused.unwrap_or_else(|| {
                     Error::fatal(format!("{name} has no column {} after it was added", absent.name))
@@ -176,7 +178,7 @@ impl Structure {
     }
 }
 
-/// A column by its name; names that are not quoted have no letter case.
+/// Finds a column by name. Unquoted names are case-insensitive.
 fn find<'a>(columns: &'a [TableColumn], name: &str, quoted: bool) -> Option<&'a TableColumn> {
     let exact = columns.iter().find(|column| column.name == name);
     exact.or_else(|| columns.iter().find(|column| !quoted && column.name.eq_ignore_ascii_case(name)))

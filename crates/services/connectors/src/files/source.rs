@@ -1,0 +1,247 @@
+//! `FileSource`: reads text lines, CSV rows or JSON lines. It tails files as they grow, and follows rotation.
+//!
+//! ```text
+//! tail.rs: file and position ─► text.rs: records in any encoding ─► rows.rs: a line, a CSV row or a JSON value
+//! ```
+//! Invariant: a file is identified by its device and inode, not its name, so a renamed file is read to its
+//! end and never twice.
+
+mod rows;
+mod tail;
+#[cfg(test)]
+mod tests;
+mod text;
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use connect::config::{Config, ConfigKey, Importance, Properties, Type, Validator};
+use connect::{
+    ConnectRecord, Connector, Error, OffsetChanges, Plugin, Result, SourceRecord, SourceTask,
+    SourceTaskContext, Tasks, async_trait,
+};
+use regex::Regex;
+
+use rows::Format;
+use tail::Tail;
+
+const KEYS: &[ConfigKey] = &[
+    ConfigKey::new("file", Type::String, Importance::High, "The file to read. The file name may contain the wildcard *: logs/*.log.")
+        .validator(Validator::NonEmpty),
+    ConfigKey::new("topic", Type::String, Importance::High, "The topic to write the records to.").validator(Validator::NonEmpty),
+    ConfigKey::new(
+        "format",
+        Type::String,
+        Importance::High,
+        "Record format: a line (text), a row with column names from the header row (csv), or a line of JSON (json).",
+    )
+    .default("text")
+    .validator(Validator::OneOfAnyCase(&["text", "csv", "json"])),
+    ConfigKey::new(
+        "csv.separator",
+        Type::String,
+        Importance::Medium,
+        "The field delimiter, \\t for a tab; detected if unset.",
+    )
+    .null(),
+    ConfigKey::new("csv.header", Type::List, Importance::Medium, "Column names for a file without a header row.").null(),
+    ConfigKey::new("csv.skip.lines", Type::Int, Importance::Medium, "The number of rows above the header. If it is set, even to 0, title rows are not detected.")
+        .default("0")
+        .validator(Validator::Between(0, 15)),
+    ConfigKey::new(
+        "charset",
+        Type::String,
+        Importance::Medium,
+        "The encoding, such as windows-1252; by default UTF-8, or UTF-16 if the file starts with its byte order mark.",
+    )
+    .null()
+    .validator(Validator::Check(|name| text::encoding(name).map(drop))),
+    ConfigKey::new("batch.size", Type::Int, Importance::Low, "Maximum number of records per batch.")
+        .default("2000")
+        .validator(Validator::AtLeast(1)),
+    ConfigKey::new(
+        "halt.on.error",
+        Type::Boolean,
+        Importance::Medium,
+        "Whether an unreadable record fails the task; otherwise it is logged and skipped.",
+    )
+    .default("true"),
+];
+
+pub(crate) const PLUGIN: Plugin = Plugin {
+    class: "ottla.FileSourceConnector",
+    aliases: &[],
+    version: env!("CARGO_PKG_VERSION"),
+    keys: KEYS,
+    connector: || Box::new(FileSource),
+    tasks: Tasks::Source(|| Box::<FileSourceTask>::default()),
+};
+
+struct FileSource;
+
+#[async_trait]
+impl Connector for FileSource {
+    async fn task_configs(&mut self, config: &Config, _tasks_max: usize) -> Result<Vec<Properties>> {
+        Ok(vec![config.originals().clone()])
+    }
+
+    async fn alter_offsets(&self, _config: &Properties, changes: &OffsetChanges) -> Result<bool> {
+        let OffsetChanges::Source(changes) = changes else { return Ok(false) };
+        for (partition, offset) in changes {
+            if !partition.contains_key(tail::FILE) {
+                return Err(Error::fatal("Partition objects should contain the key 'file'"));
+            }
+            if offset.as_ref().is_some_and(|offset| {
+                offset.get(tail::POSITION).and_then(serde_json::Value::as_u64).is_none()
+            }) {
+                return Err(Error::fatal(
+                    "Offset objects should either be null or contain the number 'position'",
+                ));
+            }
+        }
+        Ok(true)
+    }
+}
+
+#[derive(Default)]
+struct FileSourceTask {
+    context: SourceTaskContext,
+    /// The configured path, its directory, and the pattern of its file names.
+    wanted: Option<(String, std::path::PathBuf, Regex)>,
+    /// When the directory was last listed.
+    listed: Option<Instant>,
+    topic: Arc<str>,
+    format: Option<Format>,
+    batch: usize,
+    halt: bool,
+    tails: Vec<Tail>,
+    /// The index of the file to read next, in round-robin order.
+    next: usize,
+}
+
+/// This many files stay open, so that they can be finished after a deletion. Others are opened for each read.
+const OPEN_MAX: usize = 64;
+
+/// How long `poll` waits for files to appear or to grow.
+const WAIT: Duration = Duration::from_millis(200);
+
+#[async_trait]
+impl SourceTask for FileSourceTask {
+    async fn start(&mut self, context: SourceTaskContext, config: &Config) -> Result<()> {
+        let path = std::path::Path::new(config.string("file"));
+        let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
+        let pattern = name.split('*').map(regex::escape).collect::<Vec<_>>().join(".*");
+        let pattern =
+            Regex::new(&format!("^{pattern}$")).map_err(|error| Error::config(error.to_string()))?;
+        let folder = path
+            .parent()
+            .filter(|folder| !folder.as_os_str().is_empty())
+            .unwrap_or(std::path::Path::new("."));
+        self.wanted = Some((config.string("file").to_owned(), folder.to_owned(), pattern));
+        self.topic = config.string("topic").into();
+        self.format = Some(Format::of(config)?);
+        self.batch = config.size("batch.size");
+        self.halt = config.boolean("halt.on.error");
+        self.context = context;
+        Ok(())
+    }
+
+    async fn poll(&mut self) -> Result<Vec<SourceRecord>> {
+        if self.listed.is_none_or(|at| at.elapsed() >= WAIT) {
+            self.look_around()?;
+        }
+        // Finish renamed files first: they are older than the file that now has their name.
+        let (count, first) = (self.tails.len(), self.next);
+        let leaving: Vec<_> = (0..count).filter(|index| self.tails[*index].is_leaving()).collect();
+        for index in leaving.into_iter().chain((0..count).map(|turn| (first + turn) % count)) {
+            self.next = index + 1;
+            let records = self.read(index)?;
+            if let Some(records) = records {
+                return Ok(records);
+            }
+        }
+        tokio::time::sleep(WAIT).await;
+        Ok(Vec::new())
+    }
+}
+
+impl FileSourceTask {
+    /// Starts tailing new files, and drops those that are gone and fully read.
+    fn look_around(&mut self) -> Result<()> {
+        let (Some((wanted, folder, pattern)), Some(format)) = (&self.wanted, &self.format) else {
+            return Ok(());
+        };
+        self.tails.retain(|tail| !tail.is_over());
+        let entries = match std::fs::read_dir(folder) {
+            Ok(entries) => entries,
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(()),
+            Err(error) => return Err(Error::fatal(format!("cannot read {}: {error}", folder.display()))),
+        };
+        // The first listing considers every name, because a file may have been rotated while the task was
+        // down.
+        let is_first = self.listed.is_none();
+        let mut found = HashMap::new();
+        for entry in entries.flatten() {
+            let named = entry.file_name().to_str().is_some_and(|name| pattern.is_match(name));
+            let is_relevant = named || is_first || self.tails.len() > OPEN_MAX;
+            let Some(metadata) = is_relevant
+                .then(|| std::fs::metadata(entry.path()).ok())
+                .flatten()
+                .filter(std::fs::Metadata::is_file)
+            else {
+                continue;
+            };
+            let number = tail::number(&metadata);
+            if named || !found.contains_key(&number) {
+                found.insert(number, (entry.path(), metadata, named));
+            }
+        }
+        for tail in &mut self.tails {
+            match found.remove(&tail.number) {
+                Some((path, metadata, named)) => tail.look(Some((&path, &metadata)), named),
+                None => tail.look(None, false),
+            }
+        }
+        let mut new: Vec<_> = found.into_values().filter(|(_, _, named)| *named || is_first).collect();
+        new.sort_by_cached_key(|(path, metadata, _)| (metadata.modified().ok(), path.clone()));
+        for (path, metadata, named) in new {
+            self.tails.extend(tail::begin(wanted, &path, &metadata, named, &self.context, format)?);
+        }
+        self.listed = Some(Instant::now());
+        Ok(())
+    }
+
+    /// Returns `None` if the file has nothing new.
+    fn read(&mut self, index: usize) -> Result<Option<Vec<SourceRecord>>> {
+        let tail = &mut self.tails[index];
+        let mut records = Vec::new();
+        let mut has_read = false;
+        for _ in 0..self.batch {
+            match tail.next()? {
+                None => break,
+                Some((value, None)) => records.push(SourceRecord {
+                    record: ConnectRecord::new(self.topic.clone(), value),
+                    source_partition: tail.partition.clone(),
+                    source_offset: None,
+                }),
+                Some((text, Some(error))) => {
+                    match self.context.reject(ConnectRecord::new(self.topic.clone(), text), error) {
+                        Err(error) if !self.halt => tracing::warn!(%error, "skipping a record"),
+                        result => result?,
+                    }
+                }
+            }
+            has_read = true;
+        }
+        if let Some(last) = records.last_mut() {
+            last.source_offset = Some(tail.offset());
+        } else if has_read {
+            self.context.advance(tail.partition.clone(), tail.offset());
+        }
+        if index >= OPEN_MAX {
+            tail.close();
+        }
+        Ok(has_read.then_some(records))
+    }
+}

@@ -1,0 +1,28 @@
+//! PostgreSQL change data capture, with Debezium's settings and envelope: a snapshot of the selected tables,
+//! then every change in commit order.
+//!
+//! ```text
+//! snapshot.rs ── consistent snapshot ──┐
+//!                                      ├─► table.rs: schemas and values ─► change event ─► topic
+//! stream.rs ──── WAL from that LSN ────┘   columns.rs
+//!   log.rs, pgoutput.rs
+//! ```
+//! The envelope, table selection, heartbeats and signals are in `common/cdc`.
+//!
+//! Invariant: only the last record of a transaction carries an offset. After a crash, a partly delivered
+//! transaction is repeated whole, and none is skipped.
+
+mod columns;
+mod config;
+mod log;
+mod origin;
+mod pgoutput;
+mod session;
+mod snapshot;
+mod source;
+mod stream;
+mod table;
+#[cfg(test)]
+mod tests;
+
+pub(crate) use source::PLUGIN as SOURCE;
