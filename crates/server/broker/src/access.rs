@@ -1,4 +1,4 @@
-//! Who sends a request, and what they may do.
+//! Authentication and authorization: the principal behind a request, and the operations it may perform.
 //!
 //! Invariant: with an authorizer, only super users are served until the node has loaded the cluster's ACLs.
 
@@ -19,12 +19,12 @@ pub use login::SaslListener;
 pub(crate) use rights::ControllerAccess;
 pub use rights::Rights;
 
-/// The part of a node's security that does I/O.
+/// The parts of a node's security that do I/O, implemented by the runtime.
 pub trait SecurityHost: Send + Sync {
-    /// Whether there is an audit log. Without one, only failed logins and denials are reported.
+    /// Returns whether an audit log is configured. Without one, only failed logins and denials are reported.
     fn is_auditing(&self) -> bool;
 
-    /// Takes an audit event.
+    /// Records an audit event.
     fn audit(&self, event: Value);
 
     /// Checks that the listeners could run with these dynamic configs.
@@ -39,24 +39,25 @@ pub struct AccessControl {
     host: OnceLock<Arc<dyn SecurityHost>>,
 }
 
-/// The sender of requests.
+/// The client that sends a connection's requests: its principal, address and listener.
 #[derive(Debug)]
 pub struct Caller {
     pub(crate) principal: Principal,
     pub(crate) subject: Subject,
     pub(crate) address: IpAddr,
-    /// It is authenticated, and not by a delegation token.
+    /// The caller is authenticated, and not by a delegation token.
     pub(crate) may_hold_tokens: bool,
-    /// ACLs apply: there is an authorizer, and this is no super user.
+    /// ACLs apply: an authorizer is configured and the caller is not a super user.
     pub(crate) is_restricted: bool,
     listener: String,
-    /// The denials of the current request.
+    /// The number of denials in the current request.
     denials: AtomicU32,
 }
 
 impl AccessControl {
     pub(crate) fn new(config: &BrokerConfig, layers: &Layers) -> Self {
-        // A node does not start with invalid settings; the default policy has no super user and allows nothing.
+        // A node does not start with invalid settings; the default policy has no super user and allows
+        // nothing.
         let policy = || Policy::new(&Settings::new(layers.static_broker.clone())).unwrap_or_default();
         Self {
             policy: (!config.authorizer_class_name.is_empty()).then(policy),
@@ -65,17 +66,17 @@ impl AccessControl {
         }
     }
 
-    /// The settings of the authorizer, if there is one.
+    /// Returns the authorizer's settings, or `None` if no authorizer is configured.
     pub fn policy(&self) -> Option<&Policy> {
         self.policy.as_ref()
     }
 
-    /// Sets the host, once.
+    /// Sets the [`SecurityHost`]. Panics if called twice.
     pub fn set_host(&self, host: Arc<dyn SecurityHost>) {
         assert!(self.host.set(host).is_ok(), "a node has one host");
     }
 
-    /// Notes that the published metadata has caught up with the quorum.
+    /// Marks the ACLs as loaded: the published metadata has caught up with the quorum.
     pub fn mark_loaded(&self) {
         self.is_loaded.store(true, Ordering::Release);
     }

@@ -1,6 +1,6 @@
-//! Topics that are made because a client asked about them (`auto.create.topics.enable`), and those of the coordinators.
+//! Automatic creation of topics that clients request (`auto.create.topics.enable`) and of internal topics.
 //!
-//! Invariant: the controller is not asked again for a topic while its answer is under way.
+//! At most one CreateTopics request per topic is in flight: `AutoCreation::create` drops the others.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -18,7 +18,8 @@ use crate::broker::Broker;
 #[derive(Clone, Default)]
 pub(crate) struct AutoCreation {
     in_flight: Arc<Mutex<BTreeSet<String>>>,
-    /// The last error of each topic that could not be created. It is logged once, because clients retry many times a second.
+    /// The last error of each topic that could not be created. It is logged once, because clients retry many
+    /// times a second.
     failures: Arc<Mutex<BTreeMap<String, String>>>,
 }
 
@@ -26,7 +27,7 @@ pub(crate) struct AutoCreation {
 const FAILURES_MAX: usize = 1000;
 
 impl AutoCreation {
-    /// Creates those of `topics` whose creation is not in flight. `request` says on whose behalf.
+    /// Creates those of `topics` whose creation is not in flight. `request` attaches the principal to act as.
     pub(crate) fn create(
         &self,
         broker: &Broker,
@@ -52,7 +53,7 @@ impl AutoCreation {
         broker.controller().submit(request(ControllerVerb::CreateTopics(topics)), on_reply);
     }
 
-    /// Why the last attempt to create a topic failed.
+    /// Returns why the last attempt to create a topic failed.
     pub(crate) fn failure(&self, topic: &str) -> Option<String> {
         self.failures.lock().unwrap_or_else(PoisonError::into_inner).get(topic).cloned()
     }
@@ -94,7 +95,8 @@ impl AutoCreation {
     }
 }
 
-/// How a broker creates a topic that a client asked about: by its own file, else with the controller's defaults. Internal topics have
+/// Returns the definition of an auto-created topic. The partition count and replication factor come from the
+/// broker's config file if set there, and otherwise from the controller's defaults. Internal topics have
 /// their own configs.
 pub(crate) fn topic(name: String, config: &BrokerConfig, layers: &Layers) -> CreatableTopic {
     let replicas = i16::try_from(config.default_replication_factor).unwrap_or(i16::MAX);

@@ -1,7 +1,8 @@
-//! What every connection of a node shares: the image, the partitions, the sessions of fetchers, the way to the controller.
+//! The state that all connections of a node share: the metadata image, the hosted partitions, the fetch
+//! sessions, and the handles to the controller and the coordinators.
 //!
-//! Invariant: the image and the table of partitions only change together, by [`crate::hosting`]: a topic is told to
-//! clients after its logs are there, and its logs go after it is no longer told.
+//! Invariant: only [`crate::hosting`] changes the image and the partition table, in this order: a topic's
+//! logs are created before the image lists it, and are removed after the image no longer does.
 
 mod directories;
 mod endpoints;
@@ -47,22 +48,22 @@ pub use directories::LogDirFacts;
 pub use endpoints::BrokerEndpoint;
 use partitions::Partitions;
 
-/// Topics that Kafka keeps for itself.
+/// Kafka's internal topics.
 const INTERNAL_TOPICS: [&str; 3] = ["__consumer_offsets", "__transaction_state", "__share_group_state"];
 
-/// Random bits from the node's one source; a seeded one in the simulator.
+/// The node's source of randomness; seeded in the simulator.
 pub type Random = Arc<dyn Fn() -> u128 + Send + Sync>;
 
-/// The way to the coordinators of a node, whoever runs them.
+/// The event queues of a node's coordinators.
 #[derive(Clone)]
 pub struct CoordinatorQueues {
-    /// Those of groups.
+    /// The group coordinators' queue.
     pub groups: Arc<GroupQueue>,
-    /// Those of transactions.
+    /// The transaction coordinators' queue.
     pub transactions: Arc<TransactionQueue>,
 }
 
-/// A node's broker.
+/// The shared state of a broker.
 pub struct Broker {
     node: NodeId,
     configs: Configs,
@@ -90,7 +91,7 @@ pub struct Broker {
 }
 
 impl Broker {
-    /// A broker that hosts nothing yet.
+    /// Creates a broker that hosts no partitions.
     pub fn new(
         node: NodeId,
         config: Arc<BrokerConfig>,
@@ -128,118 +129,119 @@ impl Broker {
         }
     }
 
-    /// Lets it serve share groups.
+    /// Enables share groups.
     pub fn with_shares(self, shares: Option<Shares>) -> Self {
         Self { shares, ..self }
     }
 
-    /// Its share coordinators and share worker.
+    /// Returns the handle to the share coordinators and the share worker.
     pub fn shares(&self) -> Option<&Shares> {
         self.shares.as_ref()
     }
 
-    /// Lets it serve tiered topics.
+    /// Enables tiered storage.
     pub fn with_tiered_storage(self, tiers: Option<Arc<TieredStorage>>) -> Self {
         Self { tiers, ..self }
     }
 
-    /// Its tiered storage, if `remote.log.storage.system.enable` is set.
+    /// Returns the tiered storage, if `remote.log.storage.system.enable` is set.
     pub fn tiered_storage(&self) -> Option<&Arc<TieredStorage>> {
         self.tiers.as_ref()
     }
 
-    /// This node.
+    /// Returns this node's id.
     pub fn node(&self) -> NodeId {
         self.node
     }
 
-    /// Its configs as of now.
+    /// Returns the current effective broker configs.
     pub fn config(&self) -> Arc<BrokerConfig> {
         self.configs.values()
     }
 
-    /// What was set, for the configs of topics and for descriptions.
+    /// Returns the static and dynamic config layers, for resolving topic configs and for DescribeConfigs.
     pub fn layers(&self) -> Arc<Layers> {
         self.configs.layers()
     }
 
-    /// `follow` is told of the configs whenever some were set while the broker runs, on the controller's thread.
+    /// Registers a listener for dynamic config changes. It runs on the thread that publishes metadata.
     pub fn on_configured(&self, follow: OnConfigured) {
         self.configs.on_change(follow);
     }
 
-    /// Configs that the metadata sets for this node, or for all, count from now on; whether there was any news.
+    /// Applies the dynamic configs of this broker and of the cluster default. Returns whether `delta` changed
+    /// any and they were applied.
     pub fn follow_configs(&self, image: &Image, delta: &Delta) -> bool {
         self.configs.follow(self.node, image, delta)
     }
 
-    /// What it sends slowly to its followers.
+    /// Returns the leader-side replication throttle.
     pub(crate) fn throttled(&self) -> &Throttled {
         &self.throttled
     }
 
-    /// Its loggers and their levels.
+    /// Returns the loggers and their levels.
     pub fn loggers(&self) -> &Loggers {
         &self.loggers
     }
 
-    /// The metadata as of now; a request takes it once.
+    /// Returns the current metadata image. A request should take it once, to see a consistent snapshot.
     pub fn image(&self) -> Arc<Image> {
         self.image.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// What coordinators of groups go by besides their logs.
+    /// Returns the metadata image and configs that group coordinators need.
     pub fn surroundings(&self) -> Surroundings {
         let (config, layers) = self.configs.both();
         Surroundings { image: self.image(), config, layers }
     }
 
-    /// The authorizer's settings and the audit log.
+    /// Returns the authorizer's settings and the audit log.
     pub fn access(&self) -> &AccessControl {
         &self.access
     }
 
-    /// The usage of client quotas.
+    /// Returns the client quota usage.
     pub fn quotas(&self) -> &Quotas {
         &self.quotas
     }
 
-    /// Recent crashes of other brokers.
+    /// Returns the tracker of other brokers' recent crashes.
     pub fn failover(&self) -> &Failover {
         &self.failover
     }
 
-    /// What it counts.
+    /// Returns the broker's counters.
     pub fn metrics(&self) -> &Metrics {
         &self.metrics
     }
 
-    /// The metrics that clients have pushed.
+    /// Returns the metrics that clients have pushed (KIP-714).
     pub fn telemetry(&self) -> &Telemetry {
         &self.telemetry
     }
 
-    /// The way to the active controller.
+    /// Returns the queue to the controller.
     pub fn controller(&self) -> &ControllerHandle {
         &self.controller
     }
 
-    /// The way to the groups that it coordinates.
+    /// Returns the handle to this broker's group coordinators.
     pub fn groups(&self) -> &GroupCoordinators {
         &self.groups
     }
 
-    /// The way to the transactions that it coordinates.
+    /// Returns the handle to this broker's transaction coordinators.
     pub fn transactions(&self) -> &TransactionCoordinators {
         &self.transactions
     }
 
-    /// The way to other brokers.
+    /// Returns the queue of requests to other brokers.
     pub fn others(&self) -> &Others {
         &self.others
     }
 
-    /// An id that nobody else has.
+    /// Returns a new random UUID.
     pub(crate) fn fresh_id(&self) -> Uuid {
         loop {
             if let Some(id) = Uuid::from_random((self.random)()) {
@@ -248,7 +250,7 @@ impl Broker {
         }
     }
 
-    /// Asks the controller for topics that clients asked about. They are told to come back meanwhile.
+    /// Starts the auto-creation of these topics. Clients get a retriable error until they exist.
     pub(crate) fn create_missing_topics(&self, names: BTreeSet<String>) {
         let (config, layers) = self.configs.both();
         let topics = names.into_iter().map(|name| match &self.tiers {
@@ -260,7 +262,7 @@ impl Broker {
         self.auto_creation.create(self, topics.collect(), ControllerRequest::internal);
     }
 
-    /// Asks the controller for a topic that the broker itself needs.
+    /// Starts the creation of a topic that the broker itself needs.
     pub(crate) fn create_topic(&self, topic: CreatableTopic) {
         self.auto_creation.create(self, vec![topic], ControllerRequest::internal);
     }
@@ -269,20 +271,20 @@ impl Broker {
         &self.auto_creation
     }
 
-    /// Hands out producer ids.
+    /// Returns the producer id allocator.
     pub fn producer_ids(&self) -> &ProducerIds {
         &self.producer_ids
     }
 
-    /// Whether Kafka keeps the topic for itself.
+    /// Returns whether `topic` is one of Kafka's internal topics.
     pub fn is_internal(topic: &str) -> bool {
         INTERNAL_TOPICS.contains(&topic)
     }
 
-    /// The id of the topic that a produce names.
+    /// Resolves a Produce request's topic, by id or by name, to its id.
     ///
     /// # Errors
-    /// 100 for an unknown id, 3 for an unknown name.
+    /// UNKNOWN_TOPIC_ID for an unknown id, UNKNOWN_TOPIC_OR_PARTITION for an unknown name.
     pub fn find_topic(&self, topic: &TopicProduceData, by_id: bool) -> Result<TopicId, ErrorCode> {
         if by_id {
             let id = TopicId(topic.topic_id);
@@ -292,7 +294,7 @@ impl Broker {
         image.topic_by_name(&topic.name).map(|topic| topic.id).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
     }
 
-    /// The image changes; the caller keeps the order of the type's invariant.
+    /// Publishes a new metadata image. The caller must keep the order in the module's invariant.
     pub fn set_image(&self, image: Arc<Image>) {
         if image.topic_count() < self.image().topic_count() {
             self.metrics.retain_topics(&image);

@@ -1,6 +1,8 @@
-//! One request on its way through a handler, and the ways in which it is answered: at once, by a controller, by a coordinator.
+//! The context in which a handler processes one request, and the ways to respond: immediately, or later with
+//! the result from the controller or a coordinator.
 //!
-//! Invariant: a call's ticket is answered once, or its connection closes.
+//! A handler must complete its ticket or return [`Close`]. Only the first reply to a ticket counts; see
+//! [`crate::replies`].
 
 use std::sync::Arc;
 use std::task::Waker;
@@ -31,29 +33,30 @@ use crate::quotas::Throttle;
 use crate::replies::{Replies, Reply, Ticket, Tickets};
 use crate::shard::{Op, ShardOps, ShardQueue};
 
-/// One request on its way through a handler.
+/// One request, with everything that its handler needs.
 pub struct Call<'a> {
     /// The broker.
     pub broker: &'a Arc<Broker>,
-    /// Where it came from.
+    /// The request's header and connection.
     pub context: RequestContext,
-    /// Its body, not read yet.
+    /// The undecoded request body.
     pub body: Reader,
-    /// The memory that its frame holds.
+    /// The reservation for the memory of the request's frame.
     pub permit: Option<Permit>,
-    /// Its place among the connection's replies.
+    /// The request's position in the connection's response order.
     pub ticket: Ticket,
-    /// The places of all of the connection's requests.
+    /// The connection's outstanding tickets and their timeouts.
     pub tickets: &'a mut Tickets,
-    /// The connection's replies.
+    /// The connection's response queue.
     pub replies: &'a Arc<Replies>,
-    /// What the connection gathers for shards, and its parked fetch.
+    /// The connection's state: buffered shard operations, caller and parked fetch.
     pub gathered: &'a mut Gathered,
-    /// When it was taken up.
+    /// When processing started.
     pub now: Now,
 }
 
-/// The state of a connection that handlers use: its caller, and what it passes on when it has read all its input.
+/// The per-connection state that handlers use, including the shard operations that are buffered until all
+/// available input is read.
 pub struct Gathered {
     pub(crate) ops: ShardOps,
     pub(crate) caller: Arc<Caller>,
@@ -65,16 +68,16 @@ pub struct Gathered {
     pub(crate) software: Option<Box<(String, String)>>,
     /// Identifies the connection to the share worker, once it has sent a share request.
     pub(crate) share_connection: Option<u64>,
-    /// The broker that beats by this connection.
+    /// The broker that sends heartbeats over this connection, with its broker epoch.
     pub heard: Option<(NodeId, BrokerEpoch)>,
-    /// The fetch that waits for bytes or its time.
+    /// The fetch that waits for data or its deadline.
     pub parked: Option<ParkedFetch>,
     /// Wakes the connection.
     pub waker: Waker,
 }
 
 impl Gathered {
-    /// Adds an op for a shard.
+    /// Buffers an operation for a shard.
     pub fn push(&mut self, shard: &Arc<ShardQueue>, op: Op) {
         self.ops.push(shard, op);
     }
@@ -112,39 +115,39 @@ impl Call<'_> {
         &self.gathered.caller
     }
 
-    /// What the caller may do.
+    /// Returns the caller's rights for this request.
     #[inline]
     pub fn rights(&self) -> Rights {
         Rights::new(self.broker, self.caller(), || self.context.header.api_key.name().unwrap_or_default())
     }
 
-    /// Reads a copy of the body as the request of any API.
+    /// Decodes a copy of the body as a [`Request`] of any API.
     pub(crate) fn decode_any(&self) -> Result<Request, Close> {
         let RequestHeader { api_key, api_version, .. } = self.context.header;
         Request::decode(api_key, api_version, &mut self.body.clone())
             .map_err(|error| unreadable(api_key, &error))
     }
-    /// Reads the body.
+    /// Decodes the body.
     ///
     /// # Errors
-    /// The bytes are no such request: the connection closes, as Kafka's does.
+    /// The request is malformed. The connection closes, as in Kafka.
     pub fn decode<M: Message>(&mut self) -> Result<M, Close> {
         let header = &self.context.header;
         M::decode(&mut self.body, header.api_version).map_err(|error| unreadable(header.api_key, &error))
     }
 
-    /// Answers at once.
+    /// Sends the response.
     ///
     /// # Errors
-    /// The response cannot be said in the request's version.
+    /// The response cannot be encoded in the request's version.
     pub fn answer<M: Message>(&self, response: &M) -> Result<(), Close> {
         let output = frame(&self.context, response)?;
         self.replies.answer(self.ticket, Reply::Send(output));
         Ok(())
     }
 
-    /// Has the controller decide. `respond` makes a response of its answer, or gives back a reply that is to another verb:
-    /// then the connection closes.
+    /// Submits a request to the controller. `respond` converts the result to the response. If it returns
+    /// `Err`, the controller's reply was for another API, and the connection closes.
     pub fn decide<M: Message>(
         &self,
         verb: ControllerVerb,
@@ -156,7 +159,7 @@ impl Call<'_> {
         });
     }
 
-    /// Has the controller decide; `respond` makes a reply of its answer.
+    /// Submits a request to the controller. `respond` converts the result to a [`Reply`].
     pub fn ask_controller(
         &self,
         verb: ControllerVerb,
@@ -177,7 +180,7 @@ impl Call<'_> {
         let connection = &self.context.connection;
         let request = controller_request(self.broker, caller, header, verb, self.now.mono);
         let on_reply = Box::new(move |answer| replies.answer(ticket, respond(&context, answer)));
-        // Who asks a controller means that one.
+        // A request on a controller listener is for that controller and is not forwarded.
         let submission = match connection.listener.is_controller {
             true => Submission::Here(request, on_reply),
             false => Submission::Active(request, on_reply),
@@ -185,8 +188,8 @@ impl Call<'_> {
         self.broker.controller().push(submission);
     }
 
-    /// Has the coordinator of a group decide. `respond` makes a response of its answer, or nothing of a reply that is to
-    /// another verb: then the connection closes.
+    /// Submits a request to a group's coordinator. `respond` converts the result to the response. If it
+    /// returns `None`, the coordinator's reply was for another API, and the connection closes.
     pub fn coordinate<M: Message>(
         &self,
         group: &str,
@@ -205,13 +208,13 @@ impl Call<'_> {
         self.broker.groups().decide(&self.broker.surroundings(), group, client, verb, on_reply);
     }
 
-    /// How this client knows an error: old versions have other names for some.
+    /// Returns a function that downgrades error codes to those that the request's version knows.
     pub fn told(&self) -> impl Fn(ErrorCode) -> ErrorCode + Copy + Send + use<> {
         let (api, version) = (self.context.header.api_key, self.context.header.api_version);
         move |code| downgrade(api, version, code)
     }
 
-    /// Answers when something elsewhere is done: `respond` makes the response of that.
+    /// Returns a callback that responds to this request. `respond` converts its argument to the response.
     pub fn answer_later<T: 'static, M: Message>(
         &self,
         respond: impl FnOnce(T) -> M + Send + 'static,
@@ -220,13 +223,13 @@ impl Call<'_> {
         Box::new(move |result| replies.answer(ticket, reply(&context, &respond(result))))
     }
 
-    /// Who asks, as coordinators of groups want to know it.
+    /// Returns the client's details for a group coordinator, with a new member id if `verb` needs one.
     pub fn client(&self, verb: &Verb) -> groups::Client {
         let fresh_id = if verb.wants_fresh_id() { self.broker.fresh_id() } else { Uuid::ZERO };
         groups::Client { fresh_id, ..self.group_client() }
     }
 
-    /// The sender, for a request that brings its own member id.
+    /// Returns the client's details, for a request that has its own member id.
     pub(crate) fn group_client(&self) -> groups::Client {
         groups::Client {
             id: self.context.header.client_id.clone().unwrap_or_default(),
@@ -237,7 +240,7 @@ impl Call<'_> {
     }
 }
 
-/// A request to the controller on behalf of a client.
+/// Builds a controller request on behalf of a client.
 pub(crate) fn controller_request(
     broker: &Arc<Broker>,
     caller: &Arc<Caller>,
@@ -251,31 +254,31 @@ pub(crate) fn controller_request(
     ControllerRequest { api_version: header.api_version, verb, access, client: Some(client) }
 }
 
-/// The bytes are no such request.
+/// Returns the reason for closing a connection that sent a malformed request.
 pub(crate) fn unreadable(key: ApiKey, error: &DecodeError) -> Close {
     Close(format!("unreadable {key} request: {error}"))
 }
 
-/// A response as a frame, size included.
+/// Encodes a response as a frame, with size prefix and header.
 ///
 /// # Errors
-/// The response cannot be said in the request's version.
+/// The response cannot be encoded in the request's version.
 pub fn frame<M: Message>(context: &RequestContext, response: &M) -> Result<Output, Close> {
     frame_as(context, context.header.api_version, response)
 }
 
-/// A response as a frame in another version than the request's.
+/// Like [`frame`], but in `version` instead of the request's version.
 ///
 /// # Errors
-/// The response cannot be said in that version.
+/// The response cannot be encoded in that version.
 pub fn frame_as<M: Message>(context: &RequestContext, version: i16, response: &M) -> Result<Output, Close> {
     frame_of(context, version, |output| response.encode(version, output))
 }
 
-/// A response that `write` writes, as a frame.
+/// Builds a response frame whose body `write` encodes.
 ///
 /// # Errors
-/// Those of `write`.
+/// `write` failed, or the frame exceeds 2 GiB.
 pub fn frame_of(
     context: &RequestContext,
     version: i16,
@@ -298,7 +301,8 @@ pub(crate) fn reply_any(context: &RequestContext, response: &Response) -> Reply 
         .map_or_else(|Close(reason)| Reply::Close(reason), Reply::Send)
 }
 
-/// The reply of a response that is ready outside of a handler.
+/// Encodes a response as a [`Reply`], for use after the handler has returned. An encoding error closes the
+/// connection.
 pub fn reply<M: Message>(context: &RequestContext, response: &M) -> Reply {
     match frame(context, response) {
         Ok(output) => Reply::Send(output),

@@ -1,9 +1,11 @@
-//! One compaction of a hosted log, step by step: what its cleaner does, what its shard does, and what is noted in between.
+//! One compaction round of a hosted log: the cleaner's steps, the shard's steps, and the checkpoints between
+//! them.
 //!
 //! ```text
 //!  begin ─► CleanRound::next_segment ─► swap ─► … ─► finish
 //! ```
-//! Invariant: from the first swap on a start knows that the log is compacted.
+//! [`Cleaning::begin`] persists a log's first cleaner checkpoint before any segment is swapped, so that
+//! recovery knows that the log is compacted.
 
 use std::path::Path;
 use std::sync::mpsc::channel;
@@ -18,20 +20,20 @@ use crate::log_dirs::LogDirs;
 use crate::partition::PartitionHandle;
 use crate::shard::Op;
 
-/// A log that is compacted. Each step waits for its shard.
+/// A compaction in progress. Each step blocks until the log's shard has run it.
 #[derive(Clone, Copy)]
 pub struct Cleaning<'a, F> {
-    /// The broker that hosts it.
+    /// The broker that hosts the log.
     pub broker: &'a Broker,
-    /// Where is noted how far it got.
+    /// The log directories, which store the cleaner checkpoint.
     pub dirs: &'a LogDirs,
-    /// The log.
+    /// The partition to compact.
     pub handle: &'a PartitionHandle,
-    /// Lets the shard run, unless that has a thread of its own.
+    /// Runs the shard, if it has no thread of its own.
     pub run_shard: F,
 }
 
-/// What each of so many cleaners may take.
+/// Returns the memory budget of each of `cleaners` cleaner threads.
 pub fn memory(config: &BrokerConfig, cleaners: usize) -> CleanMemory {
     let share = |bytes: i64| usize::try_from(bytes).unwrap_or(0) / cleaners;
     CleanMemory {
@@ -42,7 +44,7 @@ pub fn memory(config: &BrokerConfig, cleaners: usize) -> CleanMemory {
 }
 
 impl<F: FnMut()> Cleaning<'_, F> {
-    /// Has the shard give out the job.
+    /// Gets the cleaning job for `plan` from the shard.
     ///
     /// # Errors
     /// The log has changed since it was planned, or the disk failed.
@@ -54,7 +56,7 @@ impl<F: FnMut()> Cleaning<'_, F> {
         Ok(job)
     }
 
-    /// Syncs a segment that was made, and puts it in the place of its sources.
+    /// Fsyncs a cleaned segment and swaps it in for its source segments.
     ///
     /// # Errors
     /// The log has changed, or the disk failed.
@@ -63,7 +65,7 @@ impl<F: FnMut()> Cleaning<'_, F> {
         self.visit(move |log, now| log.swap(cleaned, now))?.then_some(()).ok_or(CleanError::Aborted)
     }
 
-    /// Notes how far the log is clean.
+    /// Advances the first dirty offset and persists the cleaner checkpoint.
     ///
     /// # Errors
     /// The log is gone, or the disk failed.
@@ -78,7 +80,7 @@ impl<F: FnMut()> Cleaning<'_, F> {
         Ok(self.dirs.write_first_dirty(self.broker, dir.parent().unwrap_or(Path::new("")))?)
     }
 
-    /// Has the shard do something with the log, and waits for the answer.
+    /// Runs `run` on the log's shard and waits for its result.
     fn visit<T: Send + 'static>(
         &mut self,
         run: impl FnOnce(&mut Log, Now) -> Result<T, storage::Error> + Send + 'static,
@@ -87,7 +89,7 @@ impl<F: FnMut()> Cleaning<'_, F> {
         let visit = move |log: &mut Log, now: Now| run(log, now).map(|answer| _ = tell.send(answer));
         self.handle.shard.submit_one(Op::Visit(self.handle.slot, Box::new(visit)));
         (self.run_shard)();
-        // The log is gone, or its disk failed, which the shard has told.
+        // No result means that the log is gone, or that its disk failed, which the shard has reported.
         told.recv().map_err(|_| CleanError::Aborted)
     }
 }

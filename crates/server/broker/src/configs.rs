@@ -1,6 +1,7 @@
-//! The configs that count on a node: those of its file, and above them those that the metadata sets for it or for all nodes.
+//! A node's effective configs: its static file, overridden by the cluster-wide and per-broker dynamic
+//! configs.
 //!
-//! Invariant: values and the layers that they come from change together.
+//! The values and the layers that they come from are replaced together, under one lock.
 
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
@@ -9,10 +10,10 @@ use base::ids::NodeId;
 use metadata::delta::Delta;
 use metadata::image::{ConfigOverrides, Image, Resource};
 
-/// Told of the configs whenever some were set while the node runs.
+/// A listener for dynamic config changes.
 pub(crate) type OnConfigured = Box<dyn Fn(&BrokerConfig, &Layers) + Send + Sync>;
 
-/// A node's configs, and the parts that follow them.
+/// A node's current configs and their change listeners.
 pub(crate) struct Configs {
     current: RwLock<(Arc<BrokerConfig>, Arc<Layers>)>,
     followers: Mutex<Vec<OnConfigured>>,
@@ -39,7 +40,8 @@ impl Configs {
         self.followers.lock().unwrap_or_else(PoisonError::into_inner).push(follow);
     }
 
-    /// Takes up what the metadata sets for this node or for all; whether there was any news.
+    /// Applies the dynamic configs of this node and of the cluster default. Returns whether `delta` changed
+    /// any and they were applied.
     pub(crate) fn follow(&self, node: NodeId, image: &Image, delta: &Delta) -> bool {
         let (own, all) = (Resource::broker(node.to_string()), Resource::broker(""));
         if !delta.configs_changed.contains(&own) && !delta.configs_changed.contains(&all) {
@@ -52,7 +54,8 @@ impl Configs {
         });
         let config = match layers.broker_config() {
             Ok(config) => Arc::new(config),
-            // They were checked before they were written, but perhaps by a node with other static configs.
+            // They were validated before they were committed, but possibly by a node with different static
+            // configs.
             Err(error) => {
                 tracing::error!(%error, "the configs set for this node are not followed");
                 return false;
@@ -97,7 +100,7 @@ fn warn_of_surprises(node: NodeId, before: &Layers, after: &Layers) {
     }
 }
 
-/// What the metadata sets, as a file would say it.
+/// Converts config overrides from the metadata to properties.
 pub(crate) fn texts(overrides: &ConfigOverrides) -> Properties {
     overrides.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect()
 }

@@ -1,4 +1,4 @@
-//! Where a request came from.
+//! The listener, connection and header of a request.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -6,28 +6,28 @@ use std::sync::Arc;
 use base::config::Listener;
 use protocol::request::RequestHeader;
 
-/// What is known of a connection's listener.
+/// The listener that accepted a connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ListenerContext {
-    /// Its name, such as `PLAINTEXT`.
+    /// The listener name, such as `PLAINTEXT`.
     pub name: String,
-    /// What clients are told of it.
+    /// Its advertised address.
     pub advertised: Advertised,
-    /// Whether it is one of `controller.listener.names`: brokers and other controllers come through it.
+    /// Whether it is in `controller.listener.names`, and so serves the controller APIs.
     pub is_controller: bool,
 }
 
-/// Where clients are told to dial. What is not named here is that of the address that they dialled.
+/// A listener's advertised address. A missing part is taken from the address that the client connected to.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Advertised {
-    /// A name or address.
+    /// The host name or IP address.
     pub host: Option<String>,
-    /// A port.
+    /// The port.
     pub port: Option<u16>,
 }
 
 impl Advertised {
-    /// What `advertised.listeners` says of a listener; of one that is not in there, the host that `listeners` names.
+    /// Returns the listener's entry in `advertised.listeners`, or else the host of its entry in `listeners`.
     pub fn of(listener: &Listener, advertised: Option<&[Listener]>) -> Self {
         let own = advertised.into_iter().flatten().find(|advertised| advertised.name == listener.name);
         match own {
@@ -37,20 +37,20 @@ impl Advertised {
     }
 }
 
-/// What is known of a connection.
+/// The addresses and listener of a connection.
 #[derive(Clone, Debug)]
 pub struct ConnectionContext {
     /// The listener that accepted it.
     pub listener: Arc<ListenerContext>,
-    /// The address that the client dialled, as this end sees it.
+    /// The local address that the client connected to.
     pub dialled: SocketAddr,
     /// The client's address.
     pub peer: IpAddr,
-    /// The same as Java writes it, which is how Kafka remembers members of groups.
+    /// `peer` in Java's `InetAddress` format, which Kafka stores as a group member's client host.
     pub host: Arc<str>,
 }
 
-/// What is known of a request besides its body.
+/// A request's header and connection.
 #[derive(Clone, Debug)]
 pub struct RequestContext {
     /// The connection.
@@ -60,15 +60,15 @@ pub struct RequestContext {
 }
 
 impl ConnectionContext {
-    /// A connection of the client at `peer`, who dialled `dialled`.
+    /// Creates the context of a connection from `peer` to the local address `dialled`.
     pub fn new(listener: Arc<ListenerContext>, dialled: SocketAddr, peer: IpAddr) -> Self {
         Self { listener, dialled, peer, host: format!("/{}", security::acl::java_address(peer)).into() }
     }
 
-    /// Host and port under which this client reaches this node.
+    /// Returns the host and port that are advertised to this client for this node.
     pub fn own_endpoint(&self) -> (String, i32) {
         let Advertised { host, port } = &self.listener.advertised;
-        // An IPv4 client on a dual-stack socket is told an IPv4 address.
+        // An IPv4 client on a dual-stack socket gets an IPv4 address.
         let host = host.clone().unwrap_or_else(|| self.dialled.ip().to_canonical().to_string());
         (host, i32::from(port.unwrap_or(self.dialled.port())))
     }

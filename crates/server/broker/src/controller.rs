@@ -1,8 +1,7 @@
-//! The one way from a broker to the active controller, and into a controller that others ask.
+//! The queue from the broker to the controller. Every metadata change that a broker requests goes through it.
 //!
-//! Whoever drives the queue carries a request to the controller of this node or, when another one is active, to that
-//! (`node::metadata`). Nothing in a broker changes metadata but through here. Invariant: each submission is answered once, in
-//! any order.
+//! The runtime (`node::metadata`) drains the queue and passes each request to this node's controller, or
+//! forwards it to the active one. It calls each submission's callback once, in any order.
 
 use std::sync::atomic::{AtomicI32, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -15,44 +14,45 @@ use metadata::node::OnAnswer;
 use protocol::messages::allocate_producer_ids_request::AllocateProducerIdsRequest;
 use quorum::Asked;
 
-/// A controller's answer, or the error that stands for the whole request, such as NOT_CONTROLLER.
+/// The controller's reply, or an error for the whole request, such as NOT_CONTROLLER.
 pub type Answer = Result<ControllerReply, ErrorCode>;
 
-/// What happens with an answer.
+/// The callback for an [`Answer`].
 pub type OnReply = Box<dyn FnOnce(Answer) + Send>;
 
-/// Something for a controller, and what to do with its answer. The answer comes on the controller's thread.
+/// An event for the controller, with its callback. Callbacks run on the controller's thread.
 pub enum Submission {
-    /// Something to decide, for the active controller wherever it is.
+    /// A request for the active controller, forwarded if that is another node.
     Active(ControllerRequest, OnReply),
-    /// The same for the controller of this node: NOT_CONTROLLER when another one is active.
+    /// A request for this node's controller, which fails with NOT_CONTROLLER if it is not active.
     Here(ControllerRequest, OnReply),
-    /// The connection is gone by which this process of a broker was heard.
+    /// The heartbeat connection of this broker and broker epoch has closed.
     Silent(NodeId, BrokerEpoch),
-    /// Another replica of the metadata log asks for what it holds.
+    /// A KRaft request from another replica of the metadata log: Fetch, FetchSnapshot, Vote, BeginQuorumEpoch
+    /// or EndQuorumEpoch.
     Replica(Asked, OnAnswer),
 }
 
-/// Producer ids from `first`, `length` of them.
+/// A range of producer ids that the controller allocated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ProducerIdBlock {
-    /// The first one.
+    /// The first id.
     pub first: ProducerId,
-    /// How many there are.
+    /// The number of ids.
     pub length: i32,
 }
 
 /// The queue to the controller.
 pub struct ControllerHandle {
     waker: Waker,
-    /// The active controller, as far as it is known.
+    /// The last known active controller.
     active: AtomicI32,
     last_heartbeat: Mutex<Option<base::time::MonoTime>>,
     queue: Mutex<Vec<Submission>>,
 }
 
 impl ControllerHandle {
-    /// A queue to the controller that `waker` wakes.
+    /// Creates an empty queue. `waker` wakes the thread that drains it.
     pub fn new(waker: Waker) -> Self {
         Self {
             waker,
@@ -62,43 +62,43 @@ impl ControllerHandle {
         }
     }
 
-    /// When a controller last accepted a heartbeat of this broker.
+    /// Returns when a controller last accepted a heartbeat from this broker.
     pub(crate) fn last_heartbeat(&self) -> std::sync::MutexGuard<'_, Option<base::time::MonoTime>> {
         self.last_heartbeat.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The active controller; [`NodeId::NONE`] while it is not known.
+    /// Returns the active controller, or [`NodeId::NONE`] if it is unknown.
     pub fn active(&self) -> NodeId {
         NodeId(self.active.load(Ordering::Acquire))
     }
 
-    /// Another controller is active.
+    /// Sets the active controller.
     pub fn set_active(&self, node: NodeId) {
         self.active.store(node.0, Ordering::Release);
     }
 
-    /// Wakes whoever drives the controller.
+    /// Returns the waker of the thread that drains the queue.
     pub fn waker(&self) -> Waker {
         self.waker.clone()
     }
 
-    /// Asks the active controller.
+    /// Submits a request to the active controller.
     pub fn submit(&self, request: ControllerRequest, on_reply: OnReply) {
         self.push(Submission::Active(request, on_reply));
     }
 
-    /// Asks a controller.
+    /// Enqueues a submission and wakes the draining thread.
     pub fn push(&self, submission: Submission) {
         self.queue().push(submission);
         self.waker.wake_by_ref();
     }
 
-    /// Takes what was submitted since, in order. Called by whoever drives the controller.
+    /// Removes and returns all submissions, in order.
     pub fn drain(&self) -> Vec<Submission> {
         std::mem::take(&mut self.queue())
     }
 
-    /// Asks for a block of producer ids.
+    /// Requests a block of producer ids (AllocateProducerIds).
     pub(crate) fn allocate_producer_ids(
         &self,
         node: NodeId,
@@ -115,7 +115,7 @@ impl ControllerHandle {
                         length: response.producer_id_len,
                     })
                 }
-                // The client retries this one; what is wrong at the controller is not its affair.
+                // Clients retry this error; the controller's own error would mean nothing to them.
                 _ => Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS),
             });
         });
@@ -128,7 +128,7 @@ impl ControllerHandle {
     }
 }
 
-/// Asks the active controller for the high watermark of the metadata log.
+/// Returns a submission that gets the metadata log's high watermark from the active controller.
 pub fn describe_high_watermark(then: impl FnOnce(Option<base::ids::Offset>) + Send + 'static) -> Submission {
     use protocol::messages::describe_quorum_request::{DescribeQuorumRequest, PartitionData, TopicData};
     let topics = vec![TopicData {

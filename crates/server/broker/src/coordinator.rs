@@ -1,12 +1,13 @@
-//! Coordinators: machines whose log is a partition of an internal topic that this node leads.
+//! The coordinator runtime: runs a state machine for each partition of an internal topic that this node
+//! leads, like Kafka's `CoordinatorRuntime`.
 //!
 //! ```text
-//!  connections ─► Queue<Event> ─► Coordinators::run ─► decide ─► replay ─► one batch per partition ─► its shard
-//!  metadata    ─►     ▲                                                                                │
-//!                     └────────────── committed up to here, or refused ◄───────────────────────────────┘
+//!  connections ─► Queue<Event> ─► Coordinators::run ─► decide ─► replay ─► batches ─► the partition's shard
+//!  metadata    ─►     ▲                                                                        │
+//!                     └────────────── committed offset, or append error ◄──────────────────────┘
 //! ```
-//! A plain value: whoever drives it brings the events and the time. Invariants: all that happens to a partition comes
-//! through the one queue, with the epoch that it belongs to; what comes from another epoch has no effect.
+//! It has no thread or clock: the caller supplies the events and the time. All events of a partition go
+//! through one queue. Load and append results carry their leader epoch, and are ignored in any other epoch.
 
 mod batches;
 mod leading;
@@ -35,73 +36,74 @@ pub use leading::Leading;
 pub use load::{LoadJob, Loaded};
 use partition::Led;
 
-/// The records of a machine.
+/// The record type of a state machine.
 pub type RecordOf<M> = <<M as Soft>::Hard as Hard>::Record;
 
-/// A machine whose records have keys and values.
+/// A coordinator state machine whose records are stored as keys and values in an internal topic.
 pub trait Logged:
     Soft<Verb: Send, Reply: Send, Effect: Send, Timer: Send, Hard: Hard<Record: Send> + Default + Send>
     + Send
     + 'static
 {
-    /// The internal topic that the records stand in.
+    /// The internal topic that stores the records.
     const TOPIC: &'static str;
 
-    /// Writes a record's key and behind it its value; where the value begins, if there is one.
+    /// Encodes a record's key followed by its value. Returns the value's position, or `None` for a tombstone.
     ///
     /// # Errors
-    /// The record cannot be said in the version that is written.
+    /// The record cannot be encoded in the version that is written.
     fn encode(record: &RecordOf<Self>, out: &mut Output) -> Result<Option<usize>, EncodeError>;
 
-    /// Reads a record; `None` for one that is not known and passed over.
+    /// Decodes a record. Returns `None` for an unknown record type, which is skipped.
     ///
     /// # Errors
-    /// The bytes are no record of this log.
+    /// The record is malformed.
     fn decode(key: Bytes, value: Option<Bytes>) -> Result<Option<RecordOf<Self>>, DecodeError>;
 }
 
-/// What happens with an answer.
+/// The callback for a coordinator's reply.
 pub type OnReply<R> = Box<dyn FnOnce(Result<R, ErrorCode>) + Send>;
-/// Looks at a machine and its committed state, or learns why there is none.
+/// A read operation on a coordinator's committed state. It gets an error if the coordinator is not available.
 pub type Look<M> = Box<dyn FnOnce(Result<&Shard<M>, ErrorCode>) + Send>;
-/// Does what a partition's machine wants done elsewhere.
+/// Executes a side effect of a partition's state machine, such as writing transaction markers.
 pub type OnEffect<M> = Arc<dyn Fn(PartitionIndex, <M as Soft>::Effect, Now) + Send + Sync>;
-/// Makes a verb for each partition.
+/// Builds the operation that is broadcast to each partition.
 pub type MakeVerb<M> = Arc<dyn Fn() -> <M as Soft>::Verb + Send + Sync>;
 
-/// What happens to coordinators.
+/// An event for the coordinator runtime.
 pub enum Event<M: Logged> {
-    /// This node leads a partition from now on.
+    /// This node became the leader of a partition.
     Lead(Box<Lead<M>>),
-    /// It does not any more.
+    /// This node is no longer the leader of a partition.
     Resign(PartitionIndex),
-    /// A log was read.
+    /// A partition's log was loaded, or loading failed.
     Loaded(PartitionIndex, LeaderEpoch, Result<Loaded<M::Hard>, String>),
-    /// A request needs a decision.
+    /// A write operation.
     Decide(PartitionIndex, M::Verb, OnReply<M::Reply>),
-    /// A request reads what is committed.
+    /// A read operation on the committed state.
     Look(PartitionIndex, Look<M>),
-    /// Every partition is told this, those that are being loaded afterwards. It takes the place of the one before.
+    /// An operation for every partition. The latest one is also applied to each partition that finishes
+    /// loading later.
     TellAll(MakeVerb<M>),
-    /// A shard says what came of a batch.
+    /// A shard reports the result of an append.
     Told(PartitionIndex, LeaderEpoch, Outcome),
 }
 
-/// A partition to lead.
+/// The election of this node as a coordinator partition's leader.
 pub struct Lead<M: Soft> {
-    /// Which one.
+    /// The partition.
     pub partition: PartitionIndex,
-    /// In which epoch.
+    /// The leader epoch.
     pub epoch: LeaderEpoch,
-    /// Its log.
+    /// The partition's log.
     pub handle: PartitionHandle,
-    /// Its machine, which has led nothing yet.
+    /// A new state machine.
     pub machine: M,
-    /// Who does what it wants done elsewhere.
+    /// Executes the state machine's side effects.
     pub on_effect: OnEffect<M>,
 }
 
-/// The queue to coordinators.
+/// The event queue of a coordinator runtime.
 pub type CoordinatorQueue<M> = Queue<Event<M>>;
 
 impl<M: Logged> Told for CoordinatorQueue<M> {
@@ -114,19 +116,19 @@ impl<M: Logged> Told for CoordinatorQueue<M> {
     }
 }
 
-/// How coordinators go about their logs.
+/// The settings of a coordinator runtime.
 #[derive(Clone, Copy, Debug)]
 pub struct CoordinatorSettings {
-    /// How long an answer waits for its records to be committed, in ms.
+    /// How long a reply waits for its records to be committed, in ms.
     pub write_timeout_ms: i64,
-    /// How much of a log is read at a time while it is loaded, in bytes.
+    /// The read size while loading a log, in bytes.
     pub load_buffer_bytes: usize,
-    /// How records are compressed.
+    /// The compression of appended batches.
     pub compression: Compression,
 }
 
 impl CoordinatorSettings {
-    /// Those of the transaction coordinators.
+    /// Returns the settings of the transaction coordinators.
     pub fn of_transactions(config: &BrokerConfig) -> Self {
         Self {
             write_timeout_ms: i64::from(config.request_timeout_ms),
@@ -136,7 +138,7 @@ impl CoordinatorSettings {
         }
     }
 
-    /// Those of the group coordinators.
+    /// Returns the settings of the group coordinators.
     pub fn of_groups(config: &BrokerConfig) -> Self {
         Self {
             write_timeout_ms: i64::from(config.offsets_commit_timeout_ms),
@@ -145,7 +147,7 @@ impl CoordinatorSettings {
         }
     }
 
-    /// The settings of the share coordinators.
+    /// Returns the settings of the share coordinators.
     pub fn of_shares(config: &BrokerConfig) -> Self {
         Self {
             write_timeout_ms: i64::from(config.share_coordinator_write_timeout_ms),
@@ -160,27 +162,28 @@ fn codec(id: i32) -> Compression {
     kind.map_or(Compression::None, Compression::with_default_level)
 }
 
-/// The partitions of one internal topic that this node leads.
+/// The coordinator runtime for the partitions of one internal topic that this node leads.
 pub struct Coordinators<M: Logged> {
     queue: Arc<CoordinatorQueue<M>>,
     settings: CoordinatorSettings,
     led: BTreeMap<PartitionIndex, Led<M>>,
-    /// Something happened to these in the present run.
+    /// The partitions that had an event in the current run.
     touched: Vec<PartitionIndex>,
-    /// When the first timer of each is due.
+    /// Each partition's earliest timer.
     due: BTreeSet<(MonoTime, PartitionIndex)>,
-    /// What every partition was told last.
+    /// The latest [`Event::TellAll`] operation.
     told: Option<MakeVerb<M>>,
 }
 
 impl<M: Logged> Coordinators<M> {
-    /// Leads nothing yet. `queue` is where its own answers come back.
+    /// Creates a runtime without partitions. Load and append results come back through `queue`.
     pub fn new(queue: Arc<CoordinatorQueue<M>>, settings: CoordinatorSettings) -> Self {
         let (led, touched, due) = Default::default();
         Self { queue, settings, led, touched, due, told: None }
     }
 
-    /// Does all of `events`, leaving it empty, and what is due. `loads` gets the logs to be read, elsewhere.
+    /// Drains and handles `events`, and fires the timers that are due. Adds to `loads` the jobs that the
+    /// caller must run on another thread.
     pub fn run(&mut self, events: &mut Vec<Event<M>>, now: Now, loads: &mut Vec<LoadJob<M>>) {
         for event in events.drain(..) {
             self.on(event, now, loads);
@@ -202,7 +205,7 @@ impl<M: Logged> Coordinators<M> {
         }
     }
 
-    /// When [`Coordinators::run`] must be called at the latest, if only with no events.
+    /// Returns when [`Coordinators::run`] must be called next, even without events.
     pub fn next_timeout(&self) -> Option<MonoTime> {
         self.due.first().map(|(at, _)| *at)
     }

@@ -1,8 +1,8 @@
-//! The tables of apis that are built, one for the listeners of brokers and one for those of controllers: key → permission and
-//! handler. What
-//! is not in them is not advertised.
+//! The routing tables from API key to permission and handler, one for broker listeners and one for controller
+//! listeners. ApiVersions advertises exactly the APIs in them.
 //!
-//! Invariant: an api is here only if every version that Apache Kafka 4.3.0 serves is.
+//! Add an API only if its handler supports every version that Apache Kafka 4.3.0 does. The test
+//! `the_tables_are_sorted_and_known` checks the order and the listener type.
 
 use net::session::Close;
 use protocol::api::{Api, ApiKey};
@@ -29,9 +29,11 @@ pub enum Permission {
     AnyUser,
     /// One of these operations on the cluster. Checked before the handler runs.
     OnCluster(&'static [Operation]),
-    /// A login that may hold delegation tokens, and CreateTokens on any other owner. Checked before the handler runs.
+    /// A login that may hold delegation tokens, and CreateTokens on any other owner. Checked before the
+    /// handler runs.
     TokenOwner,
-    /// These operations on the resources that the request names. The handler checks them and responds per resource.
+    /// These operations on the resources that the request names. The handler checks them and responds per
+    /// resource.
     Each(&'static [(Operation, ResourceType)]),
     /// The handler leaves out the resources that the caller may not describe.
     Filtered(ResourceType),
@@ -44,7 +46,7 @@ const ALTER_CONFIGS: Permission =
     Each(&[(AlterConfigs, Topic), (AlterConfigs, Group), (AlterConfigs, Cluster)]);
 
 impl Permission {
-    /// Whether the API changes the cluster administratively, which the audit log records.
+    /// Returns whether the API makes an administrative change, which the audit log records.
     pub(crate) fn is_administrative(self) -> bool {
         matches!(
             self,
@@ -55,7 +57,7 @@ impl Permission {
     }
 }
 
-/// Sorted by key, as ApiVersions lists them.
+/// The APIs of broker listeners, sorted by key as in ApiVersions.
 static HANDLERS: &[Row] = &[
     (ApiKey::PRODUCE, Each(&[(Write, Topic), (Write, TransactionalId)]), apis::produce::handle),
     (ApiKey::FETCH, Each(&[(Read, Topic), (ClusterAction, Cluster)]), apis::fetch::handle),
@@ -204,7 +206,7 @@ static HANDLERS: &[Row] = &[
     ),
 ];
 
-/// The same for the listeners of controllers.
+/// The APIs of controller listeners, sorted by key.
 static CONTROLLER_HANDLERS: &[Row] = &[
     (ApiKey::FETCH, NODES_ONLY, apis::metadata_log::fetch),
     (ApiKey::SASL_HANDSHAKE, BeforeLogin, apis::sasl::handshake),
@@ -261,17 +263,17 @@ fn table(is_controller: bool) -> &'static [Row] {
     if is_controller { CONTROLLER_HANDLERS } else { HANDLERS }
 }
 
-/// The permission that an API needs on the listeners of controllers, or of brokers.
+/// Returns the permission that an API needs on a controller or broker listener.
 pub fn permission(is_controller: bool, key: ApiKey) -> Option<Permission> {
     table(is_controller).iter().find(|row| row.0 == key).map(|row| row.1)
 }
 
-/// The apis that are built for the listeners of controllers, or of brokers.
+/// Returns the APIs that a controller or broker listener supports.
 pub fn built(is_controller: bool) -> impl Iterator<Item = &'static Api> {
     table(is_controller).iter().filter_map(|(key, ..)| key.api())
 }
 
-/// The handler of an api and version, or why there is none.
+/// Returns the handler of an API version, or the reason to close the connection if it is unsupported.
 pub fn handler(is_controller: bool, key: ApiKey, version: i16) -> Result<Handler, Close> {
     route(is_controller, key, version).map(|row| row.2)
 }
@@ -280,7 +282,7 @@ pub(crate) fn route(is_controller: bool, key: ApiKey, version: i16) -> Result<&'
     let refused = || Close(format!("unsupported request: {key} version {version}"));
     let found = table(is_controller).iter().find(|(built, ..)| *built == key);
     let row = found.ok_or_else(refused)?;
-    // An ApiVersions of an unknown version is answered, so that the client learns which one to use.
+    // ApiVersions gets a response even in an unknown version, so that the client learns which one to use.
     let answered = key == ApiKey::API_VERSIONS || key.api().is_some_and(|api| api.serves(version));
     if answered { Ok(row) } else { Err(refused()) }
 }

@@ -1,8 +1,9 @@
 //! Lets clients find the new leader in their first Metadata response after a broker crashed.
 //!
-//! A client sees its connection break a few milliseconds before the controller has elected a new leader. librdkafka then waits
-//! up to a second for its next scan if that response still names the old leader, and again if it both moves the leader and drops
-//! the old broker. So a response is held back while its leader is in doubt, and a crashed broker stays listed for a moment.
+//! A client sees its connection break a few milliseconds before the controller has elected a new leader.
+//! librdkafka then waits up to a second for its next scan if that response still names the old leader, and
+//! again if it both moves the leader and drops the old broker. So a response is delayed while one of its
+//! leaders is suspected to have crashed, and a crashed broker stays listed briefly.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -14,12 +15,12 @@ use metadata::image::Image;
 
 use crate::replies::Expire;
 
-/// How long a leader is in doubt after the replica fetcher lost its connection.
+/// How long a leader is suspected after the replica fetcher lost its connection.
 const DOUBT_MS: i64 = 400;
 /// How long a crashed broker stays listed. Kafka lists it for a whole session.
 const LISTED_MS: i64 = 1_000;
-/// A broker that crashes this soon after another crash is dropped at once: that resets librdkafka's reconnect backoff, which
-/// otherwise grows to 10 s in a series of crashes.
+/// A broker that crashes this soon after another crash is dropped at once: that resets librdkafka's reconnect
+/// backoff, which otherwise grows to 10 s in a series of crashes.
 const SERIES_MS: i64 = 30_000;
 
 /// Recent crashes of other brokers, as this one sees them.
@@ -36,14 +37,14 @@ struct State {
 }
 
 impl Failover {
-    /// A connection to this leader worked and has just broken.
+    /// Marks a leader as suspected, because a working connection to it has just broken.
     pub fn doubt(&self, leader: NodeId, now: Now) {
         let mut state = self.state();
         state.held.retain(|held| held.strong_count() > 0);
         state.doubted_until.insert(leader, now.mono.plus_ms(DOUBT_MS));
     }
 
-    /// Until when to hold back a response that names these leaders, if at all.
+    /// Returns until when to delay a response that names these leaders, if any of them is suspected.
     pub(crate) fn doubted_until(&self, leaders: impl Iterator<Item = NodeId>, now: Now) -> Option<MonoTime> {
         let mut state = self.state();
         state.doubted_until.retain(|_, until| now.mono < *until);
@@ -53,7 +54,7 @@ impl Failover {
         leaders.filter_map(|leader| state.doubted_until.get(&leader).copied()).max()
     }
 
-    /// Has `response` sent as soon as a crash is in the metadata.
+    /// Registers a delayed response, to be sent as soon as the metadata shows a crash.
     pub(crate) fn hold(&self, response: &Arc<dyn Expire>) {
         self.state().held.push(Arc::downgrade(response));
     }
@@ -62,7 +63,8 @@ impl Failover {
         self.state().listed.is_some_and(|(listed, until)| listed == id && now.mono < until)
     }
 
-    /// Notes the brokers that `image` fences without a controlled shutdown. Returns the responses to send once it is published.
+    /// Records the brokers that `image` fences without a controlled shutdown. Returns the delayed responses
+    /// to send once it is published.
     pub(crate) fn note_crashes(
         &self,
         before: &Image,

@@ -1,7 +1,7 @@
-//! The groups that this broker coordinates: which partition of the offsets topic is whose, and who leads it.
+//! The group coordinators of this broker: routes each group to its `__consumer_offsets` partition, and
+//! applies metadata updates.
 //!
-//! Invariant: the coordinators lead what the published metadata says, each partition in its present epoch; requests come to
-//! them in the order in which they were asked.
+//! Requests and leadership changes go through one FIFO queue, so a coordinator sees them in submission order.
 
 use std::sync::Arc;
 
@@ -20,9 +20,9 @@ use crate::broker::Broker;
 use crate::coordinator::{CoordinatorQueue, Event, Leading, Logged, OnEffect, OnReply};
 use crate::shard::OnWritten;
 
-/// The queue to the coordinators of groups.
+/// The event queue of the group coordinators.
 pub type GroupQueue = CoordinatorQueue<GroupCoordinator>;
-/// What a coordinator of groups knows.
+/// The state of one group coordinator partition.
 pub type GroupShard = Shard<GroupCoordinator>;
 
 impl Logged for GroupCoordinator {
@@ -37,11 +37,11 @@ impl Logged for GroupCoordinator {
     }
 }
 
-/// The way to the groups of this broker.
+/// The handle to this broker's group coordinators.
 pub type GroupCoordinators = Leading<GroupCoordinator>;
 
 impl GroupCoordinators {
-    /// Has a group's coordinator decide on what is not refused by everybody.
+    /// Validates a request without group state, and then submits it to the group's coordinator.
     pub(crate) fn decide(
         &self,
         surroundings: &Surroundings,
@@ -58,13 +58,14 @@ impl GroupCoordinators {
         self.queue.submit_one(Event::Decide(partition, Request { client, verb }, on_reply));
     }
 
-    /// Has a partition's coordinator write down that a transaction ended, which offsets of its groups may be part of.
+    /// Writes a transaction marker through a partition's coordinator, which commits or discards the
+    /// transaction's pending offsets.
     pub(crate) fn end_transaction(&self, partition: PartitionIndex, marker: Marker, on_written: OnWritten) {
         let request = Request { client: Client::default(), verb: Verb::EndTransaction(marker) };
         let on_reply: OnReply<Reply> = Box::new(|reply| {
             on_written(match reply {
                 Ok(_) => ErrorCode::NONE,
-                // Whoever sends markers asks for a leader, not for a coordinator.
+                // A sender of WriteTxnMarkers expects partition leader errors, not coordinator errors.
                 Err(
                     ErrorCode::COORDINATOR_NOT_AVAILABLE
                     | ErrorCode::COORDINATOR_LOAD_IN_PROGRESS
@@ -76,7 +77,8 @@ impl GroupCoordinators {
         self.queue.submit_one(Event::Decide(partition, request, on_reply));
     }
 
-    /// The metadata changed: leads what is to be led, lets go of the rest, and tells all what else is new.
+    /// Applies a metadata update: elects and resigns coordinators, and broadcasts changes of topics, configs
+    /// and brokers.
     pub(crate) fn follow(&self, broker: &Broker, delta: &Delta) {
         let surroundings = broker.surroundings();
         let make = || GroupCoordinator::new(surroundings.clone());

@@ -1,4 +1,4 @@
-//! What is wrong with a node, for `/readyz` and `ottla status`.
+//! Health checks of a node, for `/readyz` and `ottla status`.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -16,10 +16,10 @@ use crate::repair::Repair;
 const STALLED_AFTER: Duration = Duration::from_secs(5);
 /// Partitions named in one finding.
 const EXAMPLES: usize = 3;
-/// The replicas that an internal topic should have, where there are as many brokers.
+/// The replication factor that an internal topic should have, given enough brokers.
 const INTERNAL_REPLICAS: usize = 3;
 
-/// Problems of this node, one sentence each. The node is ready if there are none.
+/// Returns this node's problems, one sentence each. The node is ready if there are none.
 pub fn node_problems(broker: &Broker, now: Now) -> Vec<String> {
     let mut problems = Vec::new();
     if broker.controller().active() == NodeId::NONE {
@@ -49,7 +49,8 @@ pub fn node_problems(broker: &Broker, now: Now) -> Vec<String> {
     problems
 }
 
-/// Problems of this node's replicas. They do not make it unready: it must be reachable to repair them.
+/// Returns the problems of this node's replicas. They do not make it unready: it must be reachable to repair
+/// them.
 pub fn replica_problems(broker: &Broker) -> Vec<String> {
     let (partitions, image) = (broker.partitions(), broker.image());
     let is_corrupt =
@@ -78,7 +79,7 @@ pub fn replica_problems(broker: &Broker) -> Vec<String> {
     findings.into_iter().chain([tiers]).flatten().collect()
 }
 
-/// Problems that every node of the cluster reports alike.
+/// Returns cluster-wide problems, which every node reports alike.
 pub fn cluster_problems(image: &Image) -> Vec<String> {
     let wanted = image.brokers().count().min(INTERNAL_REPLICAS);
     let internal = image.topics().filter(|topic| Broker::is_internal(&topic.name));
@@ -89,7 +90,7 @@ pub fn cluster_problems(image: &Image) -> Vec<String> {
     problems.collect()
 }
 
-/// Facts that need attention but harm no client. This lists the log directories.
+/// Returns conditions that need attention but do not affect clients. Lists the log directories on disk.
 pub fn notices(broker: &Broker) -> Vec<String> {
     let mut notices = broker.tiered_storage().map_or_else(Vec::new, |tiers| tiers.backup_problems());
     notices.truncate(EXAMPLES);

@@ -1,10 +1,12 @@
-//! The logs of this node follow the metadata: made, configured and deleted as topics are.
+//! Applies metadata updates to this node's replicas: creates, configures and deletes their logs. It has the
+//! role of Kafka's `BrokerMetadataPublisher` and `LogManager`.
 //!
 //! ```text
-//!  publish(image, delta):  new logs made ─► image told ─► deleted topics' logs released, set aside, removed later
+//!  publish(image, delta):  create new logs ─► publish the image ─► release and rename deleted logs
 //! ```
-//! Invariant: a topic is told to clients only when its logs are there, so the first produce after a CreateTopics finds
-//! its partition; a deleted topic's logs go only after it is no longer told.
+//! Invariant: a topic's logs are created before clients see it, so the first Produce after CreateTopics finds
+//! its partition. A deleted topic's logs are released only after clients no longer see it, unless a new topic
+//! in the same update takes its name.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -47,48 +49,49 @@ use repairs::Repairs;
 pub struct HostedDir {
     state: Arc<LogDirState>,
     shards: Vec<Arc<ShardQueue>>,
-    /// How many partitions it holds.
+    /// The number of partitions in the directory.
     partitions: usize,
-    /// Whether its partitions were taken offline.
+    /// Whether its partitions have been taken offline after a failure.
     given_up: bool,
 }
 
-/// Makes logs, each from its specification, and gives them in the same order. Whoever has threads uses them: each log waits
-/// for the disk until its topic's id is noted.
+/// Creates a log from each specification and returns the results in the same order. The runtime does it in
+/// parallel, because each log blocks until its `partition.metadata` is on disk.
 pub type CreateLogs = Box<dyn Fn(Vec<LogSpec>, Now) -> Vec<Result<Log, storage::Error>> + Send>;
 
-/// Makes and unmakes the partitions of a node.
+/// Creates, configures and deletes the replicas of a node.
 pub struct Hosting {
     broker: Arc<Broker>,
     disk: Arc<dyn Disk>,
     create_logs: CreateLogs,
     dirs: Vec<HostedDir>,
     random: Random,
-    /// Directories set aside, and when they are removed; in the order of that time.
+    /// Renamed partition directories and the times to delete them, sorted by time.
     removals: Vec<(MonoTime, PathBuf)>,
-    /// Logs found at the start that the first publication has not claimed yet.
+    /// Logs found at startup that the first metadata update has not claimed yet.
     #[expect(clippy::vec_box, reason = "a vector of one has room for four")]
     found: BTreeMap<TopicPartition, Vec<Box<Log>>>,
-    /// Copies on their way into a directory, found at the start.
+    /// Future replicas (unfinished moves between log directories) found at startup.
     futures: Vec<PartitionDir>,
-    /// Where logs are to be made that somebody asked to be moved before they were there.
+    /// The directories that AlterReplicaLogDirs requested for replicas that did not exist yet.
     preferred: BTreeMap<TopicPartition, Arc<LogDirState>>,
-    /// The first publication came: a partition that the next one adds has no log yet.
+    /// The first metadata update was applied, so a partition that a later one adds cannot have a log yet.
     is_published: bool,
-    /// Logs were set aside of which the checkpoints still speak.
+    /// Logs were renamed or moved, and the checkpoint files still list them.
     forgotten: bool,
-    /// Replicas whose directory the controller does not know yet.
+    /// Directory assignments that the controller does not know yet.
     assignments: Assignments,
     repairs: Repairs,
-    /// What leaders ask the controller about their followers.
+    /// The AlterPartition requests of this node's leaders.
     in_sync: Arc<InSync>,
-    /// This process, as it registers; `None` where nobody registers.
+    /// The incarnation id that this process registers with; `None` if it does not register.
     incarnation: Option<Uuid>,
-    /// The metadata knows this process. What they say of the last one, which may have had more, is no order to lead.
+    /// The metadata has this incarnation's registration. Until then, leadership in the metadata belongs to
+    /// the previous incarnation, whose logs may have been longer, and is ignored.
     is_member: bool,
 }
 
-/// What a topic's configs mean for its partitions.
+/// The settings that a topic's configs give its partitions.
 #[derive(Clone)]
 struct Governed {
     log: Arc<LogConfig>,
@@ -97,14 +100,14 @@ struct Governed {
 }
 
 impl HostedDir {
-    /// A directory with its shards, at least one.
+    /// Creates a directory with its shards. Panics if there are none.
     pub fn new(state: Arc<LogDirState>, shards: Vec<Arc<ShardQueue>>) -> Self {
         assert!(!shards.is_empty(), "every directory has a shard");
         Self { state, shards, partitions: 0, given_up: false }
     }
 }
 
-/// A partition whose log is to be made, in a directory by its number.
+/// A partition whose log is to be created, with the index of its log directory.
 struct NewPartition<'a> {
     topic: &'a Topic,
     index: PartitionIndex,
@@ -113,7 +116,8 @@ struct NewPartition<'a> {
 }
 
 impl Hosting {
-    /// Hosts nothing yet. `dirs` are those that serve. Logs are made one after the other.
+    /// Creates an instance without partitions. `dirs` are the online directories. By default, logs are
+    /// created sequentially.
     pub fn new(broker: Arc<Broker>, disk: Arc<dyn Disk>, dirs: Vec<HostedDir>, random: Random) -> Self {
         let assignments = Assignments::new(broker.clone());
         let in_sync = InSync::new(broker.controller().waker());
@@ -139,21 +143,22 @@ impl Hosting {
         }
     }
 
-    /// Leads nothing before the metadata knows the process that registers as `incarnation`.
+    /// Prevents this node from leading until the metadata has its registration as `incarnation`.
     pub fn lead_only_as(&mut self, incarnation: Uuid) {
         (self.incarnation, self.is_member) = (Some(incarnation), false);
     }
 
-    /// Logs are made this way.
+    /// Replaces the function that creates logs.
     pub fn create_logs_with(&mut self, create_logs: CreateLogs) {
         self.create_logs = create_logs;
     }
 
-    /// Does what is due: takes partitions of directories offline that failed, tells the controller where replicas are,
-    /// removes what was set aside long enough ago.
+    /// Does the pending work: takes the partitions of failed directories offline, starts and finishes replica
+    /// moves, sends AssignReplicasToDirs and AlterPartition, and deletes renamed directories whose delay has
+    /// passed.
     ///
     /// # Errors
-    /// The last directory failed, or the one that holds the metadata log: the node cannot go on.
+    /// The last log directory failed, or the one with the metadata log. The node must shut down.
     pub fn run(&mut self, now: Now) -> Result<(), String> {
         self.give_up_failed_dirs()?;
         self.begin_asked(now);
@@ -165,9 +170,11 @@ impl Hosting {
         Ok(())
     }
 
-    /// The metadata changed. `write_checkpoints` is called when logs were set aside: the checkpoints must forget them before a
-    /// log of the same name is made, because to that one their offsets would be a start behind its end and syncs that never
-    /// were.
+    /// Applies a metadata update.
+    ///
+    /// `write_checkpoints` is called after logs were deleted. Their entries must be gone before a log of the
+    /// same name is created, which would otherwise inherit a log start offset beyond its end and a recovery
+    /// point that it never reached.
     pub fn publish(
         &mut self,
         image: Arc<Image>,
@@ -256,13 +263,14 @@ impl Hosting {
         self.forget(&write_checkpoints);
     }
 
-    /// Lets go of every partition: its log comes out of the receiver once its shard has done what was submitted before.
+    /// Releases all partitions. Each log arrives at the receiver once its shard has run the operations
+    /// submitted before.
     pub fn release_all(self) -> Receiver<Log> {
         let (sender, receiver) = channel();
         for handle in self.broker.partitions() {
             let sender = sender.clone();
             let take = move |log| {
-                // The receiver is gone only when nobody wants to close the logs any more.
+                // The receiver is gone only if the caller no longer wants to close the logs.
                 let _ = sender.send(log);
             };
             handle.shard.submit_one(Op::Release(handle.slot, Box::new(take)));
@@ -270,7 +278,7 @@ impl Hosting {
         receiver
     }
 
-    /// When [`Hosting::run`] has something to do by itself.
+    /// Returns when [`Hosting::run`] must be called next, even without events.
     pub fn next_timeout(&self) -> Option<MonoTime> {
         self.removals
             .first()
@@ -281,7 +289,8 @@ impl Hosting {
             .min()
     }
 
-    /// Has every leader leave out followers that have lagged for longer than `replica.lag.time.max.ms`.
+    /// Makes every leader shrink its ISR by the followers that have lagged for longer than
+    /// `replica.lag.time.max.ms`.
     pub fn check_in_sync(&self) {
         let lag_ms = self.broker.config().replica_lag_time_max_ms;
         for shard in self.dirs.iter().flat_map(|dir| &dir.shards) {
@@ -301,7 +310,7 @@ impl Hosting {
         }
     }
 
-    /// Leaders hear of brokers that may be in sync from now on.
+    /// Notifies the leaders of brokers that may have become eligible for the ISR.
     fn tell_who_is_alive(&self, image: &Image, delta: &Delta) {
         let changed = delta.brokers_changed.iter().filter_map(|id| image.broker(*id));
         for broker in changed.filter(|broker| broker.is_active() && broker.id != self.broker.node()) {
@@ -311,21 +320,21 @@ impl Hosting {
         }
     }
 
-    /// Has every shard look after its logs.
+    /// Makes every shard apply retention to its logs.
     pub fn maintain(&self) {
         for shard in self.dirs.iter().flat_map(|dir| &dir.shards) {
             shard.submit_one(Op::Maintain);
         }
     }
 
-    /// Applies retention at once in directories that are full.
+    /// Applies retention immediately in directories that are full.
     pub fn reclaim_space(&self) {
         for shard in self.dirs.iter().filter(|dir| dir.state.is_full()).flat_map(|dir| &dir.shards) {
             shard.submit_one(Op::Maintain);
         }
     }
 
-    /// Has every shard forget producers that have been idle for longer than `producer.id.expiration.ms`.
+    /// Makes every shard expire producers that have been idle for longer than `producer.id.expiration.ms`.
     pub fn expire_producers(&self) {
         for shard in self.dirs.iter().flat_map(|dir| &dir.shards) {
             shard.submit_one(Op::ExpireProducers);
@@ -336,8 +345,8 @@ impl Hosting {
         partition.replicas.contains(&self.broker.node())
     }
 
-    /// Takes the log of a partition that belongs here, or tells its shard who leads now. If there is no log, one is to be
-    /// made. `configs` keeps each topic's for its other partitions.
+    /// Handles a partition that is assigned to this node: updates its leader and ISR if it is hosted, or
+    /// adopts an existing log. Otherwise returns the log to create. `configs` caches each topic's settings.
     fn host<'a>(
         &mut self,
         image: &Image,
@@ -348,7 +357,7 @@ impl Hosting {
     ) -> Option<NewPartition<'a>> {
         let partition = topic.partition(index)?;
         let config = configs.entry(topic.id).or_insert_with(|| self.governed(image, topic)).clone();
-        // One whose disk failed stays as it is: a new log in its place would hide what it holds.
+        // An offline replica stays hosted: a new log in its place would hide its data.
         if let Some(handle) = self.broker.hosted(topic.id, index) {
             let standing = self.standing(&handle.shared, partition, config.min_in_sync);
             handle.shard.submit_one(Op::Stand(handle.slot, standing));
@@ -370,12 +379,12 @@ impl Hosting {
             self.adopt_found(log, NewPartition { topic, index, dir, config });
             return None;
         }
-        // It counts from now on, so that the next one finds another place.
+        // Counted now, so that the next placement in this update sees it.
         self.dirs[dir].partitions += 1;
         Some(NewPartition { topic, index, dir, config })
     }
 
-    /// Makes logs.
+    /// Creates and adopts the logs of new partitions.
     fn create(&mut self, new: Vec<NewPartition<'_>>, now: Now) {
         let spec = |new: &NewPartition<'_>| {
             let topic_partition = TopicPartition::new(new.topic.name.as_ref(), new.index.0);
@@ -401,12 +410,12 @@ impl Hosting {
         }
     }
 
-    /// The directory that a partition's directory is in.
+    /// Returns the index of the log directory that contains a partition directory.
     fn dir_of(&self, partition: &Path) -> Option<usize> {
         self.dirs.iter().position(|dir| partition.parent() == Some(dir.state.path()))
     }
 
-    /// An operation on a partition's directory failed.
+    /// Reports an error on a partition directory to its log directory.
     fn observe(&self, partition: &Path, error: &storage::Error) {
         if let Some(dir) = self.dir_of(partition) {
             self.dirs[dir].state.observe(error);

@@ -1,10 +1,12 @@
-//! Which followers are in sync, as the leaders of this node ask the controller (AlterPartition, KIP-497).
+//! Sends the ISR changes of this node's leaders to the controller (AlterPartition, KIP-497), like Kafka's
+//! `AlterPartitionManager`.
 //!
 //! ```text
-//!  a follower caught up, or lags ─► ask ─► one request under way ─► published, or refused: the shard hears of it
+//!  a follower catches up or lags ─► pending ─► in flight ─► new metadata, or a rejection ─► shard
 //! ```
-//! Invariant: a question whose answer was lost, or came from a controller that knows less than the leader, is asked again until
-//! metadata or an answer come: the controller may have said yes.
+//! Invariant: a change is retried if its response is lost or comes from a controller with stale metadata,
+//! because the active controller may have committed it. Checked by the test
+//! `a_controller_that_knows_less_is_asked_again`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -25,23 +27,23 @@ use crate::controller::Answer;
 use crate::partition::TopicIdPartition;
 use crate::shard::Op;
 
-/// The pause after a request that was not answered.
+/// The backoff after a failed request.
 const RETRY_MS: i64 = 50;
 
-/// What a leader asks for.
+/// An ISR change that a leader proposes.
 #[derive(Clone, Debug)]
 pub struct InSyncChange {
-    /// Which partition.
+    /// The partition.
     pub replica: TopicIdPartition,
-    /// The leader's epoch.
+    /// The leader epoch.
     pub leader_epoch: LeaderEpoch,
-    /// What it knows of the partition.
+    /// The partition epoch that the change is based on.
     pub partition_epoch: i32,
-    /// Who is to be in sync beside the leader, and which process of each.
+    /// The proposed ISR without the leader, with each member's broker epoch.
     pub others: Vec<(NodeId, BrokerEpoch)>,
 }
 
-/// The questions of all leaders of a node.
+/// The pending and in-flight ISR changes of all leaders on this node.
 pub struct InSync {
     waker: Waker,
     state: Mutex<State>,
@@ -50,7 +52,7 @@ pub struct InSync {
 #[derive(Default)]
 struct State {
     wanted: BTreeMap<TopicIdPartition, InSyncChange>,
-    /// What the request under way asks for; empty when there is none.
+    /// The changes in the request in flight; empty if there is none.
     asked: BTreeMap<TopicIdPartition, InSyncChange>,
     next: MonoTime,
     has_failed: bool,
@@ -58,12 +60,13 @@ struct State {
 }
 
 impl InSync {
-    /// Nothing is asked for. `waker` wakes whoever calls [`InSync::submit`].
+    /// Creates an instance without changes. `waker` wakes the thread that runs
+    /// [`crate::hosting::Hosting::run`].
     pub fn new(waker: Waker) -> Arc<Self> {
         Arc::new(Self { waker, state: Mutex::default() })
     }
 
-    /// A leader asks; what it asked before and was not sent is forgotten.
+    /// Enqueues a change, replacing any unsent one for the same partition.
     pub fn ask(&self, change: InSyncChange) {
         self.state().wanted.insert(change.replica, change);
         self.waker.wake_by_ref();
@@ -73,7 +76,8 @@ impl InSync {
         self.state().image = Some(image);
     }
 
-    /// Whether this process of a follower is active and its directory online. The controller rejects a whole ISR for one that is not.
+    /// Returns whether a follower may join the ISR: it is active in this broker epoch, and its directory is
+    /// online. The controller rejects the whole change for one ineligible member.
     pub(crate) fn is_eligible(
         &self,
         (topic, index): TopicIdPartition,
@@ -89,7 +93,7 @@ impl InSync {
                 .is_some_and(|partition| image.has_online_directory(partition, node))
     }
 
-    /// Sends what is asked for, unless a request is under way.
+    /// Sends the pending changes, unless a request is in flight.
     pub(crate) fn submit(self: &Arc<Self>, broker: &Arc<Broker>, now: Now) {
         let request = {
             let mut state = self.state();
@@ -128,7 +132,7 @@ impl InSync {
         self.waker.wake_by_ref();
     }
 
-    /// When there is something to send by itself.
+    /// Returns when the next request is due.
     pub(crate) fn next_timeout(&self) -> Option<MonoTime> {
         let state = self.state();
         (!state.wanted.is_empty() && state.asked.is_empty()).then_some(state.next)
@@ -139,7 +143,8 @@ impl InSync {
     }
 }
 
-/// The partitions of which that controller knows less than their leaders do: the next one knows more.
+/// Returns the partitions that got NOT_CONTROLLER: that controller is behind their leaders, so they are
+/// retried.
 fn still_open(response: &AlterPartitionResponse) -> BTreeSet<TopicIdPartition> {
     let topics = response.topics.iter();
     let partitions =
@@ -148,7 +153,8 @@ fn still_open(response: &AlterPartitionResponse) -> BTreeSet<TopicIdPartition> {
     open.map(|(id, partition)| (TopicId(id), PartitionIndex(partition.partition_index))).collect()
 }
 
-/// Leaders whose wish was refused for good may have another one. All others hear from the metadata.
+/// Notifies the shards of changes that were definitely rejected or changed nothing, so that they can propose
+/// another. All other outcomes arrive as metadata.
 fn tell_refused(
     broker: &Broker,
     asked: &BTreeMap<TopicIdPartition, InSyncChange>,

@@ -1,11 +1,18 @@
-//! A Kafka broker without sockets, threads or clocks: requests in, replies out.
+//! A Kafka broker without sockets, threads or clocks: it turns requests into responses.
 //!
 //! ```text
 //!  net::Session ─► session ─► dispatch ─► apis/* ──┬─► shard queues ─► Shard::run ─► replies
-//!                                                  ├─► published logs (fetch, list offsets)
-//!                                                  └─► controller handle ─► … ─► publish ─► image, partitions
+//!                                                  ├─► log readers (fetch, offset_lookup)
+//!                                                  ├─► coordinator queues ─► Coordinators::run ─► shards
+//!                                                  └─► controller queue ─► … ─► Hosting::publish ─► image
 //! ```
-//! The roof brings threads and time; the simulator brings its own.
+//! The `ottla` binary supplies threads and time, and the simulator supplies its own.
+//!
+//! Terms that differ from Apache Kafka's:
+//! - A *shard* is a set of partitions that one thread at a time appends to; see [`shard`].
+//! - A *verb* is a request to the controller or to a coordinator's state machine.
+//! - A *ticket* is a request's position in its connection's response order; see [`replies`].
+//! - A partition's *standing* is its leader and ISR state; see [`partition::Standing`].
 
 pub mod access;
 pub mod apis;

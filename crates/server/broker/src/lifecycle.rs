@@ -1,13 +1,13 @@
-//! How a broker comes into its cluster and stays in it: it registers, then tells the controller again and again that it
-//! lives (KIP-631).
+//! Broker registration, heartbeats and controlled shutdown (KIP-631), like Kafka's `BrokerLifecycleManager`.
 //!
 //! ```text
-//!  Starting ─published─► Registering ─accepted─► Registered: heartbeat, fenced at first, then serving
-//!                          └─no answer, or the last incarnation still counts as alive─► tries again
-//!  Registered ─wants to stop─► leaderships go to others ─► may stop
+//!  Starting ─metadata loaded─► Registering ─accepted─► Registered: heartbeats; fenced at first, then serving
+//!                                └─no response, or the previous incarnation's session is alive─► retry
+//!  Registered ─shut_down─► the controller moves leaderships away ─► may_stop
 //! ```
-//! A decider: whoever drives the controller asks for the next request and brings the answer. Invariant: one request is
-//! under way at most.
+//! The state machine does no I/O: the caller sends what [`Lifecycle::next_request`] returns and passes back
+//! the response. Invariant: at most one request is in flight. Checked by the test
+//! `a_broker_registers_until_it_is_answered_and_beats_until_it_is_let_in`.
 
 use std::sync::Arc;
 
@@ -28,31 +28,31 @@ use crate::broker::Broker;
 use crate::controller::Answer;
 use crate::log_dirs::LogDirState;
 
-/// The pause before a registration that was not answered is sent again.
+/// The backoff before a failed registration or a rejected heartbeat is retried.
 const RETRY_MS: i64 = 100;
 
-/// The pause of a broker that is fenced: it is let in once it has seen its own registration.
+/// The heartbeat interval while fenced. The broker is unfenced once it has replayed its own registration.
 const FENCED_MS: i64 = 10;
 
-/// The pause of a broker that waits for others to take over its leaderships.
+/// The heartbeat interval during a controlled shutdown.
 const HAND_OVER_MS: i64 = 20;
 
-/// A broker on its way into the cluster, and in it.
+/// The registration and heartbeat state of a broker.
 pub struct Lifecycle {
     broker: Arc<Broker>,
     registration: BrokerRegistrationRequest,
-    /// The last process that was this broker, if nothing that it wrote was lost.
+    /// The previous incarnation of this broker, if none of its writes were lost.
     previous: Incarnation,
     state: State,
     is_asking: bool,
     told: Told,
-    /// Another process seems to be this broker.
+    /// The controller has reported DUPLICATE_BROKER_REGISTRATION.
     waits_for_the_last: bool,
-    /// Until when it tries to register.
+    /// The registration deadline.
     give_up_at: Option<MonoTime>,
     wants_to_stop: bool,
     may_stop: bool,
-    /// The epoch of a process of this broker that is proven to have exited.
+    /// The broker epoch of a previous incarnation that is proven to have exited.
     predecessor: Option<BrokerEpoch>,
     stays_fenced: bool,
     /// The active controller when the last heartbeat was sent.
@@ -62,11 +62,11 @@ pub struct Lifecycle {
 }
 
 enum State {
-    /// What the cluster has finalized is not known.
+    /// Waiting for the metadata, to learn the finalized features.
     Starting,
-    /// To register, not before this time.
+    /// Waiting to register at this time.
     Registering(MonoTime),
-    /// To end the session of the predecessor with this epoch, and then register.
+    /// Ending the session of the previous incarnation, which has this broker epoch, before registering.
     Succeeding(BrokerEpoch),
     Registered {
         epoch: BrokerEpoch,
@@ -75,7 +75,7 @@ enum State {
     },
 }
 
-/// What the controller was told of the log directories.
+/// The offline and cordoned log directories, as a heartbeat reports them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Told {
     offline: Vec<Uuid>,
@@ -83,7 +83,8 @@ struct Told {
 }
 
 impl Lifecycle {
-    /// One that is to register so after its `previous` process, but for its features: those follow the cluster's.
+    /// Creates the state of a broker that succeeds `previous`. The features in `registration` are replaced
+    /// once the cluster's are known.
     pub fn new(broker: Arc<Broker>, registration: BrokerRegistrationRequest, previous: Incarnation) -> Self {
         Self {
             broker,
@@ -103,7 +104,8 @@ impl Lifecycle {
         }
     }
 
-    /// The process with this epoch has exited. If its session blocks the registration, this one ends that session.
+    /// Sets the broker epoch of a previous incarnation that has exited. If its session blocks the
+    /// registration, this broker ends that session.
     pub fn succeed(&mut self, predecessor: Option<BrokerEpoch>) {
         self.predecessor = predecessor;
     }
@@ -113,26 +115,27 @@ impl Lifecycle {
         self.stays_fenced = stays_fenced;
     }
 
-    /// The broker wants to stop: from now on it asks for its leaderships to be given to others.
+    /// Starts a controlled shutdown: heartbeats now ask the controller to move leaderships away.
     pub fn shut_down(&mut self) {
         self.wants_to_stop = true;
         match &mut self.state {
             State::Registered { next_heartbeat, is_serving: true, .. } => *next_heartbeat = MonoTime(0),
-            // Nobody counts on it.
+            // A broker that has never been unfenced leads nothing.
             _ => self.may_stop = true,
         }
     }
 
-    /// Whether the controller has given its leaderships away, or there was nobody to ask.
+    /// Returns whether the controlled shutdown is complete, or no controller is reachable to perform it.
     pub fn may_stop(&self) -> bool {
         self.may_stop
     }
 
-    /// All metadata that there are were published: with the first of them it is known what the cluster has finalized.
+    /// Reports that the broker has caught up with the metadata. The first call starts the registration,
+    /// because the finalized features are known then.
     pub fn published(&mut self, image: &Image) {
         let own = image.broker(self.broker.node());
         if let Some(own) = own.filter(|own| self.previous.ids.contains(&own.incarnation_id)) {
-            // It ended before it heard that it was registered.
+            // The previous incarnation may have exited before it saw the response to its registration.
             self.registration.previous_broker_epoch = own.epoch.0;
             self.predecessor = Some(own.epoch);
         }
@@ -150,10 +153,10 @@ impl Lifecycle {
         self.state = State::Registering(MonoTime(0));
     }
 
-    /// Time has passed.
+    /// Checks the startup deadline.
     ///
     /// # Errors
-    /// One sentence: no controller was heard in `initial.broker.registration.timeout.ms`.
+    /// No controller was found within `initial.broker.registration.timeout.ms`.
     pub fn tick(&mut self, now: Now) -> Result<(), String> {
         if matches!(self.state, State::Starting) && self.is_late(now) {
             return Err(format!(
@@ -165,13 +168,13 @@ impl Lifecycle {
         Ok(())
     }
 
-    /// Whether the time to register is over, counted from the first call.
+    /// Returns whether the registration timeout has passed, counted from the first call.
     fn is_late(&mut self, now: Now) -> bool {
         let timeout_ms = i64::from(self.broker.config().initial_broker_registration_timeout_ms);
         *self.give_up_at.get_or_insert(now.mono.plus_ms(timeout_ms)) <= now.mono
     }
 
-    /// What is to be asked of the controller now, if anything.
+    /// Returns the registration or heartbeat to send now, if any.
     pub fn next_request(&mut self, now: Now) -> Option<ControllerVerb> {
         if self.is_asking {
             return None;
@@ -195,10 +198,10 @@ impl Lifecycle {
         Some(verb)
     }
 
-    /// The controller answered what [`Self::next_request`] asked.
+    /// Handles the response to [`Self::next_request`].
     ///
     /// # Errors
-    /// One sentence: the controller does not take this broker in, so that it cannot go on.
+    /// The controller has rejected the registration for good, so the broker must exit.
     pub fn on_answer(&mut self, answer: Answer, now: Now) -> Result<(), String> {
         self.is_asking = false;
         match answer {
@@ -211,7 +214,7 @@ impl Lifecycle {
             }
             other => {
                 tracing::warn!(answer = ?other, "the controller did not answer this broker");
-                // Where no controller is left nobody can take over.
+                // Without a controller, leaderships cannot be moved, so there is nothing to wait for.
                 self.may_stop |= self.wants_to_stop;
                 let heartbeat_ms = self.heartbeat_ms();
                 match &mut self.state {
@@ -227,7 +230,7 @@ impl Lifecycle {
         Ok(())
     }
 
-    /// When there is something to ask by itself; `None` while an answer is awaited.
+    /// Returns when the next request or deadline is due; `None` while a request is in flight.
     pub fn next_timeout(&self) -> Option<MonoTime> {
         match self.state {
             _ if self.is_asking => None,
@@ -238,7 +241,7 @@ impl Lifecycle {
         }
     }
 
-    /// The broker's epoch, once it is registered and was let in.
+    /// Returns the broker epoch, once the broker has registered and been unfenced.
     pub fn serving(&self) -> Option<BrokerEpoch> {
         match self.state {
             State::Registered { epoch, is_serving: true, .. } => Some(epoch),
@@ -262,7 +265,7 @@ impl Lifecycle {
         Ok(())
     }
 
-    /// A process that was killed counts as alive until its session is over.
+    /// Handles DUPLICATE_BROKER_REGISTRATION: a killed process stays registered until its session expires.
     fn wait_for_the_last(&mut self, now: Now) -> Result<(), String> {
         if let Some(epoch) = self.predecessor {
             self.state = State::Succeeding(epoch);
@@ -284,7 +287,8 @@ impl Lifecycle {
 
     fn on_heartbeat(&mut self, response: &BrokerHeartbeatResponse, now: Now) {
         if let State::Succeeding(_) = self.state {
-            // Once only: Kafka's controller fences the predecessor, but renews its session with each heartbeat.
+            // Once only: Kafka's controller fences the predecessor, but renews its session with each
+            // heartbeat.
             self.predecessor.take_if(|_| response.error_code != ErrorCode::NOT_CONTROLLER);
             self.state = State::Registering(now.mono);
             return;
@@ -293,7 +297,8 @@ impl Lifecycle {
         let is_new_error =
             std::mem::replace(&mut self.heartbeat_error, response.error_code) != response.error_code;
         if response.error_code != ErrorCode::NONE {
-            // Another controller may know better; a broker that none knows serves until its image says otherwise.
+            // Retry, perhaps at another controller. The broker keeps serving until its metadata says
+            // otherwise.
             if is_new_error {
                 let hint = if response.error_code == ErrorCode::STALE_BROKER_EPOCH {
                     ": this broker was unregistered or replaced"
@@ -318,7 +323,8 @@ impl Lifecycle {
         }
     }
 
-    /// A controller notices a broker's exit by the heartbeat connection, so a new one gets a heartbeat at once.
+    /// A controller detects a broker's exit by its heartbeat connection, so a new controller gets a heartbeat
+    /// immediately.
     fn has_new_controller(&self) -> bool {
         ![self.controller, NodeId::NONE].contains(&self.broker.controller().active())
     }
@@ -331,7 +337,8 @@ impl Lifecycle {
         self.controller = self.broker.controller().active();
         let tell = self.to_tell();
         let before = std::mem::replace(&mut self.told, tell.clone());
-        // Nothing is said of cordoned directories where there never was one: older controllers do not know them.
+        // The field is omitted if no directory was ever cordoned, because older controllers do not support
+        // it.
         let says_cordoned = !tell.cordoned.is_empty() || !before.cordoned.is_empty() || self.was_cordoned();
         BrokerHeartbeatRequest {
             offline_log_dirs: tell.offline,
@@ -363,7 +370,7 @@ impl Lifecycle {
     }
 }
 
-/// The heartbeat that fences a process that has exited and ends its session.
+/// Returns the heartbeat that fences an exited incarnation and ends its session.
 pub fn exit_heartbeat(broker: NodeId, epoch: BrokerEpoch) -> ControllerVerb {
     ControllerVerb::Heartbeat(BrokerHeartbeatRequest {
         broker_id: broker.0,
@@ -392,7 +399,7 @@ mod tests {
         Now { mono: MonoTime(0).plus_ms(ms), wall: WallTime(0) }
     }
 
-    /// What is asked at `ms`, in a word.
+    /// Returns the kind of request that is sent at `ms`.
     fn asked(lifecycle: &mut Lifecycle, ms: i64) -> Option<&'static str> {
         lifecycle.next_request(at(ms)).map(|verb| match verb {
             ControllerVerb::RegisterBroker(_) => "register",

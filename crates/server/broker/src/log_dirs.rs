@@ -1,7 +1,9 @@
-//! The log directories of a node: taken, formatted when empty, their logs opened, and marked when the node stops.
+//! The log directories of a node: locks them, formats empty ones, opens their logs, and writes the clean
+//! shutdown markers.
 //!
-//! One that cannot be read does not keep the others from serving, unless it holds the metadata log. One that belongs to
-//! somebody else, or to nobody, is a mistake of the configuration: then nothing starts.
+//! An unreadable directory goes offline and the others keep serving, unless it holds the metadata log. A
+//! directory of another node or cluster, or a non-empty unformatted one, is a configuration error that stops
+//! the startup.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -28,43 +30,44 @@ mod state;
 pub(crate) use self::audit::Audit;
 pub use self::state::LogDirState;
 
-/// Logs that are made or closed at a time: they wait for the disk, which makes one trip for several.
+/// The number of logs that are created or closed concurrently. Each blocks on an fsync, and the disk can
+/// combine several.
 pub const DISK_THREADS: usize = 8;
 
-/// The directories that a node holds.
+/// The log directories that a node has locked.
 pub struct LogDirs {
-    /// With `metadata.log.dir`, which may be none of `log.dirs`.
+    /// The directories that could be opened, including `metadata.log.dir` even if it is not in `log.dirs`.
     held: Vec<(LogDir, Arc<LogDirState>)>,
-    /// All of `log.dirs`, in their order.
+    /// All of `log.dirs`, in order.
     states: Vec<Arc<LogDirState>>,
-    /// Held while checkpoints are written, by whichever thread.
+    /// Serializes checkpoint writes.
     writing: Mutex<()>,
     cluster_id: String,
     previous: Incarnation,
     pub(crate) audit: Option<Arc<Audit>>,
 }
 
-/// Who does many things of one kind: threads, or in the simulator the caller alone.
+/// A parallel map: threads in the `ottla` binary, a plain loop in the simulator.
 pub trait Workers {
-    /// Does `work` on every item, on so many threads at most; the order of the results is any.
+    /// Applies `work` to every item on at most `threads` threads. Returns the results in any order.
     fn map<T: Send, R: Send>(&self, threads: usize, items: Vec<T>, work: impl Fn(T) -> R + Sync) -> Vec<R>;
 }
 
-/// What was found in the directories.
+/// The logs found in the directories at startup.
 #[derive(Default)]
 pub struct Found {
-    /// The logs, open. They are large, many, and go from hand to hand.
+    /// The opened logs. They are boxed because they are large, numerous and moved several times.
     pub logs: Vec<Box<Log>>,
-    /// Copies that were on their way into a directory when the node ended.
+    /// Future replicas: unfinished moves between log directories.
     pub futures: Vec<PartitionDir>,
 }
 
 impl LogDirs {
-    /// Takes every directory of the configuration. Empty ones are formatted. `waker` wakes whoever takes partitions of a
-    /// directory offline that fails.
+    /// Opens and locks every configured directory, and calls `format` to format empty ones. `waker` wakes the
+    /// thread that takes partitions offline when a directory fails.
     ///
     /// # Errors
-    /// One sentence that names the directory, what is wrong with it and what to do.
+    /// A message that names the directory, the problem and the fix.
     pub fn open(
         disk: &Arc<dyn Disk>,
         config: &NodeConfig,
@@ -90,7 +93,7 @@ impl LogDirs {
         }
         format(&mut dirs)?;
         let cluster_id = check_all(&dirs, config)?;
-        // Every directory must have all that the same incarnation wrote, or the broker may have lost something.
+        // The previous incarnation counts as clean only if every directory has all of its writes.
         let brokers: Vec<_> =
             dirs.iter().take(dirs.len() - usize::from(is_apart)).map(LogDir::previous_broker).collect();
         let previous = match brokers.first() {
@@ -118,12 +121,12 @@ impl LogDirs {
         Ok(Self { held, states, writing: Mutex::default(), cluster_id, previous, audit: None })
     }
 
-    /// The cluster that they belong to.
+    /// Returns the cluster id in the directories' `meta.properties`.
     pub fn cluster_id(&self) -> &str {
         &self.cluster_id
     }
 
-    /// Notes the broker that writes from now on.
+    /// Records the current incarnation in every online directory.
     pub fn note(&self, broker: &Incarnation) {
         if let (Some(audit), Some(epoch)) = (&self.audit, broker.epoch)
             && let Err(error) = audit.inventory.set_epoch(epoch)
@@ -137,17 +140,18 @@ impl LogDirs {
         }
     }
 
-    /// The last incarnation of the broker if nothing that it wrote was lost; an unknown one otherwise.
+    /// Returns the previous incarnation if none of its writes were lost, and otherwise an unknown one.
     pub fn previous(&self) -> &Incarnation {
         &self.previous
     }
 
-    /// The epoch of [`LogDirs::previous`]; [`BrokerEpoch::NONE`] if it is unknown.
+    /// Returns the broker epoch of [`LogDirs::previous`], or [`BrokerEpoch::NONE`] if it is unknown.
     pub fn previous_epoch(&self) -> BrokerEpoch {
         self.previous.epoch.unwrap_or(BrokerEpoch::NONE)
     }
 
-    /// The epoch of the process that held the lock of the metadata directory before this one. That process has exited.
+    /// Returns the broker epoch of the process that last held the metadata directory's lock, and has
+    /// therefore exited.
     pub fn predecessor(&self) -> Option<BrokerEpoch> {
         self.audit.as_ref()?.predecessor
     }
@@ -160,26 +164,27 @@ impl LogDirs {
         }
     }
 
-    /// All of them in the order of the configuration, those that failed too.
+    /// Returns all directories in `log.dirs` order, including failed ones.
     pub fn states(&self) -> &[Arc<LogDirState>] {
         &self.states
     }
 
-    /// Those that serve.
+    /// Returns the online directories.
     pub fn online(&self) -> impl Iterator<Item = &Arc<LogDirState>> {
         self.states.iter().filter(|state| state.is_online())
     }
 
-    /// The id of one that serves.
+    /// Returns the id of the online directory at `path`.
     pub fn id_of(&self, path: &Path) -> Option<DirectoryId> {
         self.held.iter().find(|(dir, state)| dir.path() == path && state.is_online())?.1.id()
     }
 
-    /// Opens every log, on `threads` threads a directory. What was deleted before the last stop goes now. A directory in
-    /// which the disk fails goes offline with all its logs.
+    /// Opens and recovers every log, on `threads` threads per directory, and removes directories that were
+    /// marked for deletion. An I/O error takes its directory offline with all its logs.
     ///
     /// # Errors
-    /// One sentence that names the log and what is wrong, or the directories without which no node goes on.
+    /// A message that names the log and the problem, or the failed directories without which the node cannot
+    /// run.
     pub fn open_logs(
         &mut self,
         workers: &impl Workers,
@@ -204,7 +209,8 @@ impl LogDirs {
         Ok(found)
     }
 
-    /// Writes down how far the logs are durable and committed, so that the next start after a crash has little to scan.
+    /// Writes the checkpoint files, including recovery points and high watermarks, so that recovery after a
+    /// crash has little to scan.
     pub fn write_checkpoints(&self, broker: &Broker) {
         let _writing = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
         let mut by_dir = broker.checkpoints();
@@ -216,7 +222,7 @@ impl LogDirs {
         }
     }
 
-    /// Writes down how far the logs of the directory `path` were compacted.
+    /// Writes the cleaner offset checkpoint of the log directory `path`.
     ///
     /// # Errors
     /// The disk failed.
@@ -229,10 +235,10 @@ impl LogDirs {
         }
     }
 
-    /// Closes every log and marks the directories in which all went well.
+    /// Closes every log, and writes the clean shutdown marker in each directory that had no error.
     ///
     /// # Errors
-    /// What is wrong with the first directory that is not marked: its next start recovers.
+    /// The error of the first directory without a marker. Its logs are recovered at the next startup.
     pub fn close(
         self,
         workers: &impl Workers,
@@ -276,11 +282,11 @@ impl LogDirs {
     }
 }
 
-/// Whether a node can go on with those of its directories that have not failed: the last one, and the one that holds the
-/// metadata log, take it with them, as in Apache Kafka.
+/// Checks that the node can keep running on its online directories. As in Apache Kafka, it cannot if all have
+/// failed, or if the one with the metadata log has.
 ///
 /// # Errors
-/// One sentence that says which failed.
+/// A message that names the failed directories.
 pub fn check_rest(all: &[Arc<LogDirState>]) -> Result<(), String> {
     if all.iter().all(|dir| !dir.is_online()) {
         let paths: Vec<_> = all.iter().map(|dir| dir.path().display().to_string()).collect();
@@ -296,7 +302,7 @@ pub fn check_rest(all: &[Arc<LogDirState>]) -> Result<(), String> {
     }
 }
 
-/// The cluster of formatted directories of this node.
+/// Checks that all directories belong to this node and to one cluster. Returns the cluster id.
 fn check_all(dirs: &[LogDir], config: &NodeConfig) -> Result<String, String> {
     let mut cluster_id: Option<(String, String)> = None;
     let mut ids = BTreeSet::new();
@@ -322,7 +328,7 @@ fn check_all(dirs: &[LogDir], config: &NodeConfig) -> Result<String, String> {
         .ok_or_else(|| "no directory of log.dirs can be used".to_owned())
 }
 
-/// Opens the logs of one directory; the error comes with the name of the log, if it is one log's.
+/// Opens the logs of one directory. An error that concerns a single log comes with its name.
 fn open_dir(
     dir: &mut LogDir,
     workers: &impl Workers,
@@ -354,7 +360,7 @@ fn open_dir(
     Ok(found)
 }
 
-/// The cluster of a formatted directory of this node.
+/// Checks that a directory is formatted for this node. Returns its cluster id.
 fn check(dir: &LogDir, config: &NodeConfig) -> Result<String, String> {
     let path = dir.path().display();
     let Some(meta) = dir.meta() else {

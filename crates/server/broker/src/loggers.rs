@@ -1,22 +1,22 @@
-//! The loggers of this process and their levels, as the broker-logger resource shows and sets them.
+//! The loggers of this process and their levels, for the BROKER_LOGGER config resource (KIP-412).
 //!
-//! There is one logger for each part of the program; Kafka's loggers stand for the parts that do their work here. One that was
-//! given no level has that of the logger above it: `kafka` for `kafka.server.KafkaApis`, in the end `root`. Nothing is logged
-//! here: whoever does follows the levels of the parts.
+//! Each component (crate) has a logger, and Kafka's logger names are aliases for the component that does the
+//! same work. A logger without its own level inherits from its parent: `kafka.server.KafkaApis` from `kafka`,
+//! and that from `root`. This module only stores the levels; the runtime applies them.
 
 use std::collections::BTreeMap;
 use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};
 
-/// The resource type of a broker's loggers, which no metadata record has.
+/// The BROKER_LOGGER resource type, which is never stored in the metadata.
 pub(crate) const BROKER_LOGGER: i8 = 8;
 
-/// The logger that the others take their level from.
+/// The root logger, from which all others inherit.
 pub const ROOT: &str = "root";
 
-/// Stands for every part.
+/// The component name that stands for all components.
 const ALL: &str = "";
 
-/// The parts, each a logger of its own name, and Kafka's loggers of the same work.
+/// Each component, which is also a logger name, with the Kafka loggers that map to it.
 const PARTS: [(&str, &[&str]); 11] = [
     (ALL, &["kafka", "org.apache.kafka"]),
     (
@@ -97,7 +97,7 @@ const PARTS: [(&str, &[&str]); 11] = [
     ),
 ];
 
-/// Every logger but [`ROOT`], with its part.
+/// Every logger except [`ROOT`], with its component.
 static LOGGERS: LazyLock<BTreeMap<&str, &str>> = LazyLock::new(|| {
     let of_part = |(part, names): (&'static str, &'static [&str])| {
         let own = Some(part).filter(|part| *part != ALL);
@@ -106,24 +106,24 @@ static LOGGERS: LazyLock<BTreeMap<&str, &str>> = LazyLock::new(|| {
     PARTS.into_iter().flat_map(of_part).collect()
 });
 
-/// Kafka's levels, the quietest first; FATAL shows what ERROR shows.
+/// Kafka's levels, least verbose first. FATAL behaves like ERROR.
 const LEVELS: [&str; 6] = ["FATAL", "ERROR", "WARN", "INFO", "DEBUG", "TRACE"];
 
-/// Told the levels of the parts whenever one changes: those that have another than `root`, and `root`.
+/// A listener for level changes. It gets `root` and every component with an explicit level.
 type OnChange = Box<dyn Fn(&BTreeMap<&'static str, &'static str>) + Send + Sync>;
 
-/// The loggers' levels.
+/// The levels of the loggers.
 pub struct Loggers {
     state: Mutex<State>,
 }
 
 struct State {
-    /// Those that were given one; `root` always was.
+    /// The explicitly set levels, always including `root`.
     levels: BTreeMap<&'static str, &'static str>,
     on_change: Option<OnChange>,
 }
 
-/// A change that was checked.
+/// A validated change of one logger's level.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LevelChange<'a> {
     logger: &'a str,
@@ -131,13 +131,13 @@ pub struct LevelChange<'a> {
 }
 
 impl<'a> LevelChange<'a> {
-    /// The logger gets this level; nothing when there is no such level.
+    /// Returns the change that sets a logger's level, or `None` if the level is unknown.
     pub fn set(logger: &'a str, level: &str) -> Option<Self> {
         let level = LEVELS.into_iter().find(|known| *known == level)?;
         Some(Self { logger, level: Some(level) })
     }
 
-    /// The logger takes its level from the one above it again.
+    /// Returns the change that makes a logger inherit its level again.
     pub fn unset(logger: &'a str) -> Self {
         Self { logger, level: None }
     }
@@ -151,12 +151,12 @@ impl Default for Loggers {
 }
 
 impl Loggers {
-    /// Whether there is such a logger.
+    /// Returns whether the logger exists.
     pub fn has(&self, name: &str) -> bool {
         known(name).is_some()
     }
 
-    /// Every logger with the level that it has, its own or that of the one above it; sorted by name.
+    /// Returns every logger with its effective level, sorted by name.
     pub fn levels(&self) -> Vec<(&'static str, &'static str)> {
         let state = self.state();
         let names = LOGGERS.keys().copied().chain([ROOT]);
@@ -165,12 +165,12 @@ impl Loggers {
         levels
     }
 
-    /// `follow` is told of every change from now on.
+    /// Sets the listener for level changes.
     pub fn on_change(&self, follow: OnChange) {
         self.state().on_change = Some(follow);
     }
 
-    /// Makes the changes.
+    /// Applies the changes and notifies the listener.
     pub fn apply<'a>(&self, changes: impl IntoIterator<Item = LevelChange<'a>>) {
         let mut state = self.state();
         for LevelChange { logger, level } in changes {
@@ -198,7 +198,8 @@ impl State {
         own.copied().unwrap_or(self.levels[ROOT])
     }
 
-    /// A part has the level of its own logger, or else the loudest that Kafka's loggers were given for it.
+    /// Returns each component's level: that of its own logger, or else the most verbose one set on its Kafka
+    /// aliases.
     fn of_parts(&self) -> BTreeMap<&'static str, &'static str> {
         let mut parts = BTreeMap::from([(ROOT, self.levels[ROOT])]);
         for (part, _) in PARTS.into_iter().filter(|(part, _)| *part != ALL) {
@@ -213,7 +214,7 @@ impl State {
     }
 }
 
-/// The name as the table has it.
+/// Returns the `'static` name of a known logger.
 fn known(name: &str) -> Option<&'static str> {
     let in_table = LOGGERS.get_key_value(name).map(|(name, _)| *name);
     in_table.or((name == ROOT).then_some(ROOT))
@@ -225,7 +226,7 @@ mod tests {
 
     use super::*;
 
-    /// What the parts are told after these changes, and the levels that are shown.
+    /// Applies these changes. Returns what the listener last received, and the effective levels.
     fn changed(changes: &[(&str, Option<&str>)]) -> (String, BTreeMap<&'static str, &'static str>) {
         let loggers = Loggers::default();
         let told = Arc::new(Mutex::new(String::new()));

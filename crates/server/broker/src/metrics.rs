@@ -12,7 +12,7 @@ use protocol::api::ApiKey;
 
 use crate::partition::PartitionShared;
 
-/// The highest API key that is counted on its own.
+/// API keys below this number are counted.
 const KEYS: usize = 100;
 /// The first latency bucket ends at 2^16 ns, about 66 µs, and each further one at twice that, up to 34 s.
 const FIRST_BUCKET_BITS: u32 = 16;
@@ -23,7 +23,7 @@ pub struct Metrics {
     apis: Box<[ApiCounters]>,
     errors: Mutex<BTreeMap<(ApiKey, i16), u64>>,
     topics: Mutex<BTreeMap<TopicId, Arc<Traffic>>>,
-    /// ISRs of led partitions that shrank, and that expanded.
+    /// The numbers of ISR shrinks and expansions in partitions that this broker leads.
     isr_changes: [AtomicU64; 2],
 }
 
@@ -40,11 +40,11 @@ struct ApiCounters {
 pub struct Traffic {
     /// Batches that producers appended.
     pub batches_in: AtomicU64,
-    /// Their bytes.
+    /// The bytes in those batches.
     pub bytes_in: AtomicU64,
-    /// Their records.
+    /// The records in those batches.
     pub records_in: AtomicU64,
-    /// Batches that the log refused.
+    /// Batches that the log rejected.
     pub batches_refused: AtomicU64,
     /// Partitions in fetch responses to consumers that had records.
     pub fetches: AtomicU64,
@@ -54,13 +54,13 @@ pub struct Traffic {
     pub replication_bytes_out: AtomicU64,
 }
 
-/// The times from request to response of one API.
+/// The latency histogram of one API, from request to response.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Latency {
-    /// Their sum, in seconds.
+    /// The sum of the latencies, in seconds.
     pub sum: f64,
-    /// The upper bound of each bucket in seconds, and its own count. The last bound is infinite.
+    /// The upper bound of each bucket in seconds, and its non-cumulative count. The last bound is infinite.
     pub buckets: Vec<(f64, u64)>,
 }
 
@@ -87,7 +87,7 @@ impl Metrics {
         }
     }
 
-    /// Counts a response that was ready after this time.
+    /// Records the latency of a response.
     pub(crate) fn count_response(&self, key: ApiKey, nanoseconds: u64) {
         if let Some(api) = self.api(key) {
             let bucket = (u64::BITS - (nanoseconds >> FIRST_BUCKET_BITS).leading_zeros()) as usize;
@@ -101,7 +101,7 @@ impl Metrics {
         *lock(&self.errors).entry((key, code)).or_default() += 1;
     }
 
-    /// The counters of a partition's topic.
+    /// Returns the counters of a partition's topic.
     pub(crate) fn traffic_of<'a>(&self, partition: &'a PartitionShared) -> &'a Arc<Traffic> {
         partition.traffic.get_or_init(|| lock(&self.topics).entry(partition.topic_id).or_default().clone())
     }
@@ -119,23 +119,23 @@ impl Metrics {
         }
     }
 
-    /// ISRs of led partitions that shrank.
+    /// Returns the number of ISR shrinks in partitions that this broker leads.
     pub fn isr_shrinks(&self) -> u64 {
         self.isr_changes[0].load(Relaxed)
     }
 
-    /// ISRs of led partitions that expanded.
+    /// Returns the number of ISR expansions in partitions that this broker leads.
     pub fn isr_expands(&self) -> u64 {
         self.isr_changes[1].load(Relaxed)
     }
 
-    /// The number of requests of each API that has had any.
+    /// Returns the request count of each API that has had requests.
     pub fn requests(&self) -> impl Iterator<Item = (ApiKey, u64)> {
         let counts = (0..).zip(&self.apis).map(|(key, api)| (ApiKey(key), api.requests.load(Relaxed)));
         counts.filter(|(_, count)| *count > 0)
     }
 
-    /// The latency of each API that has had requests.
+    /// Returns the latency histogram of each API that has had requests.
     pub fn latencies(&self) -> impl Iterator<Item = (ApiKey, Latency)> {
         let bound = |bucket: usize| {
             if bucket + 1 == BUCKETS {
@@ -156,12 +156,12 @@ impl Metrics {
         })
     }
 
-    /// The number of responses with each first error.
+    /// Returns the number of responses by API and first error code.
     pub fn errors(&self) -> Vec<(ApiKey, ErrorCode, u64)> {
         lock(&self.errors).iter().map(|(&(key, code), count)| (key, ErrorCode(code), *count)).collect()
     }
 
-    /// The traffic of each topic that has had any.
+    /// Returns the counters of each topic that has had traffic.
     pub fn traffic(&self) -> Vec<(TopicId, Arc<Traffic>)> {
         lock(&self.topics).iter().map(|(id, traffic)| (*id, traffic.clone())).collect()
     }

@@ -1,12 +1,14 @@
-//! Replicas on their way to another log directory of this broker (AlterReplicaLogDirs, KIP-113 and KIP-858).
+//! Moves replicas between this broker's log directories (AlterReplicaLogDirs, KIP-113 and KIP-858).
 //!
 //! ```text
-//!  asked for ─► COPYING ─► little is missing: the controller is told ─► TOLD ─► it knows ─► ACCEPTED ─► SWAPPING ─► over
-//!                 ▲             (a thread of its own, turn by turn)                        (the replica's own shard) │
-//!                 └─ again when the controller did not take it                          Hosting tidies up ◄──────────┘
+//!  Copying ─almost caught up─► Assigning ─controller accepts─► Accepted ─► Swapping ─► Hosting cleans up
+//!     ▲                           │                                      (on the replica's shard)
+//!     └───────── Refused ◄────────┘
 //! ```
-//! Invariants: the replica is written and read in its old directory until the swap; the controller knows of the new
-//! directory before it counts, so that its failure concerns the replica; a move that was cancelled is never completed.
+//! A mover thread copies into a future replica, while the current one keeps serving until the swap.
+//!
+//! Invariants: the controller knows the new directory before the swap, so that it takes the replica offline
+//! if that directory fails; a cancelled move is never swapped, because both take the `outcome` lock.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -31,9 +33,9 @@ use crate::partition::{PartitionHandle, TopicIdPartition};
 use crate::repair::Repair;
 use crate::shard::Op;
 
-/// What may be missing when the shard takes over: it copies the rest while its producers wait.
+/// The maximum lag at which the shard takes over. It copies the remainder while produce requests wait.
 const REST_BYTES: u64 = 256 << 10;
-/// All moves under way.
+/// The moves in progress.
 #[derive(Default)]
 pub struct Moves {
     table: Mutex<BTreeMap<TopicIdPartition, Arc<ReplicaMove>>>,
@@ -41,30 +43,31 @@ pub struct Moves {
     bells: Mutex<Vec<Waker>>,
 }
 
-/// What a client asks for: replicas by topic name, index and directory; and who is told what became of it, in that order.
+/// An AlterReplicaLogDirs request: each replica's topic, partition and target directory, and a callback that
+/// gets their error codes in that order.
 pub(crate) struct Ask {
     pub(crate) wanted: Vec<(String, i32, String)>,
     pub(crate) answer: Box<dyn FnOnce(Vec<ErrorCode>) + Send>,
 }
 
-/// One replica on its way.
+/// The move of one replica.
 pub struct ReplicaMove {
     pub(crate) handle: PartitionHandle,
     pub(crate) source: Arc<LogDirState>,
     pub(crate) target: Arc<LogDirState>,
-    /// The log to be.
+    /// The future replica's log.
     pub(crate) future: Arc<LogReader>,
-    /// What becomes the name of the old one.
+    /// The path that the old partition directory is renamed to.
     pub(crate) set_aside: PathBuf,
     copying: Mutex<Copying>,
-    /// Held during the swap: whoever cancels comes before or after.
+    /// Locked during the swap, so that a cancellation happens entirely before or after it.
     outcome: Mutex<Option<Outcome>>,
 }
 
 struct Copying {
     phase: Phase,
     log: Option<Log>,
-    /// Nothing to do before this.
+    /// The earliest time for the next step.
     next: MonoTime,
 }
 
@@ -80,30 +83,30 @@ enum Phase {
 /// How a move ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Outcome {
-    /// The replica lies in the new directory.
+    /// The future replica has replaced the current one.
     Swapped,
-    /// It lies where it was.
+    /// The replica stays in its source directory.
     Failed,
-    /// Nobody wants it any more.
+    /// The move was superseded, the replica was removed, or one of the directories failed.
     Cancelled,
 }
 
-/// What a turn of a move came to.
+/// The result of one step of a move.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Turn {
-    /// So many bytes were copied; there may be more.
+    /// This many bytes were copied; there may be more.
     Copied(usize),
-    /// Nothing can be done before this time, or before the bell rings.
+    /// Nothing can be done until this time, or until a waker from [`Moves::add_bell`] is woken.
     Waits(Option<MonoTime>),
 }
 
 impl Moves {
-    /// `bell` is rung when there may be something to do for a turn.
+    /// Registers a waker that is woken when a move may be able to make progress.
     pub fn add_bell(&self, bell: Waker) {
         self.bells.lock().unwrap_or_else(PoisonError::into_inner).push(bell);
     }
 
-    /// All moves under way.
+    /// Returns the moves in progress.
     pub fn all(&self) -> Vec<Arc<ReplicaMove>> {
         self.table().values().cloned().collect()
     }
@@ -121,7 +124,7 @@ impl Moves {
         self.table().remove(&replica);
     }
 
-    /// Leaves a request to whoever hosts the replicas.
+    /// Enqueues a request for [`crate::hosting::Hosting`].
     pub(crate) fn ask(&self, ask: Ask) {
         self.asked.lock().unwrap_or_else(PoisonError::into_inner).push(ask);
     }
@@ -140,7 +143,7 @@ impl Moves {
 }
 
 impl ReplicaMove {
-    /// A move that begins: `log` is the future log in `target`.
+    /// Starts a move. `log` is the future replica in `target`.
     pub(crate) fn new(
         handle: PartitionHandle,
         target: Arc<LogDirState>,
@@ -160,22 +163,23 @@ impl ReplicaMove {
         }
     }
 
-    /// Which replica.
+    /// Returns the partition that is being moved.
     pub fn replica(&self) -> TopicIdPartition {
         self.handle.shared.replica()
     }
 
-    /// How it ended, if it did.
+    /// Returns the outcome, if the move has ended.
     pub(crate) fn outcome(&self) -> Option<Outcome> {
         *self.outcome_slot()
     }
 
-    /// Ends it, unless it has ended; how it has.
+    /// Cancels the move unless it has already ended. Returns its outcome.
     pub(crate) fn cancel(&self) -> Outcome {
         *self.outcome_slot().get_or_insert(Outcome::Cancelled)
     }
 
-    /// Does a piece of it, on the calling thread: copies at most `max_bytes`, or goes on to the next phase.
+    /// Runs one step on the calling thread: copies at most `max_bytes`, and advances to the next phase if the
+    /// copy has caught up.
     pub fn turn(self: &Arc<Self>, broker: &Broker, max_bytes: usize, now: Now) -> Turn {
         let mut copying = self.copying();
         if self.outcome().is_some() {
@@ -221,13 +225,13 @@ impl ReplicaMove {
         Turn::Copied(bytes)
     }
 
-    /// Copies; how many bytes, and about how many are left.
+    /// Returns the bytes copied and an estimate of the bytes left.
     fn copy(&self, log: &mut Log, max_bytes: usize, now: Now) -> Result<(usize, u64), MoveError> {
         let source = self.handle.shared.reader();
         let bytes = log.copy_from(source, max_bytes, now)?;
         let (end, ends) = (log.ends().log_end, source.ends());
         let left = if end < ends.log_end { source.bytes_between(end, ends.log_end) } else { 0 };
-        // All that can be synced now need not be by the shard, with producers waiting.
+        // Fsync here, so that the shard has less to fsync while produce requests wait.
         let job = if left > REST_BYTES { log.background_sync_job() } else { log.sync_job() };
         if let Some(job) = job {
             log.synced(job.run(), now).map_err(MoveError::Target)?;
@@ -235,7 +239,8 @@ impl ReplicaMove {
         Ok((bytes, left))
     }
 
-    /// From now on a failure of the new directory concerns the replica.
+    /// Sends AssignReplicasToDirs. Once it is accepted, a failure of the new directory takes the replica
+    /// offline.
     fn tell_controller(self: &Arc<Self>, broker: &Broker) {
         let target = self.target.id().unwrap_or(DirectoryId::UNASSIGNED);
         let request = assignments::request(broker, &BTreeMap::from([(self.replica(), target)]));
@@ -262,7 +267,7 @@ impl ReplicaMove {
         self.handle.shard.submit_one(Op::Visit(self.handle.slot, Box::new(visit)));
     }
 
-    /// On the thread that owns the log. An error is one of the directory that it lies in.
+    /// Runs on the shard's thread. Returns only errors of the source directory.
     fn swap_here(&self, source: &mut Log, future: Log, now: Now) -> Result<(), Error> {
         let mut outcome = self.outcome_slot();
         if outcome.is_some() {
@@ -273,7 +278,7 @@ impl ReplicaMove {
                 *outcome = Some(Outcome::Swapped);
                 self.handle.shared.set_log_dir(self.target.clone());
                 if let Err(error) = old {
-                    // The replica is elsewhere by now.
+                    // The replica is in the target directory by now, so only the source is affected.
                     self.source.observe(&error);
                 }
                 Ok(())
@@ -291,7 +296,8 @@ impl ReplicaMove {
     }
 
     pub(crate) fn fail(&self, error: &MoveError, broker: &Broker) {
-        // The copy of a cancelled move is set aside while its mover may still write or sync there.
+        // A cancelled move's future replica is renamed while the mover may still write or fsync there, so its
+        // errors are expected.
         if *self.outcome_slot().get_or_insert(Outcome::Failed) == Outcome::Cancelled {
             return;
         }

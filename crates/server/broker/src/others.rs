@@ -1,6 +1,6 @@
-//! What this broker asks of other brokers, because they lead a partition or coordinate a transaction that it does not.
+//! Requests from this broker to other brokers, such as a partition's leader or a transaction's coordinator.
 //!
-//! Whoever drives the node's metadata carries it there (`node::metadata`). Invariant: each question is answered once.
+//! The runtime (`node::metadata`) drains the queue and sends them. It calls each callback once.
 
 use base::error_code::ErrorCode;
 use base::ids::{NodeId, PartitionIndex, TopicId};
@@ -18,18 +18,18 @@ const WRITE_TIMEOUT_MS: i32 = 10_000;
 
 /// A request to another broker.
 pub struct Question {
-    /// Which one.
+    /// The destination broker.
     pub node: NodeId,
-    /// What is asked.
+    /// The request.
     pub request: Request,
-    /// What happens with the answer.
+    /// The callback for the response.
     pub on_answer: OnAnswer,
 }
 
-/// The way to other brokers.
+/// The queue of requests to other brokers.
 pub type Others = Queue<Question>;
 
-/// Appends a batch with `acks=all` on the broker's own authority, here or on the partition's leader.
+/// Appends a batch with `acks=all` on the broker's own behalf, locally or on the partition's leader.
 pub(crate) fn produce(
     broker: &Broker,
     (id, name): (TopicId, String),

@@ -1,7 +1,7 @@
-//! What everybody may know of a partition that this node hosts: where it is, its reader, and who waits for it.
+//! The thread-safe view of a hosted partition: its role, its log reader and its parked fetches.
 //!
-//! The log itself belongs to its shard alone. Invariant: a waiter that was added before it read the ends is told of every
-//! later advance, so no wake-up is lost between a look and a wait.
+//! Only the partition's shard writes the log. A fetch registers its waiter first and then reads the offsets
+//! again, so that no wake-up is lost between the read and the wait.
 
 use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, AtomicU8, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
@@ -23,63 +23,66 @@ use crate::log_dirs::LogDirState;
 use crate::repair::Repair;
 use crate::shard::ShardQueue;
 
-/// Where a partition lives in its shard. The generation tells a slot's later tenant from an earlier one.
+/// A partition's position in its shard. The generation distinguishes successive partitions in the same
+/// position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Slot {
     /// The index in the shard's table.
     pub index: u32,
-    /// How many tenants the slot had before.
+    /// How many times the index has been reused.
     pub generation: u32,
 }
 
-/// What a consumer calls itself that reads a log to its end, on any replica.
+/// The replica id of a debugging consumer, which may read any replica up to its log end offset.
 pub(crate) const DEBUGGER: NodeId = NodeId(-2);
 
-/// A partition by its topic's id.
+/// A topic id and partition index.
 pub type TopicIdPartition = (TopicId, PartitionIndex);
 #[doc(hidden)]
 pub use TopicIdPartition as Replica;
 
-/// A partition resolved: good until it is removed, after which its shard answers that it is gone.
+/// A reference to a hosted partition. After the partition is removed, its shard fails operations with
+/// NOT_LEADER_OR_FOLLOWER.
 #[derive(Clone)]
 pub struct PartitionHandle {
-    /// The shard that owns it.
+    /// The shard that owns the log.
     pub shard: Arc<ShardQueue>,
-    /// Its place there.
+    /// The partition's position in that shard.
     pub slot: Slot,
-    /// What may be read of it from any thread.
+    /// The state that any thread may read.
     pub shared: Arc<PartitionShared>,
 }
 
-/// What this node is to a partition whose log it has, and since which election.
+/// A replica's leader and ISR state: its role and the epochs in which it has it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Standing {
-    /// The epoch of the partition's leader, whoever that is.
+    /// The leader epoch.
     pub epoch: LeaderEpoch,
-    /// Goes up with everything that the controller says of the partition.
+    /// The partition epoch, which the controller bumps on every change to the partition.
     pub partition_epoch: i32,
-    /// `min.insync.replicas`, and no more than there are replicas: with fewer in sync nothing is committed.
+    /// `min.insync.replicas`, capped at the replication factor. With a smaller ISR, the high watermark does
+    /// not advance.
     pub min_in_sync: usize,
-    /// What this node does in it.
+    /// Whether this node leads or follows.
     pub role: Role,
 }
 
-/// What a node does for a partition whose log it has.
+/// The role of this node's replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Role {
-    /// Serves it.
+    /// This node is the leader.
     Leader {
-        /// The other brokers that must have a record before it is committed.
+        /// The ISR, without this node.
         in_sync: Vec<NodeId>,
-        /// All other brokers that are to have the log.
+        /// The assigned replicas, without this node.
         replicas: Vec<NodeId>,
     },
-    /// Another broker serves it, or nobody does.
+    /// Another broker is the leader, or there is none.
     Follower,
 }
 
 impl Standing {
-    /// What the metadata says of `node`.
+    /// Returns the state of `node`'s replica according to the metadata.
     pub fn of(partition: &Partition, node: NodeId, min_in_sync: i32) -> Self {
         let others = |nodes: &[NodeId]| nodes.iter().copied().filter(|other| *other != node).collect();
         let role = match partition.leader == node {
@@ -91,22 +94,22 @@ impl Standing {
         Self { epoch, partition_epoch, min_in_sync, role }
     }
 
-    /// Whether this node serves the partition.
+    /// Returns whether this node is the leader.
     pub fn leads(&self) -> bool {
         matches!(self.role, Role::Leader { .. })
     }
 }
 
-/// Whether a led partition has all of its replicas in sync. Operators of Kafka watch these by the same names.
+/// The ISR state of a partition, named after Kafka's metrics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Health {
-    /// All are, or another node leads.
+    /// All replicas are in sync, or this node is not the leader.
     Whole = 0,
-    /// Some are not.
+    /// Some replicas are out of sync.
     UnderReplicated = 1,
-    /// Some are not, and with one less nothing more is committed.
+    /// Some replicas are out of sync, and the ISR has exactly `min.insync.replicas` members.
     AtMinIsr = 2,
-    /// Fewer than `min.insync.replicas`: nothing more is committed.
+    /// The ISR is below `min.insync.replicas`, so the high watermark does not advance.
     UnderMinIsr = 3,
 }
 
@@ -122,39 +125,40 @@ impl Health {
     }
 }
 
-/// The shared side of a hosted partition.
+/// The state of a hosted partition that any thread may read.
 pub struct PartitionShared {
-    /// Its topic.
+    /// The topic id.
     pub topic_id: TopicId,
-    /// The topic's name.
+    /// The topic name.
     pub topic: Arc<str>,
-    /// Its index.
+    /// The partition index.
     pub index: PartitionIndex,
     reader: Arc<LogReader>,
     log_dir: Mutex<Arc<LogDirState>>,
     leader_epoch: AtomicI32,
-    /// This node leads.
+    /// This node is the leader.
     leads: AtomicBool,
     /// [`Health`] as a number.
     health: AtomicU8,
-    /// How many committed records this replica lacked when it last heard of its leader.
+    /// How far the log end offset was behind the leader's high watermark at the last fetch.
     lag: AtomicI64,
-    /// Producers are answered only once their records are on disk.
+    /// Produce requests are acknowledged only after an fsync.
     synced: AtomicBool,
-    /// Its disk failed: nothing is read or written any more.
+    /// The log is offline after a disk failure.
     offline: AtomicBool,
-    /// Those who wait for the high watermark.
+    /// Fetches that wait for the high watermark to advance.
     readers: Waiters,
-    /// Those who wait for the log's end.
+    /// Fetches that wait for the log end offset to advance.
     followers: Waiters,
-    /// Sessions of followers, which hear of every change.
+    /// The followers' fetch sessions, which are notified of every change.
     sessions: Mutex<Vec<Weak<News>>>,
     repair: Mutex<Repair>,
-    /// An offset that the scrubber should verify ahead of its pass; negative if there is none.
+    /// An offset that the scrubber should verify ahead of its regular pass; negative if there is none.
     suspect: AtomicI64,
     /// A closed segment's file was removed under the running broker.
     pub(crate) has_removed_segment: AtomicBool,
-    /// Since when the leader's high watermark has been behind its log end without moving; `u64::MAX` if it is not.
+    /// Since when the leader's high watermark has been behind its log end without moving; `u64::MAX` if it is
+    /// not.
     waiting_since: AtomicU64,
     /// Its inventory entry, and its last known high watermark when it was adopted.
     pub(crate) inventory: OnceLock<(Arc<Entry>, Offset)>,
@@ -164,26 +168,26 @@ pub struct PartitionShared {
     pub(crate) tiers: OnceLock<Arc<crate::remote::TieredStorage>>,
 }
 
-/// Fetches that wait for one of a log's ends.
+/// The fetches that wait for one of a log's offsets to advance.
 #[derive(Default)]
 struct Waiters {
     any: AtomicBool,
     waiters: Mutex<Vec<Arc<FetchWaiter>>>,
 }
 
-/// More bytes than any fetch wants.
+/// A byte count that satisfies any waiter.
 const WAKE: i64 = i64::MAX / 2;
 
-/// A fetch that waits for bytes, in as many partitions as it asked for.
+/// A parked fetch's count of the bytes that it still needs, shared by all of its partitions.
 pub struct FetchWaiter {
     wanted: AtomicI64,
     waker: Waker,
-    /// Its waker may wait on the partition again, so it is called without the list's lock.
+    /// The waker may register on the partition again, so it is called without the list's lock.
     is_reentrant: bool,
 }
 
 impl PartitionShared {
-    /// The shared side of a log.
+    /// Creates the shared state of a partition.
     pub fn new(
         topic_id: TopicId,
         topic: Arc<str>,
@@ -217,12 +221,12 @@ impl PartitionShared {
         }
     }
 
-    /// Which it is.
+    /// Returns the topic id and partition index.
     pub fn replica(&self) -> TopicIdPartition {
         (self.topic_id, self.index)
     }
 
-    /// The partition by its topic's name.
+    /// Returns the topic name and partition index.
     pub(crate) fn name(&self) -> TopicPartition {
         TopicPartition::new(self.topic.as_ref(), self.index.0)
     }
@@ -243,7 +247,7 @@ impl PartitionShared {
         true
     }
 
-    /// Has the scrubber verify the batches from `offset` soon.
+    /// Asks the scrubber to verify the batches from `offset` soon.
     pub(crate) fn suspect(&self, offset: Offset) {
         self.suspect.store(offset.0, Ordering::Relaxed);
         self.log_dir().has_suspects.store(true, Ordering::Release);
@@ -253,7 +257,7 @@ impl PartitionShared {
         Some(Offset(self.suspect.swap(-1, Ordering::Relaxed))).filter(|offset| offset.0 >= 0)
     }
 
-    /// Since when appended records have been waiting for the high watermark to move.
+    /// Returns since when appended records have been waiting for the high watermark to advance.
     pub(crate) fn waiting_since(&self) -> Option<MonoTime> {
         Some(MonoTime(self.waiting_since.load(Ordering::Relaxed))).filter(|since| since.0 != u64::MAX)
     }
@@ -262,22 +266,23 @@ impl PartitionShared {
         self.waiting_since.store(since.map_or(u64::MAX, |since| since.0), Ordering::Relaxed);
     }
 
-    /// Reads the log.
+    /// Returns the log's reader.
     pub fn reader(&self) -> &LogReader {
         &self.reader
     }
 
-    /// The directory that its log lies in.
+    /// Returns the log directory that holds the log.
     pub fn log_dir(&self) -> Arc<LogDirState> {
         self.log_dir.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Its log was moved to another directory.
+    /// Records that the log was moved to another directory.
     pub(crate) fn set_log_dir(&self, dir: Arc<LogDirState>) {
         *self.log_dir.lock().unwrap_or_else(PoisonError::into_inner) = dir;
     }
 
-    /// A read of its log failed: what the reader is told. Damage stays, a failing disk is left to another replica.
+    /// Reports a failed read and returns the error for the client. Corruption leaves the replica online; an
+    /// I/O error fails the log directory, so that another replica takes over.
     pub(crate) fn read_failed(&self, error: &storage::Error) -> ErrorCode {
         tracing::error!(topic = %self.topic, partition = %self.index, %error, "read failed");
         self.observe_read(error);
@@ -287,15 +292,17 @@ impl PartitionShared {
         }
     }
 
-    /// A read of its log failed. One of a file that is gone says nothing: its partition may have been deleted meanwhile.
+    /// Reports a failed read. A missing file is ignored, because the partition may just have been deleted,
+    /// and so is a lack of file descriptors.
     pub(crate) fn observe_read(&self, error: &storage::Error) {
         if !error.is_gone() && !error.is_out_of_descriptors() {
             self.observe(error);
         }
     }
 
-    /// An operation on its log failed; whether that is for want of the disk. Deleted topics' directories are renamed under the
-    /// hands of whoever writes or syncs there, who then finds nothing at the old place, and the log offline from then on.
+    /// Reports a failed log operation to the log directory. Returns false, without reporting, for the errors
+    /// that follow a deletion: the partition directory is renamed during writes and fsyncs, which then fail
+    /// with "not found" and leave the log offline.
     pub fn observe(&self, error: &storage::Error) -> bool {
         let is_set_aside = || {
             let dir = self.reader.dir();
@@ -310,12 +317,12 @@ impl PartitionShared {
         counts
     }
 
-    /// What is to be written down of its log.
+    /// Returns the log's entry for the checkpoint files.
     pub fn checkpoint(&self) -> Checkpoint {
         self.reader.checkpoint(self.name())
     }
 
-    /// The epoch of the partition's leader.
+    /// Returns the current leader epoch.
     pub fn leader_epoch(&self) -> LeaderEpoch {
         LeaderEpoch(self.leader_epoch.load(Ordering::Acquire))
     }
@@ -325,19 +332,19 @@ impl PartitionShared {
         self.leader_epoch.store(epoch.0, Ordering::Release);
     }
 
-    /// Whether this node serves it.
+    /// Returns whether this node is the leader.
     pub fn leads(&self) -> bool {
         self.leads.load(Ordering::Acquire)
     }
 
-    /// This node stands otherwise from now on.
+    /// Publishes a new role, leader epoch and ISR state.
     pub fn set_standing(&self, standing: &Standing) {
         self.health.store(Health::of(standing) as u8, Ordering::Relaxed);
         self.leads.store(standing.leads(), Ordering::Release);
         self.set_leader_epoch(standing.epoch);
     }
 
-    /// How many of its replicas are in sync, if this node leads.
+    /// Returns the ISR state; always [`Health::Whole`] on a follower.
     pub fn health(&self) -> Health {
         match self.health.load(Ordering::Relaxed) {
             1 => Health::UnderReplicated,
@@ -347,45 +354,48 @@ impl PartitionShared {
         }
     }
 
-    /// How many committed records this replica lacked when it last heard of its leader.
+    /// Returns how many records this follower was behind the leader's high watermark at its last fetch; 0 on
+    /// the leader.
     pub fn lag(&self) -> i64 {
         if self.leads() { 0 } else { self.lag.load(Ordering::Relaxed) }
     }
 
-    /// The leader has committed so many records more than this replica has.
+    /// Sets how many records this follower is behind the leader's high watermark.
     pub fn set_lag(&self, records: i64) {
         self.lag.store(records.max(0), Ordering::Relaxed);
     }
 
-    /// What producers are promised.
+    /// Returns whether appends are acknowledged after a write or after an fsync.
     pub fn durability(&self) -> Durability {
         if self.synced.load(Ordering::Acquire) { Durability::Synced } else { Durability::Written }
     }
 
-    /// Producers are promised something else.
+    /// Sets whether appends are acknowledged after a write or after an fsync.
     pub fn set_durability(&self, durability: Durability) {
         self.synced.store(durability == Durability::Synced, Ordering::Release);
     }
 
-    /// Whether the disk below failed.
+    /// Returns whether the log is offline after a disk failure.
     pub fn is_offline(&self) -> bool {
         self.offline.load(Ordering::Acquire)
     }
 
-    /// The disk below failed: every waiter looks again and is told.
+    /// Marks the log offline and wakes all parked fetches, which then get the error.
     pub fn set_offline(&self) {
         self.offline.store(true, Ordering::Release);
         self.wake_all();
     }
 
-    /// Adds a waiter, for the log's end or the high watermark. It must look at the ends once more afterwards.
+    /// Registers a waiter for the log end offset or the high watermark. The caller must read the offsets
+    /// again afterwards.
     pub fn wait(&self, waiter: Arc<FetchWaiter>, for_log_end: bool) {
         let waiters = if for_log_end { &self.followers } else { &self.readers };
         waiters.list().push(waiter);
         waiters.any.store(true, Ordering::SeqCst);
     }
 
-    /// A follower's session hears of every change from now on. It must look at the ends once more afterwards.
+    /// Subscribes a follower's fetch session to this partition's changes. The caller must read the offsets
+    /// again afterwards.
     pub fn watch(&self, news: &Arc<News>) {
         let mut sessions = self.sessions.lock().unwrap_or_else(PoisonError::into_inner);
         if !sessions.iter().any(|session| session.as_ptr() == Arc::as_ptr(news)) {
@@ -400,25 +410,25 @@ impl PartitionShared {
         });
     }
 
-    /// Consumers may read further than before, by about the bytes between the two offsets.
+    /// Notifies consumers and fetch sessions that the high watermark advanced from `from` to `to`.
     pub fn advanced(&self, from: Offset, to: Offset) {
         self.tell_sessions(false);
         self.readers.arrived(|| self.reader.bytes_between(from, to));
     }
 
-    /// Followers may.
+    /// Notifies followers that the log end offset advanced from `from` to `to`.
     pub fn written(&self, from: Offset, to: Offset) {
         self.tell_sessions(true);
         self.followers.arrived(|| self.reader.bytes_between(from, to));
     }
 
-    /// Leadership, the log start or the disk changed: every waiter looks again.
+    /// Wakes all parked fetches, after a change of leadership, log start offset or disk state.
     pub fn wake_all(&self) {
         self.tell_sessions(true);
         self.wake_readers();
     }
 
-    /// Every waiting fetch looks again, except those of followers' sessions.
+    /// Wakes all parked fetches except those that wait on a follower's fetch session.
     pub(crate) fn wake_readers(&self) {
         for waiters in [&self.readers, &self.followers] {
             let taken = std::mem::take(&mut *waiters.list());
@@ -449,35 +459,36 @@ impl Waiters {
 }
 
 impl FetchWaiter {
-    /// Waits for `wanted` bytes in all; `waker` wakes its connection.
+    /// Creates a waiter for `wanted` bytes in total. `waker` wakes its connection.
     pub fn new(wanted: i64, waker: Waker) -> Arc<Self> {
         Arc::new(Self { wanted: AtomicI64::new(wanted), waker, is_reentrant: false })
     }
 
-    /// Waits for any change. `waker` may do its work at once, and wait on the partition again.
+    /// Creates a waiter for any change. `waker` may do its work inline, and register on the partition again.
     pub(crate) fn reentrant(waker: Waker) -> Arc<Self> {
         Arc::new(Self { wanted: AtomicI64::new(1), waker, is_reentrant: true })
     }
 
-    /// The waker of its connection.
+    /// Returns the waker of the fetch's connection.
     pub fn waker(&self) -> &Waker {
         &self.waker
     }
 
-    /// Whether enough arrived, or it was cancelled.
+    /// Returns whether enough bytes have arrived or the waiter was cancelled.
     pub fn is_done(&self) -> bool {
         self.wanted.load(Ordering::Acquire) <= 0
     }
 
-    /// Nobody waits any more; partitions let go of it at their next advance.
+    /// Cancels the waiter. Each partition drops it at its next advance.
     pub fn cancel(&self) {
         self.wanted.store(i64::MIN / 2, Ordering::Release);
     }
 
-    /// Counts `bytes`; true when the waiter has what it wanted and can be let go of.
+    /// Counts `bytes`. Returns true if the waiter is done and can be dropped.
     fn arrived(&self, bytes: i64) -> bool {
         let bytes = bytes.max(1);
-        // Every partition that it waits in may count before it is looked at: what is enough must stay enough.
+        // Saturating, because many partitions may each subtract `WAKE` before the fetch runs, and it must
+        // stay done.
         let before =
             self.wanted.update(Ordering::AcqRel, Ordering::Acquire, |wanted| wanted.saturating_sub(bytes));
         if before > 0 && before <= bytes {

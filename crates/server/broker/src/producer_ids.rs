@@ -1,6 +1,6 @@
-//! Producer ids, handed out one by one from blocks that the controller allocates.
+//! Allocates producer ids from blocks that the controller grants, like Kafka's `RPCProducerIdManager`.
 //!
-//! Invariant: an id is handed out once; those who come while a block is on its way wait for it in order.
+//! Invariant: no id is issued twice. Requests that arrive while a block is being fetched wait in FIFO order.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -12,7 +12,7 @@ use crate::controller::{ControllerHandle, ProducerIdBlock};
 
 type Taker = Box<dyn FnOnce(Result<ProducerId, ErrorCode>) + Send>;
 
-/// A broker's supply.
+/// A broker's producer id allocator. It also stores the broker epoch.
 #[derive(Clone)]
 pub struct ProducerIds {
     node: NodeId,
@@ -25,22 +25,22 @@ struct Supply {
     block: Option<ProducerIdBlock>,
     takers: VecDeque<Taker>,
     asked: bool,
-    /// The broker's epoch, by which the controller knows that this incarnation asks.
+    /// The broker epoch, which the controller checks in AllocateProducerIds.
     epoch: BrokerEpoch,
 }
 
 impl ProducerIds {
-    /// No block yet: the first taker makes it ask.
+    /// Creates an allocator without a block. The first request fetches one.
     pub fn new(node: NodeId, controller: Arc<ControllerHandle>) -> Self {
         Self { node, controller, supply: Arc::default() }
     }
 
-    /// The broker was registered.
+    /// Sets the broker epoch after registration.
     pub fn set_epoch(&self, epoch: BrokerEpoch) {
         supply(&self.supply).epoch = epoch;
     }
 
-    /// The broker's epoch, once it is registered.
+    /// Returns the broker epoch, or the default value before registration.
     pub fn epoch(&self) -> BrokerEpoch {
         supply(&self.supply).epoch
     }
@@ -50,7 +50,7 @@ impl ProducerIds {
         supply(&self.supply).block.take_if(|block| block.first < least);
     }
 
-    /// Calls `taker` with an id, at once or when the controller has answered.
+    /// Calls `taker` with a new id, immediately or once the controller has granted a block.
     pub fn take(&self, taker: Taker) {
         let ask = {
             let mut supply = supply(&self.supply);
@@ -62,7 +62,7 @@ impl ProducerIds {
         }
     }
 
-    /// Serves takers until there are none or the block is empty; then another one is asked for.
+    /// Serves the waiting requests. If the block runs out, requests another.
     fn serve(&self) {
         loop {
             let (taker, id) = {

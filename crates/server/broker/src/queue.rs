@@ -1,12 +1,12 @@
-//! A queue from many threads to whoever works on what is in it.
+//! A multi-producer, single-consumer queue with a waker.
 //!
-//! Invariant: items of one caller are taken in the order they were submitted. The waker is called only when the queue was
-//! empty, so a busy worker is not disturbed; it may do the work there and then, so no lock may be held at a submit.
+//! Items are drained in submission order. The waker is called only if the queue was empty, so a busy worker
+//! is not woken again. It may run the worker inline, so callers must not hold a lock while they submit.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::Waker;
 
-/// See the module.
+/// An unbounded FIFO queue that one worker drains in batches.
 pub struct Queue<T> {
     waker: Waker,
     queued: Mutex<Queued<T>>,
@@ -18,7 +18,7 @@ struct Queued<T> {
 }
 
 impl<T> Queue<T> {
-    /// The queue of the worker that `waker` runs, or has run soon.
+    /// Creates a queue. `waker` runs or schedules its worker.
     pub fn new(waker: Waker) -> Self {
         Self { waker, queued: Mutex::new(Queued { items: Vec::new(), closed: false }) }
     }
@@ -35,7 +35,8 @@ impl<T> Queue<T> {
         self.submit(&mut vec![item]);
     }
 
-    /// Submits all of `items` without waking the worker. True when it has to be woken, by [`Queue::wake`].
+    /// Submits all of `items` without waking the worker. Returns true if the caller must then call
+    /// [`Queue::wake`].
     #[must_use]
     pub fn push(&self, items: &mut Vec<T>) -> bool {
         let mut queued = self.queued();
@@ -49,7 +50,8 @@ impl<T> Queue<T> {
         self.waker.wake_by_ref();
     }
 
-    /// Exchanges what is queued for the empty `items`; false when the queue is closed and empty: the worker may end.
+    /// Moves the queued items into `items`, which must be empty. Returns false if the queue is closed and
+    /// empty, so that the worker may exit.
     pub fn drain(&self, items: &mut Vec<T>) -> bool {
         debug_assert!(items.is_empty());
         let mut queued = self.queued();
@@ -57,12 +59,12 @@ impl<T> Queue<T> {
         !(queued.closed && items.is_empty())
     }
 
-    /// Whether nothing waits.
+    /// Returns whether the queue is empty.
     pub fn is_empty(&self) -> bool {
         self.queued().items.is_empty()
     }
 
-    /// Nothing more will come: the worker ends when it has done what is queued.
+    /// Closes the queue. The worker exits once it has drained it.
     pub fn close(&self) {
         self.queued().closed = true;
         self.wake();

@@ -1,7 +1,7 @@
 //! Client quotas on this node: which quota applies to a client, and how much of it is used.
 //!
-//! A client that exceeds a quota gets its response at once, with a throttle time, and its connection is not read for that long
-//! (KIP-219).
+//! A client that exceeds a quota gets its response immediately, with a throttle time, and its connection is
+//! muted for that long (KIP-219).
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -115,7 +115,8 @@ impl Quotas {
 }
 
 impl Meter {
-    /// Finds the most specific quota of a client. A default entity gives each user or client id a quota of its own.
+    /// Finds the most specific quota of a client. A default entity gives each user or client id its own
+    /// quota.
     pub(crate) fn of_client(
         broker: &Broker,
         kind: QuotaType,
@@ -161,7 +162,7 @@ impl Meter {
     pub(crate) fn admit_fetch(&self, bytes: usize, now: MonoTime) -> Result<(), i32> {
         let (mut usage, bytes) = (lock(&self.usage), bytes as f64);
         let delay_ms = usage.record(bytes, &self.quota, now);
-        // A batch that is larger than the whole window must not block its consumer for ever.
+        // A batch that is larger than the whole window must not block its consumer forever.
         if delay_ms == 0 || usage.total() <= bytes {
             return Ok(());
         }
@@ -188,7 +189,7 @@ pub(crate) struct Throttle {
     request: Option<Meter>,
     /// The last request came from another node.
     is_exempt: bool,
-    /// For the response to the last request.
+    /// The throttle time for the response to the last request.
     pending_ms: i32,
     pub(crate) muted_until: Option<MonoTime>,
     now: MonoTime,
@@ -225,7 +226,8 @@ impl Throttle {
         (self.is_exempt, self.pending_ms, self.muted_until) = (true, 0, None);
     }
 
-    /// Puts the throttle time into the response to the last request, and applies any that its handler has set.
+    /// Puts the throttle time into the response to the last request, and mutes the connection for any that
+    /// its handler has set.
     pub(crate) fn on_response(&mut self, response: &mut Output) {
         let set_by_handler = response.raise_throttle_time(std::mem::take(&mut self.pending_ms));
         self.mute(set_by_handler);

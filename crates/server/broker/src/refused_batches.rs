@@ -1,7 +1,8 @@
-//! Gives a pipelined batch the same retriable error as the refused batch before it.
+//! Gives a pipelined batch the same retriable error as the rejected batch before it.
 //!
-//! Otherwise a state change between the two gives the second OUT_OF_ORDER_SEQUENCE_NUMBER, on which librdkafka bumps its epoch and
-//! may write records twice; or, for a producer that the log does not know yet, lets it overtake the first.
+//! Otherwise a state change between the two gives the second OUT_OF_ORDER_SEQUENCE_NUMBER, on which
+//! librdkafka bumps its epoch and may write records twice; or, for a producer that the log does not know yet,
+//! lets it overtake the first.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -24,7 +25,7 @@ const RETRIABLE: [ErrorCode; 5] = [
     ErrorCode::UNKNOWN_TOPIC_ID,
 ];
 
-/// A producer's sequence of batches for a partition, which is named as in its requests.
+/// One producer epoch's batches to one partition. The topic is identified as in its requests, by name or id.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Stream {
     pub(crate) producer: (ProducerId, ProducerEpoch),
@@ -35,7 +36,7 @@ pub(crate) struct Stream {
 /// The first refused batch of each stream.
 #[derive(Default)]
 pub(crate) struct RefusedBatches {
-    /// When the last entry expires. From then on an append costs one load.
+    /// When the last entry expires. After that, the check costs an append only one atomic load.
     until: AtomicU64,
     state: Mutex<State>,
 }
@@ -68,7 +69,8 @@ impl RefusedBatches {
         self.until.load(Ordering::Relaxed) <= now.0
     }
 
-    /// The error for the batch at `sequence`, if a refused batch is still missing before it. `last` is the log's last sequence.
+    /// Returns the error for the batch at `sequence`, if a rejected batch before it is still missing. `last`
+    /// is the producer's last sequence in the log.
     pub(crate) fn error_for(
         &self,
         stream: &Stream,

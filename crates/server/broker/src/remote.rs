@@ -1,11 +1,11 @@
 //! Tiered storage (KIP-405) on a broker.
 //!
 //! ```text
-//!  fetch below the local start ─► cache ── miss ──► download ─► verify ─► cache ─► the partition's readers look again
-//!  every interval: read the metadata topic ─► retention ─► on the leader: upload, delete, reconcile with the store
+//! fetch below the local log start ─► cache ── miss ──► download ─► verify ─► cache ─► wake parked fetches
+//! every interval: read the metadata topic ─► retention ─► leader: upload, delete, reconcile with the store
 //! ```
-//! Connections use only the cache and the catalog. Everything that waits is a task of the [`TieringWorker`], so a store that is down
-//! or slow delays only remote reads.
+//! Connections use only the cache and the catalog. Everything that blocks is a task of the [`TieringWorker`],
+//! so a store that is down or slow delays only remote reads.
 
 mod cache;
 mod catalog;
@@ -43,7 +43,7 @@ pub use status::TierStatus;
 pub use tasks::TieringWorker;
 use tasks::{Clock, Permits, Signal, Task};
 
-/// What connections and the worker share.
+/// The tiered storage state that connections and the worker share.
 pub struct TieredStorage {
     store: Arc<dyn RemoteStore>,
     settings: RemoteSettings,
@@ -52,13 +52,13 @@ pub struct TieredStorage {
     running: Mutex<BTreeSet<Activity>>,
     catalog: Mutex<Catalog>,
     cache: Mutex<Cache>,
-    /// How many downloads may run, and how many more may wait.
+    /// The limits on running downloads and on queued ones.
     downloads_max: Mutex<(usize, usize)>,
-    /// The state with which a follower continues in a leader epoch, until its fetcher takes it.
+    /// The state from which a follower restarts in a leader epoch, kept until its fetcher takes it.
     starts: Mutex<BTreeMap<TopicIdPartition, (LeaderEpoch, RemoteStart)>>,
     /// The last failure of each activity of a partition, until it succeeds.
     failures: Mutex<BTreeMap<(TopicIdPartition, Kind), String>>,
-    /// A round should begin before its time.
+    /// Signalled to start a round early.
     due: Signal,
     /// A download or a read of the metadata topic has ended.
     loaded: Signal,
@@ -66,7 +66,7 @@ pub struct TieredStorage {
     backup_problems: Mutex<Vec<String>>,
 }
 
-/// Totals since the start.
+/// Tiered storage counters since the process started.
 #[derive(Default)]
 #[non_exhaustive]
 pub struct Counters {
@@ -84,12 +84,12 @@ pub struct Counters {
 
 type Job = Box<dyn FnOnce(Context) -> Task + Send>;
 
-/// What runs at most once at a time.
+/// The key of a task of which at most one instance runs at a time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Activity {
-    /// The round of the partitions that one partition of the metadata topic describes.
+    /// The round for the partitions whose segments one partition of the metadata topic lists.
     Round(PartitionIndex),
-    /// The deletion of what that partition lists of deleted topics.
+    /// The deletion of the segments of deleted topics that one partition of the metadata topic lists.
     Cleanup(PartitionIndex),
     Of(TopicIdPartition, Kind),
 }
@@ -104,7 +104,7 @@ enum Kind {
     StartFollower,
 }
 
-/// Why a task failed. It is tried again.
+/// Why a task failed. It is retried.
 #[derive(Debug, thiserror::Error)]
 enum Failure {
     #[error(transparent)]
@@ -120,7 +120,7 @@ enum Failure {
     Obsolete,
 }
 
-/// What a task works with.
+/// The handles that every task uses.
 #[derive(Clone)]
 struct Context {
     broker: Arc<Broker>,
@@ -138,7 +138,7 @@ struct Limits {
     metadata_reads: Mutex<BTreeMap<PartitionIndex, Permits>>,
     upload_rate: Mutex<Throttle>,
     download_rate: Mutex<Throttle>,
-    /// For each led partition, when the store is next listed: for orphans, and for a hole.
+    /// For each led partition, when to list the store next: to sweep orphans, and to fill a hole.
     reconcile_at: Mutex<BTreeMap<TopicIdPartition, (MonoTime, MonoTime)>>,
 }
 
@@ -160,7 +160,7 @@ impl From<ErrorCode> for Failure {
 }
 
 impl TieredStorage {
-    /// `waker` has the worker run soon, on its own thread.
+    /// Creates the shared state. `waker` schedules the worker on its own thread.
     pub fn new(store: Arc<dyn RemoteStore>, settings: RemoteSettings, waker: Waker) -> Arc<Self> {
         Arc::new(Self {
             store,
@@ -179,22 +179,22 @@ impl TieredStorage {
         })
     }
 
-    /// Its totals.
+    /// Returns the counters.
     pub fn counters(&self) -> &Counters {
         &self.counters
     }
 
-    /// The bytes in the cache.
+    /// Returns the size of the cache in bytes.
     pub fn cached_bytes(&self) -> u64 {
         lock(&self.cache).size()
     }
 
-    /// A partition's uploaded segments. `None` until the metadata topic was read once.
+    /// Returns a partition's uploaded segments, or `None` until the metadata topic has been read once.
     pub fn remote_log(&self, partition: TopicIdPartition) -> Option<Arc<RemoteLog>> {
         lock(&self.catalog).uploaded(partition)
     }
 
-    /// Keeps what went wrong in the last backup for `ottla status`, and logs what is new.
+    /// Stores the problems of the last backup for `ottla status`, and logs the new ones.
     pub fn set_backup_problems(&self, problems: Vec<String>) {
         let mut known = lock(&self.backup_problems);
         problems
@@ -212,7 +212,7 @@ impl TieredStorage {
         &self.settings
     }
 
-    /// Begins the next round soon.
+    /// Starts the next round early.
     pub(crate) fn hurry(&self) {
         self.due.notify();
     }
@@ -224,7 +224,7 @@ impl TieredStorage {
         self.jobs.submit_one(Box::new(|context| Box::pin(task(context))));
     }
 
-    /// Starts a task unless one runs for this activity.
+    /// Starts a task unless one is running for this activity.
     fn spawn_once<F: Future<Output = ()> + Send + 'static>(
         &self,
         activity: Activity,
@@ -239,7 +239,7 @@ impl TieredStorage {
         }
     }
 
-    /// Keeps the outcome for the status, and logs its changes.
+    /// Records a task's outcome for the status, and logs changes between success and failure.
     fn note<T>(&self, shared: &PartitionShared, kind: Kind, outcome: &Result<T, Failure>) {
         let (key, partition) = ((shared.replica(), kind), shared.name());
         match outcome {
@@ -292,7 +292,7 @@ impl Context {
         }
     }
 
-    /// Waits after the `failures`th failure in a row.
+    /// Sleeps for the exponential backoff after `failures` consecutive failures.
     async fn back_off(&self, failures: u32) {
         let config = self.broker.config();
         let ms = config

@@ -2,24 +2,26 @@
 //!
 //! ```text
 //!  Intact ─scrub─► Corrupt ─patched from another replica─► Intact
-//!                     └─the patch does not fit─► Resigning ─┐ the controller has
-//!  found at a start ───────────────────────────► Incomplete ┴─marked it as lost─► Truncating ─► Refetching ─caught up─► Intact
+//!                     └─the patch does not fit─► Resigning ─┐ marked as lost
+//!  found at startup ───────────────────────────► Incomplete ┴─in the metadata─► Truncating
+//!  Truncating ─► Refetching ─caught up─► Intact
 //! ```
-//! Invariant: a replica truncates for a repair only while the metadata marks it as lost and a leader responds to its fetches.
+//! A replica truncates for a repair only after the metadata has marked it as lost, and when a leader has
+//! responded to its fetch.
 
 use base::ids::Offset;
 
-/// As the offset to re-fetch from: all that the log holds is intact.
+/// As the offset to re-fetch from, means that everything in the log is intact.
 pub(crate) const LOG_END: Offset = Offset(i64::MAX);
 
-/// See the module. The offset is that of the first record that must be replaced.
+/// The repair state of a replica. The offset is that of the first record that must be replaced.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Repair {
     #[default]
     Intact,
-    /// It keeps serving while other replicas are asked for the batch.
+    /// The replica keeps serving while the batch is fetched from other replicas.
     Corrupt(Offset),
-    /// It keeps serving until the controller has taken it out of the ISR.
+    /// The replica keeps serving until the controller has removed it from the ISR.
     Resigning(Offset),
     /// The broker stays fenced until the controller has marked the replica.
     Incomplete(Offset),
@@ -28,7 +30,7 @@ pub(crate) enum Repair {
 }
 
 impl Repair {
-    /// Where the next process must re-fetch from if this one dies now.
+    /// Returns the offset from which the next process must re-fetch if this one dies now.
     pub(crate) fn refetch_from(self) -> Option<Offset> {
         match self {
             Self::Intact | Self::Corrupt(_) | Self::Resigning(_) => None,

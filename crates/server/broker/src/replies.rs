@@ -1,12 +1,15 @@
-//! The replies of one connection, in the order of its requests.
+//! The response queue of one connection, which releases responses in request order.
 //!
 //! ```text
 //!  tickets   7         8          9         10
-//!          | waiting | fulfilled | waiting | fulfilled |      nothing goes out before 7 is fulfilled
+//!          | waiting | fulfilled | waiting | fulfilled |      nothing is sent before 7 is fulfilled
 //! ```
-//! Tickets are the connection's own count ([`Tickets`]); any thread fulfils them ([`Replies`]). The connection is woken when
-//! its oldest ticket is fulfilled, unless it is awake and looks anyway before it waits. Invariant: each ticket is fulfilled
-//! at most once; a late second answer (after a timeout) is dropped.
+//! The connection issues a ticket per request ([`Tickets`]), and any thread may fulfil it ([`Replies`]). The
+//! connection is woken when its oldest ticket is fulfilled, unless it is running and will poll before it
+//! sleeps.
+//!
+//! Invariant: each ticket is fulfilled at most once; a second reply, such as one after a timeout, is dropped.
+//! Checked by the tests `a_second_answer_is_dropped` and `replies_leave_in_the_order_of_their_requests`.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -15,39 +18,39 @@ use std::task::Waker;
 use base::time::MonoTime;
 use wire::output::Output;
 
-/// What a request comes to.
+/// The result of a request.
 #[derive(Debug)]
 pub enum Reply {
-    /// These bytes go out.
+    /// Send this response frame.
     Send(Output),
-    /// Nothing goes out: a produce with acks 0.
+    /// Send nothing, as for a Produce with acks=0.
     Silent,
-    /// The connection closes; the text says why.
+    /// Close the connection, for this reason.
     Close(String),
 }
 
-/// A request that is given up when it takes too long.
+/// A pending request with a timeout.
 pub trait Expire: Send + Sync {
-    /// Answers what has not been answered with a timeout, and fulfils the ticket.
+    /// Completes the request with a timeout for its unfinished parts, and fulfils its ticket.
     fn expire(&self);
 }
 
-/// The place of one request in the order.
+/// A request's position in its connection's response order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Ticket(u64);
 
-/// The connection's own side: which tickets are out, and until when they are waited for.
+/// The connection's side of the queue: its outstanding tickets and their timeouts.
 #[derive(Default)]
 pub struct Tickets {
-    /// The first ticket without an answer.
+    /// The oldest ticket whose reply has not been collected.
     first: u64,
-    /// The next ticket to be given.
+    /// The next ticket to issue.
     next: u64,
-    /// Of tickets that are out, oldest first; those that are answered leave late.
+    /// The timeouts of tickets, oldest ticket first. Those of fulfilled tickets are removed lazily.
     expiring: VecDeque<(Ticket, MonoTime, Arc<dyn Expire>)>,
 }
 
-/// Shared by a connection and whoever answers it.
+/// The side of the queue that other threads put replies into.
 pub struct Replies {
     waker: Waker,
     ring: Mutex<Ring>,
@@ -57,32 +60,32 @@ pub struct Replies {
 struct Ring {
     /// The ticket of the oldest slot.
     first: u64,
-    /// Up to the newest ticket that is fulfilled.
+    /// One slot per ticket, up to the newest fulfilled one.
     slots: VecDeque<Option<Reply>>,
-    /// The connection was woken, or is at work: it looks before it waits.
+    /// The connection has been woken or is running, and will poll before it sleeps.
     awake: bool,
 }
 
 impl Tickets {
-    /// The place of the next request.
+    /// Returns the ticket for the next request.
     pub fn issue(&mut self) -> Ticket {
         let ticket = Ticket(self.next);
         self.next += 1;
         ticket
     }
 
-    /// Gives a waiting request the moment at which it is given up.
+    /// Sets the time at which a pending request expires.
     pub fn expire_at(&mut self, ticket: Ticket, at: MonoTime, request: Arc<dyn Expire>) {
         self.expiring.push_back((ticket, at, request));
     }
 
-    /// Tickets without an answer seen by [`Tickets::look`].
+    /// Returns the number of tickets whose replies [`Tickets::look`] has not collected.
     pub fn outstanding(&self) -> usize {
         (self.next - self.first) as usize
     }
 
-    /// Moves the answers that may go out to the end of `ready`. From here on the connection is woken again when its oldest
-    /// ticket is fulfilled.
+    /// Appends the replies that can be sent to `ready`. After this call, the connection is woken again when
+    /// its oldest ticket is fulfilled.
     pub fn look(&mut self, replies: &Replies, ready: &mut VecDeque<Reply>) {
         let mut ring = replies.ring();
         ring.awake = false;
@@ -93,18 +96,18 @@ impl Tickets {
         }
         self.first = ring.first;
         drop(ring);
-        // An expiring request refers back to the replies: let go of it outside the lock.
+        // An expiring request refers back to the replies, so it is dropped outside the lock.
         while self.expiring.front().is_some_and(|(ticket, ..)| ticket.0 < self.first) {
             self.expiring.pop_front();
         }
     }
 
-    /// When the first waiting request is given up.
+    /// Returns the earliest timeout of a pending request.
     pub fn next_expiry(&self) -> Option<MonoTime> {
         self.expiring.iter().map(|(_, at, _)| *at).min()
     }
 
-    /// Gives up the requests whose time is over.
+    /// Expires the requests whose timeout has passed.
     pub fn expire(&mut self, now: MonoTime) {
         self.expiring.retain(|(_, at, request)| {
             let is_over = *at <= now;
@@ -117,13 +120,13 @@ impl Tickets {
 }
 
 impl Replies {
-    /// The replies of a connection that `waker` wakes.
+    /// Creates the queue of a connection that `waker` wakes.
     pub fn new(waker: Waker) -> Arc<Self> {
         Arc::new(Self { waker, ring: Mutex::default() })
     }
 
-    /// Answers a request. True when the connection has to be woken, by [`Replies::wake`]: the caller does it after all it
-    /// has to answer, so that the connection finds everything at once.
+    /// Stores a request's reply. Returns true if the caller must call [`Replies::wake`], which it may defer
+    /// until it has stored all its replies, so that the connection sends them together.
     #[must_use]
     pub fn fulfil(&self, ticket: Ticket, reply: Reply) -> bool {
         let mut ring = self.ring();
@@ -144,20 +147,20 @@ impl Replies {
         self.waker.wake_by_ref();
     }
 
-    /// Answers a request and wakes the connection if need be: for those that answer one at a time.
+    /// Stores a request's reply and wakes the connection if necessary.
     pub fn answer(&self, ticket: Ticket, reply: Reply) {
         if self.fulfil(ticket, reply) {
             self.wake();
         }
     }
 
-    /// The connection is at work and will [`Tickets::look`]: until then nobody wakes it.
+    /// Suppresses wake-ups until the next [`Tickets::look`], because the connection is running.
     pub fn stay_awake(&self) {
         self.ring().awake = true;
     }
 
     fn ring(&self) -> MutexGuard<'_, Ring> {
-        // Nothing under the lock panics half-way, so a poisoned one still guards a whole ring.
+        // No update under the lock can panic halfway, so the ring is consistent even if the lock is poisoned.
         self.ring.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -1,10 +1,11 @@
-//! The background scrub: verifies every log at a limited rate, and repairs corrupt batches from other replicas.
+//! The background scrub: verifies every log at a limited rate, and repairs corrupt batches from other
+//! replicas.
 //!
 //! ```text
 //!  pass over all logs ─┐
-//!  suspected offsets  ─┴► corrupt? ─► the shard confirms ─► fetch that offset from each other replica ─► patch, or resign
+//!  suspected offsets  ─┴► corrupt? ─► the shard confirms ─► fetch from other replicas ─► patch or re-fetch
 //! ```
-//! Its driver calls [`Scrubber::run`] on a thread that may wait for the disk.
+//! Call [`Scrubber::run`] on a thread that may block on the disk.
 
 mod patch;
 mod removals;
@@ -24,20 +25,21 @@ use crate::repair::Repair;
 
 /// Bytes verified in one step of a pass.
 const STEP_BYTES: usize = 1 << 20;
-/// Bytes verified from a suspected offset on: more than one fetch of a follower.
+/// Bytes verified from a suspected offset on: more than a follower fetches at once.
 const SUSPECT_BYTES: usize = 4 << 20;
-/// What a step costs at least, so that many small logs are rate-limited too.
+/// The minimum cost of a step, so that many small logs are rate-limited too.
 const STEP_COST_MIN: usize = 16 << 10;
 /// Passes after the first use this fraction of the rate.
 const LATER_PASS_DIVISOR: i64 = 16;
 const IDLE_MS: i64 = 1_000;
-/// The pause between two attempts to repair the same batch.
+/// The backoff between two attempts to repair the same batch.
 const RETRY_MS: i64 = 3_000;
 
-/// See the module.
+/// The state of the background scrub.
 #[derive(Default)]
 pub struct Scrubber {
-    /// What is left of the current pass, next last: a replica, the next offset, and its log end when the pass began.
+    /// The rest of the current pass, as a stack: a replica, its next offset, and its log end offset when the
+    /// pass began.
     pass: Vec<(TopicIdPartition, Offset, Offset)>,
     passes: u64,
     pass_ended: MonoTime,
@@ -48,7 +50,7 @@ pub struct Scrubber {
 }
 
 impl Scrubber {
-    /// Does one step. Returns when to call it again.
+    /// Runs one step. Returns when to call it again.
     pub fn run(&mut self, broker: &Arc<Broker>, now: Now) -> MonoTime {
         let dirs = broker.log_dirs();
         if dirs.iter().filter(|dir| dir.has_suspects.swap(false, Ordering::AcqRel)).count() > 0 {
@@ -144,7 +146,7 @@ impl Scrubber {
     }
 }
 
-/// In a fixed order, so that a simulation is repeatable.
+/// Returns the hosted partitions in a fixed order, so that a simulation is repeatable.
 fn sorted_partitions(broker: &Broker) -> Vec<PartitionHandle> {
     let mut handles = broker.partitions();
     handles.sort_by_key(|handle| handle.shared.replica());

@@ -1,8 +1,9 @@
-//! One client's connection above the framing: which request may start now, and what it gathers for the shards.
+//! A client connection above the framing layer: decides when each request may start, and returns the
+//! responses in order.
 //!
-//! Kafka processes one request of a connection at a time, and clients lean on that. Here consecutive produces overlap,
-//! because their shards keep their order; any other request is a barrier: it starts when everything before it is
-//! answered, and nothing after it starts before it is answered itself.
+//! Kafka processes one request per connection at a time, and clients rely on that. Here consecutive Produce
+//! requests are pipelined, because the shards preserve their order. Any other request is a barrier: it starts
+//! when all earlier requests have completed, and no later request starts before it completes.
 //!
 //! ```text
 //!   P P P | M | F…………(parked)……… | P P
@@ -38,34 +39,34 @@ use crate::dispatch::{self, Permission};
 use crate::replies::{Replies, Reply, Tickets};
 use crate::shard::ShardOps;
 
-/// Produces of one connection that may be under way together.
+/// The maximum number of Produce requests in flight per connection.
 const PIPELINE: usize = 256;
 
-/// A connection of a client.
+/// The state of one client connection.
 pub struct BrokerSession {
     broker: Arc<Broker>,
     connection: Arc<ConnectionContext>,
     replies: Arc<Replies>,
     tickets: Tickets,
-    /// Answers that may go out.
+    /// Replies that are ready to send.
     ready: VecDeque<Reply>,
-    /// Answers may have come since the last look.
+    /// Replies may have arrived since the last poll.
     must_look: bool,
     gathered: Gathered,
-    /// A request that waits for those before it.
+    /// A barrier request that waits for the earlier ones to complete.
     held: Option<(RequestHeader, Reader, Frame)>,
-    /// The request under way is a barrier.
+    /// The request in flight is a barrier.
     exclusive: bool,
-    /// The request in flight, if it is for the audit log.
+    /// The request in flight, if it is audited.
     change: Option<Box<Change>>,
     /// The API and start of each request whose latency is not counted yet, oldest first.
     started: VecDeque<(ApiKey, MonoTime)>,
-    /// How many of those have their response.
+    /// How many of those have been responded to.
     responded: usize,
 }
 
 impl BrokerSession {
-    /// A new connection; `waker` makes its driver look again.
+    /// Creates the session of a new connection. `waker` makes the runtime poll it again.
     pub fn new(broker: Arc<Broker>, connection: ConnectionContext, waker: Waker) -> Self {
         let caller =
             broker.access().caller(Principal::anonymous(), connection.peer, &connection.listener.name, false);
@@ -105,7 +106,7 @@ impl BrokerSession {
         self.gathered.login = Some(Box::new(LoginState::new(listener, now)));
     }
 
-    /// Checks that the connection may send this request at all.
+    /// Checks that the connection's authentication state allows this request.
     fn admit(&mut self, header: &RequestHeader, permission: Permission, now: Now) -> Result<(), Close> {
         let (access, caller) = (self.broker.access(), &self.gathered.caller);
         if let Some(login) = &mut self.gathered.login {
@@ -155,7 +156,7 @@ impl BrokerSession {
         self.gathered.login.as_ref()?.deadline
     }
 
-    /// Completes the response to the last request that was started.
+    /// Applies throttling and auditing to the response to the most recent request.
     fn finish_last(&mut self, response: &mut Output) {
         if let Some(throttle) = &mut self.gathered.throttle {
             throttle.on_response(response);
@@ -168,7 +169,7 @@ impl BrokerSession {
     fn start(&mut self, header: RequestHeader, body: Reader, frame: Frame, now: Now) -> Result<(), Close> {
         let &(_, permission, handler) = {
             let is_controller = self.connection.listener.is_controller;
-            // An api has one handler, for a version that is not stable too.
+            // An unstable version has the same handler as the last stable one.
             let api =
                 header.api_key.api().filter(|api| header.api_version == last_version(&self.broker, api));
             dispatch::route(is_controller, header.api_key, api.map_or(header.api_version, |api| api.max))?
@@ -210,7 +211,7 @@ impl BrokerSession {
         }
     }
 
-    /// What is answered until [`BrokerSession::look`] need not wake this connection.
+    /// Suppresses wake-ups until [`BrokerSession::look`].
     fn stay_awake(&mut self) {
         if !std::mem::replace(&mut self.must_look, true) {
             self.replies.stay_awake();
@@ -301,7 +302,8 @@ impl Session for BrokerSession {
                 None => break,
             }
         }
-        // The last reply before it has just left, so nobody else will wake the connection for what was held back.
+        // The last earlier reply has just been sent, so nothing else would wake the connection to start the
+        // held request.
         if self.held.is_some() && self.tickets.outstanding() == 0 {
             self.gathered.waker.wake_by_ref();
         }

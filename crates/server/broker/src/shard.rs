@@ -1,11 +1,13 @@
-//! A shard: the partitions that one thread at a time works on, and the queue by which others reach them.
+//! A shard: a set of partitions that one thread at a time appends to, and the operations that other threads
+//! submit to it.
 //!
 //! ```text
-//!  connections ──► ShardQueue ──► Shard::run: stage all ─► one write per partition ─► answers ─► wakes
-//!  sync pool   ──►    (ops)                                        └─► sync jobs ──► sync pool
+//!  connections ──► ShardQueue ──► Shard::run: stage all ─► one write per partition ─► replies ─► wake-ups
+//!  sync pool   ──►    (ops)                                        └─► fsync jobs ──► sync pool
 //! ```
-//! A plain value: whoever drives it brings the ops and the time, and carries out the effects. Invariants: a partition has
-//! at most one sync under way; nobody is woken before everything that was drained together is answered.
+//! It has no thread or clock: the caller supplies the operations and the time, and executes the [`Effects`].
+//! Wake-ups are among them, so a connection sees all replies of a run at once. Invariant: a partition has at
+//! most one fsync in flight.
 
 mod appender;
 mod hosted;
@@ -37,100 +39,102 @@ pub use queue::{ShardOps, ShardQueue};
 use verifications::Verifications;
 pub use verifications::{Verdict, Verification};
 
-/// One thing to do for a partition.
+/// An operation on one partition, or on all partitions of a shard.
 pub enum Op {
-    /// A batch.
+    /// Appends a batch.
     Append(Append),
-    /// A batch that is part of a transaction, if the transaction's coordinator knows of that.
+    /// Appends a transactional batch, once the coordinator has confirmed that the partition is in the
+    /// transaction.
     AppendInTransaction(Append, Verification),
-    /// The coordinator says whether a producer's partition takes part.
+    /// The transaction coordinator's verification result for a producer.
     Verified(Slot, Producer, Verdict),
-    /// Tells when everything that is in the log now is committed.
+    /// Notifies the appender when the high watermark reaches the current log end offset.
     AwaitCommit(Slot, Appender),
-    /// Tells when the logs of all in sync begin there or later, or the time is over.
+    /// Calls back when every ISR member's log start offset has reached this offset, or at the deadline.
     AwaitLogStart(Slot, Offset, MonoTime, OnLogStart),
-    /// A log to own from now on.
+    /// Takes ownership of a log.
     Adopt(Box<Adopt>),
-    /// Another configuration.
+    /// Changes the log's config.
     Configure(Slot, Arc<LogConfig>),
-    /// This node leads or follows from now on, or others must have what it leads.
+    /// Applies a new leader, leader epoch or ISR.
     Stand(Slot, Standing),
-    /// A sync ended.
+    /// An fsync has completed.
     Synced(Slot, Synced),
-    /// The log is handed back, to be closed or deleted.
+    /// Hands the log back, to be closed or deleted.
     Release(Slot, Box<dyn FnOnce(Log) + Send>),
-    /// Something to do with the log on the thread that owns it, such as a step of a compaction. An error takes the log
-    /// offline. Dropped if the log is not here.
+    /// Runs a closure on the log, such as a step of a compaction. An error takes the log offline. The closure
+    /// is dropped if the log is no longer here.
     Visit(Slot, Visit),
-    /// The log's directory failed.
+    /// The log's directory has failed.
     TakeOffline(Slot),
-    /// A follower has come further.
+    /// A follower has fetched at an offset.
     Fetched(Slot, Fetched),
-    /// This process of a broker is alive, as the metadata say: it may be in sync, in all partitions.
+    /// The metadata shows this broker as active in this broker epoch, so it may join the ISR of any
+    /// partition.
     IsAlive(NodeId, BrokerEpoch),
-    /// What the leader of an epoch has for this follower.
+    /// Applies a fetch response from the leader of this epoch to the follower's log.
     Follow(Slot, LeaderEpoch, Follow, OnFollowed),
-    /// The controller will not have the ISR that was asked for in this epoch of the partition.
+    /// The controller rejected the ISR change that was proposed in this partition epoch.
     InSyncRefused(Slot, i32),
-    /// Followers that have lagged for longer than so many ms are to be left out, in all partitions.
+    /// Shrinks every ISR by the followers that have lagged for longer than this many ms.
     CheckInSync(i64),
-    /// Retention, for all partitions.
+    /// Applies retention to all partitions.
     Maintain,
-    /// Producers that have been idle for too long are forgotten, in all partitions.
+    /// Expires idle producers in all partitions.
     ExpireProducers,
 }
 
-/// Told that a log begins elsewhere for everybody, or why that is not known.
+/// The callback of [`Op::AwaitLogStart`].
 pub type OnLogStart = Box<dyn FnOnce(Result<(), ErrorCode>) + Send>;
 
-/// What an [`Op::Visit`] does.
+/// The closure of an [`Op::Visit`].
 pub type Visit = Box<dyn FnOnce(&mut Log, Now) -> Result<(), storage::Error> + Send>;
 
 /// A batch to append.
 pub struct Append {
-    /// Where.
+    /// The partition.
     pub slot: Slot,
-    /// The batch as it was sent.
+    /// The batch as it was received.
     pub batch: Bytes,
-    /// When its appender is answered.
+    /// When the append is acknowledged.
     pub acks: Acks,
-    /// Who is told what came of it.
+    /// The recipient of the result.
     pub appender: Appender,
 }
 
-/// A log that comes to a shard.
+/// A log that is handed to a shard.
 pub struct Adopt {
-    /// Its place, given by the queue.
+    /// The slot from [`ShardQueue::reserve`].
     pub slot: Slot,
     /// The log.
     pub log: Log,
-    /// Its shared side.
+    /// The partition's shared state.
     pub shared: Arc<PartitionShared>,
-    /// What governs it.
+    /// The log's config.
     pub config: Arc<LogConfig>,
-    /// What this node is to it.
+    /// The initial leader and ISR state.
     pub standing: Standing,
-    /// Where it asks for another ISR.
+    /// Where the leader submits ISR changes.
     pub in_sync: Arc<InSync>,
 }
 
-/// What a shard asks its driver to do after a run.
+/// The work that a shard leaves to its caller after a run.
 #[derive(Default)]
 pub struct Effects {
-    /// Those that have an answer.
+    /// The connections and coordinators to wake, and callbacks to run.
     pub wakes: Vec<Woken>,
-    /// Syncs to run elsewhere; their end comes back as [`Op::Synced`].
+    /// Fsyncs to run on another thread. Each result comes back as [`Op::Synced`].
     pub syncs: Vec<(Slot, SyncJob)>,
-    /// Bytes that may go to the disk when there is time, elsewhere.
+    /// File ranges whose write-back can be started in the background.
     pub write_backs: Vec<WriteBack>,
-    /// Logs that went offline, by name with the reason.
+    /// The logs that went offline, each as its name and the reason.
     pub failures: Vec<String>,
-    /// There is a log whose `cleanup.policy` has `compact`, which it may not have had before.
+    /// A log whose `cleanup.policy` includes `compact` was adopted or reconfigured.
     pub has_compacted: bool,
 }
 
 impl Effects {
-    /// Wakes those that have an answer.
+    /// Performs and clears the wake-ups.
     pub fn wake(&mut self) {
         for woken in self.wakes.drain(..) {
             woken.wake();
@@ -138,19 +142,19 @@ impl Effects {
     }
 }
 
-/// Partitions that are worked on together.
+/// A set of partitions that one thread at a time works on.
 #[derive(Default)]
 pub struct Shard {
     slots: Vec<Option<Hosted>>,
-    /// Slots with something staged in this run, each once.
+    /// The slots to settle at the end of this run, each listed once.
     touched: Vec<Slot>,
     verifications: Verifications,
-    /// When the first log asks for a look: see [`Hosted::next_timeout`].
+    /// The earliest [`Hosted::next_timeout`] of any partition.
     next_timeout: Option<MonoTime>,
 }
 
 impl Shard {
-    /// Does all of `ops`, leaving it empty, and says in `effects` what is left to others.
+    /// Drains and runs `ops`, and adds the caller's follow-up work to `effects`.
     pub fn run(&mut self, ops: &mut Vec<Op>, now: Now, effects: &mut Effects) {
         for op in ops.drain(..) {
             self.on(op, now, effects);
@@ -170,7 +174,7 @@ impl Shard {
         self.touched = touched;
     }
 
-    /// When [`Shard::run`] must be called at the latest, if only with no ops.
+    /// Returns when [`Shard::run`] must be called next, even without operations.
     pub fn next_timeout(&self) -> Option<MonoTime> {
         self.next_timeout
     }
@@ -211,7 +215,8 @@ impl Shard {
                 let slot = adopt.slot;
                 effects.has_compacted |= adopt.config.cleanup_policy.compact;
                 self.adopt(*adopt, now);
-                // What a crash left may not be on disk yet: where that counts, nothing is readable before it is.
+                // Records recovered after a crash may not be on disk yet. If the topic requires an fsync,
+                // this starts it, and they are not readable before it completes.
                 self.touch(slot);
             }
             Op::Configure(slot, config) => {
@@ -300,7 +305,7 @@ impl Shard {
         self.slots[index] = Some(Hosted::new(adopt, now));
     }
 
-    /// Everything staged is written and answered before the log leaves.
+    /// Writes the staged batches and completes all waiters before it hands the log back.
     fn release(&mut self, slot: Slot, take: Box<dyn FnOnce(Log) + Send>, now: Now, effects: &mut Effects) {
         if let Some(hosted) = self.get(slot) {
             hosted.settle(slot, now, effects);

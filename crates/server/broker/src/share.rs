@@ -1,10 +1,11 @@
 //! Share groups on the broker (KIP-932).
 //!
 //! ```text
-//!  ShareFetch, ShareAcknowledge ─► ShareWorker ─► state client ─► share coordinator, here or on another broker
+//!  ShareFetch, ShareAcknowledge ─► ShareWorker ─► state client ─► local or remote share coordinator
 //!  appends, metadata, timers    ─►      └───────► dead-letter topic
 //! ```
-//! One [`ShareWorker`] owns the broker's share sessions and share partitions. Like the coordinators it is a plain value behind a queue.
+//! One [`ShareWorker`] owns the broker's share sessions and share partitions. Like the coordinator runtime,
+//! it has no thread or clock and is driven through a queue.
 
 mod dead_letters;
 mod delivery;
@@ -70,7 +71,7 @@ impl Shares {
         Self { coordinators: Leading::new(coordinators), worker, next_connection: AtomicU64::new(0) }
     }
 
-    /// The handle, if the cluster has share groups.
+    /// Returns the handle, or UNSUPPORTED_VERSION if share groups are disabled.
     pub(crate) fn enabled(broker: &Broker) -> Result<&Self, ErrorCode> {
         broker
             .shares()
@@ -78,7 +79,7 @@ impl Shares {
             .ok_or(ErrorCode::UNSUPPORTED_VERSION)
     }
 
-    /// The partition of the state topic that stores a share partition.
+    /// Returns the partition of the state topic that stores a share partition.
     pub(crate) fn state_partition(image: &Image, key: &Key) -> PartitionIndex {
         Leading::<ShareCoordinator>::partition_of(image, &key.to_string())
     }
@@ -101,7 +102,7 @@ impl Shares {
         ));
     }
 
-    /// Runs operations on their coordinators, wherever those are, and retries them for `timeout_ms`.
+    /// Runs operations on their local or remote coordinators, and retries them for `timeout_ms`.
     pub(crate) fn run(&self, calls: impl Iterator<Item = (Key, Operation, OnOutcome)>, timeout_ms: i32) {
         let call = |(key, operation, on_outcome)| {
             Event(Message::Call(StateCall::new(key, operation, timeout_ms, on_outcome)))
@@ -109,7 +110,7 @@ impl Shares {
         self.worker.submit(&mut calls.map(call).collect());
     }
 
-    /// A new id for a connection that opens share sessions.
+    /// Returns a new id for a connection that opens share sessions.
     pub(crate) fn connection_id(&self) -> u64 {
         self.next_connection.fetch_add(1, Ordering::Relaxed)
     }
@@ -128,7 +129,7 @@ impl Shares {
         self.worker.submit_one(Event(Message::Statistics(Box::new(finish))));
     }
 
-    /// Follows a metadata change.
+    /// Applies a metadata update to the coordinators and the worker.
     pub(crate) fn follow(&self, broker: &Arc<Broker>, delta: &Delta) {
         let (image, config, owner) = (broker.image(), broker.config(), Arc::downgrade(broker));
         let on_effect: OnEffect<ShareCoordinator> = Arc::new(move |partition, offset, _| {
@@ -140,7 +141,8 @@ impl Shares {
             || ShareCoordinator::new(image.clone(), config.clone()),
             &on_effect,
         );
-        // The last `TellAll` is repeated to coordinators that load later, so it must never be older than their own image.
+        // The last `TellAll` is repeated to coordinators that load later, so it must never be older than
+        // their own image.
         events.push(coordinator::Event::TellAll(Arc::new(move || {
             Verb::Configure(image.clone(), config.clone())
         })));
@@ -150,7 +152,7 @@ impl Shares {
     }
 }
 
-/// Whether share state is stored. Without that, it lasts only as long as a partition's leader.
+/// Returns whether share state is persisted. If not, it lasts only as long as a partition's leadership.
 pub fn is_state_stored(config: &BrokerConfig) -> bool {
     let class = &config.group_share_persister_class_name;
     !(class.is_empty() || class.ends_with(".NoOpStatePersister"))

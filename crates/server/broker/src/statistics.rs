@@ -1,4 +1,5 @@
-//! What the coordinators of this node know, for the metrics page. A partition that is still loading contributes nothing.
+//! Snapshots of this node's coordinator state, for the metrics page. A partition that is still loading
+//! contributes nothing.
 
 use std::sync::Arc;
 
@@ -14,13 +15,13 @@ use crate::broker::Broker;
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct GroupStatistics {
-    /// Its id.
+    /// The group id.
     pub id: String,
-    /// Its state, as ListGroups names it.
+    /// The group state, as ListGroups names it.
     pub state: String,
-    /// The number of its members.
+    /// The number of members.
     pub members: usize,
-    /// Its committed offsets, by topic and partition.
+    /// The committed offsets, by topic and partition.
     pub offsets: Vec<(String, i32, Offset)>,
 }
 
@@ -36,7 +37,7 @@ pub struct ShareProgress {
     pub partition: i32,
     /// Delivery is complete below this offset.
     pub start_offset: Offset,
-    /// The number of complete records above it.
+    /// The number of records above the start offset whose delivery is complete.
     pub complete: i64,
 }
 
@@ -93,7 +94,8 @@ impl Broker {
         }
     }
 
-    /// Calls `finish` with the state and the start of the latest transaction of each transactional id, on any thread.
+    /// Calls `finish` with the state and the start of the latest transaction of each transactional id, on any
+    /// thread.
     pub fn transaction_statistics(
         &self,
         finish: impl FnOnce(Vec<(&'static str, Option<WallTime>)>) + Send + 'static,

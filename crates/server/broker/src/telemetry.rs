@@ -1,6 +1,7 @@
 //! Client telemetry (KIP-714): subscriptions, and the latest metrics of each client instance.
 //!
-//! Invariant: the instances and their payloads are bounded. No compression is offered, so a payload is never inflated.
+//! Invariant: the instances and their payloads are bounded. No compression is offered, so a payload is never
+//! inflated.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -18,7 +19,7 @@ const DEFAULT_INTERVAL_MS: i32 = 300_000;
 /// An instance is forgotten after three intervals without a request, and no sooner than this.
 const EXPIRY_MIN_MS: i64 = 60_000;
 
-/// See the module.
+/// The telemetry subscriptions and client instances of a broker.
 #[derive(Default)]
 pub struct Telemetry(Mutex<State>);
 
@@ -50,9 +51,9 @@ struct Instance {
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Pushed {
-    /// Its instance id.
+    /// The client instance id.
     pub instance: Uuid,
-    /// Its `client.id`.
+    /// The client's `client.id`.
     pub client_id: Arc<str>,
     /// An OpenTelemetry `MetricsData` message.
     pub payload: Bytes,
@@ -75,12 +76,12 @@ pub(crate) struct Wanted {
 }
 
 impl Telemetry {
-    /// Whether the cluster has a subscription.
+    /// Returns whether the cluster has a subscription.
     pub fn is_enabled(&self) -> bool {
         !self.state().subscriptions.is_empty()
     }
 
-    /// The latest metrics of all live instances.
+    /// Returns the latest metrics of all live instances.
     pub fn pushed(&self, now: MonoTime) -> Vec<Pushed> {
         let state = self.state();
         state
@@ -162,7 +163,7 @@ impl State {
             if prefixes.contains("*") { vec!["*".to_owned()] } else { prefixes.into_iter().collect() };
         let interval_ms =
             matching.iter().map(|subscription| subscription.interval_ms).min().unwrap_or(DEFAULT_INTERVAL_MS);
-        // Every broker computes the same id, so a client can push to any.
+        // Every broker computes the same subscription id, so a client can push to any of them.
         let text = format!("{}{interval_ms}{prefixes:?}", client.instance);
         Wanted {
             id: text.bytes().fold(0_i32, |hash, byte| hash.wrapping_mul(31).wrapping_add(byte.into())),

@@ -1,4 +1,4 @@
-//! A broker without a node around it, for tests.
+//! Test fixtures: a broker without a runtime, and a metadata image.
 
 use std::sync::Arc;
 use std::task::Waker;
@@ -18,7 +18,7 @@ use crate::controller::ControllerHandle;
 use crate::log_dirs::LogDirState;
 use crate::queue::Queue;
 
-/// Broker 1 with these log directories, that was told of no metadata and wakes nobody.
+/// Returns broker 1 with these log directories, an empty metadata image and no-op wakers.
 pub(crate) fn broker(dirs: &[Arc<LogDirState>]) -> Arc<Broker> {
     let paths: Vec<_> = dirs.iter().map(|dir| dir.path().display().to_string()).collect();
     let set = [
@@ -50,7 +50,7 @@ pub(crate) fn broker(dirs: &[Arc<LogDirState>]) -> Arc<Broker> {
     Arc::new(broker)
 }
 
-/// The metadata of a cluster of broker 1 with these topics, each with so many partitions.
+/// Returns an image with broker 1 and these topics, given as name and partition count.
 pub(crate) fn image(topics: &[(&str, i32)]) -> Image {
     let mut image = Image::empty("cluster");
     let mut replay = |record: MetadataRecord| {

@@ -1,6 +1,7 @@
-//! Replicas that go to their followers at a limited rate, while partitions are moved (KIP-73).
+//! Replication throttling during partition reassignments (KIP-73).
 //!
-//! Invariant: a follower that is in sync is never held back.
+//! Invariant: an ISR member is never throttled. Checked by the `ottla` test
+//! `an_in_sync_follower_is_not_throttled`.
 
 use std::sync::{Mutex, PoisonError};
 
@@ -12,17 +13,17 @@ use replication::throttle::Throttle;
 use crate::broker::Broker;
 use crate::partition::{PartitionHandle, TopicIdPartition};
 
-/// The topic's config that names what a leader sends slowly.
+/// The topic config that lists the replicas that are throttled on the leader side.
 const AT_LEADER: &str = "leader.replication.throttled.replicas";
-/// The topic's config that names what a follower takes slowly.
+/// The topic config that lists the replicas that are throttled on the follower side.
 const AT_FOLLOWER: &str = "follower.replication.throttled.replicas";
 
-/// What a broker sends slowly, all partitions together.
+/// The leader-side replication throttle, shared by all partitions of a broker.
 #[derive(Debug, Default)]
 pub(crate) struct Throttled(Mutex<Throttle>);
 
 impl Throttled {
-    /// The rate that counts for this follower of a partition, if any does.
+    /// Returns the rate limit for this follower's fetches of a partition, if they are throttled.
     pub(crate) fn rate(&self, broker: &Broker, handle: &PartitionHandle, follower: NodeId) -> Option<i64> {
         let rate = broker.config().leader_replication_throttled_rate.filter(|_| follower.0 >= 0)?;
         let (image, replica) = (broker.image(), handle.shared.replica());
@@ -30,25 +31,25 @@ impl Throttled {
         (!is_in_sync && is_named(&image, AT_LEADER, replica, broker.node())).then_some(rate)
     }
 
-    /// Whether nothing may be sent at present.
+    /// Returns whether the quota is currently exceeded.
     pub(crate) fn is_held(&self, rate: i64, now: Now) -> bool {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).next_check(Some(rate), now).is_some()
     }
 
-    /// So many bytes are sent, at `rate` bytes a second.
+    /// Records `bytes` sent against a limit of `rate` bytes per second.
     pub(crate) fn take(&self, bytes: usize, rate: i64, now: Now) {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).take(bytes, rate, now);
     }
 }
 
-/// Whether `node` is to take its replica of a partition slowly.
+/// Returns whether `node`'s replica of a partition is throttled on the follower side.
 pub fn is_taken_slowly(image: &Image, replica: TopicIdPartition, node: NodeId) -> bool {
     let is_in_sync =
         image.partition(replica.0, replica.1).is_some_and(|partition| partition.isr.contains(&node));
     !is_in_sync && is_named(image, AT_FOLLOWER, replica, node)
 }
 
-/// Whether the topic's config names a broker's replica, as `PARTITION:BROKER`, or all.
+/// Returns whether the topic config lists a broker's replica, as `PARTITION:BROKER` or `*`.
 fn is_named(image: &Image, config: &str, (topic, index): TopicIdPartition, node: NodeId) -> bool {
     let Some(topic) = image.topic_by_id(topic) else { return false };
     let configs = image.topic_config(&topic.name);

@@ -1,10 +1,10 @@
-//! From a topic's configs to what its logs go by.
+//! Converts a topic's configs to the storage layer's log config.
 
 use base::config::{BrokerConfig, TimestampType, TopicCompression, TopicConfig};
 use storage::config::{CleanupPolicy, LogConfig};
 use wire::compress::Compression;
 
-/// What governs the logs of a topic with these configs on this broker.
+/// Returns the log config of a topic with these configs on this broker.
 pub fn log_config(topic: &TopicConfig, broker: &BrokerConfig) -> LogConfig {
     let bytes = |value: i32| u32::try_from(value).expect("configs of sizes are checked to be positive");
     LogConfig {

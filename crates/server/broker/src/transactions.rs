@@ -1,8 +1,8 @@
-//! The transactions that this broker coordinates, and the way to those that others do.
+//! The transaction coordinators of this broker, and requests to those of other brokers.
 //!
 //! ```text
-//!  producers ─► TransactionCoordinators ─► the machine of the id's partition ─► markers ─► partitions, here and elsewhere
-//!  shards    ─► join ─► that machine, or the broker that has it
+//!  producers ─► TransactionCoordinators ─► the id's coordinator ─► markers ─► local and remote partitions
+//!  shards    ─► verification ─► the id's coordinator, local or remote
 //! ```
 
 pub(crate) mod join;
@@ -23,9 +23,9 @@ use wire::output::Output;
 use crate::broker::Broker;
 use crate::coordinator::{CoordinatorQueue, Event, Leading, Logged, OnEffect, OnReply};
 
-/// The queue to the coordinators of transactions.
+/// The event queue of the transaction coordinators.
 pub type TransactionQueue = CoordinatorQueue<TransactionCoordinator>;
-/// What a coordinator of transactions knows.
+/// The state of one transaction coordinator partition.
 pub type TransactionShard = Shard<TransactionCoordinator>;
 
 impl Logged for TransactionCoordinator {
@@ -40,16 +40,17 @@ impl Logged for TransactionCoordinator {
     }
 }
 
-/// The way to the transactions of this broker.
+/// The handle to this broker's transaction coordinators.
 pub type TransactionCoordinators = Leading<TransactionCoordinator>;
 
 impl TransactionCoordinators {
-    /// Has the coordinator of a transactional id decide.
+    /// Submits an operation to the coordinator of a transactional id.
     pub(crate) fn decide(&self, image: &Image, id: &str, verb: Verb, on_reply: OnReply<Reply>) {
         self.queue.submit_one(Event::Decide(Self::partition_of(image, id), verb, on_reply));
     }
 
-    /// The same for what may need a producer id that nobody has.
+    /// Like [`Self::decide`]. If the coordinator needs a new producer id, allocates one and submits the
+    /// operation again.
     pub(crate) fn decide_with_id(
         broker: &Arc<Broker>,
         id: &str,
@@ -73,7 +74,7 @@ impl TransactionCoordinators {
         broker.transactions().decide(&broker.image(), id, first, on_first);
     }
 
-    /// The metadata changed: leads what is to be led, and lets go of the rest.
+    /// Applies a metadata update: elects and resigns coordinators, and broadcasts changed settings.
     pub(crate) fn follow(broker: &Arc<Broker>, delta: &Delta) {
         let (own, image) = (broker.transactions(), broker.image());
         let settings = settings(broker, &image);

@@ -19,11 +19,11 @@ use super::{AccessControl, Caller};
 use crate::broker::Broker;
 use crate::call::Call;
 
-/// Of a larger request only the size is recorded.
+/// For a larger request, only the size is recorded.
 const REQUEST_MAX: usize = 1 << 20;
 
 impl AccessControl {
-    /// Whether successful logins and changes are recorded.
+    /// Returns whether successful logins and administrative changes are recorded.
     pub fn is_auditing(&self) -> bool {
         self.host.get().is_some_and(|host| host.is_auditing())
     }
@@ -54,7 +54,8 @@ impl AccessControl {
     }
 }
 
-/// An administrative request in flight. It is recorded when dropped, so also if the client does not wait for the response.
+/// An administrative request in flight. It is recorded on drop, so it is audited even if the client
+/// disconnects before the response.
 pub(crate) struct Change {
     broker: Arc<Broker>,
     caller: Arc<Caller>,
@@ -113,7 +114,7 @@ fn to_json(header: &RequestHeader, kind: MessageKind, mut body: Reader) -> Value
         .unwrap_or_default()
 }
 
-/// Calls `action` for every object.
+/// Calls `action` for every JSON object in `value`.
 fn visit(value: &mut Value, action: &mut impl FnMut(&mut Value)) {
     match value {
         Value::Array(items) => items.iter_mut().for_each(|item| visit(item, action)),
@@ -125,7 +126,7 @@ fn visit(value: &mut Value, action: &mut impl FnMut(&mut Value)) {
     }
 }
 
-/// Hides secrets and spells out the codes of ACLs.
+/// Hides secrets and replaces numeric ACL codes with their names.
 fn make_presentable(object: &mut Value) {
     let is_public = |name: &str| {
         [&BROKER, &TOPIC, &GROUP, &CLIENT_METRICS]

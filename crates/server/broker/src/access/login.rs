@@ -18,7 +18,7 @@ use security::sasl::{CredentialStore, Login, Mechanism, Server, ServerExchange, 
 
 use crate::broker::Broker;
 
-/// The shortest time between two re-authentications.
+/// The minimum interval between two re-authentications.
 const RENEWAL_INTERVAL_MS: i64 = 1000;
 
 /// Returns the current SASL settings of a listener.
@@ -30,7 +30,7 @@ pub(crate) struct LoginState {
     exchange: Option<ServerExchange>,
     /// After SaslHandshake version 0, the messages of the exchange have no Kafka header.
     is_raw: bool,
-    /// The connection closes then if it is still logging in.
+    /// The connection closes at this time if authentication is still in progress.
     pub(crate) deadline: Option<MonoTime>,
     established: Option<(Mechanism, Login)>,
     expires: Option<MonoTime>,
@@ -94,7 +94,8 @@ impl LoginState {
         }
     }
 
-    /// Whether a SaslHandshake is in order: the first, or the renewal of a login that has a lifetime.
+    /// Returns whether a SaslHandshake is allowed now: the first one, or re-authentication of a session that
+    /// has a lifetime.
     pub(crate) fn expects_handshake(&self, now: Now) -> bool {
         !self.is_established() || (self.expires.is_some() && self.renewable_from <= now.mono)
     }
@@ -107,7 +108,7 @@ impl LoginState {
         }
     }
 
-    /// Takes one SASL message. An error is the cause for the log.
+    /// Processes one SASL message. The error is the cause, for the server log.
     pub(crate) fn step(&mut self, message: &[u8], broker: &Broker, now: Now) -> Result<Step, String> {
         let server = self.server();
         let exchange = self.exchange.as_mut().ok_or("no SASL exchange is in progress")?;

@@ -1,4 +1,4 @@
-//! The permissions of the caller of one request.
+//! ACL checks for the caller of one request.
 
 use std::fmt;
 use std::sync::Arc;
@@ -19,10 +19,10 @@ use super::Caller;
 use crate::broker::Broker;
 use crate::quotas::Meter;
 
-/// The denials of one request that are recorded.
+/// The maximum number of denials that are audited per request.
 const DENIALS_MAX: u32 = 100;
 
-/// Decides by the current ACLs. Costs nothing for a caller to whom none apply.
+/// Authorizes one request against the current ACLs. Costs nothing for a caller that is not subject to ACLs.
 #[derive(Clone)]
 pub struct Rights(Option<Restricted>);
 
@@ -36,7 +36,7 @@ struct Restricted {
 impl Rights {
     pub(crate) const UNRESTRICTED: Self = Self(None);
 
-    /// The rights of a caller. `api` names the request in the audit log.
+    /// Returns the rights of `caller`. `api` names the request in the audit log.
     #[inline]
     pub fn new(broker: &Arc<Broker>, caller: &Arc<Caller>, api: impl FnOnce() -> &'static str) -> Self {
         Self(caller.is_restricted.then(|| {
@@ -49,7 +49,8 @@ impl Rights {
         self.0.is_some()
     }
 
-    /// Decides without recording a denial, for filters and alternatives.
+    /// Returns whether the operation is allowed, without auditing a denial. For filtering results and for
+    /// alternative permissions.
     pub fn allows(&self, operation: Operation, kind: ResourceType, name: &str) -> bool {
         let Some(Restricted { broker, caller, .. }) = &self.0 else { return true };
         let policy = broker.access().policy().filter(|_| broker.access().is_loaded());
@@ -58,7 +59,7 @@ impl Rights {
         })
     }
 
-    /// Decides, and records a denial.
+    /// Checks that the operation is allowed, and audits a denial.
     pub fn check(&self, operation: Operation, kind: ResourceType, name: &str) -> Result<(), ErrorCode> {
         let Some(Restricted { broker, caller, api }) =
             self.0.as_ref().filter(|_| !self.allows(operation, kind, name))
@@ -138,7 +139,7 @@ impl Rights {
         self.allows(Operation::Describe, kind, name)
     }
 
-    /// The allowed operations as the bit set of `authorized_operations` fields.
+    /// Returns the allowed operations as the bit set of `authorized_operations` fields.
     pub(crate) fn operations(&self, kind: ResourceType, name: &str) -> i32 {
         kind.operations()
             .iter()
@@ -168,11 +169,12 @@ impl groups::request::TopicFilter for Rights {
     }
 }
 
-/// The rights and the mutation quota of a request that the controller of this node decides.
+/// The ACL checks and the controller mutation quota (KIP-599) of a request that this node's controller
+/// handles.
 pub(crate) struct ControllerAccess {
     rights: Rights,
     meter: Option<Meter>,
-    /// The client knows THROTTLING_QUOTA_EXCEEDED; older ones are only delayed.
+    /// The request version supports THROTTLING_QUOTA_EXCEEDED; older clients are only throttled.
     is_strict: bool,
     now: MonoTime,
     throttle_ms: AtomicI32,
@@ -216,7 +218,7 @@ impl Access for ControllerAccess {
         self.rights.cluster_or_topic(Operation::Delete, topic).is_ok()
     }
 
-    /// Only deletion asks, for which Delete on the cluster is enough.
+    /// Only topic deletion calls this, and Delete on the cluster is sufficient for it.
     fn may_describe(&self, topic: &str) -> bool {
         self.rights.allows_on_cluster(Operation::Delete)
             || self.rights.topic(Operation::Describe, topic).is_ok()

@@ -1,4 +1,5 @@
-//! AddOffsetsToTxn: offsets of a group take part in a transaction. Clients of transaction version 2 need not say so.
+//! AddOffsetsToTxn: adds a group's `__consumer_offsets` partition to a transaction. Clients that use
+//! transaction version 2 (KIP-890) do not send it.
 
 use base::error_code::ErrorCode;
 use base::ids::{PartitionIndex, ProducerEpoch, ProducerId};
@@ -13,7 +14,6 @@ use transactions::{Reply, Verb};
 use crate::call::Call;
 use crate::groups::GroupCoordinators;
 
-/// Takes up the request.
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: AddOffsetsToTxnRequest = call.decode()?;
     let respond = |error_code| AddOffsetsToTxnResponse { error_code, ..AddOffsetsToTxnResponse::default() };
@@ -45,7 +45,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     Ok(())
 }
 
-/// What a coordinator says of partitions that were to take part.
+/// Returns the error code of the coordinator's reply to `AddPartitions`.
 fn added(reply: Result<Reply, ErrorCode>) -> ErrorCode {
     match reply {
         Ok(Reply::Added(code)) | Err(code) => code,

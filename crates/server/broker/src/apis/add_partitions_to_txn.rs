@@ -1,7 +1,7 @@
-//! AddPartitionsToTxn: partitions take part in a transaction, all of them or none.
+//! AddPartitionsToTxn: adds partitions to a transaction, either all of them or none.
 //!
-//! Up to version 3 clients say so before they write. From version 4 on it is for brokers: they add what was written to, or only
-//! ask whether it takes part, for several transactions at once (KIP-890).
+//! Up to version 3, clients send it before they produce. From version 4 on, brokers send it to add or only
+//! verify the partitions that were produced to, for several transactions per request (KIP-890).
 
 use base::error_code::ErrorCode;
 use base::ids::{PartitionIndex, ProducerEpoch, ProducerId};
@@ -23,10 +23,9 @@ use crate::access::Rights;
 use crate::broker::Broker;
 use crate::call::Call;
 
-/// The first version with several transactions.
+/// The first version that batches several transactions.
 const BATCHES_FROM: i16 = 4;
 
-/// Takes up the request.
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: AddPartitionsToTxnRequest = call.decode()?;
     let is_batch = call.context.header.api_version >= BATCHES_FROM;
@@ -102,7 +101,7 @@ fn partitions_of(asked: &AddPartitionsToTxnTransaction) -> Vec<TopicPartition> {
     asked.topics.iter().flat_map(of_topic).collect()
 }
 
-/// The error of each partition, if any is denied or unknown; the others are then not attempted.
+/// Returns an error code per partition if any is denied or unknown; the others get OPERATION_NOT_ATTEMPTED.
 fn refused(
     image: &Image,
     partitions: &[TopicPartition],
@@ -123,7 +122,7 @@ fn refused(
     codes.iter().any(|code| *code != ErrorCode::OPERATION_NOT_ATTEMPTED).then_some(codes)
 }
 
-/// The result of a transaction whose partitions are told `code_at` their place.
+/// Builds a transaction's result. `code_at` maps a partition's position in the request to its error code.
 fn result(
     asked: &AddPartitionsToTxnTransaction,
     code_at: impl Fn(usize) -> ErrorCode,

@@ -1,10 +1,11 @@
-//! IncrementalAlterConfigs and AlterConfigs: what only this broker can judge is judged here, the rest by the controller.
+//! IncrementalAlterConfigs and AlterConfigs. The broker validates what only it can check and forwards the
+//! remaining resources to the controller, like Kafka's `ConfigAdminManager`.
 //!
 //! ```text
-//!  resources ─► each once? keys once? values? ─► of this broker: would it follow? ─► controller ─► answers in order
-//!                     └─ refused ───────────────────────────┴─ refused, or done (loggers) ─────────►┘
+//!  resources ─► duplicates, null values ─► broker configs: valid here? ─► controller ─► results in order
+//!                     └─ rejected ─────────────────┴─ rejected, or applied (loggers) ─────►┘
 //! ```
-//! Invariant: every resource of a request is answered once, in the request's order.
+//! Invariant: the response has one result per resource, in request order.
 
 pub mod incremental;
 mod preprocess;
@@ -13,16 +14,17 @@ pub mod replace;
 use base::error_code::ErrorCode;
 use base::refusal::Refusal;
 
-/// What comes of a resource.
+/// The result for one resource.
 type Outcome = Result<(), Refusal>;
 
-/// Only resources that nothing is decided of stay: the controller's.
+/// Keeps only the resources without a local result, which go to the controller.
 fn keep_undecided<R>(resources: &mut Vec<R>, judged: &[Option<Outcome>]) {
     let mut undecided = judged.iter().map(Option::is_none);
     resources.retain(|_| undecided.next().unwrap_or(false));
 }
 
-/// `rows`, with the controller's answers in the places of those that it decided; `refused` says that it could not.
+/// Returns `rows` with the controller's results in the positions of the forwarded resources. If the
+/// controller request failed as a whole, `refused` sets its error on each of them.
 fn merged<R>(
     rows: Vec<R>,
     judged: &[Option<Outcome>],

@@ -1,4 +1,4 @@
-//! AlterPartitionReassignments: decided by the controller.
+//! AlterPartitionReassignments: forwarded to the controller.
 
 use base::error_code::ErrorCode;
 use base::refusal::Refusal;
@@ -9,10 +9,9 @@ use protocol::messages::alter_partition_reassignments_request::AlterPartitionRea
 
 use crate::call::Call;
 
-/// Takes up the request.
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: AlterPartitionReassignmentsRequest = call.decode()?;
-    // Kafka's controller finds the deadline over when it takes up the request.
+    // In Kafka, such a deadline has already passed when the controller dequeues the request.
     if request.timeout_ms <= 0 && !request.topics.is_empty() {
         let late = Refusal { code: ErrorCode::REQUEST_TIMED_OUT, message: None };
         return call.answer(&refusal(&request, &late));

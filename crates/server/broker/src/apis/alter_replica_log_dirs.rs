@@ -1,6 +1,6 @@
-//! AlterReplicaLogDirs: replicas of this broker are moved to other log directories of it, while they are used.
+//! AlterReplicaLogDirs: moves replicas between this broker's log directories while they stay online.
 //!
-//! The answer says what was begun; DescribeLogDirs shows how far it is.
+//! The response reports which moves started; DescribeLogDirs shows their progress.
 
 use base::error_code::ErrorCode;
 use net::session::Close;
@@ -12,7 +12,6 @@ use protocol::messages::alter_replica_log_dirs_response::{
 use crate::call::{self, Call};
 use crate::moves::Ask;
 
-/// Takes up the request.
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: AlterReplicaLogDirsRequest = call.decode()?;
     let wanted = wanted(&request);
@@ -42,7 +41,7 @@ pub(super) fn refusal(
     AlterReplicaLogDirsResponse { results: results.collect(), ..Default::default() }
 }
 
-/// Every partition once; of several directories for one the last counts.
+/// Returns each partition once, with the last target directory that the request gives for it.
 fn wanted(request: &AlterReplicaLogDirsRequest) -> Vec<(String, i32, String)> {
     let mut wanted: Vec<(String, i32, String)> = Vec::new();
     for dir in &request.dirs {

@@ -1,7 +1,7 @@
-//! ApiVersions: which requests this listener serves, and which features.
+//! ApiVersions: the APIs, versions and features that this listener supports.
 //!
-//! Invariant: every client, however new, can read the answer: the response header is always version 0, and a version that
-//! is not known is answered as version 0.
+//! Invariant: any client can parse the response, however new it is. The response header is always version 0,
+//! and a request of an unknown version gets a version 0 response.
 
 use base::error_code::ErrorCode;
 use net::identity::{Identity, NODE_SOFTWARE};
@@ -17,7 +17,6 @@ use crate::call::{self, Call};
 use crate::dispatch;
 use crate::replies::Reply;
 
-/// Takes up the request.
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let version = call.context.header.api_version;
     let known = ApiKey::API_VERSIONS.api().is_some_and(|api| api.serves(version));
@@ -54,10 +53,10 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
 fn response(broker: &Broker, is_controller: bool, version: i16) -> ApiVersionsResponse {
     let image = broker.image();
     let supported = metadata::features::SUPPORTED.iter();
-    // Clients before version 4 stumble over a range that starts at 0 (KAFKA-17492).
+    // Clients before version 4 fail on a feature range that starts at 0 (KAFKA-17492).
     let supported = supported.filter(|feature| version >= 4 || feature.min > 0);
     let finalized = image.finalized_features();
-    // Clients would otherwise keep asking for subscriptions.
+    // Telemetry APIs are advertised only if a subscription exists; clients would otherwise keep polling.
     let is_offered = |api: &&Api| {
         ![ApiKey::GET_TELEMETRY_SUBSCRIPTIONS, ApiKey::PUSH_TELEMETRY].contains(&api.key)
             || broker.telemetry().is_enabled()
@@ -92,12 +91,13 @@ fn row(broker: &Broker, api: &Api) -> ApiVersion {
     }
 }
 
-/// The last version that is served: one that is not stable only under `unstable.api.versions.enable`.
+/// Returns the highest supported version. An unstable one counts only with `unstable.api.versions.enable`.
 pub(crate) fn last_version(broker: &Broker, api: &Api) -> i16 {
     if api.latest > api.max && broker.config().unstable_api_versions_enable { api.latest } else { api.max }
 }
 
-/// Letters, digits, and between them also `-` and `.` (KIP-511).
+/// Returns whether `text` is a valid software name or version: letters and digits, with `-` and `.` allowed
+/// inside (KIP-511).
 fn is_valid(text: &str) -> bool {
     let outer = |byte: &u8| byte.is_ascii_alphanumeric();
     let inner = |byte: &u8| outer(byte) || matches!(byte, b'-' | b'.');

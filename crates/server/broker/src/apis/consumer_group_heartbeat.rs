@@ -1,4 +1,5 @@
-//! ConsumerGroupHeartbeat: a member of a consumer group joins, lives, moves partitions and leaves (KIP-848).
+//! ConsumerGroupHeartbeat: a consumer group member joins, heartbeats, reconciles its assignment or leaves
+//! (KIP-848).
 
 use base::error_code::ErrorCode;
 use groups::{Reply, Verb};
@@ -9,7 +10,6 @@ use security::acl::Operation;
 
 use crate::call::Call;
 
-/// Takes up the request.
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: ConsumerGroupHeartbeatRequest = call.decode()?;
     let group = request.group_id.clone();

@@ -1,4 +1,5 @@
-//! CreatePartitions: decided by the controller; the reply comes when the partitions' logs are there.
+//! CreatePartitions: forwarded to the controller. The response is sent once this broker has applied the
+//! change and created its logs.
 
 use base::error_code::ErrorCode;
 use metadata::controller::{ControllerReply, ControllerVerb};
@@ -8,10 +9,9 @@ use protocol::messages::create_partitions_response::{CreatePartitionsResponse, C
 
 use crate::call::Call;
 
-/// Takes up the request.
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: CreatePartitionsRequest = call.decode()?;
-    // Kafka's controller finds the deadline over when it takes up the request.
+    // In Kafka, such a deadline has already passed when the controller dequeues the request.
     if request.timeout_ms <= 0 && !request.topics.is_empty() {
         return call.answer(&refusal(request, ErrorCode::REQUEST_TIMED_OUT));
     }
@@ -23,7 +23,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     Ok(())
 }
 
-/// The same error for every topic: the controller could not decide at all.
+/// Returns a response with `code` for every topic, for a request that failed as a whole.
 fn refusal(request: CreatePartitionsRequest, code: ErrorCode) -> CreatePartitionsResponse {
     let results = request.topics.into_iter().map(|topic| CreatePartitionsTopicResult {
         name: topic.name,

@@ -1,4 +1,5 @@
-//! CreateTopics: decided by the controller; the reply comes when the topics' logs are there.
+//! CreateTopics: forwarded to the controller. The response is sent once this broker has applied the change
+//! and created its logs.
 
 use base::error_code::ErrorCode;
 use metadata::controller::{ControllerReply, ControllerVerb};
@@ -8,7 +9,6 @@ use protocol::messages::create_topics_response::{CreatableTopicResult, CreateTop
 
 use crate::call::Call;
 
-/// Takes up the request.
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: CreateTopicsRequest = call.decode()?;
     call.decide(ControllerVerb::CreateTopics(request.clone()), move |answer| match answer {
@@ -19,7 +19,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     Ok(())
 }
 
-/// The same error for every topic: the controller could not decide at all.
+/// Returns a response with `code` for every topic, for a request that failed as a whole.
 fn refusal(request: CreateTopicsRequest, code: ErrorCode) -> CreateTopicsResponse {
     let topics = request.topics.into_iter().map(|topic| CreatableTopicResult {
         name: topic.name,

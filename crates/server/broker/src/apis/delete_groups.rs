@@ -1,4 +1,4 @@
-//! DeleteGroups: forgets groups without members, with their offsets.
+//! DeleteGroups: deletes empty groups and their committed offsets.
 
 use base::error_code::ErrorCode;
 use base::refusal::Refusal;
@@ -13,7 +13,6 @@ use crate::broker::Broker;
 use crate::call::{self, Call};
 use crate::share::group_state::ShareGroup;
 
-/// Takes up the request.
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: DeleteGroupsRequest = call.decode()?;
     let (rights, mut groups, mut seen) =

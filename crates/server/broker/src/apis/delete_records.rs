@@ -1,7 +1,8 @@
-//! DeleteRecords: the log start moves forward, and what lies before it is gone for everybody.
+//! DeleteRecords: advances the log start offset.
 //!
-//! A partition's own shard moves it, behind all that was appended before. The files go with the next retention check. The
-//! answer waits for the replicas in sync, so that no later leader shows what is gone.
+//! The partition's shard advances it, ordered after all earlier appends. Segment files are deleted by the
+//! next retention check. The response waits until every ISR member has the new log start offset, so that no
+//! later leader exposes the deleted records.
 
 use std::collections::BTreeMap;
 
@@ -23,13 +24,12 @@ use crate::call::{self, Call};
 use crate::partition::PartitionHandle;
 use crate::shard::Op;
 
-/// Asks for the high watermark.
+/// The request offset that stands for the high watermark.
 const HIGH_WATERMARK: i64 = -1;
 
-/// Where a partition starts now, or why it does not start where it should.
+/// A partition's new log start offset (the response's low watermark), or its error.
 type Moved = Result<Offset, ErrorCode>;
 
-/// Takes up the request.
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: DeleteRecordsRequest = call.decode()?;
     let (wanted, rights) = (wanted(&request), call.rights());
@@ -54,7 +54,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     Ok(())
 }
 
-/// Every partition once; of several offsets for one the last counts.
+/// Returns each partition once, with the last offset that the request gives for it.
 fn wanted(request: &DeleteRecordsRequest) -> Vec<(&str, i32, i64)> {
     let mut wanted: Vec<(&str, i32, i64)> = Vec::new();
     let mut places = BTreeMap::new();
@@ -83,7 +83,7 @@ fn find(broker: &Broker, topic: &str, index: i32) -> Result<PartitionHandle, Err
     broker.led(id, PartitionIndex(index))
 }
 
-/// On the shard's thread. An error is one of the disk.
+/// Runs on the shard's thread. Returns an error only for a disk failure.
 fn move_start(
     log: &mut Log,
     offset: Offset,
@@ -103,7 +103,7 @@ fn move_start(
     }
     match log.advance_log_start(wanted) {
         Ok(()) => {
-            // Who waits below the new start must be told.
+            // Parked fetches below the new log start offset must get OFFSET_OUT_OF_RANGE.
             handle.shared.wake_all();
             let log_start = log.ends().log_start;
             let then = Box::new(move |told: Result<(), _>| part.give(told.map(|()| log_start)));

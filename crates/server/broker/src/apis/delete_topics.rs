@@ -1,4 +1,5 @@
-//! DeleteTopics: decided by the controller; the reply comes when nobody is told of the topics any more.
+//! DeleteTopics: forwarded to the controller. The response is sent once this broker's metadata no longer
+//! lists the topics.
 
 use base::error_code::ErrorCode;
 use metadata::controller::{ControllerReply, ControllerVerb};
@@ -8,7 +9,6 @@ use protocol::messages::delete_topics_response::{DeletableTopicResult, DeleteTop
 
 use crate::call::Call;
 
-/// Takes up the request.
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: DeleteTopicsRequest = call.decode()?;
     call.decide(ControllerVerb::DeleteTopics(request.clone()), move |answer| match answer {
@@ -19,7 +19,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     Ok(())
 }
 
-/// The same error for every topic: the controller could not decide at all.
+/// Returns a response with `code` for every topic, for a request that failed as a whole.
 fn refusal(request: DeleteTopicsRequest, code: ErrorCode) -> DeleteTopicsResponse {
     let by_name = request.topic_names.into_iter().map(|name| (Some(name), Default::default()));
     let by_either = request.topics.into_iter().map(|topic| (topic.name, topic.topic_id));

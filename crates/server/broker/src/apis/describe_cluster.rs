@@ -1,4 +1,4 @@
-//! DescribeCluster: the brokers of the cluster, as admin clients see them (KIP-700, KIP-919, KIP-1073).
+//! DescribeCluster: the brokers or controllers of the cluster (KIP-700, KIP-919, KIP-1073).
 
 use base::error_code::ErrorCode;
 use metadata::image::METADATA_VERSION;
@@ -13,7 +13,6 @@ use crate::call::Call;
 const BROKERS: i8 = 1;
 const CONTROLLERS: i8 = 2;
 
-/// Takes up the request.
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: DescribeClusterRequest = call.decode()?;
     let is_controller = call.context.connection.listener.is_controller;
@@ -57,7 +56,7 @@ fn brokers(broker: &Broker, call: &Call<'_>, request: &DescribeClusterRequest) -
     response
 }
 
-/// The controllers that are registered, by the listener that the question came through.
+/// Lists the registered controllers with their endpoints for the listener that received the request.
 fn controllers(broker: &Broker, call: &Call<'_>) -> DescribeClusterResponse {
     let image = broker.image();
     if image.feature(METADATA_VERSION) < CONTROLLER_REGISTRATION {

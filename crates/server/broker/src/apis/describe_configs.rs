@@ -1,7 +1,7 @@
-//! DescribeConfigs: the values that count, and where each comes from.
+//! DescribeConfigs: the effective config values and their sources.
 //!
-//! The values are those of [`base::config::Layers`]; here it is only decided which resource is meant and whether it is
-//! there. Codes and sentences are Kafka's: what is described carries an empty one.
+//! [`base::config::Layers`] resolves the values; this module only identifies the resource and checks that it
+//! exists. Error codes and messages are Kafka's, including the empty message of a successful result.
 
 use base::config::layers::{DescribedConfig, Synonym};
 use base::config::{ConfigSource, Properties, health_keys};
@@ -23,13 +23,12 @@ use crate::configs::texts;
 use crate::health;
 use crate::loggers::BROKER_LOGGER;
 
-/// Takes up the request.
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: DescribeConfigsRequest = call.decode()?;
     let is_known = |resource: &DescribeConfigsResource| {
         resource.resource_type == BROKER_LOGGER || ResourceType::from_number(resource.resource_type).is_some()
     };
-    // One resource of no known kind, and Kafka describes none.
+    // As in Kafka, one unknown resource type fails every resource of the request.
     let all_are_known = request.resources.iter().all(is_known);
     let rights = call.rights();
     let results = request.resources.iter().map(|resource| match all_are_known {
@@ -170,7 +169,7 @@ fn untyped(name: &str, value: String, source: ConfigSource) -> DescribedConfig {
     }
 }
 
-/// Only this broker knows its configs and loggers.
+/// Checks that `name` is this broker's id: a broker knows only its own configs and loggers.
 fn check_own(broker: &Broker, name: &str, or_all: bool) -> Result<(), Refusal> {
     let own = broker.node();
     match name.parse::<i32>() {
@@ -184,7 +183,7 @@ fn check_own(broker: &Broker, name: &str, or_all: bool) -> Result<(), Refusal> {
     }
 }
 
-/// Every logger with its level. Kafka says no type of theirs.
+/// Returns every logger with its level. As in Kafka, they have no config type.
 fn loggers(broker: &Broker) -> Vec<DescribedConfig> {
     let logger =
         |(name, level): (&str, &str)| untyped(name, level.to_owned(), ConfigSource::DynamicBrokerLogger);

@@ -1,4 +1,4 @@
-//! DescribeGroups: groups with their members as the classic protocol sees them.
+//! DescribeGroups: groups and their members, in the terms of the classic protocol.
 
 use base::error_code::ErrorCode;
 use groups::describe::describe;
@@ -11,7 +11,6 @@ use super::gather::gather;
 
 use crate::call::{self, Call};
 
-/// Takes up the request.
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: DescribeGroupsRequest = call.decode()?;
     let with_operations = request.include_authorized_operations;

@@ -1,4 +1,4 @@
-//! DescribeLogDirs: the directories of this broker, what lies in them and how full they are.
+//! DescribeLogDirs: this broker's log directories, their replicas and their free space.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,7 +15,6 @@ use crate::call::Call;
 use crate::log_dirs::LogDirState;
 use crate::partition::PartitionHandle;
 
-/// Takes up the request.
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: DescribeLogDirsRequest = call.decode()?;
     let asked = asked(&request);
@@ -26,7 +25,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     call.answer(&response)
 }
 
-/// The partitions asked for; nothing: all.
+/// Returns the requested partitions, or `None` for all.
 fn asked(request: &DescribeLogDirsRequest) -> Option<BTreeSet<(&str, i32)>> {
     let mut asked = BTreeSet::new();
     for topic in request.topics.as_ref()? {
@@ -60,7 +59,7 @@ fn describe(
             topics.entry(shared.topic.to_string()).or_default().push(DescribeLogDirsPartition {
                 partition_index: shared.index.0,
                 partition_size: i64::try_from(shared.reader().size_bytes()).unwrap_or(i64::MAX),
-                // A leader is never behind itself.
+                // Current replicas always report 0, also on a follower; only future replicas report a lag.
                 offset_lag: 0,
                 is_future_key: false,
             });
@@ -92,7 +91,8 @@ fn describe(
     }
 }
 
-/// Until the controller knows, it still places new replicas in the directory.
+/// Returns whether the metadata lists the directory as cordoned. Until then the controller still places new
+/// replicas in it.
 fn is_cordoned_in_metadata(broker: &Broker, dir: &LogDirState) -> bool {
     let image = broker.image();
     let cordoned = image.broker(broker.node()).and_then(|own| own.cordoned_directories.as_ref());

@@ -1,4 +1,4 @@
-//! DescribeProducers: what a partition remembers of its idempotent and transactional producers.
+//! DescribeProducers: the state of a partition's idempotent and transactional producers.
 
 use base::error_code::ErrorCode;
 use base::ids::PartitionIndex;
@@ -17,7 +17,6 @@ use crate::call::{self, Call};
 use crate::partition::PartitionHandle;
 use crate::shard::Op;
 
-/// Takes up the request.
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: DescribeProducersRequest = call.decode()?;
     let (context, ticket, replies) = (call.context.clone(), call.ticket, call.replies.clone());
@@ -62,7 +61,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
 
 fn find(broker: &Broker, topic: &str, index: i32) -> Result<PartitionHandle, (ErrorCode, Option<String>)> {
     let image = broker.image();
-    // Kafka explains what it finds out before it asks the partition.
+    // Kafka sets an error message only for errors that it finds before it looks up the partition.
     let code = super::metadata::why_absent(topic);
     let id = image.topic_by_name(topic).ok_or_else(|| (code, Some(code.message().to_owned())))?.id;
     broker.partition(id, PartitionIndex(index)).map_err(|code| (code, None))
@@ -72,7 +71,7 @@ fn refusal(partition_index: i32, error_code: ErrorCode, error_message: Option<St
     PartitionResponse { partition_index, error_code, error_message, ..PartitionResponse::default() }
 }
 
-/// On the shard's thread.
+/// Runs on the shard's thread.
 fn describe(log: &Log, partition_index: i32) -> PartitionResponse {
     let state = |(id, entry): (base::ids::ProducerId, &ProducerEntry)| ProducerState {
         producer_id: id.0,

@@ -1,4 +1,4 @@
-//! DescribeQuorum: who leads the metadata quorum, who votes, who follows, as its leader knows it.
+//! DescribeQuorum: the leader, voters and observers of the metadata quorum, as its leader reports them.
 
 use base::error_code::ErrorCode;
 use metadata::controller::{ControllerReply, ControllerVerb};
@@ -9,13 +9,12 @@ use quorum::describe::refusal;
 
 use crate::call::Call;
 
-/// Takes up the request.
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: DescribeQuorumRequest = call.decode()?;
     call.decide(ControllerVerb::DescribeQuorum(request.clone()), move |answer| match answer {
         Ok(ControllerReply::DescribeQuorum(response)) => Ok(response),
         Ok(other) => Err(other),
-        // Who asks a controller looks for the leader among the others.
+        // On this error, a client that talks to controllers directly tries the other ones.
         Err(ErrorCode::NOT_CONTROLLER) => Ok(refusal(&request, ErrorCode::NOT_LEADER_OR_FOLLOWER)),
         Err(error_code) => Ok(DescribeQuorumResponse { error_code, ..Default::default() }),
     });

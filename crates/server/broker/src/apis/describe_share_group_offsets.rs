@@ -1,4 +1,5 @@
-//! DescribeShareGroupOffsets: start offsets from the share coordinators, and lag from the partitions' leaders.
+//! DescribeShareGroupOffsets: start offsets from the share coordinators, and lag from the partitions'
+//! leaders.
 
 use std::collections::BTreeMap;
 
@@ -82,7 +83,7 @@ fn error(id: &str, Refusal { code, message }: Refusal) -> Group {
     Group { group_id: id.to_owned(), topics: Vec::new(), error_code: code, error_message: message }
 }
 
-/// A partition without offsets.
+/// Returns a partition result without offsets.
 fn row(partition_index: i32, result: Result<(), ErrorCode>) -> Partition {
     let (error_code, error_message) = told(result.map_err(Refusal::of));
     Partition { partition_index, start_offset: -1, leader_epoch: 0, lag: -1, error_code, error_message }
@@ -158,7 +159,7 @@ fn describe(group: ShareGroup, mut topics: Vec<Topic>, part: Part<Group>) {
     );
 }
 
-/// Reads the high watermarks here, or with one ListOffsets for each other leader. `partitions` are sorted.
+/// Reads the high watermarks locally, or with one ListOffsets per remote leader. `partitions` must be sorted.
 fn high_watermarks(
     broker: &Broker,
     partitions: Vec<TopicIdPartition>,

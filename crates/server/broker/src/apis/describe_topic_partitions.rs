@@ -1,6 +1,7 @@
-//! DescribeTopicPartitions: topics by name with their partitions, page by page (KIP-966).
+//! DescribeTopicPartitions: topics and their partitions, paginated (KIP-966).
 //!
-//! Invariant: a page that is not the last one ends with the place where the next begins, and has one partition at least.
+//! Invariant: every page but the last has at least one partition and a cursor to the next page. Checked by
+//! the test `pages_follow_one_another`.
 
 use std::collections::BTreeSet;
 
@@ -20,17 +21,17 @@ use crate::access::Rights;
 use crate::broker::Broker;
 use crate::call::Call;
 
-/// The version of Metadata that says of a partition what this api does.
+/// The Metadata version that describes a partition in the same way as this API.
 const AS_METADATA: i16 = 12;
 
-/// Takes up the request.
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: DescribeTopicPartitionsRequest = call.decode()?;
     let most = call.broker.config().max_request_partition_size_limit;
     call.answer(&page(&call.broker.image(), &request, most, &call.rights()))
 }
 
-/// The topics that were asked for, or all, from the cursor on, with at most so many partitions.
+/// Returns one page of the requested topics (all, if none is named), from the cursor on. `most` is the
+/// broker's limit on partitions.
 fn page(
     image: &Image,
     request: &DescribeTopicPartitionsRequest,
@@ -115,7 +116,7 @@ fn described(
     }
 }
 
-/// A topic that was asked for and is not there.
+/// Returns the result for a requested topic that does not exist.
 fn absent(name: &str, rights: &Rights) -> DescribeTopicPartitionsResponseTopic {
     DescribeTopicPartitionsResponseTopic {
         error_code: why_absent(name),
@@ -126,7 +127,7 @@ fn absent(name: &str, rights: &Rights) -> DescribeTopicPartitionsResponseTopic {
     }
 }
 
-/// The cursor is none: it names a topic that was not asked for, or no partition.
+/// Returns the result for an invalid cursor: its topic was not requested, or its partition is negative.
 fn refusal(name: &str) -> DescribeTopicPartitionsResponseTopic {
     DescribeTopicPartitionsResponseTopic {
         error_code: ErrorCode::INVALID_REQUEST,
@@ -142,8 +143,8 @@ mod tests {
     use super::*;
     use crate::testing::image;
 
-    /// `a b 3 from a 1`: these topics, at most three partitions, from partition 1 of `a` on. What comes back, in the same
-    /// words.
+    /// `a b 3 from a 1` requests topics `a` and `b`, at most three partitions, with the cursor at partition 1
+    /// of `a`. `expect` is the response in a similar notation.
     fn check(asked: &str, expect: &str) {
         let (asked, from) =
             asked.split_once(" from ").map_or((asked, None), |(asked, from)| (asked, Some(from)));
@@ -172,7 +173,7 @@ mod tests {
         assert_eq!(said.join("; "), expect, "{asked} from {from:?}");
     }
 
-    /// As Apache Kafka 4.3.0 answers.
+    /// The expected values are Apache Kafka 4.3.0's responses.
     #[test]
     fn pages_follow_one_another() {
         check("2000", "a [0, 1, 2]; b [0, 1]");

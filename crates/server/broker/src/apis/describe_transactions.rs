@@ -1,4 +1,4 @@
-//! DescribeTransactions: where transactional ids stand, and which partitions take part in their transactions.
+//! DescribeTransactions: the state of transactional ids and the partitions in their transactions.
 
 use base::error_code::ErrorCode;
 use net::session::Close;
@@ -12,7 +12,6 @@ use transactions::Transaction;
 use super::gather::gather;
 use crate::call::Call;
 
-/// Takes up the request.
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: DescribeTransactionsRequest = call.decode()?;
     let finish = call.answer_later(|transaction_states| DescribeTransactionsResponse {

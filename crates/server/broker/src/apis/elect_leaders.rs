@@ -1,4 +1,4 @@
-//! ElectLeaders: decided by the controller.
+//! ElectLeaders: forwarded to the controller.
 
 use base::error_code::ErrorCode;
 use base::refusal::Refusal;
@@ -9,11 +9,10 @@ use protocol::messages::elect_leaders_request::ElectLeadersRequest;
 
 use crate::call::Call;
 
-/// Takes up the request.
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: ElectLeadersRequest = call.decode()?;
     let refused = |code| refusal(&request, &Refusal { code, message: None });
-    // Kafka's controller finds the deadline over when it takes up the request.
+    // In Kafka, such a deadline has already passed when the controller dequeues the request.
     if request.timeout_ms <= 0 && request.topic_partitions.as_ref().is_none_or(|topics| !topics.is_empty()) {
         return call.answer(&refused(ErrorCode::REQUEST_TIMED_OUT));
     }

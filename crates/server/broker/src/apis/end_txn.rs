@@ -1,7 +1,7 @@
-//! EndTxn: a transaction is committed or aborted.
+//! EndTxn: commits or aborts a transaction.
 //!
-//! The answer comes when that is written down; partitions are told afterwards. From version 5 on it brings the epoch of the next
-//! transaction along (KIP-890).
+//! The response is sent once the decision is committed to the transaction log; the markers are written
+//! afterwards. From version 5 on, it carries the producer epoch for the next transaction (KIP-890).
 
 use base::error_code::ErrorCode;
 use base::ids::{ProducerEpoch, ProducerId};
@@ -16,10 +16,9 @@ use super::init_producer_id::producer_in;
 use crate::call::Call;
 use crate::transactions::TransactionCoordinators;
 
-/// The first version whose every transaction has an epoch of its own.
+/// The first version that bumps the producer epoch with every transaction.
 const EPOCHS_FROM: i16 = 5;
 
-/// Takes up the request.
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: EndTxnRequest = call.decode()?;
     if let Err(code) = call.rights().transactional_id(Operation::Write, &request.transactional_id) {

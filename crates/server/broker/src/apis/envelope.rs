@@ -1,9 +1,9 @@
-//! Envelope: a client's request that its broker passes on to the active controller (KIP-590).
+//! Envelope: a client request that a broker forwards to the active controller (KIP-590).
 //!
 //! The broker needs ClusterAction, and the enclosed principal needs the permission of the enclosed request.
 //!
-//! Invariant: the response inside has the form that the client asked for; what concerns the way to the controller, such as
-//! NOT_CONTROLLER, stands outside of it.
+//! The enclosed response has the version of the client's request. Forwarding errors, such as NOT_CONTROLLER,
+//! are reported in the envelope's own error code.
 
 use base::error_code::ErrorCode;
 use bytes::Bytes;
@@ -24,7 +24,6 @@ use crate::access::Rights;
 use crate::call::{self, Call};
 use crate::dispatch::{self, Permission};
 
-/// Takes up the request.
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: EnvelopeRequest = call.decode()?;
     let Some(data) = read_principal(request.request_principal) else {
@@ -81,7 +80,7 @@ fn refuse(call: &Call<'_>, error_code: ErrorCode) -> Result<(), Close> {
     call.answer(&EnvelopeResponse { response_data: None, error_code })
 }
 
-/// A version number, and a principal of that version.
+/// Decodes a version number followed by a `DefaultPrincipalData` of that version.
 fn read_principal(bytes: Option<Bytes>) -> Option<DefaultPrincipalData> {
     let mut principal = Reader::new(bytes.unwrap_or_default());
     principal.i16().and_then(|version| DefaultPrincipalData::decode(&mut principal, version)).ok()

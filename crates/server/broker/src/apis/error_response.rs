@@ -1,4 +1,5 @@
-//! Responses that report one error for a whole request, for the APIs that need a permission on the cluster or on tokens.
+//! Responses that report one error for a whole request, for the APIs that need a permission on the cluster or
+//! on tokens.
 
 use base::error_code::ErrorCode;
 use base::refusal::Refusal;
@@ -21,7 +22,8 @@ pub(crate) fn send(call: &Call<'_>, code: ErrorCode) -> Result<(), Close> {
     Ok(())
 }
 
-/// Returns the response to `request` that reports `error_code`, for each item if the API has no error of its own.
+/// Returns the response to `request` that reports `error_code`, per item if the API has no top-level error
+/// code.
 pub(crate) fn to(request: Request, error_code: ErrorCode) -> Result<Response, Close> {
     let refusal = Refusal::of(error_code);
     Ok(match request {

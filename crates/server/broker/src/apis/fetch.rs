@@ -1,12 +1,12 @@
-//! Fetch: ranges of segments for consumers, at once or when enough has come.
+//! Fetch: returns record batches to consumers and followers, immediately or once `min_bytes` are available.
 //!
 //! ```text
-//!  open session ─► read ─► enough, late, or an error? ─► answer
-//!                    ▲ │ no: wait in every partition, look once more, park
-//!                    └─┘ woken by the appends or the deadline
+//!  open session ─► read ─► min_bytes, max_wait_ms or an error? ─► respond
+//!                    ▲ │ no: register a waiter on every partition, read again, park
+//!                    └─┘ woken by an append or the deadline
 //! ```
-//! A fetch is read on its connection's thread from the published side of the logs; the shards are not asked. Invariant: a
-//! session's cache is changed only by the answer that its fetcher gets.
+//! A fetch reads the logs on its connection's thread, without involving the shards. A parked fetch is Kafka's
+//! `DelayedFetch`. The fetch session's cached partition state is updated only with a response that is sent.
 
 mod read;
 
@@ -42,34 +42,34 @@ use read::{Fetcher, Found, Reads};
 
 /// The first version that names topics by id (KIP-516).
 const TOPIC_IDS_FROM: i16 = 13;
-/// The first version in which a consumer says where it is, and may read from a follower (KIP-392).
+/// The first version in which a consumer sends its rack and may fetch from a follower (KIP-392).
 const RACK_FROM: i16 = 11;
-/// The first version whose errors say who leads (KIP-951).
+/// The first version whose errors carry the current leader (KIP-951).
 const LEADER_FROM: i16 = 16;
 
-/// Which records a fetcher may see.
+/// The upper bound of the offsets that a fetch may read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Isolation {
     /// Up to the high watermark.
     ReadUncommitted,
     /// Up to the last stable offset.
     ReadCommitted,
-    /// Up to the log's end: replicas, and consumers that debug with replica id -2.
+    /// Up to the log end offset: for followers, and for debugging consumers (replica id -2).
     LogEnd,
 }
 
-/// A fetch that waits.
+/// A fetch that waits for data or its deadline (Kafka's `DelayedFetch`).
 pub struct ParkedFetch {
     fetch: Fetch,
     wait: Wait,
     deadline: MonoTime,
 }
 
-/// What a fetch waits for.
+/// What wakes a parked fetch.
 enum Wait {
-    /// Its bytes, in any of its partitions.
+    /// Enough bytes were appended across its partitions.
     Bytes(Arc<FetchWaiter>),
-    /// News of its session: a replica's.
+    /// A partition of the follower's fetch session changed.
     News(Arc<News>),
 }
 
@@ -78,14 +78,13 @@ struct Fetch {
     ticket: Ticket,
     open: OpenFetch,
     fetcher: Fetcher,
-    /// Which process of a broker fetches.
+    /// The follower's broker epoch (KIP-903).
     replica_epoch: BrokerEpoch,
     quota: Option<Meter>,
     min_bytes: i64,
     max_bytes: usize,
 }
 
-/// Takes up a fetch.
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: FetchRequest = call.decode()?;
     let version = call.context.header.api_version;
@@ -125,13 +124,13 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
             rack: (replica == -1 && version >= RACK_FROM).then(|| request.rack_id.into()),
         },
         replica_epoch: BrokerEpoch(request.replica_state.replica_epoch),
-        // More never comes.
+        // A response is limited to `max_bytes`, so waiting for more would be pointless.
         min_bytes: request.min_bytes.min(max_bytes).into(),
         max_bytes: max_bytes as usize,
     };
     let reads = fetch.read(call.broker, call.now);
     fetch.note_follower(call.broker, &reads);
-    // As in Kafka, a remote read has a wait of its own.
+    // As in Kafka, a remote read has its own timeout, `remote.fetch.max.wait.ms`.
     let max_wait_ms =
         if reads.is_delayed { call.broker.config().remote_fetch_max_wait_ms } else { request.max_wait_ms };
     if max_wait_ms <= 0 || fetch.is_enough(&reads) {
@@ -157,12 +156,12 @@ fn denied_follower(request: &FetchRequest, version: i16) -> FetchResponse {
 }
 
 impl ParkedFetch {
-    /// When it is answered at the latest.
+    /// Returns the time at which the fetch completes regardless of `min_bytes`.
     pub fn deadline(&self) -> MonoTime {
         self.deadline
     }
 
-    /// Looks whether it can be answered; gives itself back while it waits.
+    /// Tries to complete the fetch. Returns it again if it must keep waiting.
     pub(crate) fn advance(
         self,
         broker: &Arc<Broker>,
@@ -178,7 +177,7 @@ impl ParkedFetch {
         broker.look_again(&mut fetch.open);
         let mut reads = fetch.read(broker, now);
         if late {
-            // Only now: consumers retry this error at once.
+            // Reported only at the deadline, because consumers retry this error without a backoff.
             for (partition, found) in fetch
                 .open
                 .partitions
@@ -188,7 +187,8 @@ impl ParkedFetch {
             {
                 found.data = read::refused(partition, ErrorCode::KAFKA_STORAGE_ERROR);
             }
-            // The shard may have begun to lead only after it was told, and a follower without news names nothing again.
+            // Report the positions again: the shard may have become leader only after the first report, and
+            // an incremental fetch does not repeat unchanged partitions.
             fetch.note_follower(broker, &reads);
         }
         if late || fetch.is_enough(&reads) {
@@ -199,7 +199,7 @@ impl ParkedFetch {
         fetch.park(broker, replies, reads, (deadline, now), waker.clone())
     }
 
-    /// Nobody waits for the answer any more.
+    /// Cancels the wait, because the connection has closed.
     pub(crate) fn cancel(self) {
         self.wait.end();
     }
@@ -222,8 +222,9 @@ impl Wait {
 }
 
 impl Fetch {
-    /// Who asks for what comes from an offset on has everything below it, unless those are records of an earlier leader.
-    /// Its session hears of what changes from here on.
+    /// Reports a follower's fetch offsets to the shards, and subscribes its session to the partitions'
+    /// changes. A fetch offset proves that the follower has all records below it, unless its log diverges or
+    /// its leader epoch is not the current one.
     fn note_follower(&self, broker: &Broker, reads: &Reads) {
         let (node, epoch) = (self.fetcher.replica, self.replica_epoch);
         if node.0 < 0 {
@@ -253,7 +254,8 @@ impl Fetch {
         is_empty || reads.must_answer || reads.bytes as i64 >= self.min_bytes.max(reads.is_delayed.into())
     }
 
-    /// Waits in every partition, then looks once more: what came in between would otherwise wake nobody.
+    /// Registers a waiter on every partition and then reads again, so that an append between the first read
+    /// and the registration is not missed.
     fn park(
         mut self,
         broker: &Arc<Broker>,
@@ -313,7 +315,7 @@ impl Fetch {
         replies.answer(self.ticket, call::reply(&self.context, &response));
     }
 
-    /// What the limits left out is read next time.
+    /// Keeps partitions that the size limits skipped marked as changed, so that the next fetch reads them.
     fn keep_unread(&self, news: &News, reads: &Reads) {
         for (partition, found) in self.open.partitions.iter().zip(&reads.found) {
             if let Some(handle) = &found.handle
@@ -325,7 +327,7 @@ impl Fetch {
         }
     }
 
-    /// KIP-951: who leads instead, so that the client need not ask for metadata.
+    /// Adds the current leaders and their endpoints, which saves the client a Metadata request (KIP-951).
     fn say_leaders(&self, broker: &Broker, response: &mut FetchResponse) {
         let moved = |partition: &PartitionData| {
             matches!(partition.error_code, ErrorCode::NOT_LEADER_OR_FOLLOWER | ErrorCode::FENCED_LEADER_EPOCH)
@@ -356,7 +358,8 @@ impl Fetch {
     }
 }
 
-/// Adds a partition to its topic's part of the response; a topic that comes again later gets a second part.
+/// Appends a partition to the last topic of the response, or starts a new topic entry. A topic may thus
+/// appear twice.
 fn push(topics: &mut Vec<FetchableTopicResponse>, key: &PartitionKey, data: PartitionData) {
     let (topic, topic_id) = match &key.topic {
         TopicKey::Name(name) => (name.to_string(), TopicId::ZERO.0),

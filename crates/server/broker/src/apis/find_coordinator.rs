@@ -1,6 +1,8 @@
-//! FindCoordinator: the broker that leads the partition to which a group or a transactional id belongs.
+//! FindCoordinator: returns the leader of the internal topic partition that owns a group, transactional id or
+//! share partition.
 //!
-//! Whoever asks first has the topic made that remembers them, and is told to come back.
+//! The first request triggers creation of the internal topic and gets COORDINATOR_NOT_AVAILABLE, which
+//! clients retry.
 
 use std::collections::BTreeSet;
 
@@ -20,19 +22,18 @@ use crate::groups::GroupCoordinators;
 use crate::share::Shares;
 use crate::transactions::TransactionCoordinators;
 
-/// The first version that asks for several keys (KIP-699).
+/// The first version that batches several keys (KIP-699).
 const KEYS_FROM: i16 = 4;
 /// The first version with the keys of share partitions.
 const SHARE_FROM: i16 = 6;
-/// What keys are.
+/// The `key_type` values.
 const GROUP: i8 = 0;
 const TRANSACTION: i8 = 1;
 const SHARE: i8 = 2;
 
-/// A broker, or why there is none, in words.
+/// The coordinator, or an error code and message.
 type Found = Result<BrokerEndpoint, (ErrorCode, String)>;
 
-/// Takes up the request.
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: FindCoordinatorRequest = call.decode()?;
     let rights = call.rights();
@@ -70,7 +71,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     }
     let Coordinator { node_id, host, port, error_code, error_message, .. } =
         row(&request.key, find(&request.key));
-    // Kafka has these words even for what is no error.
+    // Kafka sends this message even on success.
     let error_message = if error_code.is_none() { Some("NONE".to_owned()) } else { error_message };
     call.answer(&FindCoordinatorResponse {
         node_id,

@@ -1,10 +1,12 @@
-//! An answer that several partitions give together, each on the thread that owns it.
+//! Collects partial results from several threads, and calls a completion with all of them.
 //!
-//! Invariant: every part is given once: by its partition, or when the part is dropped because the partition is gone.
+//! Invariant: every part completes exactly once, explicitly or with its default when it is dropped (for
+//! example, because its partition is gone). Checked by the test
+//! `the_last_part_finishes_and_a_dropped_one_counts`.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// What is done with all parts, in their order.
+/// The completion, which receives the results in the order of the parts.
 type Finish<T> = Box<dyn FnOnce(Vec<T>) + Send>;
 
 struct Gather<T> {
@@ -17,15 +19,16 @@ struct State<T> {
     finish: Option<Finish<T>>,
 }
 
-/// The place of one partition in the answer.
+/// The handle through which one partial result is delivered.
 pub(crate) struct Part<T> {
     gather: Arc<Gather<T>>,
     index: usize,
-    /// What stands there if nobody gives anything; nothing: it was given.
+    /// The result to use if the part is dropped; `None` once it is completed.
     otherwise: Option<T>,
 }
 
-/// A part for each of `otherwise`, which is what it becomes if it is dropped. `finish` is called by whoever gives the last.
+/// Returns one part per element of `otherwise`, which is that part's result if it is dropped. `finish` runs
+/// on the thread that completes the last part.
 pub(crate) fn gather<T: Send>(
     otherwise: Vec<T>,
     finish: impl FnOnce(Vec<T>) + Send + 'static,
@@ -43,7 +46,6 @@ pub(crate) fn gather<T: Send>(
 }
 
 impl<T> Part<T> {
-    /// Gives the part.
     pub(crate) fn give(mut self, given: T) {
         self.otherwise = None;
         self.gather.give(self.index, given);

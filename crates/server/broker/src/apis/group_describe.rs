@@ -1,4 +1,5 @@
-//! ConsumerGroupDescribe, ShareGroupDescribe and StreamsGroupDescribe: groups with their members and assignments.
+//! ConsumerGroupDescribe, ShareGroupDescribe and StreamsGroupDescribe: groups with their members and
+//! assignments.
 
 use base::error_code::ErrorCode;
 use groups::{GroupCoordinator, Groups};

@@ -1,4 +1,4 @@
-//! Heartbeat: a member of a classic group lives.
+//! Heartbeat: keeps the session of a classic group member alive.
 
 use base::error_code::ErrorCode;
 use groups::{Reply, Verb};
@@ -9,7 +9,6 @@ use security::acl::Operation;
 
 use crate::call::Call;
 
-/// Takes up the request.
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: HeartbeatRequest = call.decode()?;
     let group = request.group_id.clone();
@@ -19,7 +18,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     call.coordinate(&group, Verb::Heartbeat(request), |answer| match answer {
         Ok(Reply::Heartbeat(response)) => Some(response),
         Ok(_) => None,
-        // Whether it is a member will be known soon: until then it goes on.
+        // As in Kafka, a loading coordinator reports success, so that the member keeps consuming.
         Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS) => Some(HeartbeatResponse::default()),
         Err(code) => Some(refusal(code)),
     });

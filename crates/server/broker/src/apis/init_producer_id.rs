@@ -1,8 +1,9 @@
-//! InitProducerId: an id and an epoch for a producer.
+//! InitProducerId: assigns a producer id and epoch.
 //!
-//! An idempotent one gets an id that nobody else has. One with a transactional id gets what its coordinator decides, which
-//! fences whoever had that before; what is wrong whatever the id is said here. From version 3 on it says what it had until
-//! now, to go on after an error (KIP-360).
+//! An idempotent producer gets a new producer id. A transactional producer gets its id and epoch from the
+//! transaction coordinator, which fences earlier instances; checks that need no coordinator state are done
+//! here. From version 3 on, the request carries the producer's current id and epoch, so that it can recover
+//! from an error (KIP-360).
 
 use base::error_code::ErrorCode;
 use base::ids::{ProducerEpoch, ProducerId};
@@ -16,7 +17,6 @@ use transactions::{Reply, TransactionalId, Verb};
 use crate::call::Call;
 use crate::transactions::TransactionCoordinators;
 
-/// Takes up the request.
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: InitProducerIdRequest = call.decode()?;
     let rights = call.rights();
@@ -41,7 +41,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     if id.is_empty() {
         return call.answer(&respond(Err(ErrorCode::INVALID_REQUEST)));
     }
-    // Two-phase commit (KIP-939) is refused as Kafka refuses it where it is switched off.
+    // Two-phase commit (KIP-939) gets the errors that Kafka returns when the feature is disabled.
     if request.enable2_pc {
         return call.answer(&respond(Err(ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED)));
     }
@@ -60,7 +60,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     Ok(())
 }
 
-/// What a coordinator gave.
+/// Extracts the producer id and epoch from the coordinator's reply.
 pub(super) fn producer_in(reply: Result<Reply, ErrorCode>) -> Result<Producer, ErrorCode> {
     match reply? {
         Reply::Producer(producer) => producer,

@@ -1,4 +1,4 @@
-//! JoinGroup: a member enters a classic group, or comes back for its next generation.
+//! JoinGroup: a member joins a classic group, or rejoins it for a rebalance.
 
 use base::error_code::ErrorCode;
 use groups::{Reply, Verb};
@@ -9,10 +9,9 @@ use security::acl::Operation;
 
 use crate::call::Call;
 
-/// The first version that may name no protocol.
+/// The first version in which the response's protocol name is nullable.
 const NO_PROTOCOL_FROM: i16 = 7;
 
-/// Takes up the request.
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: JoinGroupRequest = call.decode()?;
     let group = request.group_id.clone();
@@ -29,7 +28,6 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
 }
 
 fn refusal(error_code: ErrorCode, version: i16) -> JoinGroupResponse {
-    // Older versions cannot say that there is none.
     let protocol_name = (version < NO_PROTOCOL_FROM).then(String::new);
     JoinGroupResponse { error_code, protocol_name, ..JoinGroupResponse::default() }
 }

@@ -1,4 +1,4 @@
-//! LeaveGroup: members leave a classic group, or are taken out of it.
+//! LeaveGroup: members leave a classic group, or an admin client removes them.
 
 use base::error_code::ErrorCode;
 use groups::{Reply, Verb};
@@ -9,7 +9,6 @@ use security::acl::Operation;
 
 use crate::call::Call;
 
-/// Takes up the request.
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: LeaveGroupRequest = call.decode()?;
     let group = request.group_id.clone();

@@ -1,4 +1,4 @@
-//! ListConfigResources: what configs can be described of (KIP-1142).
+//! ListConfigResources: the resources whose configs can be described (KIP-1142).
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -17,10 +17,9 @@ const BROKERS: i8 = ResourceType::Broker as i8;
 const CLIENT_METRICS: i8 = ResourceType::ClientMetrics as i8;
 const GROUPS: i8 = ResourceType::Group as i8;
 
-/// Takes up the request.
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: ListConfigResourcesRequest = call.decode()?;
-    // The first version knows one kind alone.
+    // Version 0 lists only client metrics resources.
     let kinds = match call.context.header.api_version {
         0 => vec![CLIENT_METRICS],
         _ if request.resource_types.is_empty() => {
@@ -40,7 +39,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     call.answer(&response)
 }
 
-/// The resources of these kinds, the kind with the largest number first, as Kafka lists them; `None` for an unknown kind.
+/// Returns the resources of these types, by descending type id as in Kafka; `None` if a type is unknown.
 fn list(image: &Image, kinds: Vec<i8>) -> Option<Vec<ConfigResource>> {
     let mut all = Vec::new();
     for Reverse(resource_type) in kinds.into_iter().map(Reverse).collect::<BTreeSet<_>>() {
@@ -64,7 +63,7 @@ mod tests {
     use super::*;
     use crate::testing::image;
 
-    /// As Apache Kafka 4.3.0 answers.
+    /// The expected values are Apache Kafka 4.3.0's responses.
     #[test]
     fn kinds_come_in_kafkas_order_and_once() {
         let image = image(&[("b", 1), ("a", 1)]);

@@ -10,12 +10,11 @@ use security::acl::{Operation, ResourceType};
 use super::gather::gather;
 use crate::call::{self, Call};
 
-/// Takes up the request.
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: ListGroupsRequest = call.decode()?;
     let partitions = call.broker.groups().partitions();
     let (context, ticket, replies) = (call.context.clone(), call.ticket, call.replies.clone());
-    // A partition that left meanwhile has no groups here.
+    // A partition that this broker has resigned meanwhile contributes no groups.
     let otherwise = partitions.iter().map(|_| Err(ErrorCode::NOT_COORDINATOR)).collect();
     let rights = call.rights();
     let parts = gather(otherwise, move |lists: Vec<Result<Vec<ListedGroup>, ErrorCode>>| {

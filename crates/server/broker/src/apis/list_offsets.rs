@@ -1,7 +1,7 @@
-//! ListOffsets: the offset of a time, or one of the named places of a log.
+//! ListOffsets: looks up an offset by timestamp, or a special offset such as earliest or latest.
 //!
-//! Invariants: no answer is above what the asker's isolation lets it read; a client is told no end that is below one it was told
-//! before, whoever led then (KIP-207).
+//! The lookup itself is in `crate::offset_lookup`. A search that reaches into tiered storage completes
+//! asynchronously.
 
 use std::collections::HashSet;
 
@@ -22,13 +22,13 @@ use crate::call::Call;
 use crate::partition::{DEBUGGER, PartitionHandle};
 use crate::remote::RemoteSearch;
 
-/// A time that is none: a named place of the log, and the version that brought it.
+/// A negative sentinel timestamp, and the first version that supports it.
 struct Place {
     timestamp: i64,
     from_version: i16,
 }
 
-/// The first version whose answer tells the leader epoch.
+/// The first version whose response has the leader epoch.
 const LEADER_EPOCH_FROM: i16 = 4;
 
 pub(crate) const LATEST: i64 = -1;
@@ -47,7 +47,6 @@ static PLACES: [Place; 6] = [
     Place { timestamp: EARLIEST_PENDING_UPLOAD, from_version: 11 },
 ];
 
-/// Takes up the request.
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: ListOffsetsRequest = call.decode()?;
     let version = call.context.header.api_version;
@@ -116,10 +115,10 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     Ok(())
 }
 
-/// Nothing when no record is meant.
+/// The result of a lookup; `Ok(None)` if no record matches.
 type Found = Result<Option<TimestampOffset>, ErrorCode>;
 
-/// What is asked of one partition.
+/// A validated lookup for one partition.
 struct Query {
     handle: PartitionHandle,
     timestamp: i64,
@@ -129,7 +128,7 @@ struct Query {
     readable: Offset,
 }
 
-/// What a partition returns without a search in tiered storage.
+/// Looks up an offset without searching tiered storage.
 pub(crate) fn look_up(
     broker: &Broker,
     version: i16,
@@ -177,7 +176,8 @@ impl Query {
         self.is_search() && self.ends.log_start < self.ends.local_log_start
     }
 
-    /// A new leader learns from its followers what its predecessor had committed.
+    /// Returns whether this is a consumer's request and the high watermark is still below the start of the
+    /// leader epoch. The previous leader may then have exposed a higher one (KIP-207).
     fn lags(&self) -> bool {
         let shared = &self.handle.shared;
         self.is_consumer
@@ -215,7 +215,7 @@ impl Query {
         self.visible(found)
     }
 
-    /// The first offset that is not in the store; `None` for a partition that is not tiered.
+    /// Returns the first offset that is not in the remote store; `None` for a partition that is not tiered.
     fn uploaded_end(&self) -> Result<Option<Offset>, ErrorCode> {
         let (shared, reader) = (&self.handle.shared, self.handle.shared.reader());
         let Some(tiers) = shared.tiers.get().filter(|_| reader.tiering().is_some()) else { return Ok(None) };
@@ -237,7 +237,7 @@ impl Query {
 fn epoch_at(handle: &PartitionHandle, offset: Offset) -> LeaderEpoch {
     let reader = handle.shared.reader();
     match reader.latest_epoch() {
-        // What is written first will have the leader's epoch.
+        // The first record of an empty log will have the current leader epoch.
         None => handle.shared.leader_epoch(),
         Some(_) => reader.epoch_of(offset).unwrap_or(LeaderEpoch::NONE),
     }

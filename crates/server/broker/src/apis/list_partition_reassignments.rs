@@ -1,4 +1,5 @@
-//! ListPartitionReassignments: what the controller knows, so that a reassignment that was answered is in it.
+//! ListPartitionReassignments: forwarded to the controller, so that the list includes every acknowledged
+//! reassignment.
 
 use metadata::controller::{ControllerReply, ControllerVerb};
 use net::session::Close;
@@ -7,7 +8,6 @@ use protocol::messages::list_partition_reassignments_response::ListPartitionReas
 
 use crate::call::Call;
 
-/// Takes up the request.
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: ListPartitionReassignmentsRequest = call.decode()?;
     call.decide(ControllerVerb::ListReassignments(request), |answer| match answer {

@@ -1,6 +1,6 @@
 //! ListTransactions: the transactional ids that this broker coordinates.
 //!
-//! Version 1 leaves out what has not lasted long enough (KIP-994), version 2 ids that an expression of RE2/J does not match
+//! Version 1 adds a filter on the transaction's duration (KIP-994), and version 2 an RE2/J pattern for the id
 //! (KIP-1152).
 
 use base::error_code::ErrorCode;
@@ -15,10 +15,10 @@ use transactions::{State, Transaction, Transactions};
 use super::gather::gather;
 use crate::call::Call;
 
-/// States that Kafka knows by name and never writes down.
+/// A state that Kafka accepts as a filter but never persists.
 const UNWRITTEN: &str = "PrepareEpochFence";
 
-/// Which ones are meant.
+/// The filters of a request.
 #[derive(Clone)]
 struct Filter {
     request: ListTransactionsRequest,
@@ -26,7 +26,6 @@ struct Filter {
     now: WallTime,
 }
 
-/// Takes up the request.
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: ListTransactionsRequest = call.decode()?;
     let text = request.transactional_id_pattern.as_deref().filter(|text| !text.is_empty());
@@ -41,7 +40,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
         request.state_filters.iter().filter(|name| !is_known(name)).cloned().collect();
     let filter = Filter { request, pattern, now: call.now.wall };
     let partitions = call.broker.transactions().partitions();
-    // A partition that left meanwhile has no transactions here.
+    // A partition that this broker has resigned meanwhile contributes no transactions.
     let otherwise = partitions.iter().map(|_| Err(ErrorCode::NOT_COORDINATOR)).collect();
     let rights = call.rights();
     let finish = call.answer_later(move |lists: Vec<Result<Vec<TransactionState>, ErrorCode>>| {

@@ -1,4 +1,4 @@
-//! Metadata: brokers, topics, and who leads which partition; missing topics may be created.
+//! Metadata: brokers, topics and partition leaders. May auto-create missing topics.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -20,10 +20,11 @@ use crate::call::Call;
 use crate::context::RequestContext;
 use crate::replies::Expire;
 
-/// What a client may do to a topic when nothing is forbidden: bits of read, write, create, delete, alter, describe,
-/// describe configs, alter configs.
+/// The `authorized_operations` bits of a topic when everything is allowed: read, write, create, delete,
+/// alter, describe, describe configs and alter configs.
 pub const TOPIC_OPERATIONS: i32 = operations(&[3, 4, 5, 6, 7, 8, 10, 11]);
-/// The same for the cluster: create, alter, describe, cluster action, describe configs, alter configs, idempotent write.
+/// The `authorized_operations` bits of the cluster when everything is allowed: create, alter, describe,
+/// cluster action, describe configs, alter configs and idempotent write.
 pub const CLUSTER_OPERATIONS: i32 = operations(&[5, 7, 8, 9, 10, 11, 12]);
 
 const fn operations(bits: &[u32]) -> i32 {
@@ -36,7 +37,6 @@ const fn operations(bits: &[u32]) -> i32 {
     set
 }
 
-/// Takes up the request.
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: MetadataRequest = call.decode()?;
     let version = call.context.header.api_version;
@@ -111,7 +111,7 @@ fn uses_id(topic: &MetadataRequestTopic) -> bool {
     topic.name.is_none() || topic.topic_id != TopicId::ZERO.0
 }
 
-/// Versions 10 and 11 have the field for ids but must not use it: nothing of such a request is answered.
+/// Versions 10 and 11 have a topic id field but must not use it: every topic gets INVALID_REQUEST.
 fn without_ids(request: &MetadataRequest) -> MetadataResponse {
     let refused = |topic: &MetadataRequestTopic| MetadataResponseTopic {
         error_code: ErrorCode::INVALID_REQUEST,
@@ -148,7 +148,7 @@ fn topics(
             .map(describe)
             .collect();
     };
-    // Once one is asked for by its id, names do not count: Java's clients leave them empty.
+    // If any topic is requested by id, names are ignored: the Java client leaves them empty.
     let by_id = named.iter().any(|topic| topic.topic_id != TopicId::ZERO.0);
     let named = named.iter().filter(|topic| !by_id || topic.topic_id != TopicId::ZERO.0);
     let mut seen = BTreeSet::new();
@@ -199,7 +199,8 @@ fn topics(
     responses
 }
 
-/// What is said of a topic that is not there; it is created meanwhile if the client and the broker agree.
+/// Returns the error for a topic that does not exist, and adds it to `missing` if both the request and the
+/// broker allow auto-creation.
 fn absent(
     broker: &Broker,
     rights: &Rights,
@@ -217,7 +218,7 @@ fn absent(
     why
 }
 
-/// There is no topic of this name, or there cannot be one.
+/// Returns UNKNOWN_TOPIC_OR_PARTITION for a valid topic name, and INVALID_TOPIC_EXCEPTION otherwise.
 pub(super) fn why_absent(name: &str) -> ErrorCode {
     match metadata::controller::names::validate(name) {
         Ok(()) => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
@@ -238,7 +239,7 @@ fn response(image: &Image, topic: &Topic, version: i16) -> MetadataResponseTopic
     }
 }
 
-/// A partition as a version of Metadata shows it.
+/// Describes a partition for the given Metadata version.
 pub(super) fn partition_response(
     image: &Image,
     index: i32,

@@ -1,7 +1,7 @@
-//! The metadata quorum at a controller: others follow its log by Fetch and FetchSnapshot (KIP-595, KIP-630), and its voters
-//! decide who leads by Vote, BeginQuorumEpoch and EndQuorumEpoch.
+//! The KRaft APIs on a controller listener: Fetch and FetchSnapshot replicate the metadata log (KIP-595,
+//! KIP-630); Vote, BeginQuorumEpoch and EndQuorumEpoch elect its leader.
 //!
-//! The answer to a Fetch comes when there is something new, or when the asker's time is over.
+//! A Fetch completes when there is new data or its `max_wait_ms` has passed.
 
 use base::error_code::ErrorCode;
 use net::session::Close;
@@ -21,7 +21,6 @@ use quorum::{Answer, Asked};
 use crate::call::{self, Call};
 use crate::controller::Submission;
 
-/// Takes up a Fetch.
 pub(crate) fn fetch(mut call: Call<'_>) -> Result<(), Close> {
     let request: FetchRequest = call.decode()?;
     let image = call.broker.image();
@@ -32,7 +31,6 @@ pub(crate) fn fetch(mut call: Call<'_>) -> Result<(), Close> {
     Ok(())
 }
 
-/// Takes up a FetchSnapshot.
 pub(crate) fn fetch_snapshot(mut call: Call<'_>) -> Result<(), Close> {
     let request: FetchSnapshotRequest = call.decode()?;
     let image = call.broker.image();
@@ -47,7 +45,6 @@ pub(crate) fn fetch_snapshot(mut call: Call<'_>) -> Result<(), Close> {
     Ok(())
 }
 
-/// Takes up a Vote.
 pub(crate) fn vote(mut call: Call<'_>) -> Result<(), Close> {
     let request: VoteRequest = call.decode()?;
     match Asked::from_vote(&request, call.broker.image().cluster_id()) {
@@ -57,7 +54,6 @@ pub(crate) fn vote(mut call: Call<'_>) -> Result<(), Close> {
     Ok(())
 }
 
-/// Takes up a BeginQuorumEpoch.
 pub(crate) fn begin_epoch(mut call: Call<'_>) -> Result<(), Close> {
     let request: BeginQuorumEpochRequest = call.decode()?;
     match Asked::from_begin(&request, call.broker.image().cluster_id()) {
@@ -69,7 +65,6 @@ pub(crate) fn begin_epoch(mut call: Call<'_>) -> Result<(), Close> {
     Ok(())
 }
 
-/// Takes up an EndQuorumEpoch.
 pub(crate) fn end_epoch(mut call: Call<'_>) -> Result<(), Close> {
     let request: EndQuorumEpochRequest = call.decode()?;
     match Asked::from_end(&request, call.broker.image().cluster_id()) {

@@ -1,7 +1,7 @@
-//! Requests that go to the active controller unchanged: those of other nodes, and changes to voters, features, ACLs, quotas and
-//! credentials.
+//! The shared path of requests that go to the controller unchanged.
 //!
-//! Invariant: a controller that is not active responds with the API's error for that, and the sender looks for the active one.
+//! A controller that is not active responds with the API's error for that case, and the sender then looks for
+//! the active one.
 
 use base::error_code::ErrorCode;
 use base::ids::{BrokerEpoch, NodeId};
@@ -30,7 +30,7 @@ pub(crate) fn handle(call: Call<'_>) -> Result<(), Close> {
     Ok(())
 }
 
-/// The quorum has another name for a controller that is not active.
+/// The voter APIs report an inactive controller as NOT_LEADER_OR_FOLLOWER.
 fn in_terms_of(key: ApiKey, code: ErrorCode) -> ErrorCode {
     match (key, code) {
         (

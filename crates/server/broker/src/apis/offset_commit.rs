@@ -1,6 +1,6 @@
-//! OffsetCommit: stores how far a group has read.
+//! OffsetCommit: stores a group's committed offsets.
 //!
-//! Partitions that do not exist are refused here; the group's coordinator decides on the others.
+//! Denied and unknown partitions are rejected here; the group coordinator handles the rest.
 
 use std::sync::Arc;
 
@@ -19,7 +19,6 @@ use crate::call::Call;
 /// The first version that names topics by id.
 const TOPIC_IDS_FROM: i16 = 10;
 
-/// Takes up the request.
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let mut request: OffsetCommitRequest = call.decode()?;
     let rights = call.rights();
@@ -33,7 +32,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
         return call.answer(&refused);
     }
     let request = Arc::new(request);
-    // What an answer looks like when the coordinator has none.
+    // Kept to build an error response if the coordinator fails the request as a whole.
     let asked = request.clone();
     call.coordinate(&request.group_id, Verb::OffsetCommit(request.clone()), move |answer| match answer {
         Ok(Reply::OffsetCommit(response)) => Some(merge(refused, response)),
@@ -43,7 +42,8 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     Ok(())
 }
 
-/// Takes what is denied or unknown out of the request; the remaining topics have both name and id.
+/// Removes denied and unknown partitions from the request and returns their errors. The remaining topics have
+/// both name and id.
 pub(super) fn take_refused(
     image: &Image,
     rights: &crate::access::Rights,
@@ -93,7 +93,8 @@ pub(super) fn take_refused(
     refused
 }
 
-/// What was refused stands first, as with Kafka; a topic stands once.
+/// Merges the two responses. As in Kafka, rejected partitions come first, and the coordinator's results join
+/// an existing entry of their topic.
 pub(super) fn merge(
     mut refused: OffsetCommitResponse,
     response: OffsetCommitResponse,

@@ -1,4 +1,4 @@
-//! OffsetDelete: forgets offsets of topics that a group no longer reads (KIP-496).
+//! OffsetDelete: deletes a group's committed offsets for topics that it no longer subscribes to (KIP-496).
 
 use base::error_code::ErrorCode;
 use base::ids::PartitionIndex;
@@ -13,7 +13,6 @@ use security::acl::Operation;
 
 use crate::call::Call;
 
-/// Takes up the request.
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let mut request: OffsetDeleteRequest = call.decode()?;
     let rights = call.rights();
@@ -31,7 +30,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     Ok(())
 }
 
-/// Takes partitions that are denied or unknown out of the request.
+/// Removes denied and unknown partitions from the request and returns their errors.
 fn take_refused(
     image: &Image,
     rights: &crate::access::Rights,
@@ -59,7 +58,8 @@ fn take_refused(
     unknown
 }
 
-/// What does not exist stands first, as with Kafka; a topic stands once.
+/// Merges the two results. As in Kafka, rejected partitions come first, and the coordinator's results join an
+/// existing entry of their topic.
 fn merge(
     mut unknown: Vec<OffsetDeleteResponseTopic>,
     response: OffsetDeleteResponse,

@@ -1,6 +1,6 @@
-//! OffsetFetch: how far groups have read.
+//! OffsetFetch: returns the committed offsets of groups.
 //!
-//! Up to version 7 a request asks for one group, and its answer has no list of groups.
+//! Up to version 7 a request names one group, and the response has no list of groups.
 
 use base::error_code::ErrorCode;
 use base::ids::TopicId;
@@ -21,14 +21,13 @@ use super::gather::{Part, gather};
 use crate::access::Rights;
 use crate::call::{self, Call};
 
-/// The first version whose answer has an error of its own.
+/// The first version whose response has a top-level error code.
 const ERROR_FROM: i16 = 2;
-/// The first version that asks for several groups (KIP-709).
+/// The first version that batches several groups (KIP-709).
 const GROUPS_FROM: i16 = 8;
 /// The first version that names topics by id.
 const TOPIC_IDS_FROM: i16 = 10;
 
-/// Takes up the request.
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: OffsetFetchRequest = call.decode()?;
     let version = call.context.header.api_version;
@@ -81,13 +80,13 @@ fn ask(
     call.broker.groups().decide(&call.broker.surroundings(), &group, call.client(&verb), verb, on_reply);
 }
 
-/// A group's question with topics by name, and what is already answered.
+/// One group's request with topic ids resolved to names, and the topics that were already rejected.
 struct Asked {
     request: OffsetFetchRequestGroup,
     rights: Rights,
     /// Topics that are denied, or whose ids are unknown.
     unknown: Vec<OffsetFetchResponseTopics>,
-    /// Ids by name, where the answer has ids.
+    /// Topic ids by name, for versions whose response has ids.
     ids: Option<Vec<(String, TopicId)>>,
     version: i16,
 }
@@ -124,7 +123,7 @@ impl Asked {
             answer.topics.retain(|topic| self.rights.may_describe(ResourceType::Topic, &topic.name));
         }
         if let Some(ids) = &self.ids {
-            // A topic that is gone has no id that could be told.
+            // A deleted topic has no id, so it is omitted.
             answer.topics.retain_mut(|topic| {
                 let id = ids.iter().find(|(name, _)| *name == topic.name);
                 topic.topic_id = id.map(|(_, id)| id.0).unwrap_or_default();
@@ -136,7 +135,7 @@ impl Asked {
     }
 }
 
-/// The group of a request that has only one.
+/// Converts a single-group request (before version 8) to the batched form.
 fn only_group(request: OffsetFetchRequest) -> OffsetFetchRequestGroup {
     let topics = request.topics.map(|topics| {
         let topics = topics.into_iter().map(|topic| OffsetFetchRequestTopics {
@@ -149,7 +148,7 @@ fn only_group(request: OffsetFetchRequest) -> OffsetFetchRequestGroup {
     OffsetFetchRequestGroup { group_id: request.group_id, topics, ..OffsetFetchRequestGroup::default() }
 }
 
-/// The answer to a request of one group.
+/// Converts a group's result to the single-group response (before version 8).
 fn of_one(group: OffsetFetchResponseGroup, version: i16) -> OffsetFetchResponse {
     let topics = group.topics.into_iter().map(|topic| OffsetFetchResponseTopic {
         name: topic.name,
@@ -169,7 +168,7 @@ fn of_one(group: OffsetFetchResponseGroup, version: i16) -> OffsetFetchResponse 
     OffsetFetchResponse { topics: topics.collect(), error_code, ..OffsetFetchResponse::default() }
 }
 
-/// Only where the answer has no error of its own clients look for it at each partition.
+/// Returns a group's error result. Versions without a top-level error code repeat it for each partition.
 fn refusal(
     request: &OffsetFetchRequestGroup,
     error_code: ErrorCode,

@@ -1,4 +1,5 @@
-//! OffsetForLeaderEpoch: where a leader epoch ended, so that a reader can find out what was truncated (KIP-320).
+//! OffsetForLeaderEpoch: returns the end offset of a leader epoch, so that a client can detect log truncation
+//! (KIP-320).
 
 use base::error_code::ErrorCode;
 use base::ids::{LeaderEpoch, Offset, PartitionIndex};
@@ -15,7 +16,6 @@ use crate::broker::Broker;
 use crate::call::Call;
 use crate::partition::PartitionHandle;
 
-/// Takes up the request.
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: OffsetForLeaderEpochRequest = call.decode()?;
     let rights = call.rights();
@@ -52,8 +52,8 @@ fn look_up(
     Ok(end_of(&handle, LeaderEpoch(asked.leader_epoch)))
 }
 
-/// The largest epoch up to `asked`, and where the next one begins. A leader's own epoch begins at the end of the log as
-/// long as nothing was written in it; the log learns of it with its first batch.
+/// Returns the largest epoch up to `asked`, with its end offset. The epoch cache may not have the current
+/// leader epoch before its first batch; until then, that epoch starts at the log end offset.
 fn end_of(handle: &PartitionHandle, asked: LeaderEpoch) -> Option<(LeaderEpoch, Offset)> {
     let reader = handle.shared.reader();
     let (own, end) = (handle.shared.leader_epoch(), reader.ends().log_end);

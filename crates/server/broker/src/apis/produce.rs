@@ -1,7 +1,5 @@
-//! Produce: batches of clients go to the shards of their partitions, and one response gathers what came of them.
-//!
-//! Invariant: every partition of the request is answered exactly once: refused here, answered by its shard, or timed out;
-//! the response leaves when the last one is.
+//! Produce: validates each partition's batch and submits it to the partition's shard. `crate::produce`
+//! collects the results into the response.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering::Relaxed;
@@ -39,16 +37,16 @@ use crate::transactions::join::Join;
 
 /// The first version that names topics by id (KIP-516).
 const TOPIC_IDS_FROM: i16 = 13;
-/// The first version whose errors say who leads (KIP-951).
+/// The first version whose errors carry the current leader (KIP-951).
 const LEADER_FROM: i16 = 10;
 /// The first version whose clients know TRANSACTION_ABORTABLE (KIP-890).
 const ABORTABLE_FROM: i16 = 11;
-/// The first version whose partitions take part in a transaction by being written to (KIP-890).
+/// The first version in which producing to a partition adds it to the transaction (KIP-890).
 const JOINS_FROM: i16 = 12;
-/// The only client that may write to internal topics.
+/// The only client id that may produce to internal topics.
 const ADMIN_CLIENT: &str = "__admin_client";
 
-/// A produce whose partitions are not all answered.
+/// A Produce request whose partitions have not all completed (Kafka's `DelayedProduce`).
 pub struct PendingProduce {
     context: RequestContext,
     acks: Acks,
@@ -62,21 +60,21 @@ pub struct PendingProduce {
 
 struct State {
     response: ProduceResponse,
-    /// Partitions without an answer: see [`is_open`].
+    /// The number of partitions without a result; see [`is_open`].
     remaining: usize,
     _permit: Option<Permit>,
 }
 
-/// A batch that its shard may have.
+/// A batch that passed validation and can be submitted to its shard.
 struct Admitted {
     handle: PartitionHandle,
     batch: bytes::Bytes,
-    /// What must be known first, of one that is part of a transaction.
+    /// For a transactional batch, the check with the coordinator that must precede the append.
     verification: Option<Verification>,
     records: i32,
 }
 
-/// One partition of a produce.
+/// One partition of a Produce request, which its shard completes.
 pub struct ProducePart {
     pending: Arc<PendingProduce>,
     topic: u32,
@@ -87,7 +85,6 @@ pub struct ProducePart {
     traffic: Option<(Arc<Traffic>, u32, i32)>,
 }
 
-/// Takes up a produce.
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: ProduceRequest = call.decode()?;
     let rights = call.rights();
@@ -98,7 +95,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let whole = refused_as_a_whole(&request, version);
     let pending = Arc::new(PendingProduce {
         context,
-        // An answer is owed when the number means nothing: error 21.
+        // An invalid `acks` value still gets a response, with INVALID_REQUIRED_ACKS.
         acks: acks.unwrap_or(Acks::Leader),
         transactional_id: request.transactional_id.as_deref().map(Arc::from),
         ticket,
@@ -118,7 +115,8 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
             true => rights.topic_id(Operation::Write, TopicId(topic.topic_id)),
             false => rights.topic(Operation::Write, &topic.name),
         });
-        // A denied batch must not affect the producer whose id it carries. A topic id may just not be known here yet.
+        // A denied batch must not affect the producer whose id it carries. A topic id may just not be known
+        // here yet.
         let is_denied = allowed.is_err_and(|code| code != ErrorCode::UNKNOWN_TOPIC_ID);
         let found = allowed.and(found);
         for (place, data) in topic.partition_data.into_iter().enumerate() {
@@ -177,7 +175,7 @@ fn sequenced(data: &PartitionProduceData) -> Option<(Producer, Sequence)> {
     Some((Producer { id: batch.producer_id(), epoch: batch.producer_epoch() }, batch.base_sequence()))
 }
 
-/// What a producer is told of what its transaction's coordinator said.
+/// Maps the transaction coordinator's verification result to the error that the producer gets.
 fn verdict(code: ErrorCode, version: i16) -> Verdict {
     let unverified = || {
         let name = code.name().unwrap_or_default();
@@ -193,7 +191,7 @@ fn verdict(code: ErrorCode, version: i16) -> Verdict {
             let message = "Partition was not added to the transaction";
             Err(AppendRefusal::new(ErrorCode::INVALID_TXN_STATE, message))
         }
-        // An error that makes clients try again and ask for no metadata.
+        // Reported as NOT_ENOUGH_REPLICAS, which clients retry without refreshing metadata.
         ErrorCode::NETWORK_EXCEPTION
         | ErrorCode::COORDINATOR_LOAD_IN_PROGRESS
         | ErrorCode::COORDINATOR_NOT_AVAILABLE
@@ -203,7 +201,8 @@ fn verdict(code: ErrorCode, version: i16) -> Verdict {
     }
 }
 
-/// Bytes over which Kafka stumbles before it looks at partitions one by one: every partition gets the same answer.
+/// Finds a malformed batch that Kafka rejects before it handles partitions individually. Every partition then
+/// gets that error.
 fn refused_as_a_whole(request: &ProduceRequest, version: i16) -> Option<Box<Refused>> {
     let partitions = request.topic_data.iter().flat_map(|topic| &topic.partition_data);
     let refused = partitions.filter_map(|data| match &data.records {
@@ -218,7 +217,7 @@ impl PendingProduce {
         self.context.header.api_version >= TOPIC_IDS_FROM
     }
 
-    /// What is checked before the shard is asked.
+    /// Validates a batch before it is submitted to the shard.
     fn admit(&self, topic: TopicId, data: PartitionProduceData) -> Result<Admitted, AppendRefusal> {
         let handle = self.broker.led(topic, PartitionIndex(data.index)).map_err(AppendRefusal::of)?;
         let internal = Broker::is_internal(&handle.shared.topic);
@@ -242,7 +241,8 @@ impl PendingProduce {
         Ok(Admitted { handle, batch, verification, records })
     }
 
-    /// How the transaction's coordinator is asked about the partition; nothing where that was switched off.
+    /// Prepares the request that verifies or adds the partition at the transaction coordinator. Returns
+    /// `None` if verification is disabled and the version does not add partitions.
     fn verification(
         &self,
         handle: &PartitionHandle,
@@ -279,7 +279,7 @@ impl PendingProduce {
     ) {
         {
             let mut state = self.state();
-            // Gone with the reply when the time was over.
+            // The response has already been sent, after a timeout.
             let Some(topic) = state.response.responses.get_mut(part.0 as usize) else { return };
             let response = &mut topic.partition_responses[part.1 as usize];
             if !is_open(response) {
@@ -310,7 +310,7 @@ impl PendingProduce {
         let mut partitions = response.responses.iter().flat_map(|topic| &topic.partition_responses);
         let failed = partitions.clone().find(|partition| partition.error_code != ErrorCode::NONE);
         if self.acks == Acks::None {
-            // Without an answer, closing is the only way to tell the client.
+            // With acks=0 there is no response, so closing the connection is the only way to report an error.
             return match failed {
                 Some(partition) => {
                     Reply::Close(format!("a produce with acks 0 failed: {}", partition.error_code))
@@ -326,7 +326,7 @@ impl PendingProduce {
         call::reply(&self.context, &response)
     }
 
-    /// KIP-951: who leads instead, so that the client need not ask for metadata.
+    /// Adds the current leaders and their endpoints, which saves the client a Metadata request (KIP-951).
     fn say_leaders(&self, response: &mut ProduceResponse) {
         let (image, mut leaders) = (self.broker.image(), BTreeSet::new());
         for topic in &mut response.responses {
@@ -380,7 +380,7 @@ impl Expire for PendingProduce {
 }
 
 impl ProducePart {
-    /// The batch is in the log as far as the producer asked.
+    /// Completes the partition successfully: the batch has reached the requested `acks` level.
     pub(crate) fn accept(self, appended: Appended, effects: &mut Effects) {
         if let Some((traffic, bytes, records)) = &self.traffic {
             traffic.batches_in.fetch_add(1, Relaxed);
@@ -395,7 +395,8 @@ impl ProducePart {
         self.pending.settle((self.topic, self.partition), fill, effects);
     }
 
-    /// The error of an earlier batch of the same producer that was refused and is still missing from the log.
+    /// Returns the error of an earlier batch of the same producer that was rejected and is still missing from
+    /// the log.
     pub(crate) fn earlier_refusal(&self, producers: &Producers, now: Now) -> Option<ErrorCode> {
         let refused = &self.pending.broker.refused_batches;
         let (producer, sequence) = self.sequenced.filter(|_| !refused.is_empty(now.mono))?;
@@ -415,12 +416,12 @@ impl ProducePart {
         })
     }
 
-    /// The batch is not taken.
+    /// Completes the partition with an error.
     fn refuse(self, refusal: AppendRefusal, effects: &mut Effects) {
         self.refuse_at(Offset::NONE, refusal, effects);
     }
 
-    /// The batch is not taken by a log that starts at `log_start`, which some errors tell.
+    /// Completes the partition with an error. Some errors report `log_start` as the log start offset.
     pub(crate) fn refuse_at(self, log_start: Offset, refusal: AppendRefusal, effects: &mut Effects) {
         if let Some((traffic, ..)) = &self.traffic {
             traffic.batches_refused.fetch_add(1, Relaxed);
@@ -471,7 +472,7 @@ fn empty_response(topic: &TopicProduceData) -> TopicProduceResponse {
     }
 }
 
-/// Whether the partition has no answer yet: neither an offset nor an error.
+/// Returns whether the partition has no result yet: neither an offset nor an error.
 fn is_open(response: &PartitionProduceResponse) -> bool {
     response.error_code == ErrorCode::NONE && response.base_offset < 0
 }

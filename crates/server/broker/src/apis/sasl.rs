@@ -1,4 +1,5 @@
-//! SaslHandshake and SaslAuthenticate. A failed login gets its response after a delay, and then the connection closes.
+//! SaslHandshake and SaslAuthenticate. A failed login gets its response after a delay, and then the
+//! connection closes.
 
 use std::sync::Arc;
 
@@ -102,7 +103,7 @@ fn reject(call: Call<'_>, mechanism: &str, cause: &str, response: Option<Output>
     call.tickets.expire_at(call.ticket, call.now.mono.plus_ms(delay_ms.into()), Arc::new(rejection));
 }
 
-/// The tickets are those of the response and of the close.
+/// A delayed authentication failure. One ticket is for the response, and the next for closing the connection.
 struct Rejection {
     replies: Arc<Replies>,
     tickets: [Ticket; 2],

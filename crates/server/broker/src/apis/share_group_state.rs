@@ -1,4 +1,5 @@
-//! The five APIs by which brokers initialize, read, write, delete and summarize the state of share partitions.
+//! The five APIs by which brokers initialize, read, write, delete and summarize the state of share
+//! partitions.
 
 use base::error_code::ErrorCode;
 use base::refusal::Refusal;

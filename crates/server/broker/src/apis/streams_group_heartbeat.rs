@@ -22,9 +22,9 @@ use crate::access::{Caller, Rights};
 use crate::broker::Broker;
 use crate::call::{Call, controller_request};
 
-/// The version in which internal topics are created.
+/// The CreateTopics version that is used for internal topics.
 const CREATE_TOPICS_VERSION: i16 = 7;
-/// The most creation errors in a status.
+/// The maximum number of creation errors in a status detail.
 const ERRORS_SHOWN: usize = 3;
 
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {

@@ -1,4 +1,4 @@
-//! SyncGroup: the members of a generation get their assignments.
+//! SyncGroup: distributes the group leader's assignment to the members of a classic group's generation.
 
 use base::error_code::ErrorCode;
 use groups::{Reply, Verb};
@@ -9,7 +9,6 @@ use security::acl::Operation;
 
 use crate::call::Call;
 
-/// Takes up the request.
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: SyncGroupRequest = call.decode()?;
     let group = request.group_id.clone();

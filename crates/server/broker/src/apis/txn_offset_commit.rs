@@ -1,9 +1,10 @@
-//! TxnOffsetCommit: how far a group has read, if the transaction is committed.
+//! TxnOffsetCommit: commits a group's offsets as part of a transaction.
 //!
 //! ```text
-//!  known partitions ─► does the group's partition take part? ─► the transaction's coordinator ─► the group's coordinator
+//!  validate ─► transaction coordinator: verify or add the offsets partition ─► group coordinator
 //! ```
-//! From version 5 on it takes part from now on (KIP-890); before, its client must have said so by an AddOffsetsToTxn.
+//! From version 5 on, the request adds the group's `__consumer_offsets` partition to the transaction
+//! (KIP-890). Before that, the client must have sent AddOffsetsToTxn.
 
 use std::sync::Arc;
 
@@ -33,7 +34,6 @@ use crate::transactions::join::Join;
 /// The first version that makes the group's partition part of the transaction.
 const JOINS_FROM: i16 = 5;
 
-/// Takes up the request.
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: TxnOffsetCommitRequest = call.decode()?;
     let image = call.broker.image();
@@ -90,11 +90,11 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     Ok(())
 }
 
-/// What a client of a group is told of its transaction.
+/// Maps a transaction coordinator's error to the one that the TxnOffsetCommit response carries.
 fn told_to_clients(code: ErrorCode) -> ErrorCode {
     match code {
         ErrorCode::PRODUCER_FENCED => ErrorCode::INVALID_PRODUCER_EPOCH,
-        // It is to ask again, and not to look for another coordinator of its group.
+        // The client should retry without looking up the group coordinator again.
         ErrorCode::NETWORK_EXCEPTION | ErrorCode::NOT_COORDINATOR | ErrorCode::COORDINATOR_NOT_AVAILABLE => {
             ErrorCode::COORDINATOR_LOAD_IN_PROGRESS
         }

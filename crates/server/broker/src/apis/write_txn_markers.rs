@@ -1,6 +1,8 @@
-//! WriteTxnMarkers: a coordinator elsewhere, or an operator, says how transactions ended in partitions that are led here.
+//! WriteTxnMarkers: appends commit or abort markers to partitions that this broker leads. The sender is a
+//! remote transaction coordinator, or an operator aborting a hanging transaction.
 //!
-//! From version 2 on a marker says by which transaction version it ends one; with version 2 of that its epoch is new.
+//! From version 2 on, each marker carries its transaction version. With transaction version 2, the marker has
+//! a bumped producer epoch.
 
 use base::error_code::ErrorCode;
 use base::ids::{ProducerEpoch, ProducerId};
@@ -18,7 +20,6 @@ use crate::call::Call;
 use crate::shard::ShardOps;
 use crate::transactions::markers::write_here;
 
-/// Takes up the request.
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: WriteTxnMarkersRequest = call.decode()?;
     let image = call.broker.image();
@@ -59,7 +60,7 @@ fn marker_of(marker: &WritableTxnMarker) -> Marker {
     }
 }
 
-/// The codes come in the order of the request.
+/// Builds the response from `codes`, which are in request order.
 pub(super) fn respond(
     markers: &[WritableTxnMarker],
     codes: impl IntoIterator<Item = ErrorCode>,

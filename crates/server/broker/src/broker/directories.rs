@@ -1,4 +1,4 @@
-//! The log directories as requests see them: which there are, how full each is, and the replicas on their way between them.
+//! The log directories as request handlers see them: their states, free space and replica moves.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock, PoisonError, RwLock};
@@ -10,7 +10,7 @@ use super::Broker;
 use crate::log_dirs::LogDirState;
 use crate::moves::Moves;
 
-/// See the module.
+/// The broker's log directories and the replica moves between them.
 #[derive(Default)]
 pub(super) struct Directories {
     states: RwLock<Vec<Arc<LogDirState>>>,
@@ -18,43 +18,43 @@ pub(super) struct Directories {
     moves: Arc<Moves>,
 }
 
-/// What the operating system says of a log directory.
+/// A log directory's absolute path and disk space, from the operating system.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogDirFacts {
-    /// As it is reached from anywhere.
+    /// The absolute path.
     pub absolute: PathBuf,
-    /// The size of its file system; -1 when that is unknown.
+    /// The size of the file system in bytes; -1 if unknown.
     pub total_bytes: i64,
-    /// What may still be written there; -1 when that is unknown.
+    /// The bytes available for writing; -1 if unknown.
     pub usable_bytes: i64,
 }
 
-/// Asks the operating system.
+/// Queries the operating system for a directory's [`LogDirFacts`].
 type FindLogDirFacts = Box<dyn Fn(&Path) -> LogDirFacts + Send + Sync>;
 
 impl Broker {
-    /// The directories that its logs lie in.
+    /// Sets the broker's log directories.
     pub fn set_log_dirs(&self, dirs: Vec<Arc<LogDirState>>) {
         *self.directories.states.write().unwrap_or_else(PoisonError::into_inner) = dirs;
     }
 
-    /// `find` is asked about log directories from now on; without it their sizes are unknown.
+    /// Sets the function that queries disk space. Without one, sizes are reported as unknown.
     pub fn ask_about_log_dirs(&self, find: FindLogDirFacts) {
         // A second call changes nothing.
         let _ = self.directories.facts.set(find);
     }
 
-    /// All log directories, in the order of the configuration.
+    /// Returns all log directories, in `log.dirs` order.
     pub fn log_dirs(&self) -> Vec<Arc<LogDirState>> {
         self.directories.states.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// `OfflineLogDirectoryCount`: the log directories that failed.
+    /// Returns the number of failed log directories (`OfflineLogDirectoryCount`).
     pub fn offline_log_dir_count(&self) -> usize {
         self.log_dirs().iter().filter(|dir| !dir.is_online()).count()
     }
 
-    /// Whether a directory must not get new replicas (`cordoned.log.dirs`, KIP-1066).
+    /// Returns whether a directory is cordoned and must not get new replicas (`cordoned.log.dirs`, KIP-1066).
     pub(crate) fn is_cordoned(&self, dir: &LogDirState) -> bool {
         let config = self.config();
         config.cordoned_log_dirs.iter().any(|cordoned| cordoned == "*" || Path::new(cordoned) == dir.path())
@@ -68,7 +68,7 @@ impl Broker {
         }
     }
 
-    /// Replicas on their way to other log directories.
+    /// Returns the replica moves between log directories.
     pub fn moves(&self) -> &Arc<Moves> {
         &self.directories.moves
     }

@@ -1,4 +1,4 @@
-//! The brokers of the cluster as a client is told of them.
+//! The broker endpoints that are advertised to a client.
 
 use std::collections::BTreeSet;
 
@@ -7,24 +7,24 @@ use base::ids::NodeId;
 use super::Broker;
 use crate::context::ConnectionContext;
 
-/// A broker as one client is to reach it.
+/// A broker's address for one client's listener.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BrokerEndpoint {
-    /// Its id.
+    /// The broker id.
     pub id: NodeId,
-    /// A name or address.
+    /// The host name or IP address.
     pub host: String,
-    /// A port.
+    /// The port.
     pub port: i32,
-    /// Its rack, if it has one.
+    /// The broker's rack, if it has one.
     pub rack: Option<String>,
-    /// Whether it is registered but must not be used.
+    /// Whether the broker is registered but fenced.
     pub is_fenced: bool,
 }
 
 impl Broker {
-    /// The registered brokers as the client of `connection` is to reach them: by the listener that it came through, and
-    /// this node by the address that it dialled unless another is configured.
+    /// Returns the registered brokers' endpoints for the listener of `connection`. For this node, it is the
+    /// address that the client connected to, unless another is configured.
     pub fn endpoints(&self, connection: &ConnectionContext) -> impl Iterator<Item = BrokerEndpoint> {
         let image = self.image();
         let brokers = image.brokers().filter_map(|broker| {
@@ -40,7 +40,8 @@ impl Broker {
         brokers.collect::<Vec<_>>().into_iter()
     }
 
-    /// Any live broker: KRaft names one where clients look for the controller, because every broker forwards to it.
+    /// Returns a random unfenced broker. KRaft reports one as the controller id, because every broker
+    /// forwards to the controller.
     pub fn any_broker(&self) -> NodeId {
         let image = self.image();
         let live: Vec<NodeId> =
@@ -51,7 +52,8 @@ impl Broker {
         }
     }
 
-    /// Where those of `leaders` are that are alive: a client that is told who leads instead need not ask for metadata (KIP-951).
+    /// Returns the endpoints of the unfenced brokers among `leaders`, for responses that redirect a client
+    /// (KIP-951).
     pub(crate) fn leader_endpoints(
         &self,
         connection: &ConnectionContext,

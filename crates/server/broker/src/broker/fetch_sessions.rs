@@ -1,6 +1,6 @@
-//! The sessions of fetchers (KIP-227), which all connections share.
+//! The incremental fetch session cache (KIP-227), shared by all connections.
 //!
-//! Invariant: their lock is never held while a log is read.
+//! The cache's lock is never held while a log is read: its guard does not leave this module.
 
 use std::sync::{MutexGuard, PoisonError};
 
@@ -14,17 +14,18 @@ impl Broker {
     /// Applies a fetch request to its session; see [`FetchSessions::open`].
     ///
     /// # Errors
-    /// The session's own.
+    /// FETCH_SESSION_ID_NOT_FOUND and the other session errors of [`FetchSessions::open`].
     pub fn open_fetch_session(&self, request: SessionRequest, now: Now) -> Result<OpenFetch, ErrorCode> {
         self.fetch_sessions().open(request, now.mono, || (self.random)() as i32)
     }
 
-    /// Adds to a replica's fetch what changed meanwhile; see [`FetchSessions::look_again`].
+    /// Adds the partitions that changed meanwhile to a follower's fetch; see [`FetchSessions::look_again`].
     pub fn look_again(&self, fetch: &mut OpenFetch) {
         self.fetch_sessions().look_again(fetch);
     }
 
-    /// What of a fetch is told; see [`FetchSessions::answer`].
+    /// Updates the session and returns, per partition, whether the response must include it; see
+    /// [`FetchSessions::answer`].
     pub fn answer_fetch_session(&self, fetch: &OpenFetch, outcomes: &[Outcome]) -> Vec<bool> {
         if fetch.session_id == 0 {
             return vec![true; outcomes.len()];
@@ -32,7 +33,7 @@ impl Broker {
         self.fetch_sessions().answer(fetch, outcomes)
     }
 
-    /// Incremental fetch sessions open at the moment.
+    /// Returns the number of open incremental fetch sessions.
     pub fn fetch_session_count(&self) -> usize {
         self.fetch_sessions().len()
     }

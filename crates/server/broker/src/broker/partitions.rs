@@ -1,6 +1,7 @@
-//! The table of the partitions that this node hosts, and what a client is told of one that it cannot have here.
+//! The table of hosted partitions, and the errors for partitions that cannot be served here.
 //!
-//! Invariant: a partition stands in it once: its log has one owner.
+//! Invariant: a partition is inserted only while absent, so its log has one owner. Asserted in
+//! `insert_partition`.
 
 use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};
@@ -13,7 +14,7 @@ use storage::log::Checkpoint;
 use super::Broker;
 use crate::partition::{PartitionHandle, TopicIdPartition};
 
-/// The table.
+/// The hosted partitions by topic id and index.
 #[derive(Default)]
 pub(super) struct Partitions(RwLock<HashMap<TopicIdPartition, PartitionHandle>>);
 
@@ -28,24 +29,25 @@ impl Partitions {
 }
 
 impl Broker {
-    /// How many partitions this node hosts.
+    /// Returns the number of hosted partitions.
     pub fn partition_count(&self) -> usize {
         self.partitions.read().len()
     }
 
-    /// A partition that this node leads: what producers and consumers are served from.
+    /// Returns a partition that this node leads.
     ///
     /// # Errors
-    /// 100 or 3 when the metadata does not know it, 56 when its disk failed, 6 when another broker leads it.
+    /// Those of [`Broker::partition`], and NOT_LEADER_OR_FOLLOWER if this node is a follower.
     pub fn led(&self, topic: TopicId, index: PartitionIndex) -> Result<PartitionHandle, ErrorCode> {
         let handle = self.partition(topic, index)?;
         if handle.shared.leads() { Ok(handle) } else { Err(ErrorCode::NOT_LEADER_OR_FOLLOWER) }
     }
 
-    /// An online replica on this node, leader or follower.
+    /// Returns an online replica on this node, leader or follower.
     ///
     /// # Errors
-    /// 100 or 3 when the metadata does not know it, 56 when its disk failed, 6 when this node has no replica.
+    /// UNKNOWN_TOPIC_ID or UNKNOWN_TOPIC_OR_PARTITION if the metadata lacks the partition,
+    /// KAFKA_STORAGE_ERROR if its log is offline, NOT_LEADER_OR_FOLLOWER if this node has no replica.
     pub fn partition(&self, topic: TopicId, index: PartitionIndex) -> Result<PartitionHandle, ErrorCode> {
         match self.hosted(topic, index) {
             Some(handle) if handle.shared.is_offline() => Err(ErrorCode::KAFKA_STORAGE_ERROR),
@@ -54,7 +56,7 @@ impl Broker {
         }
     }
 
-    /// A partition that is in this node's table, also when its disk failed.
+    /// Returns a hosted partition, even if it is offline.
     pub fn hosted(&self, topic: TopicId, index: PartitionIndex) -> Option<PartitionHandle> {
         self.partitions.read().get(&(topic, index)).cloned()
     }
@@ -71,19 +73,17 @@ impl Broker {
         }
     }
 
-    /// A partition is hosted from now on.
     pub(crate) fn insert_partition(&self, handle: PartitionHandle) {
         let replica = handle.shared.replica();
         let before = self.partitions.write().insert(replica, handle);
         debug_assert!(before.is_none(), "a partition is hosted once");
     }
 
-    /// A partition is no longer hosted.
     pub(crate) fn remove_partition(&self, topic: TopicId, index: PartitionIndex) -> Option<PartitionHandle> {
         self.partitions.write().remove(&(topic, index))
     }
 
-    /// What is to be written down of all logs, by log directory.
+    /// Returns the checkpoint entries of all logs, by log directory.
     pub fn checkpoints(&self) -> BTreeMap<PathBuf, Vec<Checkpoint>> {
         let mut by_dir: BTreeMap<PathBuf, Vec<Checkpoint>> = BTreeMap::new();
         for handle in self.partitions() {
@@ -94,17 +94,17 @@ impl Broker {
         by_dir
     }
 
-    /// All partitions hosted at the moment.
+    /// Returns all hosted partitions, in no particular order.
     pub fn partitions(&self) -> Vec<PartitionHandle> {
         self.partitions.read().values().cloned().collect()
     }
 }
 
 impl PartitionHandle {
-    /// Compares the epoch that a client believes in with the leader's.
+    /// Checks a request's `current_leader_epoch` against the partition's. -1 skips the check.
     ///
     /// # Errors
-    /// 74 when the client's is older, 75 when it is newer.
+    /// FENCED_LEADER_EPOCH if the request's epoch is older, UNKNOWN_LEADER_EPOCH if it is newer.
     pub fn check_leader_epoch(&self, claimed: LeaderEpoch) -> Result<(), ErrorCode> {
         let own = self.shared.leader_epoch();
         match claimed {

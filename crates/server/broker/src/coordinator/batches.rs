@@ -1,4 +1,5 @@
-//! Decisions as batches: as many in one as fit, none in two.
+//! Packs the records of write operations into batches. A batch may hold several operations; no operation is
+//! split across batches.
 
 use std::iter::Peekable;
 use std::vec::IntoIter;
@@ -16,33 +17,34 @@ use wire::output::Output;
 use super::{Logged, RecordOf};
 use crate::shard::origin_of;
 
-/// A batch takes no further decision beyond this size. One decision alone may be as large as the topic lets a batch be.
+/// No further operation is added to a batch of this size. A single operation may be as large as
+/// `max.message.bytes`.
 const BATCH_BYTES: usize = 64 << 10;
 
-/// A guess at the size of a record, so that buffers seldom grow.
+/// The estimated size of a record, for preallocating buffers.
 const RECORD_BYTES: usize = 128;
 
-/// The records of one decision, which are all seen or none.
+/// The records of one write operation, which are appended atomically.
 pub(super) struct Staged<M: Logged> {
-    /// The offset of the first.
+    /// The offset of the first record.
     pub(super) base: Offset,
     pub(super) records: Vec<RecordOf<M>>,
     pub(super) in_transaction: InTransaction,
 }
 
-/// A batch with the place that it must get, and the checks that it must pass.
+/// An encoded batch, the base offset that it must get, and its append origin, which selects the validation.
 pub(super) struct Written {
     pub(super) base: Offset,
     pub(super) batch: Bytes,
     pub(super) origin: Origin,
 }
 
-/// The batches of decisions that follow one another, each with its first offset.
+/// An iterator that encodes consecutive operations as batches.
 pub(super) struct Batches<M: Logged> {
     staged: Peekable<IntoIter<Staged<M>>>,
     compression: Compression,
     now: WallTime,
-    /// The record that is being written.
+    /// The scratch buffer for one record.
     record: Output,
 }
 
@@ -95,7 +97,7 @@ impl<M: Logged> Iterator for Batches<M> {
     }
 }
 
-/// The batch that ends a producer's transaction in a log.
+/// Returns the control batch with a transaction's commit or abort marker.
 pub(crate) fn marker_batch(marker: &Marker, now: WallTime) -> Bytes {
     let value = EndTxnMarker { coordinator_epoch: marker.coordinator_epoch };
     end_txn_batch(now.0, marker.producer.id, marker.producer.epoch, marker.committed, value)

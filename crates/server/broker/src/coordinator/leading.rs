@@ -1,5 +1,5 @@
-//! The way to the coordinators of an internal topic: which of its partitions are coordinated here, since which election, and the
-//! queue to their machines.
+//! The broker's handle to the coordinators of one internal topic: their event queue, and the partitions and
+//! leader epochs that they were elected for.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -12,25 +12,26 @@ use metadata::image::Image;
 use super::{CoordinatorQueue, Event, Lead, Logged, OnEffect};
 use crate::broker::Broker;
 
-/// See the module. Invariant: it leads what the published metadata says, each partition in its present epoch.
+/// The handle to one internal topic's coordinators. Each metadata update elects and resigns them, so that
+/// they match the partitions that this broker leads and their leader epochs.
 pub struct Leading<M: Logged> {
     pub(crate) queue: Arc<CoordinatorQueue<M>>,
     led: Mutex<BTreeMap<PartitionIndex, (TopicId, LeaderEpoch)>>,
 }
 
 impl<M: Logged> Leading<M> {
-    /// Coordinates nothing yet.
+    /// Creates a handle that coordinates no partitions.
     pub fn new(queue: Arc<CoordinatorQueue<M>>) -> Self {
         Self { queue, led: Mutex::default() }
     }
 
-    /// The partition that a group or a transactional id belongs to.
+    /// Returns the partition that owns a group id, transactional id or share key.
     pub(crate) fn partition_of(image: &Image, key: &str) -> PartitionIndex {
         let count = image.topic_by_name(M::TOPIC).map_or(1, |topic| topic.partitions.len());
         PartitionIndex(groups::partition_of(key, count as i32))
     }
 
-    /// Looks at what the coordinator of a group or a transactional id knows.
+    /// Runs a read operation on the coordinator that owns `key`.
     pub(crate) fn look(
         &self,
         image: &Image,
@@ -40,7 +41,7 @@ impl<M: Logged> Leading<M> {
         self.look_at(Self::partition_of(image, key), look);
     }
 
-    /// Looks at what a partition's coordinator knows.
+    /// Runs a read operation on a partition's coordinator.
     pub(crate) fn look_at(
         &self,
         partition: PartitionIndex,
@@ -49,12 +50,13 @@ impl<M: Logged> Leading<M> {
         self.queue.submit_one(Event::Look(partition, Box::new(look)));
     }
 
-    /// The partitions that are coordinated here.
+    /// Returns the partitions that this broker coordinates.
     pub(crate) fn partitions(&self) -> Vec<PartitionIndex> {
         self.led.lock().unwrap_or_else(PoisonError::into_inner).keys().copied().collect()
     }
 
-    /// What the coordinators are to be told now that `image` counts. `make` gives a machine that has led nothing.
+    /// Returns the election and resignation events that bring the coordinators in line with `image`. `make`
+    /// creates a new state machine.
     pub(crate) fn lead(
         &self,
         broker: &Broker,
@@ -75,7 +77,7 @@ impl<M: Logged> Leading<M> {
             if led.get(&partition) == Some(&(topic, epoch)) {
                 continue;
             }
-            // One whose disk failed is looked at again with the next change.
+            // An offline partition is retried on the next metadata update.
             let Ok(handle) = broker.led(topic, partition) else { continue };
             let (machine, on_effect) = (make(), on_effect.clone());
             events.push(Event::Lead(Box::new(Lead { partition, epoch, handle, machine, on_effect })));

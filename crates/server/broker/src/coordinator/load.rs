@@ -1,4 +1,4 @@
-//! Reading a coordinator's log from its begin to its end, away from whoever answers.
+//! Loads a coordinator's state by replaying its log, off the thread that serves requests.
 
 use std::sync::Arc;
 
@@ -13,20 +13,20 @@ use wire::record::{Record, Records};
 use super::{CoordinatorQueue, Event, Lead, Logged};
 use crate::partition::PartitionShared;
 
-/// The largest batch, decompressed.
+/// The maximum decompressed size of a batch.
 const BATCH_LIMIT: usize = 1 << 30;
 
-/// The state that a log says.
+/// The coordinator state that results from replaying a log.
 pub struct Loaded<H> {
-    /// At the high watermark.
+    /// The state at the high watermark.
     pub(super) committed: H,
     pub(super) high_watermark: Offset,
-    /// At the log's end.
+    /// The state at the log end offset.
     pub(super) hard: H,
     pub(super) log_end: Offset,
 }
 
-/// A log to be read.
+/// A job that loads one coordinator partition.
 pub struct LoadJob<M: Logged> {
     partition: PartitionIndex,
     epoch: LeaderEpoch,
@@ -46,7 +46,7 @@ impl<M: Logged> LoadJob<M> {
         }
     }
 
-    /// Reads it, and tells the coordinators.
+    /// Replays the log and submits the result as [`Event::Loaded`].
     pub fn run(self) {
         let loaded = self.load();
         self.queue.submit_one(Event::Loaded(self.partition, self.epoch, loaded));
@@ -85,14 +85,15 @@ impl<M: Logged> LoadJob<M> {
 
 struct Reading<M: Logged> {
     hard: M::Hard,
-    /// The state at the high watermark, once something above it was read.
+    /// The state at the high watermark, saved when replay passes it.
     committed: Option<M::Hard>,
     high_watermark: Offset,
     decompressors: Decompressors,
 }
 
 impl<M: Logged> Reading<M> {
-    /// Replays whole batches; the last one may be cut. Gives the offset behind the last whole one.
+    /// Replays the whole batches in `bytes`, ignoring a truncated last one. Returns the offset after the last
+    /// whole batch.
     fn take(&mut self, bytes: &Bytes) -> Result<Option<Offset>, String> {
         let mut position = 0;
         let mut next = None;

@@ -1,8 +1,8 @@
-//! One partition that is led: its machine, and those that wait for answers.
+//! One coordinator partition that this node leads: its state machine and its pending replies.
 //!
 //! ```text
-//!  Loading ─► Active          the log was read
-//!     └─────► Failed          it cannot be: every question is refused until another epoch begins
+//!  Loading ─► Active    the log was replayed
+//!     └─────► Failed    loading failed: requests get COORDINATOR_NOT_AVAILABLE until the next leader epoch
 //! ```
 
 use std::collections::HashMap;
@@ -22,7 +22,7 @@ use super::{CoordinatorQueue, Lead, Logged, OnEffect, OnReply};
 use crate::partition::PartitionHandle;
 use crate::shard::{Append, Appender, CoordinatorPart, MISPLACED, Op, Outcome};
 
-/// See the module.
+/// A coordinator partition in one leader epoch.
 pub(super) struct Led<M: Logged> {
     partition: PartitionIndex,
     epoch: LeaderEpoch,
@@ -34,7 +34,7 @@ pub(super) struct Led<M: Logged> {
 }
 
 enum State<M: Logged> {
-    /// With the machine that is to begin on what the log says.
+    /// Holds the state machine until the log is replayed.
     Loading(M),
     Active(Box<Active<M>>),
     Failed,
@@ -42,13 +42,14 @@ enum State<M: Logged> {
 
 struct Active<M: Logged> {
     shard: Shard<M>,
-    /// The log's end when it was read: until it is committed, an earlier leader may have told more than is committed here.
+    /// The log end offset at load. Until the high watermark reaches it, the committed state here may be older
+    /// than what a previous leader has exposed.
     began_at: Offset,
     waiting: HashMap<Ticket, OnReply<M::Reply>>,
     next_ticket: Ticket,
-    /// Decided and not written yet.
+    /// Records that are not yet submitted to the shard.
     staged: Vec<Staged<M>>,
-    /// Committed, and not done yet.
+    /// Side effects of committed records that have not run yet.
     effects: Vec<M::Effect>,
     outputs: Vec<Output<M>>,
 }
@@ -63,10 +64,11 @@ impl<M: Logged> Led<M> {
         self.epoch
     }
 
-    /// The machine with a state that is no older than what any leader has told.
+    /// Returns the state machine for a read, once its committed state is at least as new as any that a
+    /// previous leader exposed.
     ///
     /// # Errors
-    /// Why it cannot answer.
+    /// COORDINATOR_LOAD_IN_PROGRESS until then, and COORDINATOR_NOT_AVAILABLE if loading failed.
     pub(super) fn shard(&self) -> Result<&Shard<M>, ErrorCode> {
         match &self.state {
             State::Loading(_) => Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS),
@@ -78,7 +80,7 @@ impl<M: Logged> Led<M> {
         }
     }
 
-    /// The log was read.
+    /// Activates the partition with its loaded state, or marks it as failed.
     pub(super) fn loaded(
         &mut self,
         loaded: Result<Loaded<M::Hard>, String>,
@@ -112,7 +114,8 @@ impl<M: Logged> Led<M> {
         self.state = State::Active(Box::new(active));
     }
 
-    /// What was loaded above the high watermark is committed some day: then answers may leave that were decided on it.
+    /// Subscribes to the commit of the records that were loaded above the high watermark. Replies that depend
+    /// on them wait for it.
     pub(super) fn await_commit(&self, queue: &Arc<CoordinatorQueue<M>>) {
         if matches!(&self.state, State::Active(active) if active.shard.uncommitted() > 0) {
             let op = Op::AwaitCommit(
@@ -137,7 +140,7 @@ impl<M: Logged> Led<M> {
         }
     }
 
-    /// Does what is due. To be called after everything else that happens to it.
+    /// Fires the timers that are due. Call it after the run's other events.
     pub(super) fn tick(&mut self, now: Now) {
         self.next_timeout = match &mut self.state {
             State::Active(active) => {
@@ -151,12 +154,12 @@ impl<M: Logged> Led<M> {
         };
     }
 
-    /// When its first timer was due at the last [`Led::tick`].
+    /// Returns the earliest timer as of the last [`Led::tick`].
     pub(super) fn next_timeout(&self) -> Option<MonoTime> {
         self.next_timeout
     }
 
-    /// Writes all that was decided since the last time, and does what was committed.
+    /// Runs the side effects of committed records, and submits the staged records to the shard.
     pub(super) fn write(&mut self, queue: &Arc<CoordinatorQueue<M>>, compression: Compression, now: Now) {
         let State::Active(active) = &mut self.state else { return };
         for effect in active.effects.drain(..) {
@@ -175,8 +178,8 @@ impl<M: Logged> Led<M> {
         self.handle.shard.submit(&mut ops.by_ref().collect());
     }
 
-    /// A shard says what came of a batch. Gives the partition back, to be loaded again, if its log is not as the machine
-    /// believes.
+    /// Handles an append result. Returns the partition, to be reloaded, if the log end offset differs from
+    /// what the state machine expected.
     pub(super) fn told(&mut self, outcome: Outcome, now: Now) -> Option<Lead<M>> {
         let State::Active(active) = &mut self.state else { return None };
         let epoch = self.epoch;
@@ -185,7 +188,8 @@ impl<M: Logged> Led<M> {
                 active.shard.committed_to(epoch, end, &mut active.outputs);
                 active.settle(ErrorCode::NOT_COORDINATOR);
             }
-            // Batches behind one that was refused are misplaced as well, and forgotten with it.
+            // Batches behind a rejected one fail with `MISPLACED` too, but were already reverted with it and
+            // need no reload.
             Outcome::Refused(base, MISPLACED) if active.shard.has_write_at(base) => {
                 return self.begin_again();
             }
@@ -205,7 +209,7 @@ impl<M: Logged> Led<M> {
         Some(Lead { partition: self.partition, epoch: self.epoch, handle, machine, on_effect })
     }
 
-    /// This node does not lead any more.
+    /// Fails the pending replies with NOT_COORDINATOR.
     pub(super) fn resign(self) {
         if let State::Active(active) = self.state {
             active.resign();
@@ -224,7 +228,7 @@ impl<M: Logged> Led<M> {
 }
 
 impl<M: Logged> Active<M> {
-    /// Carries out what the machine wants. `refused` is what clients are told of an append that failed.
+    /// Processes the state machine's outputs. `refused` is the error for operations whose append failed.
     fn settle(&mut self, refused: ErrorCode) {
         for output in self.outputs.drain(..) {
             match output {
@@ -245,7 +249,7 @@ impl<M: Logged> Active<M> {
         }
     }
 
-    /// Whoever waits is told to look for another coordinator.
+    /// Fails the pending replies with NOT_COORDINATOR, and returns the state machine.
     fn resign(mut self) -> M {
         self.shard.resigned(&mut self.outputs);
         self.settle(ErrorCode::NOT_COORDINATOR);
@@ -253,8 +257,8 @@ impl<M: Logged> Active<M> {
     }
 }
 
-/// What clients are told whose answer was decided on something that was refused with `code`: that may be the fault of one
-/// producer alone.
+/// Returns the error for an operation that was reverted because an earlier append failed with `code`. Errors
+/// that are specific to that append's producer become retriable.
 fn told_to_followers(code: ErrorCode) -> ErrorCode {
     match code {
         ErrorCode::INVALID_PRODUCER_EPOCH
@@ -264,7 +268,7 @@ fn told_to_followers(code: ErrorCode) -> ErrorCode {
     }
 }
 
-/// What a client of a coordinator is told when an append fails with `code`.
+/// Maps an append error to the error that the coordinator's client gets.
 fn told_to_clients(code: ErrorCode) -> ErrorCode {
     match code {
         ErrorCode::UNKNOWN_TOPIC_OR_PARTITION

@@ -1,9 +1,11 @@
-//! Where this node's replicas lie, told to the controller (AssignReplicasToDirs, KIP-858).
+//! Reports the log directory of each replica to the controller (AssignReplicasToDirs, KIP-858), like Kafka's
+//! `AssignmentsManager`.
 //!
 //! ```text
-//!  a log is made, found or moved ─► compare with the metadata ─► wanted ─► one request under way ─► published: nothing left
+//!  a log is created, found or moved ─► differs from the metadata ─► pending ─► in flight ─► done, or retried
 //! ```
-//! Invariant: what is wanted is told until the controller has answered it; what came meanwhile goes into the next request.
+//! At most one request is in flight. Its assignments are retried until the controller responds without a
+//! top-level error; a newer assignment of the same replica replaces the retried one.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -20,13 +22,13 @@ use crate::broker::Broker;
 use crate::controller::Answer;
 use crate::partition::TopicIdPartition;
 
-/// Replicas in one request at most, as in Apache Kafka.
+/// The maximum number of replicas per request, as in Apache Kafka.
 const REQUEST_MAX: usize = 2000;
 
-/// The pause after a request that was not carried out.
+/// The backoff after a failed request.
 pub(crate) const RETRY_MS: i64 = 500;
 
-/// What the controller is still to be told.
+/// The directory assignments that remain to be reported.
 pub(super) struct Assignments {
     broker: Arc<Broker>,
     state: Arc<Mutex<State>>,
@@ -35,11 +37,11 @@ pub(super) struct Assignments {
 #[derive(Default)]
 struct State {
     wanted: BTreeMap<TopicIdPartition, DirectoryId>,
-    /// What the request under way says; empty when there is none.
+    /// The assignments of the request in flight; empty if there is none.
     told: BTreeMap<TopicIdPartition, DirectoryId>,
-    /// The last request was not carried out.
+    /// The last request failed.
     refused: bool,
-    /// Not before this.
+    /// The earliest time for the next request.
     next: MonoTime,
 }
 
@@ -56,14 +58,14 @@ impl Assignments {
         };
     }
 
-    /// When a request is due.
+    /// Returns when the next request is due.
     pub(super) fn next_timeout(&self) -> Option<MonoTime> {
         let state = self.state();
         let is_registered = self.broker.producer_ids().epoch() != BrokerEpoch::default();
         (is_registered && !state.wanted.is_empty() && state.told.is_empty()).then_some(state.next)
     }
 
-    /// Tells the controller, once this broker is registered and unless a request is under way.
+    /// Sends the pending assignments, if this broker is registered and no request is in flight.
     pub(super) fn submit(&self, now: Now) {
         let is_registered = self.broker.producer_ids().epoch() != BrokerEpoch::default();
         let request = {
@@ -109,7 +111,7 @@ impl Assignments {
     }
 }
 
-/// What says of each replica where it lies, in the current epoch of `broker`.
+/// Builds an AssignReplicasToDirs request with the current broker epoch.
 pub(crate) fn request(
     broker: &Broker,
     replicas: &BTreeMap<TopicIdPartition, DirectoryId>,

@@ -1,6 +1,6 @@
-//! What the configs and the metadata mean for a hosted partition: how its log is kept, and who leads it.
+//! Derives a hosted partition's log config and its leader and ISR state from the configs and the metadata.
 //!
-//! Invariant: this process leads nothing before the metadata knows it.
+//! This node is a follower of every partition until the metadata has the registration of its incarnation.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ use crate::shard::Op;
 use crate::topic_config::log_config;
 
 impl Hosting {
-    /// Configs of this broker, or of all brokers, were set: they count from now on, for topics too.
+    /// Applies dynamic broker configs, and reconfigures all topics if their defaults changed.
     pub(super) fn follow_broker_configs(&self, image: &Image, delta: &Delta) {
         let of_topics = |layers: Arc<Layers>, config: Arc<BrokerConfig>| {
             (layers.topic_config(&Properties::new()), config.producer_id_expiration_ms)
@@ -56,7 +56,8 @@ impl Hosting {
         }
     }
 
-    /// What this node is to a partition from now on: who asks hears it at once, its shard before anything that comes after.
+    /// Publishes a partition's new role and leader epoch to request handlers. Returns the state, which the
+    /// caller must submit to the shard.
     pub(super) fn standing(
         &self,
         shared: &PartitionShared,
@@ -77,14 +78,15 @@ impl Hosting {
     pub(super) fn governed(&self, image: &Image, topic: &Topic) -> Governed {
         let overrides = texts(&image.topic_config(&topic.name));
         let config = self.broker.layers().topic_config(&overrides).or_else(|error| {
-            // The controller checks before it writes; another version's controller may know values that this does not.
+            // The controller validates configs, but one of another version may accept values that this node
+            // does not.
             tracing::error!(topic = %topic.name, %error, "the topic's configs are not understood; defaults apply");
-            // A log that took itself for untiered would forget its remote records.
+            // A log that falls back to untiered would lose track of its remote records.
             let tiered = overrides.iter().filter(|(name, _)| *name == "remote.storage.enable").map(|(name, value)| (name.clone(), value.clone()));
             self.broker.layers().topic_config(&tiered.collect()).or_else(|_| self.broker.layers().topic_config(&Properties::new()))
         });
         let mut config = config.expect("the node's own configs were checked");
-        // The controller refuses this for a topic, but the brokers' default can change under it.
+        // The controller rejects compaction on a tiered topic, but the broker default can change afterwards.
         config.cleanup_policy.compact &= !config.remote_storage_enable;
         let log = Arc::new(log_config(&config, &self.broker.config()));
         Governed { log, min_in_sync: config.min_insync_replicas, tiering: Tiering::of(&config) }

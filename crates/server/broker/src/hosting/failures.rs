@@ -1,4 +1,4 @@
-//! A log directory fails: its partitions go offline, the others go on.
+//! Handles a log directory failure: its partitions go offline, and the other directories keep serving.
 
 use std::sync::Arc;
 
@@ -7,7 +7,7 @@ use crate::log_dirs::{LogDirState, check_rest};
 use crate::shard::Op;
 
 impl Hosting {
-    /// Takes the partitions of directories offline that failed since the last call.
+    /// Takes the partitions of newly failed directories offline. Returns an error if the node must shut down.
     pub(super) fn give_up_failed_dirs(&mut self) -> Result<(), String> {
         let mut failed = Vec::new();
         for dir in self.dirs.iter_mut().filter(|dir| !dir.given_up && !dir.state.is_online()) {
@@ -31,7 +31,7 @@ impl Hosting {
             handle.shard.submit_one(Op::TakeOffline(handle.slot));
             count += 1;
         }
-        // What waits there to be removed goes at the next start that finds the directory.
+        // Its pending deletions happen at the next startup that can read the directory.
         self.removals.retain(|(_, removal)| !removal.starts_with(path));
         tracing::error!(dir = %path.display(), partitions = count, "partitions went offline with their log directory");
     }

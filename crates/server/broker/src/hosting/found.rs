@@ -1,6 +1,6 @@
-//! Logs that were found at the start: the first publication says whose each is.
+//! Matches the logs found at startup to the topics in the first metadata update.
 //!
-//! Invariant: after it each of them is hosted or set aside.
+//! Invariant: after that update, each of them is hosted or has been renamed as stray or deleted.
 
 use std::collections::BTreeSet;
 
@@ -13,19 +13,20 @@ use storage::log::Log;
 use super::{Hosting, NewPartition};
 
 impl Hosting {
-    /// Takes a log that was found at the start. The first publication says whose it is.
+    /// Adds a log that was found at startup. The first metadata update decides which topic it belongs to.
     pub fn found(&mut self, log: Box<Log>) {
         self.found.entry(log.topic_partition().clone()).or_default().push(log);
     }
 
-    /// Whether logs that were found wait to be claimed. Until then only the checkpoints know where they begin, and must not
-    /// be replaced.
+    /// Returns whether any log found at startup is still unclaimed. If so, the checkpoint files must not be
+    /// rewritten, because that would drop its log start offset.
     pub fn has_unclaimed(&self) -> bool {
         !self.found.is_empty()
     }
 
-    /// Deletes the logs found at the start that were reassigned or deleted while the broker was down. `deleted_topics` reads the
-    /// metadata log: a topic that is merely unknown may belong to a controller that lost its data, and stays as a stray.
+    /// Deletes the logs found at startup that were reassigned or deleted while the broker was down.
+    /// `deleted_topics` reads the metadata log: a topic that is merely unknown may belong to a controller
+    /// that lost its data, and is kept as a stray.
     pub fn delete_obsolete(
         &mut self,
         image: &Image,
@@ -52,10 +53,10 @@ impl Hosting {
         }
     }
 
-    /// A log found at the start, if it is of this very topic and not of an earlier one of the same name.
+    /// Claims the log found at startup for this partition. A log with another topic id is renamed as a stray.
     ///
-    /// Two are there when a crash came while a replica was moved to another directory: the moved one has all that the other
-    /// has, and whatever was appended later stands in one of them alone.
+    /// A crash during a move between directories can leave two logs. The longer one wins, because later
+    /// appends went to only one of them; on a tie, the one in the assigned directory.
     pub(super) fn take_found(&mut self, name: &TopicPartition, topic: &Topic, now: Now) -> Option<Log> {
         let found = self.found.remove(name)?;
         let of_topic = |log: &Log| log.topic_id().is_none_or(|id| id == topic.id);
@@ -80,14 +81,14 @@ impl Hosting {
     pub(super) fn adopt_found(&mut self, mut log: Log, new: NewPartition<'_>) {
         log.update_config(new.config.log.clone());
         if let Err(error) = log.assign_topic_id(new.topic.id) {
-            // It is offline from here on, and says so to whoever writes.
+            // The log is offline from now on, and appends to it fail.
             tracing::error!(partition = %log.topic_partition(), %error, "its topic's id cannot be noted");
             self.dirs[new.dir].state.observe(&error);
         }
         self.adopt(log, new);
     }
 
-    /// Logs that were found and belong to nothing: after the first publication none is left.
+    /// Renames all unclaimed logs as strays.
     pub(super) fn set_strays_aside(&mut self, now: Now) {
         for (name, logs) in std::mem::take(&mut self.found) {
             self.repairs.remove(&name);

@@ -1,4 +1,5 @@
-//! Replicas are moved to other log directories: what may be moved, and what is left to do when a move is over.
+//! Starts and finishes replica moves between log directories: validation, cleanup, and recovery after a
+//! restart.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -18,16 +19,16 @@ use crate::log_dirs::LogDirState;
 use crate::moves::{Ask, Outcome, ReplicaMove};
 use crate::partition::PartitionHandle;
 
-/// The longest name that Linux and Kafka give a directory.
+/// The maximum length of a directory name, in Linux and in Kafka.
 const NAME_MAX: usize = 255;
 
 impl Hosting {
-    /// Takes copies that an earlier life of the node had not completed.
+    /// Adds the future replicas that a previous process left unfinished.
     pub fn found_futures(&mut self, futures: Vec<PartitionDir>) {
         self.futures.extend(futures);
     }
 
-    /// Begins the moves that were asked for.
+    /// Starts the moves that AlterReplicaLogDirs requests have asked for.
     pub(super) fn begin_asked(&mut self, now: Now) {
         for Ask { wanted, answer } in self.broker.moves().take_asked() {
             let codes =
@@ -58,7 +59,7 @@ impl Hosting {
         let (image, index) = (self.broker.image(), PartitionIndex(index));
         let known = image.topic_by_name(topic).filter(|topic| topic.partition(index).is_some());
         let Some(handle) = known.and_then(|topic| self.broker.hosted(topic.id, index)) else {
-            // Where it is to be made when it is.
+            // Remember the directory in case the replica is created later.
             self.preferred.insert(name, target);
             let here = ErrorCode::REPLICA_NOT_AVAILABLE;
             return Err(known.map_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, |_| here));
@@ -77,7 +78,7 @@ impl Hosting {
             return Ok(());
         }
         if self.broker.offline_log_dir_count() > 0 {
-            // The same replica may be on its way to a directory that is offline.
+            // The offline directory may already hold a future replica of this partition.
             return Err(ErrorCode::KAFKA_STORAGE_ERROR);
         }
         self.begin_move(handle, target, now)
@@ -119,7 +120,7 @@ impl Hosting {
         Ok(())
     }
 
-    /// Does what is left to do for moves that are over, or that a failed directory ends.
+    /// Cancels moves whose source or target has failed, and cleans up after all moves that have ended.
     pub(super) fn end_moves(&mut self, now: Now) {
         for moved in self.broker.moves().all() {
             let is_broken = !moved.source.is_online() || !moved.target.is_online();
@@ -132,7 +133,7 @@ impl Hosting {
         }
     }
 
-    /// The topic is gone.
+    /// Cancels the move of a replica that is being removed.
     pub(super) fn cancel_move(&mut self, handle: &PartitionHandle, now: Now) {
         if let Some(moved) = self.broker.moves().get(handle.shared.replica()) {
             moved.cancel();
@@ -156,15 +157,15 @@ impl Hosting {
             self.forgotten = true;
             return self.remove_later(moved.set_aside.clone(), now);
         }
-        // A copy of what lies in a failed directory may be all that is left of it.
+        // If the source directory failed, the future replica may be the only copy left.
         if moved.source.is_online() {
             self.set_aside(&name, &moved.future, DirKind::Deleted, now);
         }
         self.review(&self.broker.image(), &moved.handle);
     }
 
-    /// The copy that was on its way into directory `dir` when the node ended, if the replica itself is nowhere: it becomes
-    /// the replica. Not while a directory is offline, which may hold it.
+    /// Promotes a future replica found in directory `dir` to the current one, if no current one exists. Does
+    /// nothing while a directory is offline, because that may hold the current one.
     pub(super) fn promote(
         &mut self,
         name: &TopicPartition,
@@ -198,7 +199,8 @@ impl Hosting {
         opened.inspect_err(|error| target.observe(error)).ok()
     }
 
-    /// Copies that were on their way when the node ended begin anew: how far they had come nobody wrote down.
+    /// Restarts the moves of future replicas found at startup. They copy from the beginning, because their
+    /// progress is not persisted.
     pub(super) fn resume_moves(&mut self, now: Now) {
         for future in std::mem::take(&mut self.futures) {
             let Some(dir) = self.dir_of(&future.path) else { continue };
@@ -214,7 +216,7 @@ impl Hosting {
                 continue;
             }
             if let Some(handle) = hosted.filter(|handle| !Arc::ptr_eq(&handle.shared.log_dir(), &target)) {
-                // What is in the way was told; the replica stays where it is.
+                // `begin_move` has logged any failure; the replica stays where it is.
                 let _ = self.begin_move(handle, target, now);
             }
         }

@@ -1,6 +1,8 @@
-//! Which log directory a new log is made in.
+//! Chooses the log directory for a new log.
 //!
-//! Invariant: none is made where an older one may lie in a directory that is offline.
+//! Invariant: no log is created if an older one may be in an offline directory, unless AlterReplicaLogDirs
+//! named a directory for it. Checked by the test
+//! `beside_a_directory_that_is_offline_only_what_is_new_is_made`.
 
 use base::ids::{DirectoryId, PartitionIndex, TopicId};
 use storage::directory::TopicPartition;
@@ -8,16 +10,18 @@ use storage::directory::TopicPartition;
 use super::Hosting;
 
 impl Hosting {
-    /// Whether a partition that comes here never had a log here. The controller learns later than the disk where a log is, so
-    /// of any other one the metadata do not tell whether it lies in a directory that is offline.
+    /// Returns whether a partition was assigned to this broker while it was running, and so has no log here.
+    /// For any other partition the metadata cannot rule out a log in an offline directory, because directory
+    /// assignments are reported after the log is created.
     pub(super) fn is_new(&self, topic: TopicId, index: PartitionIndex) -> bool {
         let before = self.broker.image();
         let known = before.topic_by_id(topic).and_then(|topic| topic.partition(index));
         self.is_published && !known.is_some_and(|partition| self.is_here(partition))
     }
 
-    /// The directory for a log that is not there: the one that the metadata names, or, when it leaves that open, the one
-    /// with the fewest partitions that takes new ones. `None` when the log may lie in a directory that is offline.
+    /// Returns the directory for a new log: the one that AlterReplicaLogDirs requested, else the one in the
+    /// metadata, else the one with the fewest partitions, avoiding cordoned and full ones. Returns `None` if
+    /// the log may be in an offline directory.
     pub(super) fn place(
         &mut self,
         assigned: DirectoryId,

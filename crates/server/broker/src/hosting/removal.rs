@@ -1,6 +1,8 @@
-//! Logs that leave this node: let go, set aside at once, removed later.
+//! Removes replicas from this node: releases the log, renames its directory immediately, and deletes the
+//! files later.
 //!
-//! Invariant: the checkpoints forget a log before another one of its name is made.
+//! Invariant: a log's checkpoint entries are dropped before another log of the same name is created. Checked
+//! by the test `a_topic_that_takes_the_name_of_one_deleted_in_the_same_publication_gets_a_log_of_its_own`.
 
 use std::path::PathBuf;
 
@@ -41,12 +43,12 @@ impl Hosting {
         ));
     }
 
-    /// Gives a partition's directory a name under which it is never opened again, at once: a new topic may take the old
-    /// name while appends that were under way still end in the old files. What was deleted is removed later; a stray log stays
-    /// for whoever knows what it is.
+    /// Renames a partition directory with a `-delete` or `-stray` suffix, so that it is never opened again.
+    /// This is immediate, because a new topic may take the name while in-flight appends still go to the old
+    /// files. A deleted directory is removed later; a stray one is left for an operator.
     pub(super) fn set_aside(&mut self, name: &TopicPartition, reader: &LogReader, kind: DirKind, now: Now) {
         if self.dir_of(&reader.dir()).is_some_and(|dir| !self.dirs[dir].state.is_online()) {
-            // When the directory is back, the next start finds that it belongs to nothing.
+            // If the directory comes back, the next startup finds the log unclaimed.
             return;
         }
         let unique = Uuid::from_u128((self.random)());
@@ -77,7 +79,7 @@ impl Hosting {
     pub(super) fn remove_set_aside(&mut self, now: Now) {
         let needs_space = self.dirs.iter().any(|dir| dir.state.is_full());
         let delay_ms = self.broker.config().log_segment_delete_delay_ms;
-        // A second is left for the shard to release the log.
+        // When space is short, the delay shrinks to one second, which lets the shard release the log.
         let horizon = now.mono.plus_ms(if needs_space { (delay_ms - 1000).max(0) } else { 0 });
         let due = self.removals.partition_point(|(at, _)| *at <= horizon);
         for (_, path) in self.removals.drain(..due).collect::<Vec<_>>() {

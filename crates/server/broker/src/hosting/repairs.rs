@@ -1,11 +1,13 @@
-//! Reports replicas that must not lead or be in sync, by assigning them to a directory that is not online (KIP-858).
+//! Keeps replicas from leading or joining the ISR by assigning them to a directory that is not online
+//! (KIP-858).
 //!
 //! | directory in the metadata | the replica |
 //! |---|---|
 //! | [`DirectoryId::LOST`] | lacks records or is corrupt, and re-fetches |
 //! | [`DirectoryId::FULL`] | cannot append, and enough other replicas are in sync |
 //!
-//! Invariant: the broker stays fenced until the metadata marks every replica that was incomplete at the start.
+//! The broker stays fenced until the metadata marks every replica that was incomplete at startup; see
+//! [`Hosting::has_unreported_losses`].
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -25,11 +27,11 @@ use crate::repair::{LOG_END, Repair};
 #[derive(Default)]
 pub(super) struct Repairs {
     audit: Option<Arc<Audit>>,
-    /// Each with the offset from which it must re-fetch.
+    /// The incomplete replicas, each with the offset from which it must re-fetch.
     incomplete: Offsets,
     /// `incomplete` differs from its file.
     is_dirty: bool,
-    /// The hosted ones that the metadata does not mark yet.
+    /// The hosted incomplete replicas that the metadata does not mark yet.
     unreported: BTreeSet<TopicPartition>,
 }
 
@@ -51,12 +53,12 @@ impl Repairs {
         }
     }
 
-    /// Whether the previous process hosted this log, as opposed to an operator copying it here.
+    /// Returns whether the previous process hosted this log, as opposed to an operator copying it here.
     pub(super) fn was_hosted(&self, name: &TopicPartition) -> bool {
         self.audit.as_ref().is_some_and(|audit| audit.high_watermarks.contains_key(name))
     }
 
-    /// Gives a log its inventory entry and its repair state. `is_found`: it was there at the start.
+    /// Gives a log its inventory entry and its repair state. `is_found`: the log existed at startup.
     pub(super) fn adopt(&self, shared: &PartitionShared, is_found: bool) {
         let name = shared.name();
         if let Some(from) = self.incomplete.get(&name) {
@@ -71,7 +73,7 @@ impl Repairs {
         }
     }
 
-    /// Forgets a log before it is deleted.
+    /// Drops a log's inventory entry and repair state before it is deleted.
     pub(super) fn remove(&mut self, name: &TopicPartition) {
         self.set(name, None);
         self.unreported.remove(name);
@@ -91,12 +93,14 @@ impl Hosting {
         self.repairs.audit.clone_from(&dirs.audit);
     }
 
-    /// Whether the broker must stay fenced: the controller could elect a replica that lacks records.
+    /// Returns whether the broker must stay fenced, because the controller could elect a replica that lacks
+    /// records.
     pub fn has_unreported_losses(&self) -> bool {
         !self.repairs.unreported.is_empty()
     }
 
-    /// A log is about to be created. If the metadata places it in a directory that this broker does not have, a disk was replaced.
+    /// Marks a log that is about to be created as incomplete if the metadata places it in a directory that
+    /// this broker does not have, which means that a disk was replaced.
     pub(super) fn check_replaced_disk(&mut self, name: &TopicPartition, assigned: DirectoryId) {
         let is_undecided = [DirectoryId::UNASSIGNED, DirectoryId::MIGRATING].contains(&assigned);
         if !self.is_published && !is_undecided && self.dirs.iter().all(|dir| dir.state.id() != Some(assigned))
@@ -106,7 +110,7 @@ impl Hosting {
         }
     }
 
-    /// Forgets incomplete replicas that are no longer assigned to this broker.
+    /// Drops incomplete replicas that are no longer assigned to this broker.
     pub(super) fn forget_unassigned(&mut self, image: &Image) {
         let is_assigned = |name: &TopicPartition| {
             let partition =
@@ -118,7 +122,7 @@ impl Hosting {
         gone.iter().for_each(|name| self.repairs.remove(name));
     }
 
-    /// Reviews all replicas if a directory has asked for it.
+    /// Reviews all replicas if a log directory has requested it.
     pub(super) fn review_if_requested(&mut self) {
         if self.dirs.iter().filter(|dir| dir.state.take_review_request()).count() > 0 {
             let image = self.broker.image();
@@ -127,7 +131,8 @@ impl Hosting {
         self.repairs.persist();
     }
 
-    /// Advances a replica's repair by what the metadata says, and reports its directory if the metadata has another one.
+    /// Advances a replica's repair state according to the metadata, and reports its directory if the metadata
+    /// has a different one.
     pub(super) fn review(&mut self, image: &Image, handle: &PartitionHandle) {
         let (shared, node) = (&handle.shared, self.broker.node());
         let Some(partition) = image.partition(shared.topic_id, shared.index) else { return };
@@ -164,7 +169,7 @@ impl Hosting {
         self.assignments.set(shared.replica(), wanted.filter(|_| wanted != assigned));
     }
 
-    /// Whether the partition takes writes without this replica.
+    /// Returns whether the ISR meets `min.insync.replicas` without this replica.
     fn can_be_spared(&self, image: &Image, shared: &PartitionShared, partition: &Partition) -> bool {
         let others = partition.isr.iter().filter(|id| **id != self.broker.node()).count();
         let topic = image.topic_by_id(shared.topic_id).filter(|_| others > 0);
@@ -196,7 +201,8 @@ fn advance(shared: &PartitionShared, partition: &Partition, node: NodeId, can_re
     shared.advance_repair(repair, next);
 }
 
-/// Whether an incomplete replica has to serve: it is the only one, it won an unclean election, or all are incomplete and it led last.
+/// Returns whether an incomplete replica has to serve: it is the only replica, it won an unclean election, or
+/// all replicas are incomplete and it was the last leader.
 fn is_last_resort(partition: &Partition, node: NodeId) -> bool {
     let last_leader = partition.isr.first().or(partition.last_known_elr.first());
     let all_lost = partition.replicas.iter().all(|id| partition.is_lost(*id));

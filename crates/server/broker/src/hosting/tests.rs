@@ -1,4 +1,4 @@
-//! Hosting on a disk in memory, told of metadata publication by publication.
+//! Tests of `Hosting` on an in-memory disk, one metadata update at a time.
 
 use std::cell::RefCell;
 use std::task::Waker;
@@ -31,14 +31,14 @@ use crate::testing::broker;
 
 const NOW: Now = Now { mono: MonoTime(0), wall: WallTime(0) };
 
-/// A node with two log directories, and the metadata that it was told of.
+/// A node with two log directories, and the metadata that was published to it.
 struct Node {
     disk: MemoryDisk,
     broker: Arc<Broker>,
     hosting: Hosting,
     image: Image,
     dirs: [Arc<LogDirState>; 2],
-    /// What was in the first directory whenever checkpoints were written.
+    /// The contents of the first directory each time that checkpoints were written.
     checkpoints: RefCell<Vec<Vec<String>>>,
 }
 
@@ -46,7 +46,7 @@ fn id(number: u128) -> Uuid {
     Uuid::from_u128(number)
 }
 
-/// One topic with one partition, wherever there is room.
+/// Returns the records of a topic with one partition and no directory assignment.
 fn topic(name: &str, number: u128) -> [MetadataRecord; 2] {
     [
         MetadataRecord::Topic(TopicRecord {
@@ -88,7 +88,7 @@ impl Node {
         Self { disk, broker, hosting, image, dirs, checkpoints: RefCell::default() }
     }
 
-    /// Publishes what these records make of the metadata.
+    /// Replays these records and publishes the resulting image.
     fn publish(&mut self, records: impl IntoIterator<Item = MetadataRecord>) {
         let (before, mut delta) = (self.image.clone(), Delta::default());
         for record in records {
@@ -107,7 +107,7 @@ impl Node {
     }
 }
 
-/// The partitions' directories in a log directory, with the number of the topic that each belongs to.
+/// Lists the partition directories in a log directory, each with its topic id as a number.
 fn partitions_in(disk: &MemoryDisk, dir: &str) -> Vec<String> {
     let disk = disk.shared();
     let mut found = Vec::new();
@@ -157,7 +157,7 @@ fn a_file_that_is_gone_with_its_deleted_topic_is_no_failure_of_the_disk() {
         node.publish([]);
         node.publish(topic("t", 1));
         let handle = node.broker.hosted(TopicId(id(1)), PartitionIndex(0)).expect("it was made");
-        // As when a sync was under way: the shard hears of its end before it hears that the topic is deleted.
+        // Like an fsync in flight: the shard sees its failure before it sees the topic's deletion.
         let source = std::io::ErrorKind::NotFound.into();
         let gone = storage::Error::Io { action: "sync", path: "/a/t-0".into(), source };
         handle.shard.submit_one(Op::Visit(handle.slot, Box::new(|_, _| Err(gone))));
@@ -171,7 +171,7 @@ fn a_file_that_is_gone_with_its_deleted_topic_is_no_failure_of_the_disk() {
     }
 }
 
-/// `t`, which this node leads and broker 2 follows, with one record; and the shard that has it.
+/// Creates topic `t` with one record, led by this node and followed by broker 2. Returns it with its shard.
 fn replicated(node: &mut Node, isr: &[i32], min_in_sync: i32) -> (PartitionHandle, Shard) {
     let [name, MetadataRecord::Partition(partition)] = topic("t", 1) else { panic!("a topic, a partition") };
     let directories = vec![DirectoryId::UNASSIGNED.0; 2];
@@ -205,7 +205,7 @@ fn run(shard: &mut Shard, handle: &PartitionHandle) {
     shard.run(&mut ops, NOW, &mut Effects::default());
 }
 
-/// Broker 2 has everything below `offset`.
+/// Returns a fetch by broker 2 at `offset`.
 fn fetched(offset: i64) -> Fetched {
     let (epoch, log_start) = (BrokerEpoch(1), Offset::ZERO);
     Fetched { node: NodeId(2), epoch, offset: Offset(offset), log_start, is_alive: true }
@@ -215,7 +215,7 @@ fn fetched(offset: i64) -> Fetched {
 fn a_new_leader_tells_clients_no_end_before_it_knows_what_was_committed() {
     let mut node = Node::new();
     let (handle, mut shard) = replicated(&mut node, &[1, 2], 1);
-    // Whoever asks, for a time: the offset, or why there is none.
+    // ListOffsets by replica id and timestamp.
     let broker = node.broker.clone();
     let ask = |replica_id: i32, timestamp: i64| {
         let request = ListOffsetsRequest { replica_id, ..Default::default() };

@@ -1,9 +1,10 @@
-//! Compares the logs found at a start with what the previous process recorded.
+//! Compares the logs found at startup with the inventory that the previous process recorded.
 //!
-//! A clean shutdown or an unchanged boot proves that no write was lost, but not that the files were left alone. A replica that
-//! has less than was recorded is *incomplete* until it has caught up with a leader.
+//! A clean shutdown or an unchanged boot id proves that no write was lost, but not that the files were left
+//! alone. A replica that has less than was recorded is *incomplete* until it has caught up with a leader.
 //!
-//! Invariant: the list of incomplete replicas is durable before the evidence for it is overwritten.
+//! [`LogDirs::audit`] persists the list of incomplete replicas before it overwrites the inventory, which is
+//! the evidence for it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -22,14 +23,14 @@ use crate::repair::LOG_END;
 /// The result of the audit, and the files that keep it current.
 pub(crate) struct Audit {
     disk: Arc<dyn Disk>,
-    /// The directory of these files: that of the metadata log.
+    /// The directory that holds these files, which is that of the metadata log.
     pub(crate) home: Arc<LogDirState>,
     pub(crate) inventory: Inventory,
-    /// The incomplete replicas at the start, each with the offset from which it must re-fetch.
+    /// The incomplete replicas at startup, each with the offset from which it must re-fetch.
     pub(crate) incomplete: Offsets,
     /// The last known high watermark of each log that the previous process hosted.
     pub(crate) high_watermarks: Offsets,
-    /// The epoch of the process that held this very directory lock before, and has therefore exited.
+    /// The broker epoch of the process that last held this same lock file, and has therefore exited.
     pub(super) predecessor: Option<BrokerEpoch>,
 }
 
@@ -40,8 +41,9 @@ impl Audit {
 }
 
 impl LogDirs {
-    /// Finds the replicas that lost files while the broker was down. If there are any, or if a crashed broker cannot prove that
-    /// there are none, [`LogDirs::previous`] becomes unknown: the broker registers as unclean.
+    /// Finds the replicas that lost files while the broker was down. If there are any, or if a crashed broker
+    /// cannot prove that there are none, [`LogDirs::previous`] becomes unknown: the broker registers as
+    /// unclean.
     ///
     /// # Errors
     /// The directory of the metadata log failed.
@@ -66,7 +68,8 @@ impl LogDirs {
         if !incomplete.is_empty() {
             write_offsets(&*disk, &dir.path().join(INCOMPLETE_FILE_NAME), &incomplete)?;
         }
-        // A backup of a running broker agrees with its own inventory. One of a stopped broker has an outdated epoch.
+        // A backup of a running broker agrees with its own inventory. One of a stopped broker has an outdated
+        // epoch.
         let is_original = predecessor.is_some() && !recorded.is_restored;
         let is_trusted = (is_proof && is_original) || dir.clean_shutdown().is_some();
         if is_proof && !is_trusted {
@@ -97,7 +100,7 @@ impl LogDirs {
         Ok(())
     }
 
-    /// What each log must hold. After a power loss the inventory shows only which logs existed.
+    /// Returns what each log must hold. After a power loss, the inventory shows only which logs existed.
     fn expected(&self, recorded: &Recorded, is_current: bool, actual: &Extents) -> Extents {
         let all_online = self.states.iter().all(|dir| dir.is_online());
         let mut expected = recorded.logs.clone();

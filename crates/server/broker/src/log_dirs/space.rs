@@ -1,6 +1,8 @@
-//! The free space of a log directory: appends are refused while a reserve is left, so that retention and deletion keep working.
+//! Tracks the free space of a log directory. Appends are rejected while a reserve is still left, so that
+//! retention and deletion keep working.
 //!
-//! An append costs one atomic subtraction. The volume is measured again when a small allowance is used up, and by a timer.
+//! An append costs one atomic subtraction. The volume is measured again when a small allowance is used up,
+//! and by a timer.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -9,7 +11,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use storage::ballast;
 use storage::disk::Disk;
 
-/// Bytes appended between two measurements at most.
+/// The maximum number of bytes appended between two measurements.
 const ALLOWANCE_MAX: u64 = 8 << 20;
 const DEFAULT_RESERVE_MAX: u64 = 256 << 20;
 

@@ -1,6 +1,7 @@
-//! One log directory as everybody in a broker may see it: where it is, and whether it still serves.
+//! The shared state of one log directory: its path, free space and whether it is online.
 //!
-//! Invariant: a directory that failed stays so until the next start. What the kernel dropped no second try brings back.
+//! A failed directory stays offline until the next startup (the failure is a `OnceLock`), because a retry
+//! cannot restore dirty pages that the kernel dropped after an I/O error.
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -25,12 +26,12 @@ pub struct LogDirState {
     pub(crate) has_suspects: AtomicBool,
     /// Records were quarantined since the size limit was last enforced.
     pub(crate) has_quarantined: AtomicBool,
-    /// Has the thread look that takes its partitions offline.
+    /// Wakes the thread that runs [`crate::hosting::Hosting::run`].
     waker: Waker,
 }
 
 impl LogDirState {
-    /// A directory that serves; whoever `waker` wakes takes its partitions offline when it fails.
+    /// Creates an online directory. `waker` wakes the thread that takes its partitions offline if it fails.
     pub fn new(path: PathBuf, id: Option<DirectoryId>, holds_metadata: bool, waker: Waker) -> Self {
         Self {
             path,
@@ -45,7 +46,7 @@ impl LogDirState {
         }
     }
 
-    /// The same directory, with its free space tracked on `disk`.
+    /// Enables free space tracking on `disk`.
     pub(super) fn on_disk(self, disk: Arc<dyn Disk>, reserve_bytes: i64) -> Self {
         Self { space: Some(SpaceGuard::new(disk, reserve_bytes)), ..self }
     }
@@ -54,7 +55,7 @@ impl LogDirState {
         self.space.as_ref().map(SpaceGuard::disk)
     }
 
-    /// Whether it refuses appends because its free space is down to the reserve.
+    /// Returns whether appends are rejected because the free space is down to the reserve.
     pub fn is_full(&self) -> bool {
         self.space.as_ref().is_some_and(SpaceGuard::is_full)
     }
@@ -68,7 +69,7 @@ impl LogDirState {
         measured.spare_bytes > 0 || (is_internal && measured.admits_internal)
     }
 
-    /// Whether `bytes` can be written without touching the reserve.
+    /// Returns whether `bytes` can be written without using the reserve.
     pub(crate) fn has_spare(&self, bytes: u64) -> bool {
         self.space.as_ref().is_none_or(|space| self.measure(space).spare_bytes >= bytes)
     }
@@ -96,7 +97,8 @@ impl LogDirState {
         measured
     }
 
-    /// Has [`crate::hosting::Hosting`] check what the controller must know about its replicas.
+    /// Asks [`crate::hosting::Hosting`] to review the directory assignments and repair states of the
+    /// replicas.
     pub(crate) fn request_review(&self) {
         self.needs_review.store(true, Ordering::Release);
         self.waker.wake_by_ref();
@@ -106,32 +108,32 @@ impl LogDirState {
         self.needs_review.swap(false, Ordering::AcqRel)
     }
 
-    /// Why it failed, if it did.
+    /// Returns the reason for the failure, if the directory has failed.
     pub(crate) fn failure(&self) -> Option<&str> {
         self.failure.get().map(String::as_str)
     }
 
-    /// As its partitions' paths begin.
+    /// Returns the path as configured, which is a prefix of its partitions' paths.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Its id in the metadata; `None` when it failed before that could be read.
+    /// Returns the directory id, or `None` if the directory failed before it could be read.
     pub fn id(&self) -> Option<DirectoryId> {
         self.id
     }
 
-    /// Whether the metadata log lies in it, too.
+    /// Returns whether the directory also holds the metadata log.
     pub fn holds_metadata(&self) -> bool {
         self.holds_metadata
     }
 
-    /// Whether it has not failed.
+    /// Returns whether the directory has not failed.
     pub fn is_online(&self) -> bool {
         self.failure.get().is_none()
     }
 
-    /// It failed, for this reason. Only the first one counts.
+    /// Takes the directory offline. Only the first reason is kept.
     pub fn fail(&self, reason: &str) {
         if self.failure.set(reason.to_owned()).is_ok() {
             tracing::error!(dir = %self.path.display(), reason, "the log directory failed and goes offline");
@@ -139,8 +141,8 @@ impl LogDirState {
         }
     }
 
-    /// What an operation on one of its files came to: an error of the disk takes the whole directory offline, any other
-    /// says something about the file alone.
+    /// Reports an error on one of the directory's files. An I/O error takes the whole directory offline; any
+    /// other error concerns only that file.
     pub fn observe(&self, error: &storage::Error) {
         if error.kind() == storage::error::ErrorKind::Storage {
             self.fail(&error.to_string());

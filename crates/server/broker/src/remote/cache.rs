@@ -1,6 +1,7 @@
-//! Downloaded chunks and indexes, evicted by least recent use.
+//! An LRU cache of downloaded chunks and indexes.
 //!
-//! Invariant: the size exceeds the limit only by parts that a waiting read needs, and for at most [`PIN_MS`].
+//! Invariant: the size exceeds the limit only by parts that are pinned for a waiting read, for at most
+//! [`PIN_MS`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,10 +15,10 @@ use storage::remote::SegmentIndexes;
 const PIN_MS: i64 = 2_000;
 /// A prefetched chunk that is not read for this long does not hold back further prefetching.
 const PREFETCHED_MS: i64 = 10_000;
-/// The limit is divided among at most so many entries, which eviction scans.
+/// An entry counts as at least the limit divided by this, which bounds the entries that eviction scans.
 const ENTRIES_MAX: u64 = 4096;
 
-/// A segment, and the number of a chunk; without one, its indexes.
+/// A segment id and a chunk number, or `None` for the segment's indexes.
 pub(super) type Key = (Uuid, Option<u32>);
 
 #[derive(Clone)]
@@ -75,7 +76,7 @@ impl Cache {
         }
     }
 
-    /// Whether a part is neither cached nor being downloaded.
+    /// Returns whether a part is neither cached nor being downloaded.
     pub(super) fn is_absent(&self, key: Key) -> bool {
         !self.entries.contains_key(&key) && !self.loading.contains_key(&key)
     }
@@ -84,12 +85,12 @@ impl Cache {
         self.failed.contains(&key)
     }
 
-    /// Returns whether the caller is to download the part.
+    /// Registers a download. Returns whether the caller must perform it.
     pub(super) fn begin_load(&mut self, key: Key, size: u64, loads_max: usize) -> bool {
         self.is_absent(key) && self.loading.len() < loads_max && self.loading.insert(key, size).is_none()
     }
 
-    /// Whether prefetching `size` more bytes leaves half of the cache to what is being read.
+    /// Returns whether prefetching `size` more bytes leaves half of the cache for what is being read.
     pub(super) fn may_prefetch(&self, size: u64, now: MonoTime) -> bool {
         let unread = self
             .entries
@@ -121,7 +122,7 @@ impl Cache {
         self.failed.insert(key);
     }
 
-    /// Lets a failed download be tried again.
+    /// Allows a failed download to be retried.
     pub(super) fn end_backoff(&mut self, key: Key) {
         self.loading.remove(&key);
     }
@@ -131,7 +132,7 @@ impl Cache {
         self.remove_if(|key, _| key.0 == id);
     }
 
-    /// Drops what was not used for `retention_ms`.
+    /// Evicts the parts that were not used for `retention_ms`.
     pub(super) fn expire(&mut self, retention_ms: i64, now: MonoTime) {
         self.remove_if(|_, entry| retention_ms >= 0 && entry.last_use.1.plus_ms(retention_ms) < now);
         self.failed.retain(|key| self.loading.contains_key(key));

@@ -1,10 +1,11 @@
-//! The remote segments as `__remote_log_metadata` lists them, in Kafka's records.
+//! The in-memory state of `__remote_log_metadata`: the remote segments, replayed from Kafka's record format.
 //!
 //! ```text
 //!  CopyStarted ─► CopyFinished ─► DeleteStarted ─► DeleteFinished
 //!       └─────────────────────────────▲
 //! ```
-//! Invariant: a segment's state only advances, so repeated and late records change nothing.
+//! Invariant: a segment's state only advances (see `Catalog::apply`), so duplicate and late updates change
+//! nothing.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -30,10 +31,10 @@ pub(super) enum State {
     DeleteFinished = 3,
 }
 
-/// What was read of the metadata topic.
+/// The state replayed from the metadata topic.
 #[derive(Default)]
 pub(super) struct Catalog {
-    /// Its id and partition count.
+    /// The metadata topic's id and partition count.
     shape: Option<(TopicId, usize)>,
     progress: BTreeMap<PartitionIndex, Progress>,
     partitions: BTreeMap<TopicIdPartition, Segments>,
@@ -42,7 +43,7 @@ pub(super) struct Catalog {
 #[derive(Clone, Copy, Default)]
 struct Progress {
     next: Offset,
-    /// It was read to its end once.
+    /// The partition has been read to its end at least once.
     is_loaded: bool,
 }
 
@@ -52,7 +53,7 @@ struct Segments {
     uploaded: Arc<RemoteLog>,
 }
 
-/// The partition of the metadata topic that lists a partition's segments, as Kafka computes it.
+/// Returns the partition of the metadata topic that lists a partition's segments, with Kafka's hash.
 pub(super) fn metadata_partition((topic, index): TopicIdPartition, count: usize) -> PartitionIndex {
     let of_long = |long: u64| (long ^ (long >> 32)) as i32;
     let id = topic.0.as_u128();
@@ -62,7 +63,7 @@ pub(super) fn metadata_partition((topic, index): TopicIdPartition, count: usize)
     PartitionIndex((wire::murmur2::murmur2(&hash.to_be_bytes()) & i32::MAX) % count.max(1) as i32)
 }
 
-/// The record that puts a segment into a state.
+/// Returns the record that moves a segment to `state`.
 pub(super) fn record(
     segment: &RemoteSegment,
     state: State,
@@ -134,7 +135,7 @@ fn segment_of(record: &added::RemoteLogSegmentMetadataRecord) -> Option<RemoteSe
 }
 
 impl Catalog {
-    /// Forgets everything if the metadata topic was recreated or has grown.
+    /// Clears the catalog if the metadata topic was recreated or has more partitions.
     pub(super) fn set_shape(&mut self, shape: (TopicId, usize)) {
         if self.shape != Some(shape) {
             *self = Self { shape: Some(shape), ..Self::default() };
@@ -145,7 +146,7 @@ impl Catalog {
         self.shape == Some(shape)
     }
 
-    /// The next offset to read of a partition of the metadata topic.
+    /// Returns the next offset to read in a partition of the metadata topic.
     pub(super) fn next_offset(&self, index: PartitionIndex) -> Offset {
         self.progress.get(&index).map_or(Offset::ZERO, |progress| progress.next)
     }
@@ -158,7 +159,7 @@ impl Catalog {
         self.progress.entry(index).or_default().is_loaded = true;
     }
 
-    /// Forgets what one partition of the metadata topic said.
+    /// Drops the state replayed from one partition of the metadata topic.
     pub(super) fn reset(&mut self, index: PartitionIndex) {
         let count = self.shape.map_or(1, |(_, count)| count);
         self.progress.remove(&index);
@@ -205,7 +206,8 @@ impl Catalog {
         }
     }
 
-    /// `None` until the partition's part of the metadata topic was read to its end.
+    /// Returns a partition's uploaded segments, or `None` until its metadata partition has been read to the
+    /// end.
     pub(super) fn uploaded(&self, partition: TopicIdPartition) -> Option<Arc<RemoteLog>> {
         let progress = self.progress.get(&metadata_partition(partition, self.shape?.1))?;
         progress.is_loaded.then(|| {
@@ -218,7 +220,7 @@ impl Catalog {
         segments.by_id.get(&segment.id).map(|(_, state)| *state)
     }
 
-    /// A partition's segments in every state.
+    /// Returns a partition's segments in every state.
     pub(super) fn segments(
         &self,
         partition: TopicIdPartition,
@@ -226,7 +228,7 @@ impl Catalog {
         self.partitions.get(&partition).into_iter().flat_map(|segments| segments.by_id.values())
     }
 
-    /// The partitions with segments that one partition of the metadata topic lists.
+    /// Returns the partitions whose segments one partition of the metadata topic lists.
     pub(super) fn partitions(&self, index: PartitionIndex) -> Vec<TopicIdPartition> {
         let count = self.shape.map_or(1, |(_, count)| count);
         self.partitions

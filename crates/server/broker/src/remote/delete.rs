@@ -1,7 +1,9 @@
-//! Deletes remote segments: `DeleteStarted` is recorded first, so that no reader finds a segment without its objects.
+//! Deletes remote segments: `DeleteStarted` is recorded first, so that no reader finds a segment without its
+//! objects.
 //!
-//! Invariant: a partition's leader deletes only what lies below its log start, or is covered by other uploaded segments. An unfinished
-//! upload may have finished on a former leader meanwhile, and replicas may rely on it.
+//! Invariant: a partition's leader deletes only segments that are below its log start offset or covered by
+//! other uploaded segments. An unfinished upload may have finished on a former leader meanwhile, and replicas
+//! may rely on it.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -19,11 +21,11 @@ use crate::configs::texts;
 use crate::controller::describe_high_watermark;
 use crate::partition::TopicIdPartition;
 
-/// Segments whose objects are deleted at the same time.
+/// The number of segments whose objects are deleted concurrently.
 const BATCH: usize = 16;
 
 impl Context {
-    /// Deletes what retention or DeleteRecords has passed, and unfinished uploads that were repeated.
+    /// Deletes the segments below the log start offset, and unfinished uploads that a later upload covers.
     pub(super) async fn delete_expired(&self, replica: &Replica) -> Result<(), Failure> {
         replica.check_leads(&self.broker)?;
         let (reader, remote) = (replica.shared().reader(), self.remote_log(replica.shared())?);
@@ -36,7 +38,8 @@ impl Context {
         self.delete(expired).await
     }
 
-    /// On the leader of a partition of the metadata topic: deletes the segments of topics that are deleted or no longer tiered.
+    /// On the leader of a partition of the metadata topic: deletes the segments of topics that are deleted or
+    /// no longer tiered.
     pub(super) async fn clean_up(&self, index: PartitionIndex) {
         let leads = || {
             self.broker
@@ -66,7 +69,8 @@ impl Context {
         config.is_ok_and(|config| !config.remote_storage_enable && config.remote_log_delete_on_disable)
     }
 
-    /// Returns whether this broker has all cluster metadata that was committed before the call. Takes several seconds.
+    /// Returns whether this broker has all cluster metadata that was committed before the call. Takes several
+    /// seconds.
     pub(super) async fn has_current_metadata(&self) -> bool {
         // A deposed controller could hide newer metadata once, but not twice.
         for _ in 0..2 {
@@ -80,7 +84,7 @@ impl Context {
         true
     }
 
-    /// The high watermark of the cluster's metadata log.
+    /// Returns the high watermark of the cluster's metadata log.
     async fn committed_metadata(&self) -> Option<Offset> {
         let (sender, receiver) = oneshot::channel();
         self.broker.controller().push(describe_high_watermark(|offset| _ = sender.send(offset)));
@@ -122,7 +126,7 @@ impl Context {
         Ok(())
     }
 
-    /// The manifest goes first: a segment that has one is complete.
+    /// The manifest is deleted first, because its presence means that the segment is complete.
     async fn delete_objects(&self, segment: &RemoteSegment) -> Result<(), StoreError> {
         for kind in ObjectKind::ALL.into_iter().rev() {
             self.tiers.store.delete(&segment.key(&self.tiers.settings.key_prefix, kind)).await?;

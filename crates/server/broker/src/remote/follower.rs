@@ -1,5 +1,5 @@
-//! A follower whose next record is only remote (OFFSET_MOVED_TO_TIERED_STORAGE) continues after a remote segment, with that segment's
-//! producer state and leader epochs. It copies only the leader's local records.
+//! A follower whose next record is only remote (OFFSET_MOVED_TO_TIERED_STORAGE) continues after a remote
+//! segment, with that segment's producer state and leader epochs. It copies only the leader's local records.
 
 use std::sync::Arc;
 
@@ -17,7 +17,8 @@ use crate::apis::list_offsets::{EARLIEST, EARLIEST_LOCAL};
 use crate::partition::PartitionShared;
 
 impl TieredStorage {
-    /// The state with which a follower of `leader` continues. If it is not ready, it is prepared for a later call.
+    /// Returns the state from which a follower of `leader` restarts. If it is not ready, starts to build it
+    /// for a later call.
     pub fn take_follower_start(
         &self,
         shared: &Arc<PartitionShared>,
@@ -44,7 +45,7 @@ impl TieredStorage {
 
 impl Context {
     async fn follower_start(&self, shared: &PartitionShared, led: Led<'_>) -> Result<RemoteStart, Failure> {
-        // The follower's next fetch meets the same error, and handles it.
+        // The follower's next fetch gets the same error and handles it.
         let obsolete = |_: ErrorCode| Failure::Obsolete;
         let log_start = self.list_offset(led, EARLIEST).await.map_err(obsolete)?;
         let local_start = self.list_offset(led, EARLIEST_LOCAL).await.map_err(obsolete)?;
@@ -66,7 +67,7 @@ impl Context {
         )))
     }
 
-    /// Whether the segment's last record is in the leader's log.
+    /// Returns whether the segment's last record is in the leader's log.
     async fn leader_has(&self, led: Led<'_>, segment: &RemoteSegment) -> Result<bool, ErrorCode> {
         let partition = OffsetForLeaderPartition {
             partition: led.index.0,

@@ -1,5 +1,5 @@
-//! The rounds of tiered storage: every `remote.log.manager.task.interval.ms`, each replica applies retention, and each leader starts the
-//! tasks that its partition needs. A round never waits for the store.
+//! The rounds of tiered storage: every `remote.log.manager.task.interval.ms`, each replica applies retention,
+//! and each leader starts the tasks that its partition needs. A round never waits for the store.
 
 use std::collections::BTreeMap;
 
@@ -10,12 +10,12 @@ use super::catalog::metadata_partition;
 use super::{Activity, Context, Failure, Kind, Replica, lock};
 use crate::partition::TopicIdPartition;
 
-/// The least time between two rounds.
+/// The minimum interval between two rounds.
 const PAUSE_MS: i64 = 100;
 /// The interval while the metadata topic is missing or a topic is being restored.
 const URGENT_INTERVAL_MS: i64 = 500;
 
-/// Runs as long as the broker.
+/// Runs rounds for the lifetime of the broker.
 pub(super) async fn run(context: Context) {
     loop {
         let due = context.tiers.due.listen();

@@ -1,7 +1,8 @@
 //! Reads and writes `__remote_log_metadata`, on this broker or on the partition's leader.
 //!
-//! Invariant: a read ends at an offset that ListOffsets returned, which is never below one that an earlier leader committed (KIP-207).
-//! So the catalog then has every segment for which this broker has ever deleted a local one.
+//! A catch-up reads to the offset that ListOffsets returned, which is never below one that an earlier leader
+//! committed (KIP-207). The catalog then has every remote segment whose local copy this broker has ever
+//! deleted.
 
 use std::sync::Arc;
 
@@ -32,7 +33,7 @@ const READ_BYTES: i32 = 1 << 20;
 const BATCH_BYTES: usize = 256 << 10;
 const DECOMPRESSED_MAX: usize = 64 << 20;
 
-/// A partition as the metadata has it.
+/// A partition with its leader and leader epoch.
 #[derive(Clone, Copy)]
 pub(super) struct Led<'a> {
     pub(super) topic: &'a str,
@@ -42,7 +43,7 @@ pub(super) struct Led<'a> {
 }
 
 impl Context {
-    /// The id and the partition count of the metadata topic. Has it created if it is missing.
+    /// Returns the id and partition count of the metadata topic. Starts its creation if it is missing.
     pub(super) fn metadata_shape(&self) -> Result<(TopicId, usize), Failure> {
         let Some(shape) =
             self.broker.image().topic_by_name(METADATA_TOPIC).map(|topic| (topic.id, topic.partitions.len()))
@@ -58,7 +59,7 @@ impl Context {
         Ok(shape)
     }
 
-    /// Reads what is committed about a partition.
+    /// Reads the metadata partition that lists `partition`'s segments to its end.
     pub(super) async fn catch_up_on(&self, partition: TopicIdPartition) -> Result<(), Failure> {
         self.catch_up(metadata_partition(partition, self.metadata_shape()?.1)).await
     }
@@ -96,7 +97,7 @@ impl Context {
         catalog.has_shape(shape).then(|| catalog.set_loaded(index)).ok_or(Failure::Obsolete)
     }
 
-    /// Puts segments of one partition through `states`, and reads the result back.
+    /// Writes records that move segments of one partition through `states`, and then replays them.
     pub(super) async fn record(
         &self,
         segments: &[Arc<RemoteSegment>],
@@ -153,7 +154,7 @@ impl Context {
         receiver.await.ok().and_then(Result::ok).ok_or(ErrorCode::NETWORK_EXCEPTION)
     }
 
-    /// Asks a partition's leader for one of the offsets that ListOffsets names.
+    /// Gets one of ListOffsets' special offsets from a partition's leader.
     pub(super) async fn list_offset(&self, led: Led<'_>, timestamp: i64) -> Result<Offset, ErrorCode> {
         let partition = ListOffsetsPartition {
             partition_index: led.index.0,
@@ -241,7 +242,7 @@ pub(super) fn check(code: ErrorCode) -> Result<(), ErrorCode> {
     if code == ErrorCode::NONE { Ok(()) } else { Err(code) }
 }
 
-/// The records from `next` on, which it advances.
+/// Decodes the records from offset `next` on, and advances `next`.
 fn decode(mut bytes: Bytes, next: &mut Offset) -> Result<Vec<RemoteLogRecord>, Failure> {
     let (from, mut decoded, mut decompressors) = (*next, Vec::new(), Decompressors::new());
     while let Ok(batch) = Batch::parse(&bytes) {

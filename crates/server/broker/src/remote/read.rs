@@ -1,6 +1,7 @@
-//! Reads below a log's local start, and the downloads that they start.
+//! Reads below the local log start offset, and the downloads that they start.
 //!
-//! Invariant: a download belongs to no request, so a cancelled fetch changes nothing. When it ends, the partition's readers are woken.
+//! A download belongs to no request, so cancelling a fetch does not affect it. When it ends, the partition's
+//! parked fetches are woken.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -19,10 +20,10 @@ use super::cache::{Key, Part};
 use super::{Activity, Context, Failure, Kind, TieredStorage, lock};
 use crate::partition::{PartitionShared, TopicIdPartition};
 
-/// The pause after a failed download, or after a read of the metadata topic that left a hole.
+/// The backoff after a failed download, or after a read of the metadata topic that left a hole.
 const RETRY_MS: i64 = 500;
 
-/// Why a remote read has no result yet. The partition's readers are woken when it is worth repeating.
+/// Why a remote read has no result yet. The partition's parked fetches are woken when a retry may succeed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Delay {
     /// A download is in flight.
@@ -34,7 +35,7 @@ pub(crate) enum Delay {
 /// A search by timestamp in both tiers.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RemoteSearch {
-    /// `None` asks for the largest timestamp.
+    /// `None` searches for the largest timestamp.
     pub(crate) timestamp: Option<i64>,
     pub(crate) cursor: Offset,
 }
@@ -47,7 +48,7 @@ struct Download {
     chunk: Option<(u32, Arc<SegmentIndexes>)>,
 }
 
-/// The cache as one read sees it.
+/// One read's view of the cache, which records its hits and misses.
 struct Lookup<'a> {
     tiers: &'a TieredStorage,
     used: Vec<Key>,
@@ -107,13 +108,13 @@ impl Source for Lookup<'_> {
 }
 
 impl PartitionShared {
-    /// Whether `offset` is in the log but not on this disk.
+    /// Returns whether `offset` is at or above the log start offset but below the local log start offset.
     pub(crate) fn is_remote(&self, offset: Offset) -> bool {
         let ends = self.reader().ends();
         (ends.log_start..ends.local_log_start).contains(&offset)
     }
 
-    /// Reads from an offset that [`PartitionShared::is_remote`].
+    /// Reads from an offset for which [`PartitionShared::is_remote`] is true.
     pub(crate) fn read_remote(
         &self,
         from: Offset,
@@ -208,7 +209,7 @@ impl TieredStorage {
         });
     }
 
-    /// Reads the metadata topic, because no known segment has `offset`.
+    /// Catches up on the metadata topic, because no known segment has `offset`.
     fn refresh(&self, replica: TopicIdPartition, offset: Offset) -> Delay {
         self.spawn_once(Activity::Of(replica, Kind::ReadMetadata), move |context| async move {
             let caught_up = context.catch_up_on(replica).await;
@@ -225,7 +226,8 @@ impl TieredStorage {
                 context.clock.sleep_ms(RETRY_MS).await;
                 tiers.hurry();
             }
-            // A reader that misses again must find this activity ended.
+            // In a separate task, so that a reader that misses again finds this activity finished and can
+            // restart it.
             tiers.spawn(move |context| async move { context.wake_readers(replica) });
         });
         if lock(&self.failures).contains_key(&(replica, Kind::Download)) {
@@ -266,7 +268,7 @@ impl TieredStorage {
         is_new
     }
 
-    /// Downloads what follows `position` in a span, as far as the settings and the cache allow.
+    /// Prefetches from `position` in a span, as far as the settings and the cache allow.
     fn prefetch(
         &self,
         shared: &PartitionShared,

@@ -1,7 +1,8 @@
-//! The leader compares the store with the catalog. This restores a topic, repairs a metadata topic that lost records, and deletes objects
-//! without an owner.
+//! The leader compares the remote store with the catalog. This restores a topic, repairs a metadata topic
+//! that lost records, and deletes orphaned objects.
 //!
-//! Invariant: a complete segment that the catalog does not know is deleted only below the log start. It may be the only copy.
+//! Invariant: a complete segment that is not in the catalog is deleted only below the log start offset,
+//! because it may be the only copy.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,16 +20,16 @@ use super::{Context, Failure, Replica, lock};
 use crate::shard::{Appender, Op, ShardOps};
 use crate::transactions::markers::write_here;
 
-/// Manifests that are downloaded at the same time.
+/// The number of manifests that are downloaded concurrently.
 const BATCH: usize = 32;
-/// The pause before a hole that could not be filled is looked at again.
+/// The backoff before retrying a hole that could not be filled.
 const HOLE_RETRY_MS: i64 = 60_000;
 
 /// The objects of a segment that the catalog does not know.
 #[derive(Default)]
 struct Unknown {
     objects: BTreeMap<ObjectKind, StoredObject>,
-    /// What its manifest says.
+    /// The segment that its manifest describes; `None` if an object is missing.
     segment: Option<Arc<RemoteSegment>>,
 }
 
@@ -39,7 +40,8 @@ impl Context {
         let has_hole =
             self.remote_log(replica.shared()).is_ok_and(|remote| first_hole(replica, &remote).is_some());
         let mut schedule = lock(&self.limits.reconcile_at);
-        // Leaders change often, and a listing costs money: the first sweep is at a random time within the grace period.
+        // Leaders change often, and a listing costs money: the first sweep is at a random time within the
+        // grace period.
         let (sweep_at, hole_at) = *schedule.entry(replica.shared().replica()).or_insert_with(|| {
             (now.plus_ms((self.broker.fresh_id().as_u128() % grace_ms as u128) as i64), now)
         });
@@ -105,7 +107,8 @@ impl Context {
 
     async fn list_unknown(&self, replica: &Replica) -> Result<Vec<Unknown>, Failure> {
         let (partition, prefix) = (replica.shared().replica(), &self.tiers.settings.key_prefix);
-        // A segment that is deleted during the listing is known before it, and one that is uploaded is known after it.
+        // A segment that is deleted during the listing is known before it, and one that is uploaded is known
+        // after it.
         let mut known = BTreeSet::new();
         let mut note_known =
             || known.extend(lock(&self.tiers.catalog).segments(partition).map(|(segment, _)| segment.id));
@@ -153,7 +156,8 @@ impl Context {
                 && objects.values().all(|object| object.modified.0 < before)
         };
         let orphans: Vec<_> = unknown.iter().filter(is_orphan).collect();
-        // A deposed leader does not know its successor's uploads, and the store's clock may make them look old.
+        // A deposed leader does not know its successor's uploads, and the store's clock may make them look
+        // old.
         if orphans.is_empty() || !self.has_current_metadata().await {
             return Ok(());
         }
@@ -171,7 +175,8 @@ impl Context {
         Ok(())
     }
 
-    /// Makes an empty log continue after its objects, and aborts the transactions that are open there: their outcome is lost.
+    /// Restarts an empty log after its remote segments, and aborts the transactions that are open there,
+    /// because their outcome is lost.
     async fn restore(&self, replica: &Replica) -> Result<(), Failure> {
         let ends = replica.shared().reader().ends();
         if ends.log_start == ends.log_end {
@@ -224,7 +229,7 @@ impl Context {
                 &mut ops,
             );
         }
-        // A sole replica raises its high watermark only when its shard has something to do for it.
+        // A sole replica advances its high watermark only when its shard runs an operation for it.
         ops.push(
             &replica.handle.shard,
             Op::AwaitCommit(replica.handle.slot, Appender::Broker(Box::new(drop))),
@@ -234,7 +239,7 @@ impl Context {
     }
 }
 
-/// The first offset below the local start that no uploaded segment has.
+/// Returns the first offset below the local log start offset that no uploaded segment has.
 fn first_hole(replica: &Replica, remote: &RemoteLog) -> Option<Offset> {
     let (history, ends) = (replica.shared().reader().history(), replica.shared().reader().ends());
     Some(remote.covered_end(&history, ends.log_start)).filter(|end| *end < ends.local_log_start)

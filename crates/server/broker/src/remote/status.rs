@@ -1,4 +1,4 @@
-//! What is in which tier, and why the rest is not uploaded.
+//! The status of a tiered replica: what is in each tier, and why the rest is not uploaded.
 
 use base::ids::Offset;
 use base::time::Now;
@@ -13,32 +13,32 @@ use crate::partition::PartitionShared;
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct TierStatus {
-    /// Its offsets.
+    /// The log's offsets.
     pub ends: Ends,
     /// The first local offset that is not in the store.
     pub uploaded_end: Offset,
-    /// The bytes on this disk.
+    /// The bytes on the local disk.
     pub local_bytes: u64,
     /// The bytes of the uploaded segments.
     pub remote_bytes: u64,
-    /// How many segments are uploaded.
+    /// The number of uploaded segments.
     pub remote_segments: u64,
     /// The bytes of the segments whose upload is due.
     pub pending_bytes: u64,
-    /// How many segments those are.
+    /// The number of segments whose upload is due.
     pub pending_segments: u64,
-    /// How long ago the oldest of them was last written.
+    /// The time since the oldest of those was last written.
     pub pending_ms: u64,
     /// The bytes of the remote segments that are still to be deleted.
     pub expired_bytes: u64,
     /// Why the next records are not uploaded.
     pub reason: &'static str,
-    /// What fails, one sentence each.
+    /// The current failures, one sentence each.
     pub failures: Vec<String>,
 }
 
 impl PartitionShared {
-    /// What fails in this replica's tiered storage, one sentence each.
+    /// Returns this replica's current tiered storage failures, one sentence each.
     pub fn tier_failures(&self) -> Vec<String> {
         let Some(tiers) = self.tiers.get() else {
             return self
@@ -122,7 +122,7 @@ impl PartitionShared {
 }
 
 impl TierStatus {
-    /// The form in which DescribeConfigs returns it.
+    /// Returns the JSON that DescribeConfigs reports.
     pub(crate) fn to_json(&self) -> String {
         let status = json!({
             "log_start": self.ends.log_start.0,

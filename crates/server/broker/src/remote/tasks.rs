@@ -1,4 +1,5 @@
-//! A small executor without threads or a clock of its own, so that the simulator can drive the tasks of tiered storage.
+//! A small executor without threads or a clock of its own, so that the simulator can drive the tasks of
+//! tiered storage.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::pin::{Pin, pin};
@@ -15,7 +16,8 @@ use crate::broker::Broker;
 
 pub(super) type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
 
-/// Runs the tasks of a broker's tiered storage. Its driver calls [`TieringWorker::run`] on a thread that may wait for the disk.
+/// Runs the tasks of a broker's tiered storage. Call [`TieringWorker::run`] on a thread that may block on the
+/// disk.
 pub struct TieringWorker {
     context: Context,
     tasks: FuturesUnordered<Task>,
@@ -23,7 +25,8 @@ pub struct TieringWorker {
 }
 
 impl TieringWorker {
-    /// Returns `None` for a broker without tiered storage. `waker` has the driver call [`TieringWorker::run`] soon.
+    /// Returns `None` for a broker without tiered storage. `waker` schedules a call of
+    /// [`TieringWorker::run`].
     pub fn new(broker: Arc<Broker>, waker: Waker) -> Option<Self> {
         let tiers = broker.tiered_storage()?.clone();
         tiers.spawn(manager::run);
@@ -31,7 +34,7 @@ impl TieringWorker {
         Some(Self { context, tasks: FuturesUnordered::new(), waker })
     }
 
-    /// Lets the tasks run that can.
+    /// Polls the tasks that can make progress.
     pub fn run(&mut self, now: Now) {
         self.context.clock.advance(now);
         let mut jobs = Vec::new();
@@ -41,7 +44,7 @@ impl TieringWorker {
         while let Poll::Ready(Some(())) = self.tasks.poll_next_unpin(&mut context) {}
     }
 
-    /// When [`TieringWorker::run`] must be called at the latest.
+    /// Returns when [`TieringWorker::run`] must be called next, even without a wake-up.
     pub fn next_timeout(&self) -> Option<MonoTime> {
         lock(&self.context.clock.0).timers.first_key_value().map(|((at, _), _)| *at)
     }
@@ -49,12 +52,12 @@ impl TieringWorker {
 
 impl Drop for TieringWorker {
     fn drop(&mut self) {
-        // Jobs hold partitions, which hold the queue.
+        // Breaks a reference cycle: jobs hold partitions, which hold the queue.
         self.context.tiers.jobs.drain(&mut Vec::new());
     }
 }
 
-/// The time of the worker's current run, and the tasks that sleep.
+/// The time of the worker's current run, and the timers of sleeping tasks.
 #[derive(Default)]
 pub(super) struct Clock(Mutex<Timers>);
 
@@ -79,7 +82,7 @@ impl Clock {
         lock(&self.0).now
     }
 
-    /// Always ends in a later run, so that a task can let others go first.
+    /// Always completes in a later run, so that a task can yield to others.
     pub(super) async fn sleep_until(&self, at: MonoTime) {
         let (sender, receiver) = oneshot::channel();
         let _timer = {
@@ -96,7 +99,7 @@ impl Clock {
         self.sleep_until(self.now().mono.plus_ms(ms)).await;
     }
 
-    /// Returns `None` if `future` is not ready by then.
+    /// Awaits `future`. Returns `None` if it is not ready by `at`.
     pub(super) async fn until<T>(&self, at: MonoTime, future: impl Future<Output = T>) -> Option<T> {
         match select(pin!(future), pin!(self.sleep_until(at))).await {
             Either::Left((value, _)) => Some(value),
@@ -114,7 +117,7 @@ impl Clock {
     }
 }
 
-/// Wakes all tasks that listened before.
+/// A notification that wakes all tasks that are listening at that moment.
 #[derive(Default)]
 pub(super) struct Signal(Mutex<Vec<oneshot::Sender<()>>>);
 
@@ -144,7 +147,7 @@ struct Holders {
     waiting: VecDeque<oneshot::Sender<Permit>>,
 }
 
-/// Released when it is dropped.
+/// A semaphore permit, released on drop.
 pub(super) struct Permit(Permits);
 
 impl Permits {

@@ -1,6 +1,8 @@
-//! The leader uploads closed segments in order: it records `CopyStarted`, stores the objects, and records `CopyFinished`.
+//! The leader uploads closed segments in order: it records `CopyStarted`, stores the objects, and records
+//! `CopyFinished`.
 //!
-//! Invariant: `CopyFinished` is written only if this broker led in one epoch from before the first byte was read until after the last.
+//! `CopyFinished` is written only if this broker was the leader in one epoch from before the first byte was
+//! read until after the last: `check_leads` runs before each part and before that record.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -14,8 +16,8 @@ use super::{Context, Failure, Kind, Replica, lock};
 /// An upload that is retried under one segment id.
 struct Attempt {
     segment: Arc<RemoteSegment>,
-    /// The indexes and the manifest as they were first sent. A put that failed may be applied after the retry, so both must write the
-    /// same bytes.
+    /// The indexes and the manifest as they were first sent. A put that failed may be applied after the
+    /// retry, so both must write the same bytes.
     descriptions: Option<(Bytes, Bytes)>,
 }
 
@@ -136,7 +138,7 @@ impl Context {
         replica: &Replica,
         source: &mut SegmentUpload,
     ) -> Result<Option<Bytes>, Failure> {
-        // Downloads go first.
+        // Yield, so that downloads go first.
         self.clock.sleep_ms(0).await;
         replica.check_leads(&self.broker)?;
         let part = source.next_part(self.tiers.settings.part_size).map_err(|error| {
@@ -150,7 +152,7 @@ impl Context {
     }
 }
 
-/// A segment that is gone was deleted by retention.
+/// Maps a local read error. A missing segment was deleted by retention, which is not a failure.
 fn local_failure(replica: &Replica, error: storage::Error) -> Failure {
     replica.shared().observe_read(&error);
     if error.is_gone() { Failure::Obsolete } else { error.into() }

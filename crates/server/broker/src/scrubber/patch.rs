@@ -1,7 +1,7 @@
-//! One attempt to repair a corrupt batch: each other replica is asked for it in turn.
+//! One attempt to repair a corrupt batch, by fetching it from each other replica in turn.
 //!
-//! Invariant: a replica resigns only if an in-sync replica has shown an intact copy that cannot be patched in, or if
-//! the batch is not committed, so that no other replica needs to have it.
+//! The replica leaves the ISR to re-fetch only if an in-sync replica has an intact copy that cannot be
+//! patched in, or if the batch is above the high watermark, so that no other replica needs to have it.
 
 use std::sync::Arc;
 
@@ -25,12 +25,12 @@ struct Attempt {
     broker: Arc<Broker>,
     handle: PartitionHandle,
     offset: Offset,
-    /// The replicas still to ask, and whether each is in sync.
+    /// The replicas still to try, and whether each is in the ISR.
     sources: Vec<(NodeId, bool)>,
     can_refetch: bool,
 }
 
-/// Has the shard confirm the corruption at `offset`, then begins an attempt.
+/// Confirms the corruption at `offset` on the shard, and then starts an attempt.
 pub(super) fn begin(broker: &Arc<Broker>, handle: &PartitionHandle, offset: Offset) {
     let image = broker.image();
     let Some(partition) = image.partition(handle.shared.topic_id, handle.shared.index) else { return };

@@ -1,4 +1,5 @@
-//! Detects segment files that were removed under a running broker, whose open descriptors would hide the loss.
+//! Detects segment files that were removed under a running broker, whose open descriptors would hide the
+//! loss.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -17,7 +18,7 @@ const CONFIRM_MS: i64 = 3_000;
 #[derive(Default)]
 pub(super) struct Removals {
     next_check: MonoTime,
-    /// What the previous check did not find.
+    /// The files that were missing at the previous check.
     missing: BTreeMap<TopicIdPartition, PathBuf>,
 }
 

@@ -1,4 +1,4 @@
-//! Who a batch is from, and how they learn what came of it.
+//! The sources of appends, and how each receives its result.
 
 use std::sync::Arc;
 
@@ -11,72 +11,72 @@ use super::Effects;
 use crate::apis::produce::ProducePart;
 use crate::replies::Replies;
 
-/// Who is told what came of a batch.
+/// The source of a batch, which receives the result of its append.
 pub enum Appender {
-    /// A producer.
+    /// A client's Produce request.
     Producer(ProducePart),
-    /// A coordinator of this node.
+    /// A coordinator on this node.
     Coordinator(CoordinatorPart),
-    /// A coordinator of transactions, here or elsewhere, that ends one.
+    /// A local or remote transaction coordinator that writes a marker.
     Marker(MarkerPart),
-    /// The broker itself, with a batch like a producer's.
+    /// The broker itself, with a batch that is validated like a producer's.
     Broker(OnWritten),
 }
 
-/// The end of a transaction, and who is told that it is in the log.
+/// A transaction marker and the callback for its append.
 pub struct MarkerPart {
-    /// What the batch says.
+    /// The marker in the batch.
     pub marker: Marker,
-    /// Told when it is committed, or why it is not taken.
+    /// Called when the marker is committed or rejected.
     pub on_written: OnWritten,
 }
 
-/// Is told what came of something that was to be written.
+/// The callback for the result of an append.
 pub type OnWritten = Box<dyn FnOnce(ErrorCode) + Send>;
 
-/// A batch of a coordinator, which knows the offsets that its records must get.
+/// A coordinator's batch, whose offsets the coordinator has already assigned.
 pub struct CoordinatorPart {
-    /// Who is told.
+    /// The recipient of the result.
     pub told: Arc<dyn Told>,
     /// The coordinator's partition.
     pub partition: PartitionIndex,
-    /// The epoch in which it leads.
+    /// The leader epoch in which the coordinator was elected.
     pub epoch: LeaderEpoch,
-    /// The offset of the first record; none where nothing is appended.
+    /// The expected base offset; `None` for an [`super::Op::AwaitCommit`].
     pub base: Option<Offset>,
-    /// Which checks the batch must pass.
+    /// Selects the validation that the batch must pass.
     pub origin: Origin,
 }
 
-/// What came of a coordinator's batch.
+/// The result of a coordinator's append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
     /// Everything below this offset is committed.
     Committed(Offset),
-    /// The batch that was to begin here is not in the log.
+    /// The batch with this base offset was rejected, or failed before it was committed.
     Refused(Offset, ErrorCode),
 }
 
-/// Where coordinators are told of their batches.
+/// The listener for the results of coordinators' appends.
 pub trait Told: Send + Sync {
-    /// Takes note without working on it. True when [`Told::wake`] has to follow.
+    /// Enqueues a result without processing it. Returns true if the caller must then call [`Told::wake`].
     fn tell(&self, partition: PartitionIndex, epoch: LeaderEpoch, outcome: Outcome) -> bool;
 
-    /// Wakes whoever works on it.
+    /// Wakes the worker that processes the results.
     fn wake(&self);
 }
 
-/// Somebody who has an answer and may be asleep.
+/// A wake-up that is deferred to the end of a shard's run.
 pub enum Woken {
-    /// A connection.
+    /// Wakes a connection that has replies to send.
     Connection(Arc<Replies>),
-    /// Coordinators.
+    /// Wakes a coordinator runtime.
     Coordinators(Arc<dyn Told>),
-    /// Whoever goes on with something once the shard has done its work.
+    /// Runs a callback.
     Then(Box<dyn FnOnce() + Send>),
 }
 
-/// What a batch is refused with whose place in the log is taken, or not reached yet.
+/// The error for a coordinator's batch whose base offset is not the log end offset.
 pub const MISPLACED: ErrorCode = ErrorCode::OFFSET_OUT_OF_RANGE;
 
 impl Appender {
@@ -88,7 +88,7 @@ impl Appender {
         }
     }
 
-    /// Whether the batch may stand at the log's end under this epoch.
+    /// Checks that a coordinator's batch has the current leader epoch and starts at the log end offset.
     pub(super) fn check(&self, epoch: LeaderEpoch, log_end: Offset) -> Result<(), AppendRefusal> {
         match self {
             Self::Producer(_) | Self::Marker(_) | Self::Broker(_) => Ok(()),
@@ -100,7 +100,7 @@ impl Appender {
         }
     }
 
-    /// The batch is in the log as far as was asked.
+    /// Reports success: the batch has reached the requested `acks` level.
     pub(super) fn accept(self, appended: Appended, effects: &mut Effects) {
         match self {
             Self::Producer(part) => part.accept(appended, effects),
@@ -111,12 +111,12 @@ impl Appender {
         }
     }
 
-    /// The batch is not taken.
+    /// Reports an error.
     pub(super) fn refuse(self, refusal: AppendRefusal, effects: &mut Effects) {
         self.refuse_at(Offset::NONE, refusal, effects);
     }
 
-    /// The batch is not taken by a log that starts at `log_start`, which some errors tell.
+    /// Reports an error. Some errors include `log_start` as the log start offset.
     pub(super) fn refuse_at(self, log_start: Offset, refusal: AppendRefusal, effects: &mut Effects) {
         match self {
             Self::Producer(part) => part.refuse_at(log_start, refusal, effects),
@@ -131,7 +131,7 @@ impl Appender {
         }
     }
 
-    /// The partition left this node between its resolution and the append.
+    /// Reports NOT_LEADER_OR_FOLLOWER: the partition was removed or lost leadership after it was resolved.
     pub(super) fn refuse_gone(self, effects: &mut Effects) {
         self.refuse(AppendRefusal::of(ErrorCode::NOT_LEADER_OR_FOLLOWER), effects);
     }
@@ -149,13 +149,13 @@ fn notify(on_written: OnWritten, code: ErrorCode, effects: &mut Effects) {
     effects.wakes.push(Woken::Then(Box::new(move || on_written(code))));
 }
 
-/// The checks that a marker must pass.
+/// Returns the append origin that selects a marker's validation.
 pub(crate) fn origin_of(marker: &Marker) -> Origin {
     if marker.is_epoch_new { Origin::EpochMarker } else { Origin::Coordinator }
 }
 
 impl Woken {
-    /// Wakes it.
+    /// Performs the wake-up.
     pub fn wake(self) {
         match self {
             Self::Connection(replies) => replies.wake(),

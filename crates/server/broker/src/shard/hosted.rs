@@ -1,11 +1,13 @@
-//! One partition in its shard: its log, and those that wait for an end to move.
+//! One replica in its shard: its log, and the appends that wait for acknowledgement. It has the role of
+//! Kafka's `Partition`.
 //!
 //! ```text
-//!  stage ─► stage ─► settle: write ─► high watermark ─► answers up to the deciding end ─► sync, if one is due
+//!  stage ─► stage ─► settle: write ─► advance the high watermark ─► acknowledge ─► start an fsync if due
 //!                                          ▲                                                │
 //!                                          └───────────────── synced ◄──────────────────────┘
 //! ```
-//! Invariant: both queues of those who wait are sorted by the offset waited for.
+//! Invariants, both asserted: the leader epoch never decreases, and each queue of pending appends is sorted
+//! by the offset that it waits for.
 
 mod extent;
 mod following;
@@ -44,7 +46,7 @@ use extent::RecordedExtent;
 
 pub use following::{Follow, Followed, OnFollowed};
 
-/// A partition that its shard owns.
+/// A replica that its shard owns.
 pub(super) struct Hosted {
     slot: Slot,
     log: Log,
@@ -52,34 +54,36 @@ pub(super) struct Hosted {
     standing: Standing,
     durability: Durability,
     staged: bool,
-    /// Its shard has it in the list of those to settle.
+    /// The replica is in its shard's list of partitions to settle.
     pub(super) is_touched: bool,
     syncing: bool,
-    /// Those whom the leader's own log can answer, and those who wait for its followers.
+    /// The pending appends: first those that need only the leader's log, then those with acks=all.
     waiting: [VecDeque<Waiting>; 2],
-    /// Those who wait until the logs of all in sync begin at an offset, and for how long.
+    /// DeleteRecords requests that wait for the ISR's log start offsets, with their deadlines.
     trimmed: Vec<(Offset, MonoTime, OnLogStart)>,
-    /// How far the followers are, while this node leads.
+    /// The followers' fetch positions, while this node leads.
     followers: Followers,
     leads_since: MonoTime,
-    /// Who is to be in sync beside this node, as the controller was asked and has not said yet.
+    /// The ISR (without this node) that was proposed to the controller and is neither in the metadata nor
+    /// rejected yet.
     asked: Option<Vec<NodeId>>,
-    /// Who was in an ISR that the controller refused, since the last news of a follower.
+    /// The members of proposed ISRs that the controller rejected. Cleared by the next follower fetch or ISR
+    /// check.
     refused: Vec<NodeId>,
     in_sync: Arc<InSync>,
-    /// What came of the last fetch from the leader, and who is to hear of it.
+    /// The result of applying the last fetch response, and the replica fetcher's callback for it.
     followed: Option<(Followed, OnFollowed)>,
     recorded: RecordedExtent,
-    /// The log's directory, as in `shared`.
+    /// The log's directory, cached from `shared`.
     dir: Arc<LogDirState>,
-    /// Its writes may use the disk's reserve.
+    /// The topic is internal, so its writes may use the disk's reserve.
     is_internal: bool,
     is_restoring: bool,
-    /// The last offset at which a follower made no progress.
+    /// The last offset that a follower fetched twice, which was reported to the scrubber.
     suspected: Offset,
 }
 
-/// An appender that is answered when its end reaches `needed`.
+/// An append that is acknowledged when the offset that its `acks` level selects reaches `needed`.
 struct Waiting {
     needed: Offset,
     acks: Acks,
@@ -123,13 +127,13 @@ impl Hosted {
         self.slot
     }
 
-    /// Whether the producer has a transaction open here.
+    /// Returns whether the producer has an open transaction here in its current epoch.
     pub(super) fn is_in_transaction(&self, producer: Producer) -> bool {
         let entry = self.log.producers().entry(producer.id);
         entry.is_some_and(|entry| entry.epoch() == producer.epoch && entry.transaction_start().is_some())
     }
 
-    /// Whether the log remembers anything that the producer wrote.
+    /// Returns whether the log has state for this producer id.
     pub(super) fn knows(&self, producer: ProducerId) -> bool {
         self.log.producers().entry(producer).is_some()
     }
@@ -138,7 +142,7 @@ impl Hosted {
         self.ends().log_start
     }
 
-    /// Stages a batch; false when it is refused.
+    /// Validates a batch and stages it for the next write. Returns false if it is rejected.
     pub(super) fn stage(&mut self, append: Append, now: Now, effects: &mut Effects) -> bool {
         let Append { batch, acks, appender, .. } = append;
         if !self.standing.leads() {
@@ -187,7 +191,7 @@ impl Hosted {
         }
     }
 
-    /// `appender` is answered when the high watermark has reached the log's present end.
+    /// Notifies `appender` when the high watermark reaches the current log end offset.
     pub(super) fn await_commit(&mut self, appender: Appender) {
         let needed = self.log.staged_end();
         let appended = Appended {
@@ -202,18 +206,19 @@ impl Hosted {
 
     fn wait(&mut self, mut waiting: Waiting) {
         let queue = &mut self.waiting[usize::from(waiting.acks == Acks::All)];
-        // A batch that was there before is answered after those that came since.
+        // A duplicate batch has old offsets. It waits behind the newer appends, which keeps the queue sorted.
         waiting.needed = queue.back().map_or(waiting.needed, |last| last.needed.max(waiting.needed));
         queue.push_back(waiting);
     }
 
-    /// Whether what is written now can be committed.
+    /// Returns whether this node leads and the ISR meets `min.insync.replicas`.
     fn has_enough_in_sync(&self) -> bool {
         let Role::Leader { in_sync, .. } = &self.standing.role else { return false };
         in_sync.len() + 1 >= self.standing.min_in_sync
     }
 
-    /// Writes what is staged, moves the ends, answers, and starts a sync if one is due.
+    /// Writes the staged batches, advances the high watermark, completes waiters, and starts an fsync if one
+    /// is due.
     pub(super) fn settle(&mut self, slot: Slot, now: Now, effects: &mut Effects) {
         if std::mem::take(&mut self.staged) {
             let before = self.ends().log_end;
@@ -245,7 +250,7 @@ impl Hosted {
         effects.write_backs.extend(self.log.write_back());
     }
 
-    /// A sync ended: [`Hosted::settle`] follows.
+    /// Handles a completed fsync. The shard calls [`Hosted::settle`] afterwards.
     pub(super) fn synced(&mut self, _slot: Slot, synced: Synced, now: Now, effects: &mut Effects) {
         self.syncing = false;
         if let Err(error) = self.log.synced(synced, now) {
@@ -260,7 +265,8 @@ impl Hosted {
         self.log.update_config(config);
     }
 
-    /// Who waits for what a later leader may not have is told to ask again elsewhere.
+    /// Applies a new leader and ISR state. If this node is not the leader, pending appends fail with
+    /// NOT_LEADER_OR_FOLLOWER, because the new leader may lack their records.
     pub(super) fn stand(&mut self, standing: Standing, now: Now, effects: &mut Effects) {
         assert!(self.standing.epoch <= standing.epoch, "epochs only grow");
         if standing.partition_epoch > self.standing.partition_epoch {
@@ -278,7 +284,8 @@ impl Hosted {
         self.shared.wake_all();
     }
 
-    /// The epoch begins here: what followers had in an earlier one says nothing.
+    /// Starts a leader epoch. Follower positions are reset, because followers may have truncated since an
+    /// earlier epoch.
     fn begin_to_lead(&mut self, now: Now) {
         let Role::Leader { replicas, .. } = &self.standing.role else { return };
         if !replicas.is_empty() {
@@ -301,13 +308,13 @@ impl Hosted {
         self.dir = self.shared.log_dir();
     }
 
-    /// The log's directory failed: nothing of it is read or written any more, and whoever waits is told.
+    /// Takes the log offline after its directory failed. Waiters get KAFKA_STORAGE_ERROR.
     pub(super) fn take_offline(&mut self, effects: &mut Effects) {
         self.log.take_offline();
         self.fail(&Error::Offline(self.log.dir().to_path_buf()), effects);
     }
 
-    /// Retention.
+    /// Applies retention.
     pub(super) fn maintain(&mut self, now: Now, effects: &mut Effects) {
         if self.log.is_offline() {
             return;
@@ -331,7 +338,7 @@ impl Hosted {
         self.log.expire_producers(now);
     }
 
-    /// Removes files that were deleted long enough ago.
+    /// Removes deleted segments' files once `file.delete.delay.ms` has passed.
     pub(super) fn remove_deleted_files(&mut self, now: Now, effects: &mut Effects) {
         if self.log.next_removal_at().is_some_and(|at| at <= now.mono)
             && !self.log.is_offline()
@@ -341,9 +348,10 @@ impl Hosted {
         }
     }
 
-    /// When `flush.ms` asks for a sync, a file is to be removed, or somebody has waited long enough.
+    /// Returns the earliest of: the `flush.ms` deadline, a file removal, a DeleteRecords timeout and an
+    /// inventory write.
     pub(super) fn next_timeout(&self) -> Option<MonoTime> {
-        // The end of the sync under way is looked at anyway.
+        // The completion of an fsync in flight triggers a run anyway.
         let flush_at = self.log.next_flush_at().filter(|_| !self.syncing);
         let is_online = !self.log.is_offline() && !self.shared.is_offline();
         let given_up_at = self.trimmed.iter().map(|(_, until, _)| *until);
@@ -356,7 +364,7 @@ impl Hosted {
             .filter(|_| is_online)
     }
 
-    /// Gives the log away. Whoever still waits is told to ask again elsewhere.
+    /// Hands the log back. Waiters fail with NOT_LEADER_OR_FOLLOWER.
     pub(super) fn release(mut self, effects: &mut Effects) -> Log {
         self.give_up_waiting(effects);
         if let Some((_, on_followed)) = self.followed.take() {
@@ -385,7 +393,8 @@ impl Hosted {
         }
     }
 
-    /// Notes since when the high watermark, which was at `before`, has been waiting.
+    /// Records since when the high watermark has been stuck below the log end offset. `before` is its
+    /// previous value.
     fn track_stall(&self, before: Offset, now: Now) {
         let ends = self.log.ends();
         let since = self.shared.waiting_since().filter(|_| ends.high_watermark == before).unwrap_or(now.mono);

@@ -1,4 +1,4 @@
-//! The way into a shard from other threads, and its table of places.
+//! A shard's operation queue and its slot allocator.
 
 use std::ops::Deref;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -29,12 +29,12 @@ impl Deref for ShardQueue {
 }
 
 impl ShardQueue {
-    /// The queue of the shard that `waker` runs, or has run soon.
+    /// Creates a queue. `waker` runs or schedules its shard.
     pub fn new(waker: Waker) -> Self {
         Self { queue: Queue::new(waker), slots: Mutex::default() }
     }
 
-    /// A slot for a partition that is about to be adopted.
+    /// Allocates a slot for a partition that is about to be adopted.
     pub fn reserve(&self) -> Slot {
         let mut slots = self.slots();
         match slots.free.pop() {
@@ -46,7 +46,7 @@ impl ShardQueue {
         }
     }
 
-    /// The slot's partition was released: the place may be given to another.
+    /// Frees the slot of a released partition for reuse.
     pub fn vacate(&self, slot: Slot) {
         let mut slots = self.slots();
         slots.generations[slot.index as usize] += 1;
@@ -58,7 +58,7 @@ impl ShardQueue {
     }
 }
 
-/// Ops that are gathered and go to their shards together, as few shards as there are.
+/// A buffer of operations that are submitted with one call per shard.
 #[derive(Default)]
 pub struct ShardOps(Vec<(Arc<ShardQueue>, Vec<Op>)>);
 
@@ -71,7 +71,7 @@ impl ShardOps {
         }
     }
 
-    /// Submits all, leaving it empty.
+    /// Submits all buffered operations.
     pub fn submit(&mut self) {
         for (shard, ops) in &mut self.0 {
             if !ops.is_empty() {

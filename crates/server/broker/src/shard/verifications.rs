@@ -1,10 +1,11 @@
-//! Batches of transactions wait here until the transaction's coordinator has said that their partition takes part (KIP-890).
+//! Holds transactional batches until the transaction coordinator confirms that their partition is in the
+//! transaction (KIP-890).
 //!
 //! ```text
-//!  batch ─► the producer's transaction is open here ─────────────────────► staged
-//!      └──► it is not: ask ─► … later batches of the producer wait behind … ─► told: staged, or refused
+//!  batch ─► the producer has an open transaction here ───────────────────────────► staged
+//!      └──► it has none: verify ─► its later batches queue behind it ─► result: staged or rejected
 //! ```
-//! Invariant: batches of one producer are staged in the order in which they came, and none after the marker that ended their
+//! Invariant: a producer's batches are staged in arrival order, and none after the marker that ended its
 //! transaction.
 
 use std::collections::{HashMap, VecDeque};
@@ -18,46 +19,47 @@ use storage::append::AppendRefusal;
 use super::{Append, Effects, Shard};
 use crate::partition::Slot;
 
-/// What a coordinator says of a producer's partition.
+/// The result of a verification.
 pub type Verdict = Result<(), AppendRefusal>;
 
-/// A question to a transaction's coordinator, whose answer comes back as [`super::Op::Verified`].
+/// A pending check with the transaction coordinator, whose result comes back as [`super::Op::Verified`].
 pub struct Verification {
-    /// Who wrote the batch.
+    /// The batch's producer id and epoch.
     pub producer: Producer,
-    /// The sequence of its first record.
+    /// The sequence number of the batch's first record.
     pub base_sequence: Sequence,
-    /// Every transaction has an epoch of its own: the first batch that a partition sees of one begins at 0.
+    /// Transaction version 2 is in use, so a producer without state in this partition must start at sequence
+    /// 0.
     pub begins_at_zero: bool,
-    /// Asks.
+    /// Sends the request to the coordinator.
     pub ask: Box<dyn FnOnce() + Send>,
 }
 
-/// Those who wait, by partition and producer.
+/// The batches that await verification, by partition and producer id.
 #[derive(Default)]
 pub(super) struct Verifications(HashMap<(Slot, ProducerId), Waiting>);
 
 struct Waiting {
-    /// The coordinator was asked for this one.
+    /// The producer epoch that is being verified.
     asked: Producer,
-    /// A marker came after the question: what the coordinator says of the transaction is over.
+    /// A marker arrived after the request was sent, so its result may describe a transaction that has ended.
     has_ended: bool,
     batches: VecDeque<(Append, Verification)>,
 }
 
 impl Verifications {
-    /// A marker is about to be staged.
+    /// Records that a marker is about to be staged.
     pub(super) fn ended(&mut self, slot: Slot, marker: &Marker) {
         let waiting = self.0.get_mut(&(slot, marker.producer.id));
         if let Some(waiting) = waiting.filter(|waiting| waiting.asked == marker.producer) {
-            // One whose epoch is new is that of the next transaction already.
+            // A marker with a bumped epoch ends the previous transaction, not the one that is being verified.
             waiting.has_ended |= !marker.is_epoch_new;
         }
     }
 }
 
 impl Shard {
-    /// A batch that is part of a transaction.
+    /// Stages a transactional batch, or queues it until it is verified.
     pub(super) fn append_in_transaction(
         &mut self,
         append: Append,
@@ -84,7 +86,7 @@ impl Shard {
         self.verifications.0.insert((slot, asked.id), waiting);
     }
 
-    /// The coordinator has answered: those who wait go on, in their order.
+    /// Handles the coordinator's result: stages or rejects the queued batches in order.
     pub(super) fn verified(
         &mut self,
         slot: Slot,
@@ -113,13 +115,14 @@ impl Shard {
                 Err(refusal) => append.appender.refuse(refusal.clone(), effects),
             }
         }
-        // Another epoch has a transaction of its own.
+        // Batches of another producer epoch need their own verification.
         for (append, verification) in waiting.batches {
             self.append_in_transaction(append, verification, now, effects);
         }
     }
 
-    /// Whether the partition has not seen what the producer wrote before this batch.
+    /// Returns whether the batch should start at sequence 0 but does not, so that earlier batches are
+    /// missing.
     fn begins_late(&mut self, slot: Slot, verification: &Verification) -> bool {
         let is_known = self.get(slot).is_some_and(|hosted| hosted.knows(verification.producer.id));
         verification.begins_at_zero && verification.base_sequence != Sequence(0) && !is_known

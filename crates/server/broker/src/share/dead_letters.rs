@@ -1,6 +1,7 @@
 //! Writes rejected and exhausted records to a group's dead-letter topic (KIP-1191).
 //!
-//! Invariant: a record is archived only after its dead letter is committed. Dead letters are therefore written at least once.
+//! Invariant: a record is archived only after its dead letter is committed. Dead letters are therefore
+//! written at least once.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -25,9 +26,9 @@ use crate::others;
 use crate::partition::PartitionShared;
 use crate::shard::OnWritten;
 
-/// The most dead letters in one write.
+/// The maximum number of dead letters in one write.
 const RECORDS_MAX: usize = 1_000;
-/// The bytes of the source that are read at once.
+/// The maximum size of a batch of dead letters, in bytes.
 const READ_BYTES: usize = 1 << 20;
 
 /// A batch of dead letters and its destination.
@@ -98,7 +99,8 @@ impl Write {
     }
 }
 
-/// The broker writes with its own authority, so the topic must have the prefix and must opt in.
+/// Returns the dead-letter topic's id and config. The broker writes without an ACL check, so the topic must
+/// have the configured prefix and must opt in.
 fn destination(broker: &Broker, name: &str) -> Result<(TopicId, TopicConfig), String> {
     const OPT_IN: &str = "errors.deadletterqueue.group.enable";
     let (image, config) = (broker.image(), broker.config());
@@ -143,7 +145,7 @@ fn context_headers(key: &Key, topic: &str, offset: i64, letters: &DeadLetters) -
         RecordHeader::new("__dlq.errors.group", key.group.to_string()),
         RecordHeader::new("__dlq.errors.delivery.count", letters.deliveries.to_string()),
         RecordHeader::new("__dlq.errors.message", message),
-        // Not in KIP-1191. It tells the source from a later topic of the same name.
+        // Not in KIP-1191. It distinguishes the source from a later topic of the same name.
         RecordHeader::new("__dlq.errors.topic.id", key.topic_partition().0.to_string()),
     ]
 }
@@ -157,7 +159,7 @@ struct Originals<'a> {
 }
 
 impl Originals<'_> {
-    /// `None` if compaction or retention removed the record.
+    /// Returns the record at `offset`, or `None` if compaction or retention removed it.
     fn take(&mut self, offset: i64, now: Now) -> Result<Option<Record>, ErrorCode> {
         if offset >= self.read_to
             && let Some((piece, _)) = read(self.log, offset..i64::MAX, (1, true), false, now)?.ready()?

@@ -1,7 +1,7 @@
 //! One share partition in the worker: loads its state, stores its changes, and writes its dead letters.
 //!
-//! Invariants: at most one state write is in flight, and later changes share the next one; nothing is delivered before the start
-//! offset is stored.
+//! Invariants: at most one state write is in flight, and later changes share the next one; nothing is
+//! delivered before the start offset is stored.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -27,14 +27,14 @@ use crate::partition::{FetchWaiter, PartitionHandle, PartitionShared};
 
 /// How long a state operation is retried before its failure is logged and it starts over.
 const CALL_TIMEOUT_MS: i32 = 10_000;
-/// The pause after a state write that retrying is unlikely to fix.
+/// The backoff after a state write that failed with a non-retriable error.
 const WRITE_BACKOFF_MS: i64 = 1_000;
 const DEAD_LETTER_BACKOFF_MS: Range<i64> = 50..5_000;
 /// Failed dead-letter writes are logged from this attempt on, because a new topic or leader takes a few.
 const DEAD_LETTER_QUIET_ATTEMPTS: u32 = 4;
 const WARNING_INTERVAL_MS: i64 = 60_000;
 
-/// The completion of something that a [`Delivery`] started.
+/// The completion of an asynchronous operation that a [`Delivery`] started.
 pub(super) enum Completion {
     Loaded(Outcome),
     Written(Outcome),
@@ -80,7 +80,8 @@ pub(super) struct Delivery {
     /// `None` while the state is being read.
     pub(super) partition: Option<SharePartition>,
     is_start_stored: bool,
-    /// Why this delivery is over. The worker reports it to the waiting requests and removes the delivery.
+    /// The error that ends this delivery. The worker reports it to the waiting requests and removes the
+    /// delivery.
     pub(super) failure: Option<Refusal>,
     /// The fetches that wait for records, oldest first.
     pub(super) fetches: BTreeSet<u64>,
@@ -152,7 +153,7 @@ impl Delivery {
         }
     }
 
-    /// Registers for the next change of the log. Call it before looking at the log, so that no append is missed.
+    /// Registers for the next change of the log. Call it before reading the log, so that no append is missed.
     pub(super) fn watch_log(&mut self) {
         if self.watch.as_ref().is_none_or(|watch| watch.is_done()) {
             let watch = FetchWaiter::reentrant(Waker::from(self.address.clone()));
@@ -161,12 +162,12 @@ impl Delivery {
         }
     }
 
-    /// Has the worker serve the waiting fetches again in its next run.
+    /// Makes the worker serve the waiting fetches again in its next run.
     pub(super) fn continue_later(&self) {
         self.address.send(Completion::LogChanged);
     }
 
-    /// The offsets that a fetch could acquire from now.
+    /// Returns the offsets that a fetch could acquire from now.
     pub(super) fn deliverable(&self) -> Option<Range<i64>> {
         let partition = self.partition.as_ref().filter(|_| self.is_start_stored && self.failure.is_none())?;
         Some(partition.next_offset(0)?..read::readable_end(&self.log, partition))
@@ -208,7 +209,7 @@ impl Delivery {
         Vec::new()
     }
 
-    /// Applies what time and retention have changed.
+    /// Expires acquisition locks and drops records below the log start offset.
     pub(super) fn advance(&mut self, now: Now) {
         let Some(partition) = &mut self.partition else { return };
         partition.expire(now.mono);
@@ -221,7 +222,7 @@ impl Delivery {
         }
     }
 
-    /// Starts the writes that are needed.
+    /// Starts a state write and a dead-letter write, if they are needed.
     pub(super) fn flush(&mut self, services: &mut Services<'_>) {
         let now = services.now;
         for after in [&mut self.write_after, &mut self.dead_letter_after] {
@@ -272,7 +273,8 @@ impl Delivery {
         .min()
     }
 
-    /// Whether dropping it loses nothing. Delays start over when it is loaded again.
+    /// Returns whether the delivery can be dropped without losing state. Delays start over when it is loaded
+    /// again.
     pub(super) fn is_idle(&self) -> bool {
         let is_settled = |partition: &SharePartition| {
             !partition.has_update()

@@ -1,4 +1,5 @@
-//! The steps that involve both a share group's coordinator and the share coordinators: initializing and deleting state.
+//! The steps that involve both a share group's coordinator and the share coordinators: initializing and
+//! deleting state.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,7 +19,8 @@ use crate::broker::Broker;
 use crate::call::Call;
 use crate::partition::TopicIdPartition;
 
-/// How long an administrative request waits for the share coordinators. It is below the clients' request timeout.
+/// How long an administrative request waits for the share coordinators. It is below the clients' request
+/// timeout.
 pub(crate) const ADMIN_TIMEOUT_MS: i32 = 15_000;
 
 pub(crate) type Outcomes = BTreeMap<TopicIdPartition, Outcome>;
@@ -93,7 +95,8 @@ impl ShareGroup {
         }
     }
 
-    /// Initializes state at the given start offsets, and records that in the group. Other partitions start where their first fetch says.
+    /// Initializes state at the given start offsets, and records that in the group. The start offsets of
+    /// other partitions are set by their first fetch.
     pub(crate) fn initialize(
         &self,
         initialization: Initialization,
@@ -113,7 +116,8 @@ impl ShareGroup {
             if added.is_empty() {
                 return group.initialized(initialization, outcomes, then);
             }
-            // A write never moves the start offset back. A late duplicate of an initialization with an offset would.
+            // A write never moves the start offset back. A late duplicate of an initialization with an offset
+            // would.
             let from_start =
                 |_| Operation::Write(::share::state::State::new(state_epoch, -1, 0, 0, Vec::new()));
             group.clone().run(added, from_start, timeout_ms, move |written| {
@@ -138,7 +142,8 @@ impl ShareGroup {
         });
     }
 
-    /// Deletes the state of these topics, or of all. The result has each topic that had state, with its first error.
+    /// Deletes the state of these topics, or of all. The result has each topic that had state, with its first
+    /// error.
     pub(crate) fn delete_state(
         &self,
         topics: Option<Vec<TopicId>>,

@@ -1,4 +1,5 @@
-//! Reads a partition's log and acquires records from it. Only batch headers are read, unless the group delays records by a header.
+//! Reads a partition's log and acquires records from it. Only batch headers are read, unless the group delays
+//! records by a header.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -18,20 +19,22 @@ use wire::record::{Record, Records};
 use crate::partition::PartitionShared;
 use crate::remote::RemoteSearch;
 
-/// A response has one range of the log. It ends rather than carry more than this many bytes of batches without acquired records.
+/// A response carries one contiguous range of the log. The range ends before it would include more than this
+/// many bytes of batches without acquired records.
 const UNUSED_BYTES_MAX: usize = 64 << 10;
 /// The largest decompressed batch whose records are inspected.
 const BATCH_LIMIT: usize = 256 << 20;
 /// Delays are checked against the wall clock at least this often.
 const DELAY_MAX_MS: i64 = 3_600_000;
 
-/// The offset below which a group may read.
+/// Returns the offset below which a group may read.
 pub(super) fn readable_end(log: &PartitionShared, partition: &SharePartition) -> i64 {
     let ends = log.reader().ends();
     if partition.settings().is_read_committed { ends.last_stable.0 } else { ends.high_watermark.0 }
 }
 
-/// The offset at which a group starts in a partition that it has not read yet.
+/// Returns the offset at which a group starts in a partition that it has not read yet
+/// (`share.auto.offset.reset`).
 pub(super) fn reset_offset(
     log: &PartitionShared,
     reset: OffsetReset,
@@ -62,18 +65,18 @@ pub(super) fn reset_offset(
     })
 }
 
-/// What a read found.
+/// The result of a read.
 pub(super) enum Read {
-    /// Batches, and the aborted transactions among them if they were asked for.
+    /// Batches, and the aborted transactions among them if requested.
     Records(Piece, Vec<AbortedTransaction>),
-    /// There is nothing, or retention has just passed it.
+    /// There are no records, or retention has just deleted them.
     Nothing,
     /// The records are being downloaded. The log's readers are woken afterwards.
     Delayed,
 }
 
 impl Read {
-    /// For a caller that retries after an error.
+    /// Converts a delayed read to an error, for a caller that retries after errors.
     pub(super) fn ready(self) -> Result<Option<(Piece, Vec<AbortedTransaction>)>, ErrorCode> {
         match self {
             Self::Records(piece, aborted) => Ok(Some((piece, aborted))),
@@ -128,7 +131,8 @@ pub(super) fn unreadable(log: &PartitionShared, offset: i64, error: &io::Error) 
     }
 }
 
-/// The records of a batch. A batch that cannot be decoded has none: consumers get it as it is, and report it.
+/// Returns the records of a batch. One that cannot be decoded has none: consumers get it unchanged and report
+/// the error.
 pub(super) fn records_of(
     piece: &Piece,
     batch: &LogBatch,
@@ -138,7 +142,7 @@ pub(super) fn records_of(
     Ok(Records::new(&bytes, decompressors, BATCH_LIMIT).into_iter().flatten().map_while(Result::ok))
 }
 
-/// One read for one fetch.
+/// One fetch's read of one share partition.
 pub(super) struct Reading<'a> {
     pub(super) log: &'a PartitionShared,
     pub(super) partition: &'a mut SharePartition,

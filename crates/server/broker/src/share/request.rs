@@ -1,4 +1,4 @@
-//! ShareFetch and ShareAcknowledge in one form, for the share worker.
+//! The common representation of ShareFetch and ShareAcknowledge for the share worker.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -113,7 +113,7 @@ impl<'a> Redirects<'a> {
         Self { broker, leaders: BTreeSet::new() }
     }
 
-    /// The leader's id and epoch, if one of the result's errors says that this broker is not the leader.
+    /// Returns the leader's id and epoch if the result has NOT_LEADER_OR_FOLLOWER.
     pub(crate) fn leader(
         &mut self,
         (topic, index): TopicIdPartition,

@@ -46,7 +46,8 @@ impl StateCall {
     }
 }
 
-/// An unknown partition may be newer than the coordinator's metadata.
+/// UNKNOWN_TOPIC_OR_PARTITION is retriable, because the partition may be newer than the coordinator's
+/// metadata.
 pub(super) fn is_retriable(code: ErrorCode) -> bool {
     matches!(
         code,

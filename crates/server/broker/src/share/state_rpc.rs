@@ -1,4 +1,5 @@
-//! The five APIs of the share coordinator as [`Operation`]s and [`Outcome`]s, for the calling and the serving broker.
+//! The five APIs of the share coordinator as [`Operation`]s and [`Outcome`]s, for the calling and the serving
+//! broker.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,7 +22,7 @@ use protocol::request::{Request, Response};
 use super::request::by_topic;
 use crate::partition::TopicIdPartition;
 
-/// The API that carries an operation.
+/// Returns the API that carries an operation.
 pub(super) fn api_of(operation: &Operation) -> ApiKey {
     match operation {
         Operation::Initialize { .. } => ApiKey::INITIALIZE_SHARE_GROUP_STATE,
@@ -32,7 +33,7 @@ pub(super) fn api_of(operation: &Operation) -> ApiKey {
     }
 }
 
-/// The request for operations of one group and one API.
+/// Builds the request for operations of one group and one API.
 pub(super) fn encode_request<'a>(
     api: ApiKey,
     group: &str,
@@ -76,7 +77,7 @@ pub(super) fn encode_request<'a>(
     }
 }
 
-/// The operations of a request; `None` if it is of another API.
+/// Returns the operations of a request, or `None` for another API.
 pub(crate) fn decode_request(request: &Request) -> Option<Vec<(Key, Operation)>> {
     macro_rules! operations {
         ($request:ident, $data:ident => $operation:expr) => {{
@@ -110,7 +111,7 @@ pub(crate) fn decode_request(request: &Request) -> Option<Vec<(Key, Operation)>>
     }
 }
 
-/// The response of one of the five APIs.
+/// Builds the response of one of the five APIs.
 pub(crate) fn encode_response(
     api: ApiKey,
     outcomes: impl Iterator<Item = (TopicIdPartition, Outcome)>,
@@ -152,7 +153,7 @@ pub(crate) fn encode_response(
     }
 }
 
-/// The outcome of each partition of a response.
+/// Returns the outcome of each partition in a response.
 pub(super) fn decode_response(response: &Response) -> BTreeMap<TopicIdPartition, Outcome> {
     macro_rules! outcomes {
         ($response:ident, $result:ident => $state:expr) => {{

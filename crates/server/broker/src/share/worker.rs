@@ -1,5 +1,5 @@
-//! The share worker's event loop. Each run handles its events, then serves the fetches of the share partitions that they touched,
-//! and then starts the writes of all that changed.
+//! The share worker's event loop. Each run handles its events, then serves the fetches of the share
+//! partitions that they touched, and then starts the writes of all that changed.
 
 mod requests;
 
@@ -21,7 +21,7 @@ use super::{ShareQueue, is_state_stored};
 use crate::broker::Broker;
 use requests::Pending;
 
-/// The most groups whose settings and counts are kept without a loaded share partition.
+/// The maximum number of groups whose settings and counts are kept without a loaded share partition.
 const IDLE_GROUPS_MAX: usize = 1_000;
 
 /// An item of the worker's queue.
@@ -30,7 +30,7 @@ pub struct Event(pub(super) Message);
 pub(super) enum Message {
     Request(Box<ShareRequest>),
     Disconnected(u64),
-    /// The metadata changed, and perhaps configs with it.
+    /// The metadata changed. The flag says whether configs changed too.
     Metadata(Weak<Broker>, bool),
     Completed(Key, u64, Completion),
     Call(StateCall),
@@ -38,27 +38,27 @@ pub(super) enum Message {
     Statistics(Box<dyn FnOnce(ShareStatistics) + Send>),
 }
 
-/// The share worker's numbers.
+/// The share worker's metrics.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct ShareStatistics {
     /// Open share sessions.
     pub sessions: usize,
-    /// By group.
+    /// The record counts by group id.
     pub groups: BTreeMap<Arc<str>, GroupCounts>,
 }
 
-/// The records of one group on this broker.
+/// The record counts of one group on this broker.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct GroupCounts {
-    /// Since the broker started.
+    /// The totals since the broker started.
     pub total: Counts,
-    /// Locked now.
+    /// Records that are currently acquired.
     pub acquired: i64,
-    /// Waiting for their backoff or delivery time.
+    /// Records that wait for their backoff or delivery time.
     pub delayed: i64,
-    /// Waiting to be written to the dead-letter topic.
+    /// Records that wait to be written to the dead-letter topic.
     pub archiving: i64,
 }
 
@@ -81,10 +81,10 @@ pub struct ShareWorker {
     groups: BTreeMap<Arc<str>, Group>,
     deliveries: BTreeMap<Key, Delivery>,
     pending: BTreeMap<u64, Pending>,
-    /// For requests and for generations of deliveries.
+    /// The counter for request ids and delivery generations.
     next_id: u64,
     timers: BTreeSet<(MonoTime, Timer)>,
-    /// Deliveries that may have something for their waiting fetches.
+    /// Deliveries that may have records or an error for their waiting fetches.
     touched: BTreeSet<Key>,
     /// Deliveries that may have to write, to set their timer or to be dropped.
     changed: BTreeSet<Key>,
@@ -93,7 +93,7 @@ pub struct ShareWorker {
 }
 
 impl ShareWorker {
-    /// A worker that takes its events from `queue`.
+    /// Creates a worker that takes its events from `queue`.
     pub fn new(queue: Arc<ShareQueue>) -> Self {
         Self {
             queue,
@@ -147,7 +147,7 @@ impl ShareWorker {
         }
     }
 
-    /// When [`ShareWorker::run`] must be called at the latest.
+    /// Returns when [`ShareWorker::run`] must be called next, even without events.
     pub fn next_timeout(&self) -> Option<MonoTime> {
         self.timers.first().map(|(at, _)| *at).into_iter().chain(self.state_client.next_timeout()).min()
     }
@@ -202,7 +202,7 @@ impl ShareWorker {
         self.groups.entry(group.clone()).or_insert_with(new).settings.clone()
     }
 
-    /// Polls the waiting fetches, oldest first, while the share partition has something for them.
+    /// Polls the waiting fetches, oldest first, while the share partition has records or an error for them.
     fn serve(&mut self, broker: &Broker, key: &Key, now: Now) {
         let Some(delivery) = self.deliveries.get_mut(key) else { return };
         delivery.check_leadership(broker);
@@ -232,14 +232,15 @@ impl ShareWorker {
                 now,
             });
         } else if !delivery.fetches.is_empty() {
-            // They must see the failure before it is gone.
+            // The waiting fetches must see the failure before the delivery is removed.
             self.touched.insert(key);
             return;
         }
         if let (Some(partition), Some(group)) = (&mut delivery.partition, self.groups.get_mut(&key.group)) {
             group.counts += partition.take_counts();
         }
-        // A later member must load the state again, because the group's offsets may be reset while it has no members.
+        // A later member must load the state again, because the group's offsets may be reset while it has no
+        // members.
         let is_over = delivery.failure.is_some()
             || (delivery.is_idle()
                 && !self.sessions.is_fetched(&key.group, key.topic_partition())

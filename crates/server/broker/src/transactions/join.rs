@@ -1,4 +1,5 @@
-//! A partition takes part in a transaction because it is written to, or is found to do so already (KIP-890).
+//! Adds a partition to a transaction, or verifies that it is in it, before a transactional write (KIP-890).
+//! It has the role of Kafka's `AddPartitionsToTxnManager`.
 
 use std::sync::Arc;
 
@@ -16,21 +17,21 @@ use crate::broker::Broker;
 use crate::others::Question;
 use crate::shard::OnWritten;
 
-/// A write that is part of a transaction.
+/// A request to add or verify one partition of a transaction.
 #[derive(Clone, Debug)]
 pub(crate) struct Join {
     /// The transactional id.
     pub(crate) id: Arc<str>,
-    /// Who writes.
+    /// The producer id and epoch.
     pub(crate) producer: Producer,
-    /// Where.
+    /// The partition that is written to.
     pub(crate) partition: TopicPartition,
-    /// Whether the partition takes part from now on; otherwise its client must have said so before.
+    /// Whether to add the partition. Otherwise it is only verified that the client has added it.
     pub(crate) adds: bool,
 }
 
 impl Join {
-    /// Asks the transaction's coordinator, wherever it is.
+    /// Sends the request to the transaction's coordinator, local or remote.
     pub(crate) fn ask(self, broker: &Broker, on_answer: OnWritten) {
         if self.id.is_empty() {
             return on_answer(ErrorCode::INVALID_REQUEST);
@@ -83,7 +84,7 @@ impl Join {
     }
 }
 
-/// What another broker says of the one partition that it was asked about.
+/// Returns the error code for the single partition of an AddPartitionsToTxn request.
 fn code_in(answer: Option<Response>) -> ErrorCode {
     let Some(Response::AddPartitionsToTxn(response)) = answer else { return ErrorCode::NETWORK_EXCEPTION };
     if !response.error_code.is_none() {

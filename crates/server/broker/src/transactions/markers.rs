@@ -1,8 +1,9 @@
-//! Partitions are told how a transaction ended, here and by other brokers.
+//! Writes a transaction's commit or abort markers to its partitions, like Kafka's
+//! `TransactionMarkerChannelManager`.
 //!
 //! ```text
-//!  WriteMarkers ─┬─► partitions that are led here ─► shards; those with offsets of groups ─► their coordinators
-//!                └─► one WriteTxnMarkers for each other broker           … all have answered ─► MarkersWritten
+//!  WriteMarkers ─┬─► local leaders ─► shards (__consumer_offsets: through the group coordinator)
+//!                └─► one WriteTxnMarkers per remote leader          … all completed ─► MarkersWritten
 //! ```
 
 use std::collections::BTreeMap;
@@ -27,7 +28,8 @@ use crate::coordinator::{Event, marker_batch};
 use crate::others::Question;
 use crate::shard::{Append, Appender, MarkerPart, OnWritten, Op, ShardOps};
 
-/// Tells everybody who does not know yet, and then the coordinator of `coordinator` who does.
+/// Writes markers to the partitions that still lack one, and then reports the successful ones to the
+/// coordinator of partition `coordinator`.
 pub(super) fn write(
     broker: &Arc<Broker>,
     coordinator: PartitionIndex,
@@ -37,7 +39,7 @@ pub(super) fn write(
     let asked: Vec<TopicPartition> = ending.untold.iter().cloned().collect();
     let (marker, told) = (marker_of(&ending), broker.clone());
     let (partitions, producer) = (asked.clone(), ending.producer);
-    // One that is dropped was not told.
+    // A dropped part counts as not written.
     let otherwise = asked.iter().map(|_| ErrorCode::NOT_LEADER_OR_FOLLOWER).collect();
     let parts = gather(otherwise, move |codes: Vec<ErrorCode>| {
         let fenced = codes.iter().any(|code| is_fenced(*code));
@@ -53,7 +55,7 @@ pub(super) fn write(
         let topic = image.topic_by_name(&partition.0);
         let found = topic.and_then(|topic| Some((topic, topic.partition(PartitionIndex(partition.1))?)));
         match found {
-            // It was deleted: nobody will ever read of it.
+            // The partition was deleted and needs no marker.
             None => part.give(ErrorCode::NONE),
             Some((topic, found)) if found.leader == broker.node() => {
                 let on_written = Box::new(|code| part.give(code));
@@ -69,7 +71,7 @@ pub(super) fn write(
     }
 }
 
-/// Writes a marker into a partition that this broker should lead.
+/// Appends a marker to a partition that this broker is expected to lead.
 pub(crate) fn write_here(
     broker: &Broker,
     topic: &Topic,
@@ -138,7 +140,8 @@ fn ask(broker: &Broker, node: NodeId, ending: &Ending, partitions: Vec<(TopicPar
     broker.others().submit_one(Question { node, request, on_answer });
 }
 
-/// Nothing more is to be said to the partition. Old logs cannot hold markers, and need none.
+/// Returns whether the partition needs no retry. Logs in an old message format cannot hold markers, and need
+/// none.
 fn is_done(code: ErrorCode) -> bool {
     matches!(code, ErrorCode::NONE | ErrorCode::UNSUPPORTED_FOR_MESSAGE_FORMAT)
 }

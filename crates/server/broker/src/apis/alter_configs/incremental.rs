@@ -17,7 +17,6 @@ use super::{Outcome, keep_undecided, merged};
 use crate::call::Call;
 use crate::loggers::BROKER_LOGGER;
 
-/// Takes up the request.
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let mut request: IncrementalAlterConfigsRequest = call.decode()?;
     let judged = judge(&call, &request);
@@ -39,7 +38,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     Ok(())
 }
 
-/// What is decided here already; nothing: the controller decides.
+/// Returns each resource's local result, or `None` for a resource that goes to the controller.
 fn judge(call: &Call<'_>, request: &IncrementalAlterConfigsRequest) -> Vec<Option<Outcome>> {
     let key = |resource: &AlterConfigsResource| (resource.resource_type, resource.resource_name.clone());
     let (rights, mut mentions) = (call.rights(), std::collections::BTreeMap::<_, usize>::new());

@@ -1,4 +1,4 @@
-//! The checks that come before the controller is asked.
+//! Validation that runs before a config change is forwarded to the controller.
 
 use std::collections::BTreeSet;
 
@@ -14,13 +14,13 @@ use crate::broker::Broker;
 use crate::call::Call;
 use crate::loggers::LevelChange;
 
-/// How one config changes, with Kafka's numbers.
+/// The `AlterConfigOp.OpType` values.
 const SET: i8 = 0;
 const DELETE: i8 = 1;
 const APPEND: i8 = 2;
 const SUBTRACT: i8 = 3;
 
-/// A config of a request.
+/// One config entry of a request.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Change<'a> {
     pub(super) name: &'a str,
@@ -34,7 +34,7 @@ impl<'a> Change<'a> {
     }
 }
 
-/// A resource of a request.
+/// One resource of a request, with its changes.
 #[derive(Debug)]
 pub(super) struct Altered<'a> {
     pub(super) kind: i8,
@@ -42,7 +42,7 @@ pub(super) struct Altered<'a> {
     pub(super) changes: Vec<Change<'a>>,
 }
 
-/// Keys may stand once, and only a deletion has no value.
+/// Checks that no key is repeated and that only DELETE has a null value.
 pub(super) fn check_keys(changes: &[Change<'_>]) -> Outcome {
     let mut seen = BTreeSet::new();
     if !changes.iter().all(|change| seen.insert(change.name)) {
@@ -56,7 +56,8 @@ pub(super) fn check_keys(changes: &[Change<'_>]) -> Outcome {
     Err(invalid(format!("Null value not supported for : {}", without_value.join(", "))))
 }
 
-/// A broker accepts changes for itself or for all brokers, a controller for any node. The result must be a valid configuration.
+/// Checks an incremental change of broker configs. A broker accepts changes for itself or for the cluster
+/// default, a controller for any node. The resulting configuration must be valid.
 pub(super) fn check_broker(call: &Call<'_>, resource: &Altered<'_>) -> Outcome {
     let (broker, scope) = (call.broker, scope(call, resource.name)?);
     let overrides =
@@ -74,7 +75,7 @@ pub(super) fn check_broker(call: &Call<'_>, resource: &Altered<'_>) -> Outcome {
     check_proposed(broker, resource.name, &proposed, scope)
 }
 
-/// As [`check_broker`], where the request names all that is to be set.
+/// Like [`check_broker`], for AlterConfigs, which replaces all dynamic configs of the resource.
 pub(super) fn check_broker_whole(call: &Call<'_>, resource: &Altered<'_>) -> Outcome {
     let (broker, scope) = (call.broker, scope(call, resource.name)?);
     let given = resource.changes.iter().filter_map(|change| Some((change.name, change.value?)));

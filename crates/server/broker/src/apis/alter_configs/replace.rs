@@ -1,4 +1,4 @@
-//! AlterConfigs (33): the configs named become all that the resource has.
+//! AlterConfigs (33): replaces all dynamic configs of a resource.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +14,6 @@ use super::preprocess::{self, Altered, Change, invalid};
 use super::{Outcome, keep_undecided, merged};
 use crate::call::Call;
 
-/// Takes up the request.
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let mut request: AlterConfigsRequest = call.decode()?;
     let judged = judge(&call, &request)?;
@@ -36,10 +35,10 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     Ok(())
 }
 
-/// What is decided here already; nothing: the controller decides.
+/// Returns each resource's local result, or `None` for a resource that goes to the controller.
 ///
 /// # Errors
-/// A resource stands twice: Kafka closes the connection.
+/// A resource appears twice. Kafka closes the connection in that case.
 fn judge(call: &Call<'_>, request: &AlterConfigsRequest) -> Result<Vec<Option<Outcome>>, Close> {
     let mut seen = BTreeSet::new();
     for resource in &request.resources {

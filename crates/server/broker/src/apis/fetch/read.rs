@@ -1,7 +1,7 @@
-//! Reading the partitions of one fetch within its limits.
+//! Reads the partitions of one fetch within its size limits.
 //!
-//! Invariant: the first partition that has anything yields at least one whole batch, however large; after that the limits
-//! hold, so that a fetcher always makes progress and never gets much more than it asked for (KIP-74).
+//! The first non-empty partition returns at least one whole batch, however large, and the limits apply after
+//! that. So a fetch always makes progress and exceeds its limits by at most one batch (KIP-74).
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -22,45 +22,46 @@ use crate::broker::Broker;
 use crate::partition::{DEBUGGER, PartitionHandle};
 use crate::remote::Delay;
 
-/// Who reads.
+/// The consumer or follower that fetches.
 #[derive(Clone, Debug)]
 pub(super) struct Fetcher {
-    /// The broker that follows; -1: a consumer.
+    /// The follower's broker id; -1 for a consumer.
     pub(super) replica: NodeId,
     pub(super) isolation: Isolation,
     pub(super) rights: crate::access::Rights,
-    /// Of a consumer that may read from a follower: where it is, or nothing.
+    /// The rack of a consumer that may fetch from a follower, possibly empty. `None` for any other fetcher.
     pub(super) rack: Option<Arc<str>>,
 }
 
-/// What all partitions of a fetch gave.
+/// The results of all partitions of a fetch.
 pub(super) struct Reads {
     /// In the order of the request.
     pub(super) found: Vec<Found>,
-    /// Bytes of records in all.
+    /// The total bytes of records.
     pub(super) bytes: usize,
-    /// An error, a diverging epoch, or records of a segment that is not the last: the fetcher is told at once.
+    /// The response must be sent immediately: there is an error, a diverging epoch, a preferred read replica,
+    /// or records from a closed or remote segment.
     pub(super) must_answer: bool,
     /// A partition waits for tiered storage.
     pub(super) is_delayed: bool,
 }
 
-/// What one partition gave.
+/// The result of reading one partition.
 pub(super) struct Found {
-    /// Its part of the response.
+    /// The partition's entry in the response.
     pub(super) data: PartitionData,
-    /// Where to wait for more; `None` when it is not here.
+    /// The partition to wait on; `None` if it cannot be served here.
     pub(super) handle: Option<PartitionHandle>,
-    /// Why its remote records are not there yet.
+    /// Why its remote records are not available yet.
     pub(super) delay: Option<Delay>,
 }
 
-/// When a partition's part of the response is sent.
+/// When a partition's result allows the fetch to complete.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Urgency {
     /// When the fetch has enough bytes.
     Normal,
-    /// At once, however little it is.
+    /// Immediately, regardless of `min_bytes`.
     Final,
     /// When tiered storage has its records.
     Delayed(Delay),
@@ -73,7 +74,8 @@ impl Fetcher {
             TopicKey::Name(name) => self.rights.topic(Operation::Read, name),
         }
     }
-    /// Whether a follower may serve it: consumers that say where they are, and those that debug.
+    /// Returns whether a follower may serve this fetch: for consumers that support KIP-392, and debugging
+    /// consumers.
     fn may_read_followers(&self) -> bool {
         self.rack.is_some() || self.replica == DEBUGGER
     }
@@ -84,24 +86,26 @@ impl Found {
         self.data.records = Some(Piece::default());
         self.data.aborted_transactions.iter_mut().for_each(Vec::clear);
     }
-    /// What the session remembers of it.
+    /// Returns what the fetch session caches for this partition.
     pub(super) fn outcome(&self) -> Outcome {
         let data = &self.data;
         Outcome {
             error: data.error_code,
-            // Whoever has to cut its log takes nothing else of the answer, and must be told again.
+            // A follower that must truncate ignores the rest of the response, so the high watermark must be
+            // sent again later.
             high_watermark: if self.diverges() { Offset::NONE } else { Offset(data.high_watermark) },
             log_start_offset: Offset(data.log_start_offset),
             must_be_told: self.bytes() > 0 || self.diverges() || self.data.preferred_read_replica >= 0,
         }
     }
 
-    /// Whether there is neither a record nor an error in it.
+    /// Returns whether the result has no records, no error and no diverging epoch.
     pub(super) fn is_empty(&self) -> bool {
         self.bytes() == 0 && self.goes_on()
     }
 
-    /// Whether it goes on where the fetcher is: what that has below its offset is what this log has there.
+    /// Returns whether the fetcher's log matches this one below its fetch offset: no error and no diverging
+    /// epoch.
     pub(super) fn goes_on(&self) -> bool {
         self.data.error_code == ErrorCode::NONE && !self.diverges()
     }
@@ -126,7 +130,7 @@ impl Found {
     }
 }
 
-/// Reads every partition, in order.
+/// Reads all partitions in request order.
 pub(super) fn read(
     broker: &Broker,
     partitions: &[FetchPartition],
@@ -173,7 +177,7 @@ pub(super) fn read(
     reads
 }
 
-/// The partition, if this node leads it, or may serve a follower's part of it.
+/// Returns the partition if this node leads it, or if it hosts a replica and `from_follower` is set.
 pub(super) fn handle_of(
     broker: &Broker,
     request: &FetchPartition,
@@ -193,7 +197,7 @@ pub(super) fn handle_of(
     }
 }
 
-/// What a partition has for the fetcher.
+/// Reads one partition.
 fn read_one(
     broker: &Broker,
     handle: &PartitionHandle,
@@ -211,13 +215,13 @@ fn read_one(
             .partition(handle.shared.topic_id, handle.shared.index)
             .is_some_and(|partition| partition.replicas.contains(&replica))
     {
-        // It may know of an assignment that this broker does not know yet.
+        // The follower may have seen a reassignment that this broker has not applied yet.
         let known = request.current_leader_epoch != LeaderEpoch::NONE;
         return Err(if known { ErrorCode::UNKNOWN_LEADER_EPOCH } else { ErrorCode::NOT_LEADER_OR_FOLLOWER });
     }
     let ends = reader.ends();
     let mut data = with_ends(request, &ends, isolation);
-    // What is out of range here is so there, too.
+    // An offset that is out of range here is out of range on the preferred replica too.
     let is_in_range = (ends.log_start..=ends.high_watermark).contains(&request.fetch_offset);
     if let Some(nearest) = nearer(broker, handle, fetcher).filter(|_| is_in_range) {
         data.preferred_read_replica = nearest.0;
@@ -247,7 +251,8 @@ fn read_one(
             if is_committed {
                 let aborted = reader.aborted_transactions_of(from, up_to, records.len());
                 let aborted = aborted.map_err(|error| handle.shared.read_failed(&error))?;
-                // Local retention may have deleted a transaction index meanwhile. The next fetch reads the remote one.
+                // Local retention may have deleted a transaction index meanwhile. The next fetch reads the
+                // remote one.
                 if from < reader.ends().local_log_start {
                     return Ok((data, Urgency::Final));
                 }
@@ -280,8 +285,9 @@ fn read_one(
     }
 }
 
-/// The replica in the consumer's own rack, if this leader is in another one and `replica.selector.class` asks for it (KIP-392).
-/// Those in sync have all that a consumer may read, or will in a moment.
+/// Returns the preferred read replica (KIP-392): an ISR member in the consumer's rack, if this leader is in
+/// another rack and `replica.selector.class` is rack-aware. An ISR member has every record below the high
+/// watermark.
 fn nearer(broker: &Broker, handle: &PartitionHandle, fetcher: &Fetcher) -> Option<NodeId> {
     let rack = fetcher.rack.as_deref().filter(|rack| !rack.is_empty())?;
     let config = broker.config();

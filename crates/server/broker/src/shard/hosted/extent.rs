@@ -1,6 +1,7 @@
 //! Keeps a replica's entry in the [`storage::inventory`] current.
 //!
-//! Invariant: the entry never claims more than the log holds, and covers every record before that record is acknowledged.
+//! Invariant: the entry never claims more than the log holds, and covers every record before that record is
+//! acknowledged. A sole replica is exempt: its entry stays empty.
 
 use base::ids::Offset;
 use base::time::{MonoTime, Now};
@@ -10,10 +11,11 @@ use storage::inventory::Extent;
 use super::Hosted;
 use crate::partition::{PartitionShared, Role};
 
-/// A high watermark that moves without an append is recorded at the next multiple of this, for all partitions together.
+/// A high watermark that moves without an append is recorded at the next multiple of this, for all partitions
+/// together.
 const HIGH_WATERMARK_DELAY_NS: u64 = 250_000_000;
 
-/// What was recorded last.
+/// The last entry that was written.
 pub(super) struct RecordedExtent {
     extent: Extent,
     /// The number of segments when the closed bytes were summed; 0 forces a new sum.
@@ -30,14 +32,14 @@ impl RecordedExtent {
 }
 
 impl Hosted {
-    /// The highest offset known to be committed, also by a previous process.
+    /// Returns the highest known high watermark, including that of a previous process.
     pub(super) fn known_high_watermark(&self) -> Offset {
         let ends = self.log.ends();
         self.recorded.extent.high_watermark.max(ends.high_watermark).min(ends.log_end)
     }
 
     pub(super) fn record_extent(&mut self, now: Now) -> Result<(), Error> {
-        // A sole replica has no better copy to defer to, so its appends are spared the write.
+        // A sole replica has no better copy to defer to, so its appends skip this write.
         if matches!(&self.standing.role, Role::Leader { replicas, .. } if replicas.is_empty()) {
             self.recorded.segments = 0;
             return self.write_extent(Extent::EMPTY);

@@ -1,7 +1,8 @@
-//! What a follower does with what its leader has: it appends it as it is, or cuts its own log where the two part.
+//! The follower side of a replica: appends the leader's batches unchanged, or truncates the log where it
+//! diverges from the leader's.
 //!
-//! Invariant: whoever fetched hears of the end only when the log is as the next fetch will say: under `flush.messages=1` on
-//! disk.
+//! Invariant: the replica fetcher is notified only when the log holds everything below its next fetch offset;
+//! with `flush.messages=1`, after the fsync. The leader treats that offset as an acknowledgement.
 
 use std::sync::atomic::Ordering;
 
@@ -16,48 +17,49 @@ use super::Hosted;
 use crate::repair::Repair;
 use crate::shard::Effects;
 
-/// What a follower is to do.
+/// The action that a fetch response requires of a follower.
 pub enum Follow {
     /// Append these batches.
     Append {
-        /// Whole batches, and perhaps a part of another one.
+        /// Whole batches, possibly followed by a partial one.
         batches: Bytes,
-        /// What is committed at the leader.
+        /// The leader's high watermark.
         high_watermark: Offset,
-        /// Where the leader's log begins.
+        /// The leader's log start offset.
         log_start: Offset,
     },
-    /// Cut the log where it parts from the leader's, in which the epoch ends at `end`.
+    /// Truncate to where the log diverges from the leader's, given the response's diverging epoch (KIP-595).
     Cut {
-        /// The last epoch that both may have in common.
+        /// The last epoch that the two logs may have in common.
         epoch: LeaderEpoch,
-        /// Where it ends in the leader's log.
+        /// The end offset of that epoch in the leader's log.
         end: Offset,
     },
-    /// Cut the log here, whatever its epochs say.
+    /// Truncate to this offset, regardless of epochs.
     CutAt(Offset),
-    /// Forget everything and begin here.
+    /// Delete the whole log and restart it at this offset.
     BeginAt(Offset),
-    /// Drop the local records, and continue after remote ones.
+    /// Delete the local log and restart it after a remote segment.
     BeginAfterRemote(Box<RemoteStart>),
 }
 
-/// What came of it.
+/// The result of a [`Follow`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Followed {
-    /// The log goes on.
+    /// The batches, if any, were appended.
     Appended,
-    /// It was cut: the checkpoints must be written before anything is appended.
+    /// The log was truncated or restarted. The checkpoints must be written before anything is appended.
     Cut,
-    /// Nothing: another leader is followed, or the log does not take it.
+    /// The response was not applied: the leader epoch is stale, the log rejected the batches, or the disk is
+    /// full or offline.
     Refused,
 }
 
-/// Told what came of it.
+/// The callback for the result of a [`Follow`].
 pub type OnFollowed = Box<dyn FnOnce(Followed) + Send>;
 
 impl Hosted {
-    /// Does what the leader of `epoch` says.
+    /// Applies a fetch response from the leader of `epoch`.
     pub(in crate::shard) fn follow(
         &mut self,
         epoch: LeaderEpoch,
@@ -93,7 +95,7 @@ impl Hosted {
         };
         match followed {
             Ok(followed) => {
-                // A leader that names a partition twice in one answer is not waited for twice.
+                // If a response lists a partition twice, the first callback runs now, so that none is lost.
                 if let Some((followed, earlier)) = self.followed.replace((followed, on_followed)) {
                     earlier(followed);
                 }
@@ -177,7 +179,7 @@ impl Hosted {
         Ok(Followed::Cut)
     }
 
-    /// Tells whoever fetched, once the log is as it will say.
+    /// Notifies the replica fetcher, once the log is as durable as its next fetch offset will claim.
     pub(super) fn tell_follower(&mut self) {
         let ends = self.ends();
         if leader_end(self.durability, ends.log_end, ends.durable_end) < ends.log_end {

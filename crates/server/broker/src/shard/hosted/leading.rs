@@ -1,7 +1,9 @@
-//! What a leader does for its followers: it notes how far each has come, and asks the controller to count in who has caught up
-//! and to leave out who lags (KIP-497).
+//! The leader side of a replica: tracks follower positions, computes the high watermark, and proposes ISR
+//! expansions and shrinks to the controller (KIP-497).
 //!
-//! Invariant: who may be counted in already must have what is committed, until the controller has said that it is not.
+//! Invariant: the high watermark waits for the union of the current and the proposed ISR (Kafka's maximal
+//! ISR) until the controller has decided. The shrinking case is checked by the test
+//! `who_lags_counts_as_in_sync_until_the_controller_has_left_it_out`.
 
 use base::error_code::ErrorCode;
 use base::ids::{BrokerEpoch, NodeId, Offset};
@@ -14,7 +16,7 @@ use crate::partition::Role;
 use crate::shard::OnLogStart;
 
 impl Hosted {
-    /// A follower has come further.
+    /// Records a follower's fetch offset, and expands the ISR if it has caught up.
     pub(in crate::shard) fn fetched(&mut self, fetched: Fetched, now: Now) {
         let Role::Leader { replicas, .. } = &self.standing.role else { return };
         if replicas.contains(&fetched.node) {
@@ -30,14 +32,15 @@ impl Hosted {
         }
     }
 
-    /// The metadata says that a process of a follower is alive. It may have caught up before, and be silent now.
+    /// Handles a follower becoming active in the metadata. It may have caught up already, with its fetch now
+    /// parked.
     pub(in crate::shard) fn is_alive(&mut self, node: NodeId, epoch: BrokerEpoch) {
         if self.followers.is_alive(node, epoch) {
             self.let_join();
         }
     }
 
-    /// Asks the controller to count in who has caught up.
+    /// Proposes adding the followers that have caught up to the ISR.
     pub(super) fn let_join(&mut self) {
         if self.asked.is_none() {
             self.refused.clear();
@@ -45,7 +48,8 @@ impl Hosted {
         self.let_others_join();
     }
 
-    /// The same but for those whom it has refused: two of them would be asked for in turn, without a pause.
+    /// Like [`Hosted::let_join`], but skips followers that the controller rejected. Two of them would
+    /// otherwise be proposed alternately without a backoff.
     fn let_others_join(&mut self) {
         let Role::Leader { in_sync, replicas } = &self.standing.role else { return };
         if self.asked.is_some() || in_sync.len() == replicas.len() {
@@ -64,8 +68,8 @@ impl Hosted {
         }
     }
 
-    /// Leaves out who has lagged for longer than `lag_ms`, or counts in whom the controller would not have before: who has
-    /// caught up and hears nothing new asks for nothing new either.
+    /// Proposes removing the followers that have lagged for longer than `lag_ms`. If there are none, retries
+    /// rejected expansions, because a caught-up follower of an idle partition triggers no new attempt.
     pub(in crate::shard) fn check_in_sync(&mut self, lag_ms: i64, now: Now) {
         let Role::Leader { in_sync, .. } = &self.standing.role else { return };
         if self.asked.is_some() {
@@ -83,7 +87,7 @@ impl Hosted {
         }
     }
 
-    /// `then` is told once nobody who may lead next shows what lies before `log_start`.
+    /// Calls `then` once every ISR member's log start offset has reached `log_start`, or at `until`.
     pub(in crate::shard) fn await_log_start(&mut self, log_start: Offset, until: MonoTime, then: OnLogStart) {
         self.trimmed.push((log_start, until, then));
     }
@@ -115,7 +119,8 @@ impl Hosted {
         self.asked = Some(in_sync);
     }
 
-    /// The controller will not have the ISR that was asked for in this epoch of the partition. Others may have caught up since.
+    /// Handles the rejection of the ISR that was proposed in this partition epoch. Other followers may have
+    /// caught up since.
     pub(in crate::shard) fn in_sync_refused(&mut self, partition_epoch: i32) {
         if self.standing.partition_epoch == partition_epoch
             && let Some(refused) = self.asked.take()
@@ -125,7 +130,8 @@ impl Hosted {
         }
     }
 
-    /// How far everybody has come who is in sync, or may be; `None` while that is not known, or too few are.
+    /// Returns the high watermark candidate: the minimum of `own` and the offsets of the current and proposed
+    /// ISR. Returns `None` if a follower's offset is unknown or the ISR is below `min.insync.replicas`.
     pub(super) fn committed(&self, own: Offset) -> Option<Offset> {
         let Role::Leader { in_sync, .. } = &self.standing.role else { return None };
         if in_sync.is_empty() && self.asked.is_none() {

@@ -1,4 +1,4 @@
-//! What a replica makes of the word of its leader, and a leader of its followers, a step at a time.
+//! Step-by-step tests of follower truncation and of the leader's high watermark.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -28,7 +28,8 @@ fn standing(epoch: i32, role: Role) -> Standing {
     Standing { epoch: LeaderEpoch(epoch), partition_epoch: epoch, min_in_sync: 1, role }
 }
 
-/// A follower in epoch 9 whose log has a record in each of these epochs, all below `committed` known to be committed.
+/// Returns a follower in leader epoch 9 with one record in each of `epochs`, and with high watermark
+/// `committed`.
 fn follower(epochs: &[i32], committed: i64) -> Hosted {
     let waker = Waker::noop().clone();
     let spec = LogSpec {
@@ -79,10 +80,10 @@ fn a_log_is_cut_where_its_epochs_part_from_the_leaders() {
             "{epochs:?}, the leader's epoch {epoch} ends at {end}"
         );
     };
-    // What both have stays, whether or not this replica knows that it is committed.
+    // The common prefix is kept, even above this replica's high watermark.
     check(&[1, 1, 1, 1], (1, 3), 3);
     check(&[1, 1, 1, 3], (1, 9), 3);
-    // The leader's epoch is unknown here: only the one before it can be common.
+    // This log lacks the leader's epoch, so only the epoch before it can be in common.
     check(&[1, 1, 3, 3], (2, 4), 2);
 }
 
@@ -106,7 +107,7 @@ fn what_a_follower_had_in_an_earlier_epoch_says_nothing_of_the_next() {
     hosted.fetched(fetched(2), NOW);
     hosted.settle(SLOT, NOW, effects);
     assert_eq!(hosted.ends().high_watermark, Offset(2));
-    // It may have cut its log under another leader.
+    // The follower may have truncated under another leader.
     hosted.stand(standing(11, Role::Follower), NOW, effects);
     hosted.stand(standing(12, lead()), NOW, effects);
     assert_eq!(hosted.committed(Offset(3)), None);
@@ -142,6 +143,6 @@ fn a_topic_that_is_deleted_during_a_sync_does_not_fail_its_log_directory() {
         assert_eq!(hosted.shared.log_dir().is_online(), stays_online, "{name}: {:?}", effects.failures);
     };
     check("t-0.16ab2ad37964a924e76a491585d1f7b0-delete", true);
-    // Files that vanish from a log that lives are a failure.
+    // Files that vanish from a log that was not deleted are a failure.
     check("u-0", false);
 }

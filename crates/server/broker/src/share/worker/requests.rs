@@ -1,4 +1,4 @@
-//! The life of a ShareFetch or ShareAcknowledge in the worker.
+//! The processing of a ShareFetch or ShareAcknowledge in the share worker.
 //!
 //! ```text
 //!  check the session ─► apply acknowledgements ─► wait until they are stored ─► wait for records ─► respond
@@ -92,7 +92,7 @@ impl ShareWorker {
         self.park(id, pending, now.mono.plus_ms(ACKNOWLEDGE_TIMEOUT_MS));
     }
 
-    /// The acknowledgements of one partition are stored, or failed.
+    /// Records that one partition's acknowledgements were persisted or failed.
     pub(super) fn acknowledged(
         &mut self,
         broker: &Broker,
@@ -143,7 +143,7 @@ impl ShareWorker {
         }
     }
 
-    /// Acquires what a fetch can get now, and responds if that is enough or its time is over.
+    /// Acquires what a fetch can get now, and responds if that is enough or its deadline has passed.
     pub(super) fn poll(&mut self, broker: &Broker, id: u64, now: Now) {
         let Some(mut pending) = self.pending.remove(&id) else { return };
         let is_late = pending.deadline <= now.mono;
@@ -171,7 +171,7 @@ impl ShareWorker {
         self.pending.insert(id, pending);
     }
 
-    /// Removes a request from everything that it waits in.
+    /// Removes a request from the pending table, the timers and its deliveries.
     fn take(&mut self, id: u64) -> Option<Pending> {
         let mut pending = self.pending.remove(&id)?;
         pending.timer.take().map(|at| self.timers.remove(&(at, Timer::Request(id))));
@@ -215,7 +215,8 @@ impl ShareWorker {
         Ok(())
     }
 
-    /// Releases the member's records in all partitions of the group, including those that its session has forgotten.
+    /// Releases the member's records in all partitions of the group, including those that its session has
+    /// forgotten.
     fn close_session(&mut self, session: &SessionKey, now: Now) {
         self.sessions.remove(session);
         let (group, member) = session;
@@ -275,7 +276,7 @@ impl ShareWorker {
             return self.respond(pending);
         };
         let mut partitions: Vec<TopicIdPartition> = session.partitions.keys().copied().collect();
-        // The limits favor the first partition, so each request begins with another.
+        // The limits favor the first partition, so the order rotates with each request.
         let first = usize::try_from(request.session_epoch).unwrap_or(0) % partitions.len().max(1);
         partitions.rotate_left(first);
         let mut has_moved = false;
@@ -382,7 +383,8 @@ impl ShareWorker {
                     let result = response.partitions.entry(key.topic_partition()).or_default();
                     (result.records, result.acquired) = (records, acquisition.finish());
                 }
-                // It skipped or delayed all that it read. The next run continues, after the other events.
+                // Every record that was read was skipped or delayed. The next run continues, after the other
+                // events.
                 Ok(None) if partition.next_offset(0) != before => delivery.continue_later(),
                 Ok(None) => {}
                 Err(code) => {
@@ -396,7 +398,8 @@ impl ShareWorker {
     }
 
     fn respond(&mut self, Pending { request, mut response, .. }: Pending) {
-        // A partition without records is reported once: when it is new in the session, or when its error is gone.
+        // A partition without records is reported once: when it is new in the session, or when its error is
+        // gone.
         if let (Some(session), Ok(response), true) =
             (self.sessions.get_mut(&request.session()), &mut response, request.fetch.is_some())
         {
