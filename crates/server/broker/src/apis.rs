@@ -40,7 +40,6 @@ pub mod envelope;
 pub(crate) mod error_response;
 pub mod fetch;
 pub mod find_coordinator;
-pub(crate) mod gather;
 pub mod group_describe;
 pub mod heartbeat;
 pub mod init_producer_id;

@@ -25,10 +25,10 @@ use wire::reader::Reader;
 
 use crate::access::login::LoginState;
 use crate::access::{Caller, ControllerAccess, Rights};
-use crate::apis::fetch::ParkedFetch;
 use crate::broker::Broker;
 use crate::context::{ConnectionContext, RequestContext};
 use crate::controller::{Answer, Submission};
+use crate::fetch::ParkedFetch;
 use crate::quotas::Throttle;
 use crate::replies::{Replies, Reply, Ticket, Tickets};
 use crate::shard::{Op, ShardOps, ShardQueue};

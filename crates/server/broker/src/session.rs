@@ -28,7 +28,6 @@ use crate::access::SaslListener;
 use crate::access::audit::Change;
 use crate::access::login::LoginState;
 use crate::apis::api_versions::last_version;
-use crate::apis::fetch::ParkedFetch;
 use crate::apis::{delegation_tokens, error_response};
 use crate::broker::Broker;
 use crate::call::Call;
@@ -36,6 +35,7 @@ pub use crate::call::Gathered;
 use crate::context::{ConnectionContext, RequestContext};
 use crate::controller::Submission;
 use crate::dispatch::{self, Permission};
+use crate::fetch::ParkedFetch;
 use crate::replies::{Replies, Reply, Tickets};
 use crate::shard::ShardOps;
 

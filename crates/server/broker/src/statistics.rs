@@ -8,8 +8,8 @@ use base::time::WallTime;
 use groups::list::{list, member_count};
 use protocol::messages::list_groups_request::ListGroupsRequest;
 
-use crate::apis::gather::gather;
 use crate::broker::Broker;
+use crate::gather::gather;
 
 /// A group that this node coordinates.
 #[derive(Clone, Debug)]

@@ -18,10 +18,10 @@ use protocol::messages::add_partitions_to_txn_response::{
 use security::acl::Operation;
 use transactions::{EPOCH_A_TRANSACTION, Reply, TopicPartition, Verb};
 
-use super::gather::gather;
 use crate::access::Rights;
 use crate::broker::Broker;
 use crate::call::Call;
+use crate::gather::gather;
 
 /// The first version that batches several transactions.
 const BATCHES_FROM: i16 = 4;

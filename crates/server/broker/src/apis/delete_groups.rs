@@ -8,9 +8,9 @@ use protocol::messages::delete_groups_request::DeleteGroupsRequest;
 use protocol::messages::delete_groups_response::{DeletableGroupResult, DeleteGroupsResponse};
 use security::acl::Operation;
 
-use super::gather::{Part, gather};
 use crate::broker::Broker;
 use crate::call::{self, Call};
+use crate::gather::{Part, gather};
 use crate::share::group_state::ShareGroup;
 
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {

@@ -18,9 +18,9 @@ use security::acl::Operation;
 use storage::error::Error;
 use storage::log::Log;
 
-use super::gather::{Part, gather};
 use crate::broker::Broker;
 use crate::call::{self, Call};
+use crate::gather::{Part, gather};
 use crate::partition::PartitionHandle;
 use crate::shard::Op;
 

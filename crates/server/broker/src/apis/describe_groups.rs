@@ -7,7 +7,7 @@ use protocol::messages::describe_groups_request::DescribeGroupsRequest;
 use protocol::messages::describe_groups_response::{DescribeGroupsResponse, DescribedGroup};
 use security::acl::{Operation, ResourceType};
 
-use super::gather::gather;
+use crate::gather::gather;
 
 use crate::call::{self, Call};
 

@@ -11,9 +11,9 @@ use security::acl::Operation;
 use storage::log::Log;
 use storage::producers::ProducerEntry;
 
-use super::gather::gather;
 use crate::broker::Broker;
 use crate::call::{self, Call};
+use crate::gather::gather;
 use crate::partition::PartitionHandle;
 use crate::shard::Op;
 

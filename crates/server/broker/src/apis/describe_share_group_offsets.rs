@@ -20,10 +20,10 @@ use protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsets
 use protocol::request::{Request, Response};
 use security::acl::{Operation, ResourceType};
 
-use super::gather::{Part, gather};
 use crate::access::Rights;
 use crate::broker::Broker;
 use crate::call::Call;
+use crate::gather::{Part, gather};
 use crate::others::Question;
 use crate::partition::TopicIdPartition;
 use crate::share::group_state::{ADMIN_TIMEOUT_MS, ShareGroup};

@@ -9,8 +9,8 @@ use protocol::messages::describe_transactions_response::{
 use security::acl::{Operation, ResourceType};
 use transactions::Transaction;
 
-use super::gather::gather;
 use crate::call::Call;
+use crate::gather::gather;
 
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: DescribeTransactionsRequest = call.decode()?;

@@ -7,8 +7,8 @@ use protocol::messages::list_groups_request::ListGroupsRequest;
 use protocol::messages::list_groups_response::{ListGroupsResponse, ListedGroup};
 use security::acl::{Operation, ResourceType};
 
-use super::gather::gather;
 use crate::call::{self, Call};
+use crate::gather::gather;
 
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: ListGroupsRequest = call.decode()?;

@@ -17,9 +17,9 @@ use protocol::messages::offset_fetch_response::{
 };
 use security::acl::{Operation, ResourceType};
 
-use super::gather::{Part, gather};
 use crate::access::Rights;
 use crate::call::{self, Call};
+use crate::gather::{Part, gather};
 
 /// The first version whose response has a top-level error code.
 const ERROR_FROM: i16 = 2;

@@ -5,8 +5,8 @@ use base::error_code::ErrorCode;
 use base::refusal::Refusal;
 use net::session::Close;
 
-use super::gather::gather;
 use crate::call::{Call, reply_any};
+use crate::gather::gather;
 use crate::share::{Shares, state_rpc};
 
 pub(crate) fn handle(call: Call<'_>) -> Result<(), Close> {

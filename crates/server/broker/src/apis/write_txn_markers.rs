@@ -15,8 +15,8 @@ use protocol::messages::write_txn_markers_response::{
 };
 use transactions::EPOCH_A_TRANSACTION;
 
-use super::gather::gather;
 use crate::call::Call;
+use crate::gather::gather;
 use crate::shard::ShardOps;
 use crate::transactions::markers::write_here;
 

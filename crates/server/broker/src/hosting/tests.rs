@@ -24,8 +24,8 @@ use wire::builder::BatchBuilder;
 use wire::compress::Compression;
 
 use super::*;
-use crate::apis::list_offsets::look_up;
 use crate::moves::Ask;
+use crate::offset_lookup::look_up;
 use crate::shard::{Effects, Shard};
 use crate::testing::broker;
 

@@ -13,7 +13,7 @@ use storage::remote::{RemoteSegment, RemoteStart};
 
 use super::metadata_log::{Led, check};
 use super::{Activity, Context, Failure, Kind, TieredStorage, lock};
-use crate::apis::list_offsets::{EARLIEST, EARLIEST_LOCAL};
+use crate::offset_lookup::{EARLIEST, EARLIEST_LOCAL};
 use crate::partition::PartitionShared;
 
 impl TieredStorage {

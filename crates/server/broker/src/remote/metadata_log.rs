@@ -24,7 +24,7 @@ use wire::record::Records;
 
 use super::catalog::{self, State, metadata_partition};
 use super::{Context, Failure, lock};
-use crate::apis::list_offsets::{self, EARLIEST, LATEST};
+use crate::offset_lookup::{self, EARLIEST, LATEST};
 use crate::others::{self, Question};
 use crate::partition::TopicIdPartition;
 
@@ -165,7 +165,7 @@ impl Context {
             vec![ListOffsetsTopic { name: led.topic.to_owned(), partitions: vec![partition.clone()] }];
         let request = ListOffsetsRequest { replica_id: -1, topics, ..Default::default() };
         if led.leader == self.broker.node() {
-            let found = list_offsets::look_up(&self.broker, i16::MAX, &request, led.topic, &partition)?;
+            let found = offset_lookup::look_up(&self.broker, i16::MAX, &request, led.topic, &partition)?;
             return found.map(|found| found.offset).ok_or(ErrorCode::OFFSET_NOT_AVAILABLE);
         }
         let Response::ListOffsets(response) = self.ask(led.leader, Request::ListOffsets(request)).await?

@@ -8,7 +8,7 @@ use machine::Marker;
 use storage::append::{AppendRefusal, Appended, Origin};
 
 use super::Effects;
-use crate::apis::produce::ProducePart;
+use crate::produce::ProducePart;
 use crate::replies::Replies;
 
 /// The source of a batch, which receives the result of its append.

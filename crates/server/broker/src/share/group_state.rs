@@ -14,9 +14,9 @@ use groups::share::{Initialization, Partitions, ShareReply, ShareVerb};
 use groups::{Client, Reply, Verb};
 
 use super::{OnOutcome, Shares};
-use crate::apis::gather::gather;
 use crate::broker::Broker;
 use crate::call::Call;
+use crate::gather::gather;
 use crate::partition::TopicIdPartition;
 
 /// How long an administrative request waits for the share coordinators. It is below the clients' request

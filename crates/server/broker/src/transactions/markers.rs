@@ -22,9 +22,9 @@ use protocol::request::{Request, Response};
 use replication::acks::Acks;
 use transactions::{EPOCH_A_TRANSACTION, Ending, TopicPartition, Verb, WriteMarkers};
 
-use crate::apis::gather::{Part, gather};
 use crate::broker::Broker;
 use crate::coordinator::{Event, marker_batch};
+use crate::gather::{Part, gather};
 use crate::others::Question;
 use crate::shard::{Append, Appender, MarkerPart, OnWritten, Op, ShardOps};
 

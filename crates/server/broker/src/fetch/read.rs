@@ -24,13 +24,13 @@ use crate::remote::Delay;
 
 /// The consumer or follower that fetches.
 #[derive(Clone, Debug)]
-pub(super) struct Fetcher {
+pub(crate) struct Fetcher {
     /// The follower's broker id; -1 for a consumer.
-    pub(super) replica: NodeId,
-    pub(super) isolation: Isolation,
-    pub(super) rights: crate::access::Rights,
+    pub(crate) replica: NodeId,
+    pub(crate) isolation: Isolation,
+    pub(crate) rights: crate::access::Rights,
     /// The rack of a consumer that may fetch from a follower, possibly empty. `None` for any other fetcher.
-    pub(super) rack: Option<Arc<str>>,
+    pub(crate) rack: Option<Arc<str>>,
 }
 
 /// The results of all partitions of a fetch.
@@ -325,7 +325,7 @@ fn with_ends(request: &FetchPartition, ends: &Ends, isolation: Isolation) -> Par
     }
 }
 
-pub(super) fn refused(request: &FetchPartition, code: ErrorCode) -> PartitionData {
+pub(crate) fn refused(request: &FetchPartition, code: ErrorCode) -> PartitionData {
     PartitionData {
         partition_index: request.key.index.0,
         error_code: code,

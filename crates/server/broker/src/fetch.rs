@@ -1,0 +1,316 @@
+//! Serves a Fetch: returns record batches to consumers and followers, immediately or once `min_bytes` are
+//! available.
+//!
+//! ```text
+//!  open session ─► read ─► min_bytes, max_wait_ms or an error? ─► respond
+//!                    ▲ │ no: register a waiter on every partition, read again, park
+//!                    └─┘ woken by an append or the deadline
+//! ```
+//! A fetch reads the logs on its connection's thread, without involving the shards. A parked fetch is Kafka's
+//! `DelayedFetch`. The fetch session's cached partition state is updated only with a response that is sent.
+
+pub(crate) mod read;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::task::Waker;
+
+use base::error_code::ErrorCode;
+use base::ids::{BrokerEpoch, PartitionIndex, TopicId};
+use base::time::{MonoTime, Now};
+use protocol::messages::fetch_response::{
+    FetchResponse, FetchableTopicResponse, LeaderIdAndEpoch, NodeEndpoint, PartitionData,
+};
+use replication::fetch_session::{OpenFetch, Outcome, PartitionKey, TopicKey};
+use replication::leader::Fetched;
+use replication::news::News;
+
+use crate::broker::Broker;
+use crate::call;
+use crate::context::RequestContext;
+use crate::partition::FetchWaiter;
+use crate::quotas::Meter;
+use crate::remote::Delay;
+use crate::replies::{Replies, Ticket};
+use crate::shard::Op;
+use read::{Fetcher, Found, Reads};
+
+/// The first version whose errors carry the current leader (KIP-951).
+const LEADER_FROM: i16 = 16;
+
+/// The upper bound of the offsets that a fetch may read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Isolation {
+    /// Up to the high watermark.
+    ReadUncommitted,
+    /// Up to the last stable offset.
+    ReadCommitted,
+    /// Up to the log end offset: for followers, and for debugging consumers (replica id -2).
+    LogEnd,
+}
+
+/// A fetch that waits for data or its deadline (Kafka's `DelayedFetch`).
+pub struct ParkedFetch {
+    fetch: Fetch,
+    wait: Wait,
+    deadline: MonoTime,
+}
+
+/// What wakes a parked fetch.
+enum Wait {
+    /// Enough bytes were appended across its partitions.
+    Bytes(Arc<FetchWaiter>),
+    /// A partition of the follower's fetch session changed.
+    News(Arc<News>),
+}
+
+/// A validated Fetch request with its open fetch session.
+pub(crate) struct Fetch {
+    pub(crate) context: RequestContext,
+    pub(crate) ticket: Ticket,
+    pub(crate) open: OpenFetch,
+    pub(crate) fetcher: Fetcher,
+    /// The follower's broker epoch (KIP-903).
+    pub(crate) replica_epoch: BrokerEpoch,
+    pub(crate) quota: Option<Meter>,
+    pub(crate) min_bytes: i64,
+    pub(crate) max_bytes: usize,
+}
+
+impl ParkedFetch {
+    /// Returns the time at which the fetch completes regardless of `min_bytes`.
+    pub fn deadline(&self) -> MonoTime {
+        self.deadline
+    }
+
+    /// Tries to complete the fetch. Returns it again if it must keep waiting.
+    pub(crate) fn advance(
+        self,
+        broker: &Arc<Broker>,
+        replies: &Arc<Replies>,
+        waker: &Waker,
+        now: Now,
+    ) -> Option<Self> {
+        let Self { mut fetch, wait, deadline } = self;
+        let late = deadline <= now.mono;
+        if !late && !wait.is_over() {
+            return Some(Self { fetch, wait, deadline });
+        }
+        broker.look_again(&mut fetch.open);
+        let mut reads = fetch.read(broker, now);
+        if late {
+            // Reported only at the deadline, because consumers retry this error without a backoff.
+            for (partition, found) in fetch
+                .open
+                .partitions
+                .iter()
+                .zip(&mut reads.found)
+                .filter(|(_, found)| found.delay == Some(Delay::Failing))
+            {
+                found.data = read::refused(partition, ErrorCode::KAFKA_STORAGE_ERROR);
+            }
+            // Report the positions again: the shard may have become leader only after the first report, and
+            // an incremental fetch does not repeat unchanged partitions.
+            fetch.note_follower(broker, &reads);
+        }
+        if late || fetch.is_enough(&reads) {
+            wait.end();
+            fetch.answer(broker, replies, reads, now);
+            return None;
+        }
+        fetch.park(broker, replies, reads, (deadline, now), waker.clone())
+    }
+
+    /// Cancels the wait, because the connection has closed.
+    pub(crate) fn cancel(self) {
+        self.wait.end();
+    }
+}
+
+impl Wait {
+    fn is_over(&self) -> bool {
+        match self {
+            Self::Bytes(waiter) => waiter.is_done(),
+            Self::News(news) => !news.is_awaited(),
+        }
+    }
+
+    fn end(&self) {
+        match self {
+            Self::Bytes(waiter) => waiter.cancel(),
+            Self::News(news) => news.stop_waiting(),
+        }
+    }
+}
+
+impl Fetch {
+    /// Reads the partitions and responds if that completes the fetch. Otherwise returns it parked.
+    pub(crate) fn start(
+        self,
+        broker: &Arc<Broker>,
+        replies: &Arc<Replies>,
+        max_wait_ms: i32,
+        waker: &Waker,
+        now: Now,
+    ) -> Option<ParkedFetch> {
+        let reads = self.read(broker, now);
+        self.note_follower(broker, &reads);
+        // As in Kafka, a remote read has its own timeout, `remote.fetch.max.wait.ms`.
+        let max_wait_ms =
+            if reads.is_delayed { broker.config().remote_fetch_max_wait_ms } else { max_wait_ms };
+        if max_wait_ms <= 0 || self.is_enough(&reads) {
+            self.answer(broker, replies, reads, now);
+            return None;
+        }
+        let deadline = now.mono.plus_ms(max_wait_ms.into());
+        self.park(broker, replies, reads, (deadline, now), waker.clone())
+    }
+
+    /// Reports a follower's fetch offsets to the shards, and subscribes its session to the partitions'
+    /// changes. A fetch offset proves that the follower has all records below it, unless its log diverges or
+    /// its leader epoch is not the current one.
+    fn note_follower(&self, broker: &Broker, reads: &Reads) {
+        let (node, epoch) = (self.fetcher.replica, self.replica_epoch);
+        if node.0 < 0 {
+            return;
+        }
+        let image = broker.image();
+        let is_alive = image.broker(node).is_some_and(|follower| {
+            follower.is_active() && (epoch == BrokerEpoch::NONE || follower.epoch == epoch)
+        });
+        for (partition, found) in self.open.partitions.iter().zip(&reads.found) {
+            let Some(handle) = &found.handle else { continue };
+            self.open.news.iter().for_each(|news| handle.shared.watch(news));
+            if found.goes_on() && partition.current_leader_epoch == handle.shared.leader_epoch() {
+                let (offset, log_start) = (partition.fetch_offset, partition.log_start_offset);
+                let fetched = Fetched { node, epoch, offset, log_start, is_alive };
+                handle.shard.submit_one(Op::Fetched(handle.slot, fetched));
+            }
+        }
+    }
+
+    fn read(&self, broker: &Broker, now: Now) -> Reads {
+        read::read(broker, &self.open.partitions, &self.fetcher, self.max_bytes, now)
+    }
+
+    fn is_enough(&self, reads: &Reads) -> bool {
+        let is_empty = self.open.partitions.is_empty() && self.open.news.is_none();
+        is_empty || reads.must_answer || reads.bytes as i64 >= self.min_bytes.max(reads.is_delayed.into())
+    }
+
+    /// Registers a waiter on every partition and then reads again, so that an append between the first read
+    /// and the registration is not missed.
+    fn park(
+        mut self,
+        broker: &Arc<Broker>,
+        replies: &Arc<Replies>,
+        reads: Reads,
+        (deadline, now): (MonoTime, Now),
+        waker: Waker,
+    ) -> Option<ParkedFetch> {
+        let wait = match &self.open.news {
+            Some(news) => {
+                news.wait(waker);
+                Wait::News(news.clone())
+            }
+            None => {
+                let waiter = FetchWaiter::new(self.min_bytes.max(1) - reads.bytes as i64, waker);
+                for handle in reads.found.iter().filter_map(|found| found.handle.as_ref()) {
+                    handle.shared.wait(waiter.clone(), self.fetcher.isolation == Isolation::LogEnd);
+                }
+                Wait::Bytes(waiter)
+            }
+        };
+        broker.look_again(&mut self.open);
+        let again = self.read(broker, now);
+        if self.is_enough(&again) {
+            wait.end();
+            self.answer(broker, replies, again, now);
+            return None;
+        }
+        Some(ParkedFetch { fetch: self, wait, deadline })
+    }
+
+    fn answer(&self, broker: &Broker, replies: &Replies, mut reads: Reads, now: Now) {
+        let throttled = self.quota.as_ref().and_then(|quota| quota.admit_fetch(reads.bytes, now.mono).err());
+        if throttled.is_some() {
+            reads.found.iter_mut().for_each(Found::drop_records);
+        }
+        if let Some(news) = &self.open.news {
+            self.keep_unread(news, &reads);
+        }
+        if reads.bytes > 0 {
+            reads.found.iter().for_each(|found| found.count_sent(broker, self.fetcher.replica));
+        }
+        let outcomes: Vec<Outcome> = reads.found.iter().map(Found::outcome).collect();
+        let told = broker.answer_fetch_session(&self.open, &outcomes);
+        let mut response = FetchResponse {
+            session_id: self.open.session_id,
+            throttle_time_ms: throttled.unwrap_or(0),
+            ..FetchResponse::default()
+        };
+        let found = self.open.partitions.iter().zip(reads.found).zip(told);
+        for ((partition, found), _) in found.filter(|(_, told)| *told) {
+            push(&mut response.responses, &partition.key, found.data);
+        }
+        if self.context.header.api_version >= LEADER_FROM {
+            self.say_leaders(broker, &mut response);
+        }
+        replies.answer(self.ticket, call::reply(&self.context, &response));
+    }
+
+    /// Keeps partitions that the size limits skipped marked as changed, so that the next fetch reads them.
+    fn keep_unread(&self, news: &News, reads: &Reads) {
+        for (partition, found) in self.open.partitions.iter().zip(&reads.found) {
+            if let Some(handle) = &found.handle
+                && found.is_empty()
+                && partition.fetch_offset < handle.shared.reader().ends().log_end
+            {
+                news.add(handle.shared.topic_id, handle.shared.index, false);
+            }
+        }
+    }
+
+    /// Adds the current leaders and their endpoints, which saves the client a Metadata request (KIP-951).
+    fn say_leaders(&self, broker: &Broker, response: &mut FetchResponse) {
+        let moved = |partition: &PartitionData| {
+            matches!(partition.error_code, ErrorCode::NOT_LEADER_OR_FOLLOWER | ErrorCode::FENCED_LEADER_EPOCH)
+        };
+        let image = broker.image();
+        let mut leaders = BTreeSet::new();
+        for topic in &mut response.responses {
+            for partition in topic.partitions.iter_mut().filter(|partition| moved(partition)) {
+                let index = PartitionIndex(partition.partition_index);
+                if let Some(found) = image.partition(TopicId(topic.topic_id), index) {
+                    partition.current_leader =
+                        LeaderIdAndEpoch { leader_id: found.leader.0, leader_epoch: found.leader_epoch.0 };
+                    leaders.insert(found.leader);
+                }
+            }
+        }
+        if !leaders.is_empty() {
+            response.node_endpoints = broker
+                .leader_endpoints(&self.context.connection, &leaders)
+                .map(|endpoint| NodeEndpoint {
+                    node_id: endpoint.id.0,
+                    host: endpoint.host,
+                    port: endpoint.port,
+                    rack: endpoint.rack,
+                })
+                .collect();
+        }
+    }
+}
+
+/// Appends a partition to the last topic of the response, or starts a new topic entry. A topic may thus
+/// appear twice.
+pub(crate) fn push(topics: &mut Vec<FetchableTopicResponse>, key: &PartitionKey, data: PartitionData) {
+    let (topic, topic_id) = match &key.topic {
+        TopicKey::Name(name) => (name.to_string(), TopicId::ZERO.0),
+        TopicKey::Id(id) => (String::new(), id.0),
+    };
+    match topics.last_mut() {
+        Some(last) if last.topic == topic && last.topic_id == topic_id => last.partitions.push(data),
+        _ => topics.push(FetchableTopicResponse { topic, topic_id, partitions: vec![data] }),
+    }
+}
