@@ -9,15 +9,26 @@
 
 pub mod add_offsets_to_txn;
 pub mod add_partitions_to_txn;
+pub(crate) mod allocate_producer_ids;
+pub(crate) mod alter_client_quotas;
 pub mod alter_configs;
+pub(crate) mod alter_partition;
 pub mod alter_partition_reassignments;
 pub mod alter_replica_log_dirs;
 pub(crate) mod alter_share_group_offsets;
+pub(crate) mod alter_user_scram_credentials;
 pub mod api_versions;
+pub(crate) mod assign_replicas_to_dirs;
+pub(crate) mod begin_quorum_epoch;
+pub(crate) mod broker_heartbeat;
+pub(crate) mod broker_registration;
 pub mod consumer_group_heartbeat;
+pub(crate) mod controller_registration;
+pub(crate) mod create_acls;
 pub mod create_partitions;
 pub mod create_topics;
 pub(crate) mod delegation_tokens;
+pub(crate) mod delete_acls;
 pub mod delete_groups;
 pub mod delete_records;
 pub(crate) mod delete_share_group_offsets;
@@ -35,11 +46,15 @@ pub mod describe_topic_partitions;
 pub mod describe_transactions;
 pub(crate) mod describe_user_scram_credentials;
 pub mod elect_leaders;
+pub(crate) mod end_quorum_epoch;
 pub mod end_txn;
 pub mod envelope;
 pub(crate) mod error_response;
 pub mod fetch;
+pub(crate) mod fetch_metadata_log;
+pub(crate) mod fetch_snapshot;
 pub mod find_coordinator;
+mod forward;
 pub mod group_describe;
 pub mod heartbeat;
 pub mod init_producer_id;
@@ -51,13 +66,12 @@ pub mod list_offsets;
 pub mod list_partition_reassignments;
 pub mod list_transactions;
 pub mod metadata;
-pub mod metadata_log;
-pub mod of_brokers;
 pub mod offset_commit;
 pub mod offset_delete;
 pub mod offset_fetch;
 pub mod offset_for_leader_epoch;
 pub mod produce;
+pub(crate) mod raft_voters;
 pub(crate) mod sasl;
 pub(crate) mod share_acknowledge;
 pub(crate) mod share_fetch;
@@ -67,7 +81,16 @@ pub(crate) mod streams_group_heartbeat;
 pub mod sync_group;
 pub(crate) mod telemetry;
 pub mod txn_offset_commit;
+pub(crate) mod unregister_broker;
+pub(crate) mod update_features;
+pub(crate) mod vote;
 pub mod write_txn_markers;
 
 #[doc(hidden)]
 pub use group_describe as consumer_group_describe;
+
+// Released module paths, which never had a public item.
+#[doc(hidden)]
+pub mod metadata_log {}
+#[doc(hidden)]
+pub mod of_brokers {}

@@ -1,4 +1,7 @@
-//! DescribeDelegationToken, and the checks before the controller creates, renews or expires a token.
+//! CreateDelegationToken, RenewDelegationToken, ExpireDelegationToken and DescribeDelegationToken (KIP-48).
+//!
+//! The first three are authorized here and forwarded to the controller
+//! (`metadata::controller::delegation_tokens`).
 
 use std::collections::BTreeSet;
 
@@ -15,6 +18,7 @@ use security::Principal;
 use security::acl::{Operation, ResourceType};
 use security::sasl::token_hmac;
 
+pub(crate) use super::forward::handle as change;
 use crate::access::{Caller, Rights};
 use crate::call::Call;
 

@@ -5,12 +5,6 @@ use base::error_code::ErrorCode;
 use base::refusal::Refusal;
 use metadata::controller::{elect_leaders, reassignments};
 use net::session::Close;
-use protocol::messages::alter_client_quotas_response::{AlterClientQuotasResponse, EntityData, EntryData};
-use protocol::messages::alter_user_scram_credentials_response::{
-    AlterUserScramCredentialsResponse, AlterUserScramCredentialsResult,
-};
-use protocol::messages::create_acls_response::{AclCreationResult, CreateAclsResponse};
-use protocol::messages::delete_acls_response::{DeleteAclsFilterResult, DeleteAclsResponse};
 use protocol::request::{Request, Response};
 
 use crate::call::{Call, reply_any};
@@ -39,47 +33,17 @@ pub(crate) fn to(request: Request, error_code: ErrorCode) -> Result<Response, Cl
             std::iter::repeat(error_code),
         )),
         Request::CreateAcls(request) => {
-            let results =
-                vec![AclCreationResult { error_code, error_message: None }; request.creations.len()];
-            Response::CreateAcls(CreateAclsResponse { results, ..Default::default() })
+            Response::CreateAcls(super::create_acls::error_response(request, error_code))
         }
         Request::DeleteAcls(request) => {
-            let result =
-                DeleteAclsFilterResult { error_code, error_message: None, matching_acls: Vec::new() };
-            Response::DeleteAcls(DeleteAclsResponse {
-                filter_results: vec![result; request.filters.len()],
-                ..Default::default()
-            })
+            Response::DeleteAcls(super::delete_acls::error_response(request, error_code))
         }
         Request::AlterClientQuotas(request) => {
-            let entries = request.entries.into_iter().map(|entry| {
-                let entity = entry
-                    .entity
-                    .into_iter()
-                    .map(|part| EntityData { entity_type: part.entity_type, entity_name: part.entity_name });
-                EntryData { error_code, error_message: None, entity: entity.collect() }
-            });
-            Response::AlterClientQuotas(AlterClientQuotasResponse {
-                entries: entries.collect(),
-                ..Default::default()
-            })
+            Response::AlterClientQuotas(super::alter_client_quotas::error_response(request, error_code))
         }
-        Request::AlterUserScramCredentials(request) => {
-            let users: std::collections::BTreeSet<_> = request
-                .deletions
-                .into_iter()
-                .map(|one| one.name)
-                .chain(request.upsertions.into_iter().map(|one| one.name))
-                .collect();
-            let results = users
-                .into_iter()
-                .map(|user| AlterUserScramCredentialsResult { user, error_code, error_message: None })
-                .collect();
-            Response::AlterUserScramCredentials(AlterUserScramCredentialsResponse {
-                results,
-                ..Default::default()
-            })
-        }
+        Request::AlterUserScramCredentials(request) => Response::AlterUserScramCredentials(
+            super::alter_user_scram_credentials::error_response(request, error_code),
+        ),
         other if let Some(operations) = state_rpc::decode_request(&other) => state_rpc::encode_response(
             other.api_key(),
             operations.iter().map(|(key, _)| (key.topic_partition(), Err(refusal.clone()))),

@@ -1,0 +1,20 @@
+//! BeginQuorumEpoch: a newly elected KRaft leader announces its epoch to the voters (KIP-595).
+
+use net::session::Close;
+use protocol::messages::begin_quorum_epoch_request::BeginQuorumEpochRequest;
+use protocol::messages::begin_quorum_epoch_response::BeginQuorumEpochResponse;
+use quorum::{Answer, Asked};
+
+use super::fetch_metadata_log::ask;
+use crate::call::Call;
+
+pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
+    let request: BeginQuorumEpochRequest = call.decode()?;
+    match Asked::from_begin(&request, call.broker.image().cluster_id()) {
+        Ok(asked) => ask(&call, asked, Answer::to_begin),
+        Err(error_code) => {
+            return call.answer(&BeginQuorumEpochResponse { error_code, ..Default::default() });
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,4 @@
+//! BrokerRegistration: registers a broker and assigns its broker epoch (KIP-631). Forwarded to the controller
+//! (`metadata::controller::brokers`).
+
+pub(crate) use super::forward::handle;

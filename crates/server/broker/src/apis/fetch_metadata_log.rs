@@ -1,0 +1,28 @@
+//! Fetch on a controller listener: replicates the metadata log (KIP-595). It completes when there is new data
+//! or its `max_wait_ms` has passed.
+
+use net::session::Close;
+use protocol::Message;
+use protocol::messages::fetch_request::FetchRequest;
+use protocol::messages::fetch_response::FetchResponse;
+use quorum::{Answer, Asked};
+
+use crate::call::{self, Call};
+use crate::controller::Submission;
+
+pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
+    let request: FetchRequest = call.decode()?;
+    let image = call.broker.image();
+    match Asked::from_fetch(&request, image.cluster_id()) {
+        Ok(asked) => ask(&call, asked, Answer::to_fetch),
+        Err(error_code) => return call.answer(&FetchResponse { error_code, ..Default::default() }),
+    }
+    Ok(())
+}
+
+/// Submits a KRaft request to this node's replica of the metadata log.
+pub(super) fn ask<M: Message + 'static>(call: &Call<'_>, asked: Asked, respond: fn(Answer) -> M) {
+    let (context, ticket, replies) = (call.context.clone(), call.ticket, call.replies.clone());
+    let on_answer = Box::new(move |answer| replies.answer(ticket, call::reply(&context, &respond(answer))));
+    call.broker.controller().push(Submission::Replica(asked, on_answer));
+}

@@ -1,0 +1,24 @@
+//! FetchSnapshot: a replica of the metadata log downloads a snapshot from the leader (KIP-630).
+
+use base::error_code::ErrorCode;
+use net::session::Close;
+use protocol::messages::fetch_snapshot_request::FetchSnapshotRequest;
+use protocol::messages::fetch_snapshot_response::FetchSnapshotResponse;
+use quorum::{Answer, Asked};
+
+use super::fetch_metadata_log::ask;
+use crate::call::Call;
+
+pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
+    let request: FetchSnapshotRequest = call.decode()?;
+    let image = call.broker.image();
+    match Asked::from_snapshot(&request, image.cluster_id()) {
+        Ok(asked) => ask(&call, asked, Answer::to_snapshot),
+        Err(ErrorCode::INCONSISTENT_CLUSTER_ID) => {
+            let error_code = ErrorCode::INCONSISTENT_CLUSTER_ID;
+            return call.answer(&FetchSnapshotResponse { error_code, ..Default::default() });
+        }
+        Err(code) => return call.answer(&Answer::refusal(code).to_snapshot()),
+    }
+    Ok(())
+}

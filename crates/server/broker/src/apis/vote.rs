@@ -1,0 +1,18 @@
+//! Vote: a candidate requests a vote or a pre-vote in a KRaft election (KIP-595, KIP-996).
+
+use net::session::Close;
+use protocol::messages::vote_request::VoteRequest;
+use protocol::messages::vote_response::VoteResponse;
+use quorum::{Answer, Asked};
+
+use super::fetch_metadata_log::ask;
+use crate::call::Call;
+
+pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
+    let request: VoteRequest = call.decode()?;
+    match Asked::from_vote(&request, call.broker.image().cluster_id()) {
+        Ok(asked) => ask(&call, asked, Answer::to_vote),
+        Err(error_code) => return call.answer(&VoteResponse { error_code, ..Default::default() }),
+    }
+    Ok(())
+}
