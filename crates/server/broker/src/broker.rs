@@ -27,8 +27,8 @@ use replication::fetch_session::FetchSessions;
 
 use crate::access::AccessControl;
 use crate::auto_create::{self, AutoCreation};
-use crate::configs::{Configs, OnConfigured};
 use crate::controller::ControllerHandle;
+use crate::dynamic_configs::{Configs, OnConfigured};
 use crate::failover::Failover;
 use crate::groups::{GroupCoordinators, GroupQueue};
 use crate::loggers::Loggers;

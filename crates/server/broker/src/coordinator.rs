@@ -10,7 +10,7 @@
 //! through one queue. Load and append results carry their leader epoch, and are ignored in any other epoch.
 
 mod batches;
-mod leading;
+mod leadership;
 mod load;
 mod partition;
 
@@ -32,7 +32,7 @@ use crate::queue::Queue;
 use crate::shard::{Outcome, Told};
 
 pub(crate) use batches::marker_batch;
-pub use leading::Leading;
+pub use leadership::Leading;
 pub use load::{LoadJob, Loaded};
 use partition::Led;
 

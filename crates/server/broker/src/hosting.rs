@@ -35,12 +35,12 @@ use crate::transactions::TransactionCoordinators;
 
 pub(crate) mod assignments;
 mod configure;
-mod failures;
-mod found;
 mod moves;
+mod offline_dirs;
 mod placement;
 mod removal;
 mod repairs;
+mod startup_logs;
 
 use assignments::Assignments;
 use repairs::Repairs;

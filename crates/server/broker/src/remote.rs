@@ -12,7 +12,7 @@ mod catalog;
 mod delete;
 mod follower;
 mod manager;
-mod metadata_log;
+mod metadata_topic;
 mod read;
 mod reconcile;
 mod status;

@@ -7,8 +7,8 @@
 //! ```
 //! Call [`Scrubber::run`] on a thread that may block on the disk.
 
+mod missing_segments;
 mod patch;
-mod removals;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -44,7 +44,7 @@ pub struct Scrubber {
     passes: u64,
     pass_ended: MonoTime,
     throttle: Throttle,
-    removals: removals::Removals,
+    removals: missing_segments::Removals,
     /// Corrupt replicas, each with the offset and time of the last attempt to repair it.
     attempts: BTreeMap<TopicIdPartition, (Offset, MonoTime)>,
 }

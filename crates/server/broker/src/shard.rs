@@ -10,8 +10,8 @@
 //! most one fsync in flight.
 
 mod appender;
-mod hosted;
 mod queue;
+mod replica;
 mod verifications;
 
 use std::sync::Arc;
@@ -33,9 +33,9 @@ use crate::partition::{PartitionShared, Slot, Standing};
 
 pub(crate) use appender::origin_of;
 pub use appender::{Appender, CoordinatorPart, MISPLACED, MarkerPart, OnWritten, Outcome, Told, Woken};
-use hosted::Hosted;
-pub use hosted::{Follow, Followed, OnFollowed};
 pub use queue::{ShardOps, ShardQueue};
+use replica::Hosted;
+pub use replica::{Follow, Followed, OnFollowed};
 use verifications::Verifications;
 pub use verifications::{Verdict, Verification};
 

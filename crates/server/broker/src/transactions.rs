@@ -5,7 +5,7 @@
 //!  shards    ─► verification ─► the id's coordinator, local or remote
 //! ```
 
-pub(crate) mod join;
+pub(crate) mod add_partition;
 pub(crate) mod markers;
 
 use std::sync::Arc;

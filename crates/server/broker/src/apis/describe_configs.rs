@@ -19,7 +19,7 @@ use security::acl::Operation;
 
 use crate::broker::Broker;
 use crate::call::Call;
-use crate::configs::texts;
+use crate::dynamic_configs::texts;
 use crate::health;
 use crate::loggers::BROKER_LOGGER;
 

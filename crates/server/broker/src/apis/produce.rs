@@ -22,7 +22,7 @@ use crate::partition::PartitionHandle;
 use crate::produce::State;
 pub use crate::produce::{PendingProduce, ProducePart};
 use crate::shard::{Append, Appender, Effects, Op, Verdict, Verification};
-use crate::transactions::join::Join;
+use crate::transactions::add_partition::Join;
 
 /// The first version whose clients know TRANSACTION_ABORTABLE (KIP-890).
 const ABORTABLE_FROM: i16 = 11;

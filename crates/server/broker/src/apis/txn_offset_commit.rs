@@ -29,7 +29,7 @@ use security::acl::Operation;
 use super::offset_commit::{merge, take_refused};
 use crate::call::Call;
 use crate::groups::GroupCoordinators;
-use crate::transactions::join::Join;
+use crate::transactions::add_partition::Join;
 
 /// The first version that makes the group's partition part of the transaction.
 const JOINS_FROM: i16 = 5;

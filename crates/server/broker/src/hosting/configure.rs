@@ -10,7 +10,7 @@ use metadata::image::{Image, Partition, Topic};
 use storage::remote::Tiering;
 
 use super::{Governed, Hosting};
-use crate::configs::texts;
+use crate::dynamic_configs::texts;
 use crate::partition::{PartitionShared, Role, Standing};
 use crate::shard::Op;
 use crate::topic_config::log_config;

@@ -17,8 +17,8 @@ use storage::remote::{ObjectKind, RemoteSegment, StoreError};
 
 use super::catalog::State;
 use super::{Context, Failure, Replica, lock};
-use crate::configs::texts;
 use crate::controller::describe_high_watermark;
+use crate::dynamic_configs::texts;
 use crate::partition::TopicIdPartition;
 
 /// The number of segments whose objects are deleted concurrently.

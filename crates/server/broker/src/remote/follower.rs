@@ -11,7 +11,7 @@ use protocol::messages::offset_for_leader_epoch_request::{
 use protocol::request::{Request, Response};
 use storage::remote::{RemoteSegment, RemoteStart};
 
-use super::metadata_log::{Led, check};
+use super::metadata_topic::{Led, check};
 use super::{Activity, Context, Failure, Kind, TieredStorage, lock};
 use crate::offset_lookup::{EARLIEST, EARLIEST_LOCAL};
 use crate::partition::PartitionShared;

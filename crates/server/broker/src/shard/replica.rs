@@ -9,9 +9,9 @@
 //! Invariants, both asserted: the leader epoch never decreases, and each queue of pending appends is sorted
 //! by the offset that it waits for.
 
-mod extent;
-mod following;
-mod leading;
+mod follower;
+mod inventory;
+mod leader;
 fn is_restoring(shared: &PartitionShared) -> bool {
     shared.reader().tiering().is_some_and(|tiering| tiering.is_restoring)
 }
@@ -42,9 +42,9 @@ use crate::in_sync::InSync;
 use crate::log_dirs::LogDirState;
 use crate::partition::{PartitionShared, Role, Slot, Standing};
 use crate::repair::LOG_END;
-use extent::RecordedExtent;
+use inventory::RecordedExtent;
 
-pub use following::{Follow, Followed, OnFollowed};
+pub use follower::{Follow, Followed, OnFollowed};
 
 /// A replica that its shard owns.
 pub(super) struct Hosted {
