@@ -39,9 +39,9 @@ impl AutoCreation {
             return;
         }
         let (this, names) = (self.clone(), topics.iter().map(|topic| topic.name.clone()).collect::<Vec<_>>());
-        let on_reply = Box::new(move |answer| {
+        let on_reply = Box::new(move |result| {
             names.iter().for_each(|name| _ = this.in_flight().remove(name));
-            if let Ok(ControllerReply::CreateTopics(response)) = answer {
+            if let Ok(ControllerReply::CreateTopics(response)) = result {
                 this.record_failures(&response);
             }
         });

@@ -28,7 +28,7 @@ use replication::fetch_session::FetchSessions;
 use crate::access::AccessControl;
 use crate::auto_create::{self, AutoCreation};
 use crate::controller::ControllerHandle;
-use crate::dynamic_configs::{Configs, OnConfigured};
+use crate::dynamic_configs::{ConfigListener, Configs};
 use crate::failover::Failover;
 use crate::groups::{GroupCoordinators, GroupQueue};
 use crate::loggers::Loggers;
@@ -40,7 +40,7 @@ use crate::refused_batches::RefusedBatches;
 use crate::remote::TieredStorage;
 use crate::share::Shares;
 use crate::telemetry::Telemetry;
-use crate::throttled::Throttled;
+use crate::throttled::LeaderThrottle;
 use crate::transactions::{TransactionCoordinators, TransactionQueue};
 
 use directories::Directories;
@@ -72,7 +72,7 @@ pub struct Broker {
     image: RwLock<Arc<Image>>,
     partitions: Partitions,
     fetch_sessions: Mutex<FetchSessions>,
-    throttled: Throttled,
+    throttled: LeaderThrottle,
     producer_ids: ProducerIds,
     controller: Arc<ControllerHandle>,
     auto_creation: AutoCreation,
@@ -112,7 +112,7 @@ impl Broker {
             image: RwLock::new(image),
             partitions: Partitions::default(),
             fetch_sessions: Mutex::new(FetchSessions::new(slots)),
-            throttled: Throttled::default(),
+            throttled: LeaderThrottle::default(),
             producer_ids: ProducerIds::new(node, controller.clone()),
             others: Others::new(controller.waker()),
             controller,
@@ -165,18 +165,18 @@ impl Broker {
     }
 
     /// Registers a listener for dynamic config changes. It runs on the thread that publishes metadata.
-    pub fn on_configured(&self, follow: OnConfigured) {
-        self.configs.on_change(follow);
+    pub fn on_configured(&self, listener: ConfigListener) {
+        self.configs.on_change(listener);
     }
 
     /// Applies the dynamic configs of this broker and of the cluster default. Returns whether `delta` changed
     /// any and they were applied.
     pub fn follow_configs(&self, image: &Image, delta: &Delta) -> bool {
-        self.configs.follow(self.node, image, delta)
+        self.configs.on_metadata_update(self.node, image, delta)
     }
 
     /// Returns the leader-side replication throttle.
-    pub(crate) fn throttled(&self) -> &Throttled {
+    pub(crate) fn throttled(&self) -> &LeaderThrottle {
         &self.throttled
     }
 
@@ -299,13 +299,13 @@ impl Broker {
         if image.topic_count() < self.image().topic_count() {
             self.metrics.retain_topics(&image);
         }
-        self.telemetry.follow(&image);
+        self.telemetry.on_metadata_update(&image);
         let before = std::mem::replace(
             &mut *self.image.write().unwrap_or_else(PoisonError::into_inner),
             image.clone(),
         );
         if image.has_other_quotas(&before) {
-            self.quotas.follow(&image);
+            self.quotas.on_metadata_update(&image);
         }
     }
 }

@@ -153,7 +153,7 @@ impl Call<'_> {
         verb: ControllerVerb,
         respond: impl FnOnce(Answer) -> Result<M, ControllerReply> + Send + 'static,
     ) {
-        self.ask_controller(verb, |context, answer| match respond(answer) {
+        self.ask_controller(verb, |context, result| match respond(result) {
             Ok(response) => reply(context, &response),
             Err(other) => Reply::Close(format!("{} was answered with {other:?}", context.header.api_key)),
         });
@@ -165,11 +165,11 @@ impl Call<'_> {
         verb: ControllerVerb,
         respond: impl FnOnce(&RequestContext, Answer) -> Reply + Send + 'static,
     ) {
-        self.ask_controller_as(self.caller(), &self.context.header, verb, respond);
+        self.submit_to_controller_as(self.caller(), &self.context.header, verb, respond);
     }
 
     /// Like [`Call::ask_controller`], with the caller and header of a request inside an Envelope.
-    pub(crate) fn ask_controller_as(
+    pub(crate) fn submit_to_controller_as(
         &self,
         caller: &Arc<Caller>,
         header: &RequestHeader,
@@ -179,7 +179,7 @@ impl Call<'_> {
         let (context, ticket, replies) = (self.context.clone(), self.ticket, self.replies.clone());
         let connection = &self.context.connection;
         let request = controller_request(self.broker, caller, header, verb, self.now.mono);
-        let on_reply = Box::new(move |answer| replies.answer(ticket, respond(&context, answer)));
+        let on_reply = Box::new(move |result| replies.answer(ticket, respond(&context, result)));
         // A request on a controller listener is for that controller and is not forwarded.
         let submission = match connection.listener.is_controller {
             true => Submission::Here(request, on_reply),
@@ -197,15 +197,15 @@ impl Call<'_> {
         respond: impl FnOnce(Result<GroupReply, ErrorCode>) -> Option<M> + Send + 'static,
     ) {
         let (context, ticket, replies) = (self.context.clone(), self.ticket, self.replies.clone());
-        let on_reply = Box::new(move |answer| {
-            let response = match respond(answer) {
+        let on_reply = Box::new(move |result| {
+            let response = match respond(result) {
                 Some(response) => reply(&context, &response),
                 None => Reply::Close(format!("{} got the answer to another api", context.header.api_key)),
             };
             replies.answer(ticket, response);
         });
         let client = self.client(&verb);
-        self.broker.groups().decide(&self.broker.surroundings(), group, client, verb, on_reply);
+        self.broker.groups().submit(&self.broker.surroundings(), group, client, verb, on_reply);
     }
 
     /// Returns a function that downgrades error codes to those that the request's version knows.

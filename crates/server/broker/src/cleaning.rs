@@ -85,11 +85,11 @@ impl<F: FnMut()> Cleaning<'_, F> {
         &mut self,
         run: impl FnOnce(&mut Log, Now) -> Result<T, storage::Error> + Send + 'static,
     ) -> Result<T, CleanError> {
-        let (tell, told) = channel();
-        let visit = move |log: &mut Log, now: Now| run(log, now).map(|answer| _ = tell.send(answer));
+        let (sender, receiver) = channel();
+        let visit = move |log: &mut Log, now: Now| run(log, now).map(|result| _ = sender.send(result));
         self.handle.shard.submit_one(Op::Visit(self.handle.slot, Box::new(visit)));
         (self.run_shard)();
         // No result means that the log is gone, or that its disk failed, which the shard has reported.
-        told.recv().map_err(|_| CleanError::Aborted)
+        receiver.recv().map_err(|_| CleanError::Aborted)
     }
 }

@@ -81,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn clients_are_told_what_is_named_and_else_what_they_dialled() {
+    fn advertised_address_defaults_to_the_address_connected_to() {
         let map = ProtocolMap::parse("L:PLAINTEXT,M:PLAINTEXT").unwrap();
         let read = |entry: &str| listeners(&[entry.to_owned()], &map, false).unwrap();
         let check = |own: &str, advertised: Option<&str>, expect: &str| {

@@ -105,8 +105,8 @@ impl ControllerHandle {
         epoch: BrokerEpoch,
         on_block: Box<dyn FnOnce(Result<ProducerIdBlock, ErrorCode>) + Send>,
     ) {
-        let on_reply = Box::new(move |answer: Answer| {
-            on_block(match answer {
+        let on_reply = Box::new(move |result: Answer| {
+            on_block(match result {
                 Ok(ControllerReply::AllocateProducerIds(response))
                     if response.error_code == ErrorCode::NONE =>
                 {
@@ -135,8 +135,8 @@ pub fn describe_high_watermark(then: impl FnOnce(Option<base::ids::Offset>) + Se
         topic_name: quorum::fetch::TOPIC.to_owned(),
         partitions: vec![PartitionData { partition_index: 0 }],
     }];
-    let on_reply = move |answer: Answer| {
-        let Ok(ControllerReply::DescribeQuorum(described)) = answer else { return then(None) };
+    let on_reply = move |result: Answer| {
+        let Ok(ControllerReply::DescribeQuorum(described)) = result else { return then(None) };
         then(
             described
                 .topics

@@ -34,7 +34,7 @@ use crate::shard::{Outcome, Told};
 pub(crate) use batches::marker_batch;
 pub use leadership::Leading;
 pub use load::{LoadJob, Loaded};
-use partition::Led;
+use partition::CoordinatorPartition;
 
 /// The record type of a state machine.
 pub type RecordOf<M> = <<M as Soft>::Hard as Hard>::Record;
@@ -166,27 +166,27 @@ fn codec(id: i32) -> Compression {
 pub struct Coordinators<M: Logged> {
     queue: Arc<CoordinatorQueue<M>>,
     settings: CoordinatorSettings,
-    led: BTreeMap<PartitionIndex, Led<M>>,
+    partitions: BTreeMap<PartitionIndex, CoordinatorPartition<M>>,
     /// The partitions that had an event in the current run.
     touched: Vec<PartitionIndex>,
     /// Each partition's earliest timer.
     due: BTreeSet<(MonoTime, PartitionIndex)>,
     /// The latest [`Event::TellAll`] operation.
-    told: Option<MakeVerb<M>>,
+    last_broadcast: Option<MakeVerb<M>>,
 }
 
 impl<M: Logged> Coordinators<M> {
     /// Creates a runtime without partitions. Load and append results come back through `queue`.
     pub fn new(queue: Arc<CoordinatorQueue<M>>, settings: CoordinatorSettings) -> Self {
-        let (led, touched, due) = Default::default();
-        Self { queue, settings, led, touched, due, told: None }
+        let (partitions, touched, due) = Default::default();
+        Self { queue, settings, partitions, touched, due, last_broadcast: None }
     }
 
     /// Drains and handles `events`, and fires the timers that are due. Adds to `loads` the jobs that the
     /// caller must run on another thread.
     pub fn run(&mut self, events: &mut Vec<Event<M>>, now: Now, loads: &mut Vec<LoadJob<M>>) {
         for event in events.drain(..) {
-            self.on(event, now, loads);
+            self.handle(event, now, loads);
         }
         while let Some((at, partition)) = self.due.first().copied()
             && at <= now.mono
@@ -197,11 +197,11 @@ impl<M: Logged> Coordinators<M> {
         self.touched.sort_unstable();
         self.touched.dedup();
         for partition in self.touched.drain(..) {
-            let Some(led) = self.led.get_mut(&partition) else { continue };
-            led.next_timeout().map(|at| self.due.remove(&(at, partition)));
-            led.tick(now);
-            self.due.extend(led.next_timeout().map(|at| (at, partition)));
-            led.write(&self.queue, self.settings.compression, now);
+            let Some(coordinator) = self.partitions.get_mut(&partition) else { continue };
+            coordinator.next_timeout().map(|at| self.due.remove(&(at, partition)));
+            coordinator.tick(now);
+            self.due.extend(coordinator.next_timeout().map(|at| (at, partition)));
+            coordinator.write(&self.queue, self.settings.compression, now);
         }
     }
 
@@ -210,60 +210,64 @@ impl<M: Logged> Coordinators<M> {
         self.due.first().map(|(at, _)| *at)
     }
 
-    fn on(&mut self, event: Event<M>, now: Now, loads: &mut Vec<LoadJob<M>>) {
+    fn handle(&mut self, event: Event<M>, now: Now, loads: &mut Vec<LoadJob<M>>) {
         match event {
             Event::Lead(lead) => {
                 let partition = lead.partition;
                 self.resign(partition);
                 loads.push(LoadJob::new(&lead, &self.queue, self.settings.load_buffer_bytes));
-                self.led.insert(partition, Led::new(*lead));
+                self.partitions.insert(partition, CoordinatorPartition::new(*lead));
             }
             Event::Resign(partition) => self.resign(partition),
             Event::Loaded(partition, epoch, loaded) => {
                 self.touched.push(partition);
-                if let Some(led) = self.led.get_mut(&partition).filter(|led| led.epoch() == epoch) {
-                    led.loaded(loaded, self.settings.write_timeout_ms, now);
-                    if let Some(told) = &self.told {
-                        led.decide(told(), Box::new(|_| {}), now);
+                if let Some(coordinator) =
+                    self.partitions.get_mut(&partition).filter(|coordinator| coordinator.epoch() == epoch)
+                {
+                    coordinator.loaded(loaded, self.settings.write_timeout_ms, now);
+                    if let Some(last_broadcast) = &self.last_broadcast {
+                        coordinator.submit(last_broadcast(), Box::new(|_| {}), now);
                     }
-                    led.await_commit(&self.queue);
+                    coordinator.await_commit(&self.queue);
                 }
             }
             Event::Decide(partition, verb, on_reply) => {
                 self.touched.push(partition);
-                match self.led.get_mut(&partition) {
-                    Some(led) => led.decide(verb, on_reply, now),
+                match self.partitions.get_mut(&partition) {
+                    Some(coordinator) => coordinator.submit(verb, on_reply, now),
                     None => on_reply(Err(ErrorCode::NOT_COORDINATOR)),
                 }
             }
-            Event::Look(partition, look) => match self.led.get(&partition) {
-                Some(led) => look(led.shard()),
-                None => look(Err(ErrorCode::NOT_COORDINATOR)),
+            Event::Look(partition, read) => match self.partitions.get(&partition) {
+                Some(coordinator) => read(coordinator.shard()),
+                None => read(Err(ErrorCode::NOT_COORDINATOR)),
             },
             Event::TellAll(make) => {
-                self.touched.extend(self.led.keys());
-                for led in self.led.values_mut() {
-                    led.decide(make(), Box::new(|_| {}), now);
+                self.touched.extend(self.partitions.keys());
+                for coordinator in self.partitions.values_mut() {
+                    coordinator.submit(make(), Box::new(|_| {}), now);
                 }
-                self.told = Some(make);
+                self.last_broadcast = Some(make);
             }
             Event::Told(partition, epoch, outcome) => {
                 self.touched.push(partition);
-                let Some(led) = self.led.get_mut(&partition).filter(|led| led.epoch() == epoch) else {
+                let Some(coordinator) =
+                    self.partitions.get_mut(&partition).filter(|coordinator| coordinator.epoch() == epoch)
+                else {
                     return;
                 };
-                if let Some(again) = led.told(outcome, now) {
-                    tracing::warn!(topic = %again.handle.shared.topic, %partition, "somebody else wrote into a coordinator's log: it is read again");
-                    self.on(Event::Lead(Box::new(again)), now, loads);
+                if let Some(reload) = coordinator.on_append_result(outcome, now) {
+                    tracing::warn!(topic = %reload.handle.shared.topic, %partition, "a coordinator's log has an unexpected end offset; reloading it");
+                    self.handle(Event::Lead(Box::new(reload)), now, loads);
                 }
             }
         }
     }
 
     fn resign(&mut self, partition: PartitionIndex) {
-        if let Some(led) = self.led.remove(&partition) {
-            led.next_timeout().map(|at| self.due.remove(&(at, partition)));
-            led.resign();
+        if let Some(coordinator) = self.partitions.remove(&partition) {
+            coordinator.next_timeout().map(|at| self.due.remove(&(at, partition)));
+            coordinator.resign();
         }
     }
 }

@@ -2,7 +2,7 @@
 //! listeners. ApiVersions advertises exactly the APIs in them.
 //!
 //! Add an API only if its handler supports every version that Apache Kafka 4.3.0 does. The test
-//! `the_tables_are_sorted_and_known` checks the order and the listener type.
+//! `tables_are_sorted_and_match_the_listener_type` checks the order and the listener type.
 
 use net::session::Close;
 use protocol::api::{Api, ApiKey};
@@ -279,12 +279,12 @@ pub fn handler(is_controller: bool, key: ApiKey, version: i16) -> Result<Handler
 }
 
 pub(crate) fn route(is_controller: bool, key: ApiKey, version: i16) -> Result<&'static Row, Close> {
-    let refused = || Close(format!("unsupported request: {key} version {version}"));
+    let unsupported = || Close(format!("unsupported request: {key} version {version}"));
     let found = table(is_controller).iter().find(|(built, ..)| *built == key);
-    let row = found.ok_or_else(refused)?;
+    let row = found.ok_or_else(unsupported)?;
     // ApiVersions gets a response even in an unknown version, so that the client learns which one to use.
-    let answered = key == ApiKey::API_VERSIONS || key.api().is_some_and(|api| api.serves(version));
-    if answered { Ok(row) } else { Err(refused()) }
+    let is_supported = key == ApiKey::API_VERSIONS || key.api().is_some_and(|api| api.serves(version));
+    if is_supported { Ok(row) } else { Err(unsupported()) }
 }
 
 #[cfg(test)]
@@ -292,7 +292,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_tables_are_sorted_and_known() {
+    fn tables_are_sorted_and_match_the_listener_type() {
         for is_controller in [false, true] {
             let table = table(is_controller);
             assert!(table.is_sorted_by_key(|(key, ..)| *key));

@@ -11,17 +11,17 @@ use metadata::delta::Delta;
 use metadata::image::{ConfigOverrides, Image, Resource};
 
 /// A listener for dynamic config changes.
-pub(crate) type OnConfigured = Box<dyn Fn(&BrokerConfig, &Layers) + Send + Sync>;
+pub(crate) type ConfigListener = Box<dyn Fn(&BrokerConfig, &Layers) + Send + Sync>;
 
 /// A node's current configs and their change listeners.
 pub(crate) struct Configs {
     current: RwLock<(Arc<BrokerConfig>, Arc<Layers>)>,
-    followers: Mutex<Vec<OnConfigured>>,
+    listeners: Mutex<Vec<ConfigListener>>,
 }
 
 impl Configs {
     pub(crate) fn new(config: Arc<BrokerConfig>, layers: Arc<Layers>) -> Self {
-        Self { current: RwLock::new((config, layers)), followers: Mutex::default() }
+        Self { current: RwLock::new((config, layers)), listeners: Mutex::default() }
     }
 
     pub(crate) fn values(&self) -> Arc<BrokerConfig> {
@@ -36,21 +36,21 @@ impl Configs {
         self.current.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    pub(crate) fn on_change(&self, follow: OnConfigured) {
-        self.followers.lock().unwrap_or_else(PoisonError::into_inner).push(follow);
+    pub(crate) fn on_change(&self, listener: ConfigListener) {
+        self.listeners.lock().unwrap_or_else(PoisonError::into_inner).push(listener);
     }
 
     /// Applies the dynamic configs of this node and of the cluster default. Returns whether `delta` changed
     /// any and they were applied.
-    pub(crate) fn follow(&self, node: NodeId, image: &Image, delta: &Delta) -> bool {
+    pub(crate) fn on_metadata_update(&self, node: NodeId, image: &Image, delta: &Delta) -> bool {
         let (own, all) = (Resource::broker(node.to_string()), Resource::broker(""));
         if !delta.configs_changed.contains(&own) && !delta.configs_changed.contains(&all) {
             return false;
         }
         let layers = Arc::new(Layers {
             static_broker: self.layers().static_broker.clone(),
-            dynamic_default: texts(&image.config(&all)),
-            dynamic_broker: texts(&image.config(&own)),
+            dynamic_default: to_properties(&image.config(&all)),
+            dynamic_broker: to_properties(&image.config(&own)),
         });
         let config = match layers.broker_config() {
             Ok(config) => Arc::new(config),
@@ -61,17 +61,17 @@ impl Configs {
                 return false;
             }
         };
-        warn_of_surprises(node, &self.layers(), &layers);
+        warn_of_ineffective_configs(node, &self.layers(), &layers);
         *self.current.write().unwrap_or_else(PoisonError::into_inner) = (config.clone(), layers.clone());
-        for follow in self.followers.lock().unwrap_or_else(PoisonError::into_inner).iter() {
-            follow(&config, &layers);
+        for listener in self.listeners.lock().unwrap_or_else(PoisonError::into_inner).iter() {
+            listener(&config, &layers);
         }
         true
     }
 }
 
 /// Logs new dynamic configs that have no effect, or that override another value in the node's file.
-fn warn_of_surprises(node: NodeId, before: &Layers, after: &Layers) {
+fn warn_of_ineffective_configs(node: NodeId, before: &Layers, after: &Layers) {
     let scopes = [
         ("--entity-default".to_owned(), &before.dynamic_default, &after.dynamic_default),
         (format!("--entity-name {node}"), &before.dynamic_broker, &after.dynamic_broker),
@@ -101,6 +101,6 @@ fn warn_of_surprises(node: NodeId, before: &Layers, after: &Layers) {
 }
 
 /// Converts config overrides from the metadata to properties.
-pub(crate) fn texts(overrides: &ConfigOverrides) -> Properties {
+pub(crate) fn to_properties(overrides: &ConfigOverrides) -> Properties {
     overrides.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect()
 }

@@ -16,7 +16,7 @@ use metadata::image::Image;
 use crate::replies::Expire;
 
 /// How long a leader is suspected after the replica fetcher lost its connection.
-const DOUBT_MS: i64 = 400;
+const SUSPECT_MS: i64 = 400;
 /// How long a crashed broker stays listed. Kafka lists it for a whole session.
 const LISTED_MS: i64 = 1_000;
 /// A broker that crashes this soon after another crash is dropped at once: that resets librdkafka's reconnect
@@ -25,38 +25,42 @@ const SERIES_MS: i64 = 30_000;
 
 /// Recent crashes of other brokers, as this one sees them.
 #[derive(Default)]
-pub struct Failover(Mutex<State>);
+pub struct Failover(Mutex<FailoverState>);
 
 #[derive(Default)]
-struct State {
-    doubted_until: BTreeMap<NodeId, MonoTime>,
+struct FailoverState {
+    suspected_until: BTreeMap<NodeId, MonoTime>,
     last_crash: Option<MonoTime>,
     /// The crashed broker that is still listed, and until when.
     listed: Option<(NodeId, MonoTime)>,
-    held: Vec<Weak<dyn Expire>>,
+    delayed: Vec<Weak<dyn Expire>>,
 }
 
 impl Failover {
     /// Marks a leader as suspected, because a working connection to it has just broken.
     pub fn doubt(&self, leader: NodeId, now: Now) {
         let mut state = self.state();
-        state.held.retain(|held| held.strong_count() > 0);
-        state.doubted_until.insert(leader, now.mono.plus_ms(DOUBT_MS));
+        state.delayed.retain(|delayed| delayed.strong_count() > 0);
+        state.suspected_until.insert(leader, now.mono.plus_ms(SUSPECT_MS));
     }
 
     /// Returns until when to delay a response that names these leaders, if any of them is suspected.
-    pub(crate) fn doubted_until(&self, leaders: impl Iterator<Item = NodeId>, now: Now) -> Option<MonoTime> {
+    pub(crate) fn suspected_until(
+        &self,
+        leaders: impl Iterator<Item = NodeId>,
+        now: Now,
+    ) -> Option<MonoTime> {
         let mut state = self.state();
-        state.doubted_until.retain(|_, until| now.mono < *until);
-        if state.doubted_until.is_empty() {
+        state.suspected_until.retain(|_, until| now.mono < *until);
+        if state.suspected_until.is_empty() {
             return None;
         }
-        leaders.filter_map(|leader| state.doubted_until.get(&leader).copied()).max()
+        leaders.filter_map(|leader| state.suspected_until.get(&leader).copied()).max()
     }
 
     /// Registers a delayed response, to be sent as soon as the metadata shows a crash.
     pub(crate) fn hold(&self, response: &Arc<dyn Expire>) {
-        self.state().held.push(Arc::downgrade(response));
+        self.state().delayed.push(Arc::downgrade(response));
     }
 
     pub(crate) fn is_still_listed(&self, id: NodeId, now: Now) -> bool {
@@ -65,7 +69,7 @@ impl Failover {
 
     /// Records the brokers that `image` fences without a controlled shutdown. Returns the delayed responses
     /// to send once it is published.
-    pub(crate) fn note_crashes(
+    pub(crate) fn record_crashes(
         &self,
         before: &Image,
         image: &Image,
@@ -81,12 +85,12 @@ impl Failover {
             let is_isolated =
                 state.last_crash.replace(now.mono).is_none_or(|last| last.plus_ms(SERIES_MS) < now.mono);
             state.listed = is_isolated.then_some((*id, now.mono.plus_ms(LISTED_MS)));
-            released.extend(state.held.drain(..).filter_map(|held| held.upgrade()));
+            released.extend(state.delayed.drain(..).filter_map(|delayed| delayed.upgrade()));
         }
         released
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, FailoverState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

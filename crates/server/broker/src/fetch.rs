@@ -33,7 +33,7 @@ use crate::quotas::Meter;
 use crate::remote::Delay;
 use crate::replies::{Replies, Ticket};
 use crate::shard::Op;
-use read::{Fetcher, Found, Reads};
+use read::{FetchReads, Fetcher, PartitionRead};
 
 /// The first version whose errors carry the current leader (KIP-951).
 const LEADER_FROM: i16 = 16;
@@ -52,12 +52,12 @@ pub enum Isolation {
 /// A fetch that waits for data or its deadline (Kafka's `DelayedFetch`).
 pub struct ParkedFetch {
     fetch: Fetch,
-    wait: Wait,
+    wait: WakeCondition,
     deadline: MonoTime,
 }
 
 /// What wakes a parked fetch.
-enum Wait {
+enum WakeCondition {
     /// Enough bytes were appended across its partitions.
     Bytes(Arc<FetchWaiter>),
     /// A partition of the follower's fetch session changed.
@@ -92,13 +92,13 @@ impl ParkedFetch {
         now: Now,
     ) -> Option<Self> {
         let Self { mut fetch, wait, deadline } = self;
-        let late = deadline <= now.mono;
-        if !late && !wait.is_over() {
+        let is_expired = deadline <= now.mono;
+        if !is_expired && !wait.is_met() {
             return Some(Self { fetch, wait, deadline });
         }
         broker.look_again(&mut fetch.open);
         let mut reads = fetch.read(broker, now);
-        if late {
+        if is_expired {
             // Reported only at the deadline, because consumers retry this error without a backoff.
             for (partition, found) in fetch
                 .open
@@ -107,15 +107,15 @@ impl ParkedFetch {
                 .zip(&mut reads.found)
                 .filter(|(_, found)| found.delay == Some(Delay::Failing))
             {
-                found.data = read::refused(partition, ErrorCode::KAFKA_STORAGE_ERROR);
+                found.data = read::error_data(partition, ErrorCode::KAFKA_STORAGE_ERROR);
             }
             // Report the positions again: the shard may have become leader only after the first report, and
             // an incremental fetch does not repeat unchanged partitions.
-            fetch.note_follower(broker, &reads);
+            fetch.report_follower_positions(broker, &reads);
         }
-        if late || fetch.is_enough(&reads) {
+        if is_expired || fetch.is_satisfied(&reads) {
             wait.end();
-            fetch.answer(broker, replies, reads, now);
+            fetch.respond(broker, replies, reads, now);
             return None;
         }
         fetch.park(broker, replies, reads, (deadline, now), waker.clone())
@@ -127,8 +127,8 @@ impl ParkedFetch {
     }
 }
 
-impl Wait {
-    fn is_over(&self) -> bool {
+impl WakeCondition {
+    fn is_met(&self) -> bool {
         match self {
             Self::Bytes(waiter) => waiter.is_done(),
             Self::News(news) => !news.is_awaited(),
@@ -154,12 +154,12 @@ impl Fetch {
         now: Now,
     ) -> Option<ParkedFetch> {
         let reads = self.read(broker, now);
-        self.note_follower(broker, &reads);
+        self.report_follower_positions(broker, &reads);
         // As in Kafka, a remote read has its own timeout, `remote.fetch.max.wait.ms`.
         let max_wait_ms =
             if reads.is_delayed { broker.config().remote_fetch_max_wait_ms } else { max_wait_ms };
-        if max_wait_ms <= 0 || self.is_enough(&reads) {
-            self.answer(broker, replies, reads, now);
+        if max_wait_ms <= 0 || self.is_satisfied(&reads) {
+            self.respond(broker, replies, reads, now);
             return None;
         }
         let deadline = now.mono.plus_ms(max_wait_ms.into());
@@ -169,7 +169,7 @@ impl Fetch {
     /// Reports a follower's fetch offsets to the shards, and subscribes its session to the partitions'
     /// changes. A fetch offset proves that the follower has all records below it, unless its log diverges or
     /// its leader epoch is not the current one.
-    fn note_follower(&self, broker: &Broker, reads: &Reads) {
+    fn report_follower_positions(&self, broker: &Broker, reads: &FetchReads) {
         let (node, epoch) = (self.fetcher.replica, self.replica_epoch);
         if node.0 < 0 {
             return;
@@ -181,7 +181,7 @@ impl Fetch {
         for (partition, found) in self.open.partitions.iter().zip(&reads.found) {
             let Some(handle) = &found.handle else { continue };
             self.open.news.iter().for_each(|news| handle.shared.watch(news));
-            if found.goes_on() && partition.current_leader_epoch == handle.shared.leader_epoch() {
+            if found.matches_log() && partition.current_leader_epoch == handle.shared.leader_epoch() {
                 let (offset, log_start) = (partition.fetch_offset, partition.log_start_offset);
                 let fetched = Fetched { node, epoch, offset, log_start, is_alive };
                 handle.shard.submit_one(Op::Fetched(handle.slot, fetched));
@@ -189,13 +189,13 @@ impl Fetch {
         }
     }
 
-    fn read(&self, broker: &Broker, now: Now) -> Reads {
+    fn read(&self, broker: &Broker, now: Now) -> FetchReads {
         read::read(broker, &self.open.partitions, &self.fetcher, self.max_bytes, now)
     }
 
-    fn is_enough(&self, reads: &Reads) -> bool {
+    fn is_satisfied(&self, reads: &FetchReads) -> bool {
         let is_empty = self.open.partitions.is_empty() && self.open.news.is_none();
-        is_empty || reads.must_answer || reads.bytes as i64 >= self.min_bytes.max(reads.is_delayed.into())
+        is_empty || reads.must_respond || reads.bytes as i64 >= self.min_bytes.max(reads.is_delayed.into())
     }
 
     /// Registers a waiter on every partition and then reads again, so that an append between the first read
@@ -204,63 +204,63 @@ impl Fetch {
         mut self,
         broker: &Arc<Broker>,
         replies: &Arc<Replies>,
-        reads: Reads,
+        reads: FetchReads,
         (deadline, now): (MonoTime, Now),
         waker: Waker,
     ) -> Option<ParkedFetch> {
         let wait = match &self.open.news {
             Some(news) => {
                 news.wait(waker);
-                Wait::News(news.clone())
+                WakeCondition::News(news.clone())
             }
             None => {
                 let waiter = FetchWaiter::new(self.min_bytes.max(1) - reads.bytes as i64, waker);
                 for handle in reads.found.iter().filter_map(|found| found.handle.as_ref()) {
                     handle.shared.wait(waiter.clone(), self.fetcher.isolation == Isolation::LogEnd);
                 }
-                Wait::Bytes(waiter)
+                WakeCondition::Bytes(waiter)
             }
         };
         broker.look_again(&mut self.open);
-        let again = self.read(broker, now);
-        if self.is_enough(&again) {
+        let reread = self.read(broker, now);
+        if self.is_satisfied(&reread) {
             wait.end();
-            self.answer(broker, replies, again, now);
+            self.respond(broker, replies, reread, now);
             return None;
         }
         Some(ParkedFetch { fetch: self, wait, deadline })
     }
 
-    fn answer(&self, broker: &Broker, replies: &Replies, mut reads: Reads, now: Now) {
+    fn respond(&self, broker: &Broker, replies: &Replies, mut reads: FetchReads, now: Now) {
         let throttled = self.quota.as_ref().and_then(|quota| quota.admit_fetch(reads.bytes, now.mono).err());
         if throttled.is_some() {
-            reads.found.iter_mut().for_each(Found::drop_records);
+            reads.found.iter_mut().for_each(PartitionRead::drop_records);
         }
         if let Some(news) = &self.open.news {
-            self.keep_unread(news, &reads);
+            self.mark_unread_as_changed(news, &reads);
         }
         if reads.bytes > 0 {
             reads.found.iter().for_each(|found| found.count_sent(broker, self.fetcher.replica));
         }
-        let outcomes: Vec<Outcome> = reads.found.iter().map(Found::outcome).collect();
-        let told = broker.answer_fetch_session(&self.open, &outcomes);
+        let outcomes: Vec<Outcome> = reads.found.iter().map(PartitionRead::outcome).collect();
+        let is_included = broker.answer_fetch_session(&self.open, &outcomes);
         let mut response = FetchResponse {
             session_id: self.open.session_id,
             throttle_time_ms: throttled.unwrap_or(0),
             ..FetchResponse::default()
         };
-        let found = self.open.partitions.iter().zip(reads.found).zip(told);
-        for ((partition, found), _) in found.filter(|(_, told)| *told) {
+        let found = self.open.partitions.iter().zip(reads.found).zip(is_included);
+        for ((partition, found), _) in found.filter(|(_, is_included)| *is_included) {
             push(&mut response.responses, &partition.key, found.data);
         }
         if self.context.header.api_version >= LEADER_FROM {
-            self.say_leaders(broker, &mut response);
+            self.add_current_leaders(broker, &mut response);
         }
         replies.answer(self.ticket, call::reply(&self.context, &response));
     }
 
     /// Keeps partitions that the size limits skipped marked as changed, so that the next fetch reads them.
-    fn keep_unread(&self, news: &News, reads: &Reads) {
+    fn mark_unread_as_changed(&self, news: &News, reads: &FetchReads) {
         for (partition, found) in self.open.partitions.iter().zip(&reads.found) {
             if let Some(handle) = &found.handle
                 && found.is_empty()
@@ -272,14 +272,14 @@ impl Fetch {
     }
 
     /// Adds the current leaders and their endpoints, which saves the client a Metadata request (KIP-951).
-    fn say_leaders(&self, broker: &Broker, response: &mut FetchResponse) {
-        let moved = |partition: &PartitionData| {
+    fn add_current_leaders(&self, broker: &Broker, response: &mut FetchResponse) {
+        let has_leader_error = |partition: &PartitionData| {
             matches!(partition.error_code, ErrorCode::NOT_LEADER_OR_FOLLOWER | ErrorCode::FENCED_LEADER_EPOCH)
         };
         let image = broker.image();
         let mut leaders = BTreeSet::new();
         for topic in &mut response.responses {
-            for partition in topic.partitions.iter_mut().filter(|partition| moved(partition)) {
+            for partition in topic.partitions.iter_mut().filter(|partition| has_leader_error(partition)) {
                 let index = PartitionIndex(partition.partition_index);
                 if let Some(found) = image.partition(TopicId(topic.topic_id), index) {
                     partition.current_leader =

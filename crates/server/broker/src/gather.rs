@@ -2,7 +2,7 @@
 //!
 //! Invariant: every part completes exactly once, explicitly or with its default when it is dropped (for
 //! example, because its partition is gone). Checked by the test
-//! `the_last_part_finishes_and_a_dropped_one_counts`.
+//! `last_part_runs_the_completion_and_a_dropped_part_uses_its_fallback`.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -10,12 +10,12 @@ use std::sync::{Arc, Mutex, PoisonError};
 type Finish<T> = Box<dyn FnOnce(Vec<T>) + Send>;
 
 struct Gather<T> {
-    state: Mutex<State<T>>,
+    state: Mutex<GatherState<T>>,
 }
 
-struct State<T> {
-    given: Vec<Option<T>>,
-    waiting: usize,
+struct GatherState<T> {
+    results: Vec<Option<T>>,
+    remaining: usize,
     finish: Option<Finish<T>>,
 }
 
@@ -24,54 +24,54 @@ pub(crate) struct Part<T> {
     gather: Arc<Gather<T>>,
     index: usize,
     /// The result to use if the part is dropped; `None` once it is completed.
-    otherwise: Option<T>,
+    fallback: Option<T>,
 }
 
-/// Returns one part per element of `otherwise`, which is that part's result if it is dropped. `finish` runs
+/// Returns one part per element of `fallback`, which is that part's result if it is dropped. `finish` runs
 /// on the thread that completes the last part.
 pub(crate) fn gather<T: Send>(
-    otherwise: Vec<T>,
+    fallback: Vec<T>,
     finish: impl FnOnce(Vec<T>) + Send + 'static,
 ) -> Vec<Part<T>> {
-    if otherwise.is_empty() {
+    if fallback.is_empty() {
         finish(Vec::new());
         return Vec::new();
     }
-    let waiting = otherwise.len();
-    let given = otherwise.iter().map(|_| None).collect();
-    let state = State { given, waiting, finish: Some(Box::new(finish)) };
+    let remaining = fallback.len();
+    let results = fallback.iter().map(|_| None).collect();
+    let state = GatherState { results, remaining, finish: Some(Box::new(finish)) };
     let gather = Arc::new(Gather { state: Mutex::new(state) });
-    let part = |(index, otherwise)| Part { gather: gather.clone(), index, otherwise: Some(otherwise) };
-    otherwise.into_iter().enumerate().map(part).collect()
+    let part = |(index, fallback)| Part { gather: gather.clone(), index, fallback: Some(fallback) };
+    fallback.into_iter().enumerate().map(part).collect()
 }
 
 impl<T> Part<T> {
-    pub(crate) fn give(mut self, given: T) {
-        self.otherwise = None;
-        self.gather.give(self.index, given);
+    pub(crate) fn complete(mut self, result: T) {
+        self.fallback = None;
+        self.gather.complete(self.index, result);
     }
 }
 
 impl<T> Drop for Part<T> {
     fn drop(&mut self) {
-        if let Some(otherwise) = self.otherwise.take() {
-            self.gather.give(self.index, otherwise);
+        if let Some(fallback) = self.fallback.take() {
+            self.gather.complete(self.index, fallback);
         }
     }
 }
 
 impl<T> Gather<T> {
-    fn give(&self, index: usize, given: T) {
+    fn complete(&self, index: usize, result: T) {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
-        state.given[index] = Some(given);
-        state.waiting -= 1;
-        if state.waiting > 0 {
+        state.results[index] = Some(result);
+        state.remaining -= 1;
+        if state.remaining > 0 {
             return;
         }
-        let (given, finish) = (std::mem::take(&mut state.given), state.finish.take());
+        let (results, finish) = (std::mem::take(&mut state.results), state.finish.take());
         drop(state);
         if let Some(finish) = finish {
-            finish(given.into_iter().flatten().collect());
+            finish(results.into_iter().flatten().collect());
         }
     }
 }
@@ -81,22 +81,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_last_part_finishes_and_a_dropped_one_counts() {
+    fn last_part_runs_the_completion_and_a_dropped_part_uses_its_fallback() {
         let finished = Arc::new(Mutex::new(None));
-        let told = finished.clone();
-        let mut parts = gather(vec![-1, -2, -3], move |all| *told.lock().unwrap() = Some(all));
-        parts.remove(1).give(20);
-        parts.remove(0).give(10);
+        let slot = finished.clone();
+        let mut parts = gather(vec![-1, -2, -3], move |all| *slot.lock().unwrap() = Some(all));
+        parts.remove(1).complete(20);
+        parts.remove(0).complete(10);
         assert_eq!(*finished.lock().unwrap(), None);
         drop(parts);
         assert_eq!(*finished.lock().unwrap(), Some(vec![10, 20, -3]));
     }
 
     #[test]
-    fn nothing_asked_is_answered_at_once() {
+    fn no_parts_complete_immediately() {
         let finished = Arc::new(Mutex::new(false));
-        let told = finished.clone();
-        assert!(gather(Vec::<i32>::new(), move |_| *told.lock().unwrap() = true).is_empty());
+        let slot = finished.clone();
+        assert!(gather(Vec::<i32>::new(), move |_| *slot.lock().unwrap() = true).is_empty());
         assert!(*finished.lock().unwrap());
     }
 }

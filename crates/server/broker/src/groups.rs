@@ -42,7 +42,7 @@ pub type GroupCoordinators = Leading<GroupCoordinator>;
 
 impl GroupCoordinators {
     /// Validates a request without group state, and then submits it to the group's coordinator.
-    pub(crate) fn decide(
+    pub(crate) fn submit(
         &self,
         surroundings: &Surroundings,
         group: &str,
@@ -79,19 +79,19 @@ impl GroupCoordinators {
 
     /// Applies a metadata update: elects and resigns coordinators, and broadcasts changes of topics, configs
     /// and brokers.
-    pub(crate) fn follow(&self, broker: &Broker, delta: &Delta) {
+    pub(crate) fn on_metadata_update(&self, broker: &Broker, delta: &Delta) {
         let surroundings = broker.surroundings();
         let make = || GroupCoordinator::new(surroundings.clone());
         let on_effect: OnEffect<GroupCoordinator> = Arc::new(|_, never, _| match never {});
         let mut events = self.lead(broker, &surroundings.image, make, &on_effect);
         let deleted_topics: Vec<String> =
             delta.topics_deleted.values().map(|name| name.to_string()).collect();
-        let concerns_groups = !deleted_topics.is_empty()
+        let affects_groups = !deleted_topics.is_empty()
             || !delta.topics_created.is_empty()
             || !delta.partitions_changed.is_empty()
             || !delta.configs_changed.is_empty()
             || !delta.brokers_changed.is_empty();
-        if concerns_groups {
+        if affects_groups {
             events.push(Event::TellAll(Arc::new(move || Request {
                 client: Client::default(),
                 verb: Verb::Surroundings {

@@ -52,7 +52,7 @@ pub struct HostedDir {
     /// The number of partitions in the directory.
     partitions: usize,
     /// Whether its partitions have been taken offline after a failure.
-    given_up: bool,
+    is_taken_offline: bool,
 }
 
 /// Creates a log from each specification and returns the results in the same order. The runtime does it in
@@ -78,7 +78,7 @@ pub struct Hosting {
     /// The first metadata update was applied, so a partition that a later one adds cannot have a log yet.
     is_published: bool,
     /// Logs were renamed or moved, and the checkpoint files still list them.
-    forgotten: bool,
+    has_stale_checkpoints: bool,
     /// Directory assignments that the controller does not know yet.
     assignments: Assignments,
     repairs: Repairs,
@@ -88,12 +88,12 @@ pub struct Hosting {
     incarnation: Option<Uuid>,
     /// The metadata has this incarnation's registration. Until then, leadership in the metadata belongs to
     /// the previous incarnation, whose logs may have been longer, and is ignored.
-    is_member: bool,
+    is_registered: bool,
 }
 
 /// The settings that a topic's configs give its partitions.
 #[derive(Clone)]
-struct Governed {
+struct PartitionConfig {
     log: Arc<LogConfig>,
     min_in_sync: i32,
     tiering: Option<Tiering>,
@@ -103,7 +103,7 @@ impl HostedDir {
     /// Creates a directory with its shards. Panics if there are none.
     pub fn new(state: Arc<LogDirState>, shards: Vec<Arc<ShardQueue>>) -> Self {
         assert!(!shards.is_empty(), "every directory has a shard");
-        Self { state, shards, partitions: 0, given_up: false }
+        Self { state, shards, partitions: 0, is_taken_offline: false }
     }
 }
 
@@ -112,7 +112,7 @@ struct NewPartition<'a> {
     topic: &'a Topic,
     index: PartitionIndex,
     dir: usize,
-    config: Governed,
+    config: PartitionConfig,
 }
 
 impl Hosting {
@@ -134,18 +134,18 @@ impl Hosting {
             futures: Vec::new(),
             preferred: BTreeMap::new(),
             is_published: false,
-            forgotten: false,
+            has_stale_checkpoints: false,
             repairs: Repairs::default(),
             assignments,
             in_sync,
             incarnation: None,
-            is_member: true,
+            is_registered: true,
         }
     }
 
     /// Prevents this node from leading until the metadata has its registration as `incarnation`.
     pub fn lead_only_as(&mut self, incarnation: Uuid) {
-        (self.incarnation, self.is_member) = (Some(incarnation), false);
+        (self.incarnation, self.is_registered) = (Some(incarnation), false);
     }
 
     /// Replaces the function that creates logs.
@@ -160,13 +160,13 @@ impl Hosting {
     /// # Errors
     /// The last log directory failed, or the one with the metadata log. The node must shut down.
     pub fn run(&mut self, now: Now) -> Result<(), String> {
-        self.give_up_failed_dirs()?;
-        self.begin_asked(now);
+        self.take_failed_dirs_offline()?;
+        self.start_requested_moves(now);
         self.end_moves(now);
         self.review_if_requested();
         self.assignments.submit(now);
         self.in_sync.submit(&self.broker, now);
-        self.remove_set_aside(now);
+        self.delete_renamed_dirs(now);
         Ok(())
     }
 
@@ -183,21 +183,21 @@ impl Hosting {
         write_checkpoints: impl Fn(&Broker),
     ) {
         let own = image.broker(self.broker.node());
-        let is_member =
+        let is_registered =
             self.incarnation.is_none_or(|id| own.is_some_and(|broker| broker.incarnation_id == id));
-        let is_new_member = !std::mem::replace(&mut self.is_member, is_member) && is_member;
+        let is_newly_registered = !std::mem::replace(&mut self.is_registered, is_registered) && is_registered;
         self.in_sync.set_image(image.clone());
-        self.follow_broker_configs(&image, delta);
+        self.apply_broker_configs(&image, delta);
         let before = self.broker.image();
         assert!(before.offset() <= image.offset(), "older metadata would delete the logs of newer topics");
         let deleted = delta.topics_deleted.iter();
         let deleted = deleted.filter_map(|(id, name)| Some((before.topic_by_id(*id)?, name)));
-        let (replaced, gone): (Vec<_>, Vec<_>) =
+        let (replaced, deleted_topics): (Vec<_>, Vec<_>) =
             deleted.partition(|(_, name)| image.topic_by_name(name).is_some());
         for (topic, _) in replaced {
-            self.unhost(topic, now);
+            self.remove_topic(topic, now);
         }
-        self.forget(&write_checkpoints);
+        self.rewrite_stale_checkpoints(&write_checkpoints);
         let created = delta.topics_created.iter().filter_map(|id| image.topic_by_id(*id));
         let restore = |topic: &Topic| image.topic_config(&topic.name).get(RESTORE)?.parse::<Restore>().ok();
         created
@@ -207,18 +207,18 @@ impl Hosting {
         let created = created.flat_map(|topic| topic.partitions.keys().map(move |index| (topic, *index)));
         let changed = delta.partitions_changed.iter();
         let changed = changed.filter_map(|(id, index)| Some((image.topic_by_id(*id)?, *index)));
-        let (mut new, mut configs, mut left) = (Vec::new(), BTreeMap::new(), Vec::new());
+        let (mut new, mut configs, mut reassigned) = (Vec::new(), BTreeMap::new(), Vec::new());
         let mut touched = Vec::new();
         for (topic, index) in created.chain(changed) {
-            if topic.partition(index).is_some_and(|partition| self.is_here(partition)) {
+            if topic.partition(index).is_some_and(|partition| self.is_assigned_here(partition)) {
                 touched.push((topic.id, index));
                 new.extend(self.host(&image, topic, index, &mut configs, now));
             } else if self.broker.hosted(topic.id, index).is_some() {
-                left.push((topic, index));
+                reassigned.push((topic, index));
             }
         }
         if !self.is_published {
-            self.forget_unassigned(&image);
+            self.drop_unassigned_repairs(&image);
         }
         self.repairs.persist();
         self.create(new, now);
@@ -227,10 +227,10 @@ impl Hosting {
                 self.review(&image, &handle);
             }
         }
-        if is_new_member || delta.features_changed || !delta.configs_changed.is_empty() {
+        if is_newly_registered || delta.features_changed || !delta.configs_changed.is_empty() {
             self.dirs.iter().for_each(|dir| dir.state.request_review());
         }
-        if is_new_member {
+        if is_newly_registered {
             image.topics().for_each(|topic| self.configure(&image, topic));
         }
         for resource in &delta.configs_changed {
@@ -240,27 +240,27 @@ impl Hosting {
                 self.configure(&image, topic);
             }
         }
-        self.set_strays_aside(now);
+        self.rename_strays(now);
         self.is_published = true;
-        let held = self.broker.failover().note_crashes(&before, &image, delta, now);
+        let held = self.broker.failover().record_crashes(&before, &image, delta, now);
         self.broker.set_image(image.clone());
         held.iter().for_each(|response| response.expire());
-        self.broker.groups().follow(&self.broker, delta);
-        TransactionCoordinators::follow(&self.broker, delta);
+        self.broker.groups().on_metadata_update(&self.broker, delta);
+        TransactionCoordinators::on_metadata_update(&self.broker, delta);
         if let Some(shares) = self.broker.shares() {
-            shares.follow(&self.broker, delta);
+            shares.on_metadata_update(&self.broker, delta);
         }
-        self.tell_who_is_alive(&image, delta);
+        self.notify_active_brokers(&image, delta);
         self.count_isr_changes(&before, &image, delta);
         self.resume_moves(now);
-        for (topic, _) in gone {
-            self.unhost(topic, now);
+        for (topic, _) in deleted_topics {
+            self.remove_topic(topic, now);
         }
-        for (topic, index) in left {
+        for (topic, index) in reassigned {
             tracing::info!(topic = %topic.name, partition = %index, "the replica was assigned to other brokers");
-            self.unhost_partition(topic, index, now);
+            self.remove_replica(topic, index, now);
         }
-        self.forget(&write_checkpoints);
+        self.rewrite_stale_checkpoints(&write_checkpoints);
     }
 
     /// Releases all partitions. Each log arrives at the receiver once its shard has run the operations
@@ -311,7 +311,7 @@ impl Hosting {
     }
 
     /// Notifies the leaders of brokers that may have become eligible for the ISR.
-    fn tell_who_is_alive(&self, image: &Image, delta: &Delta) {
+    fn notify_active_brokers(&self, image: &Image, delta: &Delta) {
         let changed = delta.brokers_changed.iter().filter_map(|id| image.broker(*id));
         for broker in changed.filter(|broker| broker.is_active() && broker.id != self.broker.node()) {
             for shard in self.dirs.iter().flat_map(|dir| &dir.shards) {
@@ -341,7 +341,7 @@ impl Hosting {
         }
     }
 
-    fn is_here(&self, partition: &Partition) -> bool {
+    fn is_assigned_here(&self, partition: &Partition) -> bool {
         partition.replicas.contains(&self.broker.node())
     }
 
@@ -352,31 +352,31 @@ impl Hosting {
         image: &Image,
         topic: &'a Topic,
         index: PartitionIndex,
-        configs: &mut BTreeMap<TopicId, Governed>,
+        configs: &mut BTreeMap<TopicId, PartitionConfig>,
         now: Now,
     ) -> Option<NewPartition<'a>> {
         let partition = topic.partition(index)?;
-        let config = configs.entry(topic.id).or_insert_with(|| self.governed(image, topic)).clone();
+        let config = configs.entry(topic.id).or_insert_with(|| self.partition_config(image, topic)).clone();
         // An offline replica stays hosted: a new log in its place would hide its data.
         if let Some(handle) = self.broker.hosted(topic.id, index) {
-            let standing = self.standing(&handle.shared, partition, config.min_in_sync);
+            let standing = self.publish_leader_state(&handle.shared, partition, config.min_in_sync);
             handle.shard.submit_one(Op::Stand(handle.slot, standing));
             return None;
         }
         let name = TopicPartition::new(topic.name.as_ref(), index.0);
-        if let Some(log) = self.take_found(&name, topic, now) {
+        if let Some(log) = self.claim_startup_log(&name, topic, now) {
             let dir = self.dir_of(&log.dir()).expect("it was found in one of them");
-            self.adopt_found(log, NewPartition { topic, index, dir, config });
+            self.adopt_existing(log, NewPartition { topic, index, dir, config });
             return None;
         }
         let assigned = partition.directory(self.broker.node()).unwrap_or(DirectoryId::UNASSIGNED);
-        let Some(dir) = self.place(assigned, &name, self.is_new(topic.id, index)) else {
+        let Some(dir) = self.choose_dir(assigned, &name, self.is_new(topic.id, index)) else {
             tracing::warn!(partition = %name, directory = %assigned, "not made: it may lie in a directory that is offline");
             return None;
         };
         self.check_replaced_disk(&name, assigned);
         if let Some(log) = self.promote(&name, topic.id, dir, now) {
-            self.adopt_found(log, NewPartition { topic, index, dir, config });
+            self.adopt_existing(log, NewPartition { topic, index, dir, config });
             return None;
         }
         // Counted now, so that the next placement in this update sees it.
@@ -425,11 +425,11 @@ impl Hosting {
     fn adopt(&mut self, mut log: Log, new: NewPartition<'_>) {
         let NewPartition { topic, index, dir, config } = new;
         let partition = topic.partition(index).expect("the partition is of this topic");
-        let standing = self.standing_of(partition, config.min_in_sync);
+        let standing = self.leader_state_of(partition, config.min_in_sync);
         let dir = &mut self.dirs[dir];
         dir.partitions += 1;
-        let place = topic.id.0.as_u128() as usize ^ index.0 as usize;
-        let shard = dir.shards[place % dir.shards.len()].clone();
+        let hash = topic.id.0.as_u128() as usize ^ index.0 as usize;
+        let shard = dir.shards[hash % dir.shards.len()].clone();
         let slot = shard.reserve();
         log.open_tiered(config.tiering);
         let reader = log.reader();

@@ -6,7 +6,7 @@
 //! ```
 //! Invariant: a change is retried if its response is lost or comes from a controller with stale metadata,
 //! because the active controller may have committed it. Checked by the test
-//! `a_controller_that_knows_less_is_asked_again`.
+//! `only_a_stale_controller_causes_a_retry`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -46,14 +46,14 @@ pub struct InSyncChange {
 /// The pending and in-flight ISR changes of all leaders on this node.
 pub struct InSync {
     waker: Waker,
-    state: Mutex<State>,
+    state: Mutex<AlterPartitionState>,
 }
 
 #[derive(Default)]
-struct State {
-    wanted: BTreeMap<TopicIdPartition, InSyncChange>,
+struct AlterPartitionState {
+    pending: BTreeMap<TopicIdPartition, InSyncChange>,
     /// The changes in the request in flight; empty if there is none.
-    asked: BTreeMap<TopicIdPartition, InSyncChange>,
+    in_flight: BTreeMap<TopicIdPartition, InSyncChange>,
     next: MonoTime,
     has_failed: bool,
     image: Option<Arc<Image>>,
@@ -68,7 +68,7 @@ impl InSync {
 
     /// Enqueues a change, replacing any unsent one for the same partition.
     pub fn ask(&self, change: InSyncChange) {
-        self.state().wanted.insert(change.replica, change);
+        self.state().pending.insert(change.replica, change);
         self.waker.wake_by_ref();
     }
 
@@ -100,34 +100,36 @@ impl InSync {
             if std::mem::take(&mut state.has_failed) {
                 state.next = now.mono.plus_ms(RETRY_MS);
             }
-            if state.wanted.is_empty() || !state.asked.is_empty() || now.mono < state.next {
+            if state.pending.is_empty() || !state.in_flight.is_empty() || now.mono < state.next {
                 return;
             }
-            state.asked = std::mem::take(&mut state.wanted);
-            request(broker, &state.asked)
+            state.in_flight = std::mem::take(&mut state.pending);
+            request(broker, &state.in_flight)
         };
-        let (questions, asked_by) = (self.clone(), broker.clone());
-        let on_reply = Box::new(move |answer| questions.on_answer(&asked_by, answer));
+        let (manager, owner) = (self.clone(), broker.clone());
+        let on_reply = Box::new(move |answer| manager.on_response(&owner, answer));
         let verb = ControllerVerb::AlterPartition(request);
         broker.controller().submit(ControllerRequest::internal(verb), on_reply);
     }
 
-    fn on_answer(&self, broker: &Broker, answer: Answer) {
-        let mut asked = std::mem::take(&mut self.state().asked);
+    fn on_response(&self, broker: &Broker, answer: Answer) {
+        let mut in_flight = std::mem::take(&mut self.state().in_flight);
         match answer {
             Ok(ControllerReply::AlterPartition(response)) if response.error_code == ErrorCode::NONE => {
-                tell_refused(broker, &asked, &response);
-                let open = still_open(&response);
-                asked.retain(|replica, _| open.contains(replica));
+                notify_rejected(broker, &in_flight, &response);
+                let retriable = retriable_partitions(&response);
+                in_flight.retain(|replica, _| retriable.contains(replica));
             }
             other => {
-                tracing::warn!(answer = ?other, "the controller was not told who is in sync; it is asked again");
+                tracing::warn!(answer = ?other, "AlterPartition failed; retrying");
             }
         }
-        if !asked.is_empty() {
+        if !in_flight.is_empty() {
             let mut state = self.state();
             state.has_failed = true;
-            asked.into_iter().for_each(|(replica, change)| _ = state.wanted.entry(replica).or_insert(change));
+            in_flight
+                .into_iter()
+                .for_each(|(replica, change)| _ = state.pending.entry(replica).or_insert(change));
         }
         self.waker.wake_by_ref();
     }
@@ -135,44 +137,44 @@ impl InSync {
     /// Returns when the next request is due.
     pub(crate) fn next_timeout(&self) -> Option<MonoTime> {
         let state = self.state();
-        (!state.wanted.is_empty() && state.asked.is_empty()).then_some(state.next)
+        (!state.pending.is_empty() && state.in_flight.is_empty()).then_some(state.next)
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, AlterPartitionState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// Returns the partitions that got NOT_CONTROLLER: that controller is behind their leaders, so they are
 /// retried.
-fn still_open(response: &AlterPartitionResponse) -> BTreeSet<TopicIdPartition> {
+fn retriable_partitions(response: &AlterPartitionResponse) -> BTreeSet<TopicIdPartition> {
     let topics = response.topics.iter();
     let partitions =
         topics.flat_map(|topic| topic.partitions.iter().map(|partition| (topic.topic_id, partition)));
-    let open = partitions.filter(|(_, partition)| partition.error_code == ErrorCode::NOT_CONTROLLER);
-    open.map(|(id, partition)| (TopicId(id), PartitionIndex(partition.partition_index))).collect()
+    let retriable = partitions.filter(|(_, partition)| partition.error_code == ErrorCode::NOT_CONTROLLER);
+    retriable.map(|(id, partition)| (TopicId(id), PartitionIndex(partition.partition_index))).collect()
 }
 
 /// Notifies the shards of changes that were definitely rejected or changed nothing, so that they can propose
 /// another. All other outcomes arrive as metadata.
-fn tell_refused(
+fn notify_rejected(
     broker: &Broker,
-    asked: &BTreeMap<TopicIdPartition, InSyncChange>,
+    in_flight: &BTreeMap<TopicIdPartition, InSyncChange>,
     response: &AlterPartitionResponse,
 ) {
     for topic in &response.topics {
         for partition in &topic.partitions {
             let replica = (TopicId(topic.topic_id), PartitionIndex(partition.partition_index));
-            let Some(change) = asked.get(&replica) else { continue };
-            let is_same = partition.error_code == ErrorCode::NONE
+            let Some(change) = in_flight.get(&replica) else { continue };
+            let is_unchanged = partition.error_code == ErrorCode::NONE
                 && partition.partition_epoch == change.partition_epoch;
-            let is_refused = matches!(
+            let is_rejected = matches!(
                 partition.error_code,
                 ErrorCode::INELIGIBLE_REPLICA
                     | ErrorCode::OPERATION_NOT_ATTEMPTED
                     | ErrorCode::INVALID_REQUEST
             );
-            if (is_same || is_refused)
+            if (is_unchanged || is_rejected)
                 && let Some(handle) = broker.hosted(replica.0, replica.1)
             {
                 handle.shard.submit_one(Op::InSyncRefused(handle.slot, change.partition_epoch));
@@ -181,10 +183,10 @@ fn tell_refused(
     }
 }
 
-fn request(broker: &Broker, asked: &BTreeMap<TopicIdPartition, InSyncChange>) -> AlterPartitionRequest {
+fn request(broker: &Broker, in_flight: &BTreeMap<TopicIdPartition, InSyncChange>) -> AlterPartitionRequest {
     let (node, epoch) = (broker.node(), broker.producer_ids().epoch());
     let mut topics: Vec<TopicData> = Vec::new();
-    for ((topic, index), change) in asked {
+    for ((topic, index), change) in in_flight {
         let own = (node, epoch);
         let isr = [own].into_iter().chain(change.others.iter().copied());
         let isr = isr.map(|(id, epoch)| BrokerState { broker_id: id.0, broker_epoch: epoch.0 });
@@ -214,25 +216,25 @@ mod tests {
     use crate::testing::broker;
 
     #[test]
-    fn a_controller_that_knows_less_is_asked_again() {
+    fn only_a_stale_controller_causes_a_retry() {
         let check = |error_code: ErrorCode, expect: bool| {
-            let (broker, questions) = (broker(&[]), InSync::new(Waker::noop().clone()));
+            let (broker, manager) = (broker(&[]), InSync::new(Waker::noop().clone()));
             let now = Now { mono: MonoTime(0), wall: WallTime(0) };
             let topic_id = Uuid::from_u128(1);
-            questions.ask(InSyncChange {
+            manager.ask(InSyncChange {
                 replica: (TopicId(topic_id), PartitionIndex(0)),
                 leader_epoch: LeaderEpoch(1),
                 partition_epoch: 1,
                 others: Vec::new(),
             });
-            questions.submit(&broker, now);
-            assert_eq!(questions.next_timeout(), None, "it is under way");
+            manager.submit(&broker, now);
+            assert_eq!(manager.next_timeout(), None, "the request is in flight");
             let partitions =
                 vec![alter_partition_response::PartitionData { error_code, ..Default::default() }];
             let topics = vec![alter_partition_response::TopicData { topic_id, partitions }];
             let response = AlterPartitionResponse { topics, ..Default::default() };
-            questions.on_answer(&broker, Ok(ControllerReply::AlterPartition(response)));
-            assert_eq!(questions.next_timeout().is_some(), expect, "{error_code}");
+            manager.on_response(&broker, Ok(ControllerReply::AlterPartition(response)));
+            assert_eq!(manager.next_timeout().is_some(), expect, "{error_code}");
         };
         check(ErrorCode::NOT_CONTROLLER, true);
         check(ErrorCode::FENCED_LEADER_EPOCH, false);

@@ -7,7 +7,7 @@
 //! ```
 //! The state machine does no I/O: the caller sends what [`Lifecycle::next_request`] returns and passes back
 //! the response. Invariant: at most one request is in flight. Checked by the test
-//! `a_broker_registers_until_it_is_answered_and_beats_until_it_is_let_in`.
+//! `broker_retries_registration_and_heartbeats_until_unfenced`.
 
 use std::sync::Arc;
 
@@ -32,10 +32,10 @@ use crate::log_dirs::LogDirState;
 const RETRY_MS: i64 = 100;
 
 /// The heartbeat interval while fenced. The broker is unfenced once it has replayed its own registration.
-const FENCED_MS: i64 = 10;
+const FENCED_HEARTBEAT_MS: i64 = 10;
 
 /// The heartbeat interval during a controlled shutdown.
-const HAND_OVER_MS: i64 = 20;
+const SHUTDOWN_HEARTBEAT_MS: i64 = 20;
 
 /// The registration and heartbeat state of a broker.
 pub struct Lifecycle {
@@ -43,14 +43,14 @@ pub struct Lifecycle {
     registration: BrokerRegistrationRequest,
     /// The previous incarnation of this broker, if none of its writes were lost.
     previous: Incarnation,
-    state: State,
-    is_asking: bool,
-    told: Told,
+    state: LifecycleState,
+    is_in_flight: bool,
+    last_report: DirectoryReport,
     /// The controller has reported DUPLICATE_BROKER_REGISTRATION.
-    waits_for_the_last: bool,
+    is_duplicate: bool,
     /// The registration deadline.
-    give_up_at: Option<MonoTime>,
-    wants_to_stop: bool,
+    registration_deadline: Option<MonoTime>,
+    wants_shutdown: bool,
     may_stop: bool,
     /// The broker epoch of a previous incarnation that is proven to have exited.
     predecessor: Option<BrokerEpoch>,
@@ -61,13 +61,13 @@ pub struct Lifecycle {
     heartbeat_error: ErrorCode,
 }
 
-enum State {
+enum LifecycleState {
     /// Waiting for the metadata, to learn the finalized features.
     Starting,
     /// Waiting to register at this time.
     Registering(MonoTime),
     /// Ending the session of the previous incarnation, which has this broker epoch, before registering.
-    Succeeding(BrokerEpoch),
+    EndingPreviousSession(BrokerEpoch),
     Registered {
         epoch: BrokerEpoch,
         next_heartbeat: MonoTime,
@@ -77,7 +77,7 @@ enum State {
 
 /// The offline and cordoned log directories, as a heartbeat reports them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Told {
+struct DirectoryReport {
     offline: Vec<Uuid>,
     cordoned: Vec<Uuid>,
 }
@@ -90,12 +90,12 @@ impl Lifecycle {
             broker,
             registration,
             previous,
-            state: State::Starting,
-            is_asking: false,
-            told: Told::default(),
-            waits_for_the_last: false,
-            give_up_at: None,
-            wants_to_stop: false,
+            state: LifecycleState::Starting,
+            is_in_flight: false,
+            last_report: DirectoryReport::default(),
+            is_duplicate: false,
+            registration_deadline: None,
+            wants_shutdown: false,
             may_stop: false,
             predecessor: None,
             stays_fenced: false,
@@ -117,9 +117,11 @@ impl Lifecycle {
 
     /// Starts a controlled shutdown: heartbeats now ask the controller to move leaderships away.
     pub fn shut_down(&mut self) {
-        self.wants_to_stop = true;
+        self.wants_shutdown = true;
         match &mut self.state {
-            State::Registered { next_heartbeat, is_serving: true, .. } => *next_heartbeat = MonoTime(0),
+            LifecycleState::Registered { next_heartbeat, is_serving: true, .. } => {
+                *next_heartbeat = MonoTime(0)
+            }
             // A broker that has never been unfenced leads nothing.
             _ => self.may_stop = true,
         }
@@ -139,7 +141,7 @@ impl Lifecycle {
             self.registration.previous_broker_epoch = own.epoch.0;
             self.predecessor = Some(own.epoch);
         }
-        if !matches!(self.state, State::Starting) {
+        if !matches!(self.state, LifecycleState::Starting) {
             return;
         }
         let unbuilt = features::unbuilt(image);
@@ -150,7 +152,7 @@ impl Lifecycle {
             );
         }
         self.registration.features = features::registered(&unbuilt);
-        self.state = State::Registering(MonoTime(0));
+        self.state = LifecycleState::Registering(MonoTime(0));
     }
 
     /// Checks the startup deadline.
@@ -158,7 +160,7 @@ impl Lifecycle {
     /// # Errors
     /// No controller was found within `initial.broker.registration.timeout.ms`.
     pub fn tick(&mut self, now: Now) -> Result<(), String> {
-        if matches!(self.state, State::Starting) && self.is_late(now) {
+        if matches!(self.state, LifecycleState::Starting) && self.is_past_deadline(now) {
             return Err(format!(
                 "no active controller was found in {} ms (initial.broker.registration.timeout.ms): a majority of the controllers \
                  must run where controller.quorum.bootstrap.servers or controller.quorum.voters says",
@@ -169,24 +171,24 @@ impl Lifecycle {
     }
 
     /// Returns whether the registration timeout has passed, counted from the first call.
-    fn is_late(&mut self, now: Now) -> bool {
+    fn is_past_deadline(&mut self, now: Now) -> bool {
         let timeout_ms = i64::from(self.broker.config().initial_broker_registration_timeout_ms);
-        *self.give_up_at.get_or_insert(now.mono.plus_ms(timeout_ms)) <= now.mono
+        *self.registration_deadline.get_or_insert(now.mono.plus_ms(timeout_ms)) <= now.mono
     }
 
     /// Returns the registration or heartbeat to send now, if any.
     pub fn next_request(&mut self, now: Now) -> Option<ControllerVerb> {
-        if self.is_asking {
+        if self.is_in_flight {
             return None;
         }
         let verb = match &self.state {
-            State::Succeeding(epoch) => exit_heartbeat(self.broker.node(), *epoch),
-            State::Registering(at) if *at <= now.mono => {
+            LifecycleState::EndingPreviousSession(epoch) => exit_heartbeat(self.broker.node(), *epoch),
+            LifecycleState::Registering(at) if *at <= now.mono => {
                 ControllerVerb::RegisterBroker(self.registration.clone())
             }
-            State::Registered { epoch, next_heartbeat, .. }
+            LifecycleState::Registered { epoch, next_heartbeat, .. }
                 if *next_heartbeat <= now.mono
-                    || self.to_tell() != self.told
+                    || self.directory_report() != self.last_report
                     || self.has_new_controller() =>
             {
                 let epoch = *epoch;
@@ -194,7 +196,7 @@ impl Lifecycle {
             }
             _ => return None,
         };
-        self.is_asking = true;
+        self.is_in_flight = true;
         Some(verb)
     }
 
@@ -203,7 +205,7 @@ impl Lifecycle {
     /// # Errors
     /// The controller has rejected the registration for good, so the broker must exit.
     pub fn on_answer(&mut self, answer: Answer, now: Now) -> Result<(), String> {
-        self.is_asking = false;
+        self.is_in_flight = false;
         match answer {
             Ok(ControllerReply::RegisterBroker(response)) => self.on_registration(&response, now)?,
             Ok(ControllerReply::Heartbeat(response)) => {
@@ -215,13 +217,15 @@ impl Lifecycle {
             other => {
                 tracing::warn!(answer = ?other, "the controller did not answer this broker");
                 // Without a controller, leaderships cannot be moved, so there is nothing to wait for.
-                self.may_stop |= self.wants_to_stop;
+                self.may_stop |= self.wants_shutdown;
                 let heartbeat_ms = self.heartbeat_ms();
                 match &mut self.state {
-                    State::Starting => {}
-                    State::Succeeding(_) => self.state = State::Registering(now.mono.plus_ms(RETRY_MS)),
-                    State::Registering(at) => *at = now.mono.plus_ms(RETRY_MS),
-                    State::Registered { next_heartbeat, .. } => {
+                    LifecycleState::Starting => {}
+                    LifecycleState::EndingPreviousSession(_) => {
+                        self.state = LifecycleState::Registering(now.mono.plus_ms(RETRY_MS))
+                    }
+                    LifecycleState::Registering(at) => *at = now.mono.plus_ms(RETRY_MS),
+                    LifecycleState::Registered { next_heartbeat, .. } => {
                         *next_heartbeat = now.mono.plus_ms(heartbeat_ms)
                     }
                 }
@@ -233,18 +237,18 @@ impl Lifecycle {
     /// Returns when the next request or deadline is due; `None` while a request is in flight.
     pub fn next_timeout(&self) -> Option<MonoTime> {
         match self.state {
-            _ if self.is_asking => None,
-            State::Starting => self.give_up_at,
-            State::Registering(at) => Some(at),
-            State::Succeeding(_) => Some(MonoTime(0)),
-            State::Registered { next_heartbeat, .. } => Some(next_heartbeat),
+            _ if self.is_in_flight => None,
+            LifecycleState::Starting => self.registration_deadline,
+            LifecycleState::Registering(at) => Some(at),
+            LifecycleState::EndingPreviousSession(_) => Some(MonoTime(0)),
+            LifecycleState::Registered { next_heartbeat, .. } => Some(next_heartbeat),
         }
     }
 
     /// Returns the broker epoch, once the broker has registered and been unfenced.
     pub fn serving(&self) -> Option<BrokerEpoch> {
         match self.state {
-            State::Registered { epoch, is_serving: true, .. } => Some(epoch),
+            LifecycleState::Registered { epoch, is_serving: true, .. } => Some(epoch),
             _ => None,
         }
     }
@@ -252,45 +256,45 @@ impl Lifecycle {
     fn on_registration(&mut self, response: &BrokerRegistrationResponse, now: Now) -> Result<(), String> {
         match response.error_code {
             ErrorCode::NONE => {}
-            ErrorCode::DUPLICATE_BROKER_REGISTRATION => return self.wait_for_the_last(now),
+            ErrorCode::DUPLICATE_BROKER_REGISTRATION => return self.on_duplicate_registration(now),
             ErrorCode::NOT_CONTROLLER => {
-                self.state = State::Registering(now.mono.plus_ms(RETRY_MS));
+                self.state = LifecycleState::Registering(now.mono.plus_ms(RETRY_MS));
                 return Ok(());
             }
             code => return Err(format!("the controller refused to register this broker: {code}")),
         }
         let epoch = BrokerEpoch(response.broker_epoch);
         self.broker.producer_ids().set_epoch(epoch);
-        self.state = State::Registered { epoch, next_heartbeat: now.mono, is_serving: false };
+        self.state = LifecycleState::Registered { epoch, next_heartbeat: now.mono, is_serving: false };
         Ok(())
     }
 
     /// Handles DUPLICATE_BROKER_REGISTRATION: a killed process stays registered until its session expires.
-    fn wait_for_the_last(&mut self, now: Now) -> Result<(), String> {
+    fn on_duplicate_registration(&mut self, now: Now) -> Result<(), String> {
         if let Some(epoch) = self.predecessor {
-            self.state = State::Succeeding(epoch);
+            self.state = LifecycleState::EndingPreviousSession(epoch);
             return Ok(());
         }
         let node = self.broker.node();
-        if !std::mem::replace(&mut self.waits_for_the_last, true) {
+        if !std::mem::replace(&mut self.is_duplicate, true) {
             tracing::warn!(%node, "another process is registered with this node.id; waiting for its session to end");
-            self.give_up_at = None;
+            self.registration_deadline = None;
         }
-        if self.is_late(now) {
+        if self.is_past_deadline(now) {
             return Err(format!(
                 "another broker with node.id={node} is alive: each node of a cluster needs an id of its own"
             ));
         }
-        self.state = State::Registering(now.mono.plus_ms(RETRY_MS));
+        self.state = LifecycleState::Registering(now.mono.plus_ms(RETRY_MS));
         Ok(())
     }
 
     fn on_heartbeat(&mut self, response: &BrokerHeartbeatResponse, now: Now) {
-        if let State::Succeeding(_) = self.state {
+        if let LifecycleState::EndingPreviousSession(_) = self.state {
             // Once only: Kafka's controller fences the predecessor, but renews its session with each
             // heartbeat.
             self.predecessor.take_if(|_| response.error_code != ErrorCode::NOT_CONTROLLER);
-            self.state = State::Registering(now.mono);
+            self.state = LifecycleState::Registering(now.mono);
             return;
         }
         self.may_stop |= response.should_shut_down;
@@ -307,17 +311,17 @@ impl Lifecycle {
                 };
                 tracing::warn!(code = %response.error_code, "the controller refused a heartbeat{hint}");
             }
-            if let State::Registered { next_heartbeat, .. } = &mut self.state {
+            if let LifecycleState::Registered { next_heartbeat, .. } = &mut self.state {
                 *next_heartbeat = now.mono.plus_ms(RETRY_MS);
             }
             return;
         }
         let wait_ms = match response.is_fenced {
-            _ if self.wants_to_stop => HAND_OVER_MS,
-            true => FENCED_MS,
+            _ if self.wants_shutdown => SHUTDOWN_HEARTBEAT_MS,
+            true => FENCED_HEARTBEAT_MS,
             false => self.heartbeat_ms(),
         };
-        if let State::Registered { next_heartbeat, is_serving, .. } = &mut self.state {
+        if let LifecycleState::Registered { next_heartbeat, is_serving, .. } = &mut self.state {
             *next_heartbeat = now.mono.plus_ms(wait_ms);
             *is_serving |= !response.is_fenced;
         }
@@ -335,28 +339,29 @@ impl Lifecycle {
 
     fn heartbeat(&mut self, epoch: BrokerEpoch) -> BrokerHeartbeatRequest {
         self.controller = self.broker.controller().active();
-        let tell = self.to_tell();
-        let before = std::mem::replace(&mut self.told, tell.clone());
+        let report = self.directory_report();
+        let before = std::mem::replace(&mut self.last_report, report.clone());
         // The field is omitted if no directory was ever cordoned, because older controllers do not support
         // it.
-        let says_cordoned = !tell.cordoned.is_empty() || !before.cordoned.is_empty() || self.was_cordoned();
+        let sends_cordoned =
+            !report.cordoned.is_empty() || !before.cordoned.is_empty() || self.was_cordoned();
         BrokerHeartbeatRequest {
-            offline_log_dirs: tell.offline,
-            cordoned_log_dirs: says_cordoned.then_some(tell.cordoned),
+            offline_log_dirs: report.offline,
+            cordoned_log_dirs: sends_cordoned.then_some(report.cordoned),
             broker_id: self.broker.node().0,
             broker_epoch: epoch.0,
             current_metadata_offset: self.broker.image().offset().0,
             want_fence: self.stays_fenced,
-            want_shut_down: self.wants_to_stop,
+            want_shut_down: self.wants_shutdown,
         }
     }
 
-    fn to_tell(&self) -> Told {
+    fn directory_report(&self) -> DirectoryReport {
         let ids = |wanted: &dyn Fn(&LogDirState) -> bool| {
             let dirs = self.broker.log_dirs();
             dirs.iter().filter(|dir| wanted(dir)).filter_map(|dir| Some(dir.id()?.0)).collect()
         };
-        Told {
+        DirectoryReport {
             offline: ids(&|dir| !dir.is_online()),
             cordoned: ids(&|dir| dir.is_online() && self.broker.is_cordoned(dir)),
         }
@@ -400,7 +405,7 @@ mod tests {
     }
 
     /// Returns the kind of request that is sent at `ms`.
-    fn asked(lifecycle: &mut Lifecycle, ms: i64) -> Option<&'static str> {
+    fn request_at(lifecycle: &mut Lifecycle, ms: i64) -> Option<&'static str> {
         lifecycle.next_request(at(ms)).map(|verb| match verb {
             ControllerVerb::RegisterBroker(_) => "register",
             ControllerVerb::Heartbeat(_) => "heartbeat",
@@ -413,12 +418,12 @@ mod tests {
         Ok(ControllerReply::RegisterBroker(response))
     }
 
-    fn beat(is_fenced: bool) -> Answer {
+    fn heartbeat_response(is_fenced: bool) -> Answer {
         Ok(ControllerReply::Heartbeat(BrokerHeartbeatResponse { is_fenced, ..Default::default() }))
     }
 
     #[test]
-    fn a_broker_registers_until_it_is_answered_and_beats_until_it_is_let_in() {
+    fn broker_retries_registration_and_heartbeats_until_unfenced() {
         let id = Some(DirectoryId(Uuid::from_u128(9)));
         let dir = Arc::new(LogDirState::new(PathBuf::from("/data"), id, true, Waker::noop().clone()));
         let mut lifecycle = Lifecycle::new(
@@ -426,27 +431,44 @@ mod tests {
             BrokerRegistrationRequest::default(),
             Incarnation::default(),
         );
-        assert_eq!(asked(&mut lifecycle, 0), None, "the cluster's features are not known");
+        assert_eq!(request_at(&mut lifecycle, 0), None, "the cluster's features are not known");
         lifecycle.published(&Image::empty("cluster"));
-        assert_eq!(asked(&mut lifecycle, 0), Some("register"));
-        assert_eq!((asked(&mut lifecycle, 0), lifecycle.next_timeout()), (None, None), "it was asked");
-        lifecycle.on_answer(Err(ErrorCode::NOT_CONTROLLER), at(1)).expect("somebody else may answer");
-        assert_eq!((asked(&mut lifecycle, 100), asked(&mut lifecycle, 101)), (None, Some("register")));
+        assert_eq!(request_at(&mut lifecycle, 0), Some("register"));
+        assert_eq!(
+            (request_at(&mut lifecycle, 0), lifecycle.next_timeout()),
+            (None, None),
+            "a request is in flight"
+        );
+        lifecycle.on_answer(Err(ErrorCode::NOT_CONTROLLER), at(1)).expect("NOT_CONTROLLER is retriable");
+        assert_eq!(
+            (request_at(&mut lifecycle, 100), request_at(&mut lifecycle, 101)),
+            (None, Some("register"))
+        );
         lifecycle.on_answer(accepted(), at(102)).expect("accepted");
-        assert_eq!((lifecycle.serving(), asked(&mut lifecycle, 102)), (None, Some("heartbeat")));
-        lifecycle.on_answer(beat(true), at(103)).expect("answered");
-        assert_eq!((asked(&mut lifecycle, 112), asked(&mut lifecycle, 113)), (None, Some("heartbeat")));
-        lifecycle.on_answer(beat(false), at(114)).expect("answered");
+        assert_eq!((lifecycle.serving(), request_at(&mut lifecycle, 102)), (None, Some("heartbeat")));
+        lifecycle.on_answer(heartbeat_response(true), at(103)).expect("answered");
+        assert_eq!(
+            (request_at(&mut lifecycle, 112), request_at(&mut lifecycle, 113)),
+            (None, Some("heartbeat"))
+        );
+        lifecycle.on_answer(heartbeat_response(false), at(114)).expect("answered");
         assert_eq!(lifecycle.serving(), Some(BrokerEpoch(5)));
         assert_eq!(lifecycle.next_timeout(), Some(at(2114).mono));
         dir.fail("a test");
-        assert_eq!(asked(&mut lifecycle, 200), Some("heartbeat"), "the controller is to know it at once");
-        lifecycle.on_answer(Err(ErrorCode::NOT_CONTROLLER), at(201)).expect("somebody else may answer");
-        assert_eq!((asked(&mut lifecycle, 2200), asked(&mut lifecycle, 2201)), (None, Some("heartbeat")));
+        assert_eq!(
+            request_at(&mut lifecycle, 200),
+            Some("heartbeat"),
+            "a failed directory is reported immediately"
+        );
+        lifecycle.on_answer(Err(ErrorCode::NOT_CONTROLLER), at(201)).expect("NOT_CONTROLLER is retriable");
+        assert_eq!(
+            (request_at(&mut lifecycle, 2200), request_at(&mut lifecycle, 2201)),
+            (None, Some("heartbeat"))
+        );
     }
 
     #[test]
-    fn a_broker_that_never_heard_of_its_registration_lost_nothing() {
+    fn lost_registration_response_keeps_the_shutdown_clean() {
         let dir = Arc::new(LogDirState::new(PathBuf::from("/data"), None, true, Waker::noop().clone()));
         let previous =
             Incarnation { epoch: Some(BrokerEpoch(3)), ids: vec![Uuid::from_u128(9), Uuid::from_u128(8)] };
@@ -468,7 +490,7 @@ mod tests {
     }
 
     #[test]
-    fn a_broker_that_is_refused_cannot_go_on() {
+    fn rejected_registration_is_fatal() {
         let dir = Arc::new(LogDirState::new(PathBuf::from("/data"), None, true, Waker::noop().clone()));
         let mut lifecycle = Lifecycle::new(
             broker(std::slice::from_ref(&dir)),
@@ -476,14 +498,14 @@ mod tests {
             Incarnation::default(),
         );
         lifecycle.published(&Image::empty("cluster"));
-        assert_eq!(asked(&mut lifecycle, 0), Some("register"));
+        assert_eq!(request_at(&mut lifecycle, 0), Some("register"));
         let error_code = ErrorCode::INCONSISTENT_CLUSTER_ID;
-        let refused = BrokerRegistrationResponse { error_code, ..Default::default() };
-        let sentence = lifecycle.on_answer(Ok(ControllerReply::RegisterBroker(refused)), at(1));
-        assert!(sentence.is_err_and(|sentence| sentence.contains("INCONSISTENT_CLUSTER_ID")));
+        let rejected = BrokerRegistrationResponse { error_code, ..Default::default() };
+        let error = lifecycle.on_answer(Ok(ControllerReply::RegisterBroker(rejected)), at(1));
+        assert!(error.is_err_and(|error| error.contains("INCONSISTENT_CLUSTER_ID")));
     }
     #[test]
-    fn a_broker_waits_for_the_session_of_its_last_process_but_not_for_another_one() {
+    fn duplicate_registration_is_retried_until_the_deadline() {
         let dir = Arc::new(LogDirState::new(PathBuf::from("/data"), None, true, Waker::noop().clone()));
         let mut lifecycle = Lifecycle::new(
             broker(std::slice::from_ref(&dir)),
@@ -491,7 +513,7 @@ mod tests {
             Incarnation::default(),
         );
         lifecycle.published(&Image::empty("cluster"));
-        let refused = || {
+        let rejected = || {
             let error_code = ErrorCode::DUPLICATE_BROKER_REGISTRATION;
             Ok(ControllerReply::RegisterBroker(BrokerRegistrationResponse {
                 error_code,
@@ -499,17 +521,17 @@ mod tests {
             }))
         };
         for ms in [0, 9_000, 59_900] {
-            assert_eq!(asked(&mut lifecycle, ms), Some("register"));
-            lifecycle.on_answer(refused(), at(ms)).expect("it may still end");
+            assert_eq!(request_at(&mut lifecycle, ms), Some("register"));
+            lifecycle.on_answer(rejected(), at(ms)).expect("the session may still expire");
             assert_eq!(lifecycle.next_timeout(), Some(at(ms + 100).mono));
         }
-        assert_eq!(asked(&mut lifecycle, 60_000), Some("register"));
-        let sentence = lifecycle.on_answer(refused(), at(60_000));
-        assert!(sentence.is_err_and(|sentence| sentence.contains("node.id=1 is alive")));
+        assert_eq!(request_at(&mut lifecycle, 60_000), Some("register"));
+        let error = lifecycle.on_answer(rejected(), at(60_000));
+        assert!(error.is_err_and(|error| error.contains("node.id=1 is alive")));
     }
 
     #[test]
-    fn a_broker_that_stops_beats_until_others_lead() {
+    fn controlled_shutdown_heartbeats_until_the_controller_allows_it() {
         let dir = Arc::new(LogDirState::new(PathBuf::from("/data"), None, true, Waker::noop().clone()));
         let mut lifecycle = Lifecycle::new(
             broker(std::slice::from_ref(&dir)),
@@ -520,7 +542,7 @@ mod tests {
         lifecycle.next_request(at(0));
         lifecycle.on_answer(accepted(), at(0)).expect("accepted");
         lifecycle.next_request(at(0));
-        lifecycle.on_answer(beat(false), at(0)).expect("let in");
+        lifecycle.on_answer(heartbeat_response(false), at(0)).expect("unfenced");
         lifecycle.shut_down();
         for (ms, should_shut_down) in [(1, false), (21, true)] {
             let Some(ControllerVerb::Heartbeat(heartbeat)) = lifecycle.next_request(at(ms)) else {

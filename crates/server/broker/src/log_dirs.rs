@@ -37,7 +37,7 @@ pub const DISK_THREADS: usize = 8;
 /// The log directories that a node has locked.
 pub struct LogDirs {
     /// The directories that could be opened, including `metadata.log.dir` even if it is not in `log.dirs`.
-    held: Vec<(LogDir, Arc<LogDirState>)>,
+    locked: Vec<(LogDir, Arc<LogDirState>)>,
     /// All of `log.dirs`, in order.
     states: Vec<Arc<LogDirState>>,
     /// Serializes checkpoint writes.
@@ -76,9 +76,12 @@ impl LogDirs {
     ) -> Result<Self, String> {
         let mut dirs = Vec::new();
         let mut failed = BTreeMap::new();
-        let is_apart = !config.log_dirs.contains(&config.metadata_log_dir);
-        let paths: Vec<_> =
-            config.log_dirs.iter().chain(is_apart.then_some(&config.metadata_log_dir)).collect();
+        let has_separate_metadata_dir = !config.log_dirs.contains(&config.metadata_log_dir);
+        let paths: Vec<_> = config
+            .log_dirs
+            .iter()
+            .chain(has_separate_metadata_dir.then_some(&config.metadata_log_dir))
+            .collect();
         for path in &paths {
             match LogDir::open(disk.clone(), path.as_str()) {
                 Ok(dir) => dirs.push(dir),
@@ -94,8 +97,11 @@ impl LogDirs {
         format(&mut dirs)?;
         let cluster_id = check_all(&dirs, config)?;
         // The previous incarnation counts as clean only if every directory has all of its writes.
-        let brokers: Vec<_> =
-            dirs.iter().take(dirs.len() - usize::from(is_apart)).map(LogDir::previous_broker).collect();
+        let brokers: Vec<_> = dirs
+            .iter()
+            .take(dirs.len() - usize::from(has_separate_metadata_dir))
+            .map(LogDir::previous_broker)
+            .collect();
         let previous = match brokers.first() {
             Some(Some(broker))
                 if failed.is_empty() && brokers.iter().all(|other| other.as_ref() == Some(broker)) =>
@@ -105,7 +111,7 @@ impl LogDirs {
             _ => Incarnation::default(),
         };
         let mut dirs = dirs.into_iter();
-        let (mut held, mut states) = (Vec::new(), Vec::new());
+        let (mut locked, mut states) = (Vec::new(), Vec::new());
         for path in paths {
             let reason = failed.get(path);
             let dir = if reason.is_none() { dirs.next() } else { None };
@@ -116,9 +122,9 @@ impl LogDirs {
                 states.push(state.clone());
             }
             reason.into_iter().for_each(|reason| state.fail(reason));
-            held.extend(dir.map(|dir| (dir, state)));
+            locked.extend(dir.map(|dir| (dir, state)));
         }
-        Ok(Self { held, states, writing: Mutex::default(), cluster_id, previous, audit: None })
+        Ok(Self { locked, states, writing: Mutex::default(), cluster_id, previous, audit: None })
     }
 
     /// Returns the cluster id in the directories' `meta.properties`.
@@ -133,7 +139,7 @@ impl LogDirs {
         {
             audit.home.observe(&error);
         }
-        for (dir, state) in self.held.iter().filter(|(_, state)| state.is_online()) {
+        for (dir, state) in self.locked.iter().filter(|(_, state)| state.is_online()) {
             if let Err(error) = dir.note_broker(broker) {
                 state.observe(&error);
             }
@@ -159,7 +165,7 @@ impl LogDirs {
     /// Measures the free space of each directory, and restores ballast files where there is space.
     pub fn check_space(&self, broker: &Broker) {
         let reserve_bytes = broker.config().ottla_disk_reserve_bytes;
-        for (_, state) in self.held.iter().filter(|(_, state)| state.is_online()) {
+        for (_, state) in self.locked.iter().filter(|(_, state)| state.is_online()) {
             state.check_space(reserve_bytes);
         }
     }
@@ -176,7 +182,7 @@ impl LogDirs {
 
     /// Returns the id of the online directory at `path`.
     pub fn id_of(&self, path: &Path) -> Option<DirectoryId> {
-        self.held.iter().find(|(dir, state)| dir.path() == path && state.is_online())?.1.id()
+        self.locked.iter().find(|(dir, state)| dir.path() == path && state.is_online())?.1.id()
     }
 
     /// Opens and recovers every log, on `threads` threads per directory, and removes directories that were
@@ -193,7 +199,7 @@ impl LogDirs {
         now: Now,
     ) -> Result<Found, String> {
         let mut found = Found::default();
-        for (dir, state) in &mut self.held {
+        for (dir, state) in &mut self.locked {
             match open_dir(dir, workers, threads, config, now) {
                 Ok(of_dir) => {
                     found.logs.extend(of_dir.logs);
@@ -214,7 +220,7 @@ impl LogDirs {
     pub fn write_checkpoints(&self, broker: &Broker) {
         let _writing = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
         let mut by_dir = broker.checkpoints();
-        for (dir, state) in self.held.iter().filter(|(_, state)| state.is_online()) {
+        for (dir, state) in self.locked.iter().filter(|(_, state)| state.is_online()) {
             let checkpoints = by_dir.remove(dir.path()).unwrap_or_default();
             if let Err(error) = dir.write_checkpoints(&checkpoints) {
                 state.observe(&error);
@@ -229,7 +235,7 @@ impl LogDirs {
     pub fn write_first_dirty(&self, broker: &Broker, path: &Path) -> Result<(), storage::Error> {
         let _writing = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
         let checkpoints = broker.checkpoints().remove(path).unwrap_or_default();
-        match self.held.iter().find(|(dir, state)| dir.path() == path && state.is_online()) {
+        match self.locked.iter().find(|(dir, state)| dir.path() == path && state.is_online()) {
             Some((dir, _)) => dir.write_first_dirty(&checkpoints),
             None => Ok(()),
         }
@@ -265,7 +271,7 @@ impl LogDirs {
             audit.home.observe(&error);
         }
         let mut result = Ok(());
-        for (dir, state) in self.held {
+        for (dir, state) in self.locked {
             let path = dir.path().to_owned();
             let checkpoints = closed.remove(&path).unwrap_or_else(|| Ok(Vec::new()));
             let marked = match state.is_online() {
@@ -307,7 +313,7 @@ fn check_all(dirs: &[LogDir], config: &NodeConfig) -> Result<String, String> {
     let mut cluster_id: Option<(String, String)> = None;
     let mut ids = BTreeSet::new();
     for dir in dirs {
-        let (named, path) = (check(dir, config)?, dir.path().display().to_string());
+        let (dir_cluster_id, path) = (check(dir, config)?, dir.path().display().to_string());
         let id = dir.meta().and_then(|meta| meta.directory_id);
         if !ids.insert(id) {
             return Err(format!(
@@ -315,12 +321,12 @@ fn check_all(dirs: &[LogDir], config: &NodeConfig) -> Result<String, String> {
             ));
         }
         match &cluster_id {
-            Some((other, first)) if *other != named => {
+            Some((other, first)) if *other != dir_cluster_id => {
                 return Err(format!(
-                    "{path} belongs to the cluster {named}, but {first} to {other}: they cannot serve one node"
+                    "{path} belongs to the cluster {dir_cluster_id}, but {first} to {other}: they cannot serve one node"
                 ));
             }
-            _ => cluster_id = Some((named, path)),
+            _ => cluster_id = Some((dir_cluster_id, path)),
         }
     }
     cluster_id
@@ -348,9 +354,9 @@ fn open_dir(
             DirKind::Stray => {}
         }
     }
-    let held = &*dir;
+    let locked = &*dir;
     let opened = workers.map(threads, current, |partition| {
-        let log = held.open_log(&partition, None, config.clone(), now);
+        let log = locked.open_log(&partition, None, config.clone(), now);
         log.map(Box::new).map_err(|error| (format!("{}: ", partition.topic_partition), error))
     });
     for log in opened {

@@ -17,7 +17,7 @@ pub const ROOT: &str = "root";
 const ALL: &str = "";
 
 /// Each component, which is also a logger name, with the Kafka loggers that map to it.
-const PARTS: [(&str, &[&str]); 11] = [
+const COMPONENTS: [(&str, &[&str]); 11] = [
     (ALL, &["kafka", "org.apache.kafka"]),
     (
         "broker",
@@ -99,11 +99,11 @@ const PARTS: [(&str, &[&str]); 11] = [
 
 /// Every logger except [`ROOT`], with its component.
 static LOGGERS: LazyLock<BTreeMap<&str, &str>> = LazyLock::new(|| {
-    let of_part = |(part, names): (&'static str, &'static [&str])| {
-        let own = Some(part).filter(|part| *part != ALL);
-        names.iter().copied().chain(own).map(move |name| (name, part))
+    let of_component = |(component, names): (&'static str, &'static [&str])| {
+        let own = Some(component).filter(|component| *component != ALL);
+        names.iter().copied().chain(own).map(move |name| (name, component))
     };
-    PARTS.into_iter().flat_map(of_part).collect()
+    COMPONENTS.into_iter().flat_map(of_component).collect()
 });
 
 /// Kafka's levels, least verbose first. FATAL behaves like ERROR.
@@ -114,10 +114,10 @@ type OnChange = Box<dyn Fn(&BTreeMap<&'static str, &'static str>) + Send + Sync>
 
 /// The levels of the loggers.
 pub struct Loggers {
-    state: Mutex<State>,
+    state: Mutex<LoggerState>,
 }
 
-struct State {
+struct LoggerState {
     /// The explicitly set levels, always including `root`.
     levels: BTreeMap<&'static str, &'static str>,
     on_change: Option<OnChange>,
@@ -145,7 +145,7 @@ impl<'a> LevelChange<'a> {
 
 impl Default for Loggers {
     fn default() -> Self {
-        let state = State { levels: BTreeMap::from([(ROOT, "INFO")]), on_change: None };
+        let state = LoggerState { levels: BTreeMap::from([(ROOT, "INFO")]), on_change: None };
         Self { state: Mutex::new(state) }
     }
 }
@@ -166,8 +166,8 @@ impl Loggers {
     }
 
     /// Sets the listener for level changes.
-    pub fn on_change(&self, follow: OnChange) {
-        self.state().on_change = Some(follow);
+    pub fn on_change(&self, listener: OnChange) {
+        self.state().on_change = Some(listener);
     }
 
     /// Applies the changes and notifies the listener.
@@ -181,36 +181,36 @@ impl Loggers {
                 None => drop(state.levels.remove(logger)),
             }
         }
-        if let Some(follow) = &state.on_change {
-            follow(&state.of_parts());
+        if let Some(listener) = &state.on_change {
+            listener(&state.component_levels());
         }
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, LoggerState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl State {
+impl LoggerState {
     fn level(&self, name: &str) -> &'static str {
-        let above = std::iter::successors(Some(name), |name| Some(name.rsplit_once('.')?.0));
-        let own = above.into_iter().find_map(|name| self.levels.get(name));
+        let ancestors = std::iter::successors(Some(name), |name| Some(name.rsplit_once('.')?.0));
+        let own = ancestors.into_iter().find_map(|name| self.levels.get(name));
         own.copied().unwrap_or(self.levels[ROOT])
     }
 
     /// Returns each component's level: that of its own logger, or else the most verbose one set on its Kafka
     /// aliases.
-    fn of_parts(&self) -> BTreeMap<&'static str, &'static str> {
-        let mut parts = BTreeMap::from([(ROOT, self.levels[ROOT])]);
-        for (part, _) in PARTS.into_iter().filter(|(part, _)| *part != ALL) {
-            let stands = |name: &&str| LOGGERS.get(*name).is_some_and(|of| *of == part || *of == ALL);
-            let given = self.levels.iter().filter(|(name, _)| stands(name)).map(|(_, level)| *level);
-            let loudest = given.max_by_key(|level| LEVELS.iter().position(|known| known == level));
-            if let Some(level) = self.levels.get(part).copied().or(loudest) {
-                parts.insert(part, level);
+    fn component_levels(&self) -> BTreeMap<&'static str, &'static str> {
+        let mut components = BTreeMap::from([(ROOT, self.levels[ROOT])]);
+        for (component, _) in COMPONENTS.into_iter().filter(|(component, _)| *component != ALL) {
+            let is_alias = |name: &&str| LOGGERS.get(*name).is_some_and(|of| *of == component || *of == ALL);
+            let given = self.levels.iter().filter(|(name, _)| is_alias(name)).map(|(_, level)| *level);
+            let most_verbose = given.max_by_key(|level| LEVELS.iter().position(|known| known == level));
+            if let Some(level) = self.levels.get(component).copied().or(most_verbose) {
+                components.insert(component, level);
             }
         }
-        parts
+        components
     }
 }
 
@@ -229,35 +229,36 @@ mod tests {
     /// Applies these changes. Returns what the listener last received, and the effective levels.
     fn changed(changes: &[(&str, Option<&str>)]) -> (String, BTreeMap<&'static str, &'static str>) {
         let loggers = Loggers::default();
-        let told = Arc::new(Mutex::new(String::new()));
-        let teller = told.clone();
+        let notified = Arc::new(Mutex::new(String::new()));
+        let slot = notified.clone();
         loggers.on_change(Box::new(move |levels| {
-            let levels: Vec<_> = levels.iter().map(|(part, level)| format!("{part}={level}")).collect();
-            *teller.lock().unwrap() = levels.join(" ");
+            let levels: Vec<_> =
+                levels.iter().map(|(component, level)| format!("{component}={level}")).collect();
+            *slot.lock().unwrap() = levels.join(" ");
         }));
         for (name, level) in changes {
             assert!(loggers.has(name), "{name}");
             let change = level.map_or(Some(LevelChange::unset(name)), |level| LevelChange::set(name, level));
             loggers.apply(change);
         }
-        let told = told.lock().unwrap().clone();
-        (told, loggers.levels().into_iter().collect())
+        let notified = notified.lock().unwrap().clone();
+        (notified, loggers.levels().into_iter().collect())
     }
 
     #[test]
-    fn a_logger_without_a_level_has_that_of_the_one_above_it() {
-        let (told, levels) = changed(&[("storage", Some("DEBUG")), (ROOT, Some("WARN"))]);
-        assert_eq!(told, "root=WARN storage=DEBUG");
+    fn logger_without_a_level_inherits_from_its_parent() {
+        let (notified, levels) = changed(&[("storage", Some("DEBUG")), (ROOT, Some("WARN"))]);
+        assert_eq!(notified, "root=WARN storage=DEBUG");
         assert_eq!((levels["storage"], levels["broker"], levels["kafka"]), ("DEBUG", "WARN", "WARN"));
-        let (told, levels) =
+        let (notified, levels) =
             changed(&[(ROOT, Some("WARN")), ("storage", Some("DEBUG")), ("storage", None), (ROOT, None)]);
-        assert_eq!((told.as_str(), levels["storage"]), ("root=WARN", "WARN"));
+        assert_eq!((notified.as_str(), levels["storage"]), ("root=WARN", "WARN"));
         let (_, levels) = changed(&[("kafka", Some("DEBUG"))]);
         assert_eq!((levels["kafka.server.KafkaApis"], levels["state.change.logger"]), ("DEBUG", "INFO"));
     }
 
     #[test]
-    fn kafkas_loggers_stand_for_the_parts_that_do_their_work() {
+    fn kafka_logger_names_map_to_components() {
         let check = |changes: &[(&str, Option<&str>)], expect: &str| assert_eq!(changed(changes).0, expect);
         check(&[("kafka.server.KafkaApis", Some("DEBUG"))], "broker=DEBUG root=INFO");
         check(
@@ -281,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn only_kafkas_levels_are_levels() {
+    fn unknown_levels_and_loggers_are_rejected() {
         for level in LEVELS {
             assert!(LevelChange::set(ROOT, level).is_some(), "{level}");
         }

@@ -34,20 +34,20 @@ use crate::repair::Repair;
 use crate::shard::Op;
 
 /// The maximum lag at which the shard takes over. It copies the remainder while produce requests wait.
-const REST_BYTES: u64 = 256 << 10;
+const SWAP_LAG_BYTES: u64 = 256 << 10;
 /// The moves in progress.
 #[derive(Default)]
 pub struct Moves {
     table: Mutex<BTreeMap<TopicIdPartition, Arc<ReplicaMove>>>,
-    asked: Mutex<Vec<Ask>>,
-    bells: Mutex<Vec<Waker>>,
+    requests: Mutex<Vec<MoveRequest>>,
+    wakers: Mutex<Vec<Waker>>,
 }
 
 /// An AlterReplicaLogDirs request: each replica's topic, partition and target directory, and a callback that
 /// gets their error codes in that order.
-pub(crate) struct Ask {
-    pub(crate) wanted: Vec<(String, i32, String)>,
-    pub(crate) answer: Box<dyn FnOnce(Vec<ErrorCode>) + Send>,
+pub(crate) struct MoveRequest {
+    pub(crate) replicas: Vec<(String, i32, String)>,
+    pub(crate) on_done: Box<dyn FnOnce(Vec<ErrorCode>) + Send>,
 }
 
 /// The move of one replica.
@@ -58,13 +58,13 @@ pub struct ReplicaMove {
     /// The future replica's log.
     pub(crate) future: Arc<LogReader>,
     /// The path that the old partition directory is renamed to.
-    pub(crate) set_aside: PathBuf,
-    copying: Mutex<Copying>,
+    pub(crate) deleted_path: PathBuf,
+    copying: Mutex<CopyState>,
     /// Locked during the swap, so that a cancellation happens entirely before or after it.
     outcome: Mutex<Option<Outcome>>,
 }
 
-struct Copying {
+struct CopyState {
     phase: Phase,
     log: Option<Log>,
     /// The earliest time for the next step.
@@ -75,7 +75,7 @@ struct Copying {
 enum Phase {
     Copying,
     Refused,
-    Told,
+    Assigning,
     Accepted,
     Swapping,
 }
@@ -102,8 +102,8 @@ pub enum Turn {
 
 impl Moves {
     /// Registers a waker that is woken when a move may be able to make progress.
-    pub fn add_bell(&self, bell: Waker) {
-        self.bells.lock().unwrap_or_else(PoisonError::into_inner).push(bell);
+    pub fn add_bell(&self, waker: Waker) {
+        self.wakers.lock().unwrap_or_else(PoisonError::into_inner).push(waker);
     }
 
     /// Returns the moves in progress.
@@ -117,7 +117,7 @@ impl Moves {
 
     pub(crate) fn insert(&self, replica: TopicIdPartition, moved: ReplicaMove) {
         self.table().insert(replica, Arc::new(moved));
-        self.ring();
+        self.wake_movers();
     }
 
     pub(crate) fn remove(&self, replica: TopicIdPartition) {
@@ -125,16 +125,16 @@ impl Moves {
     }
 
     /// Enqueues a request for [`crate::hosting::Hosting`].
-    pub(crate) fn ask(&self, ask: Ask) {
-        self.asked.lock().unwrap_or_else(PoisonError::into_inner).push(ask);
+    pub(crate) fn submit(&self, request: MoveRequest) {
+        self.requests.lock().unwrap_or_else(PoisonError::into_inner).push(request);
     }
 
-    pub(crate) fn take_asked(&self) -> Vec<Ask> {
-        std::mem::take(&mut *self.asked.lock().unwrap_or_else(PoisonError::into_inner))
+    pub(crate) fn take_requests(&self) -> Vec<MoveRequest> {
+        std::mem::take(&mut *self.requests.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    fn ring(&self) {
-        self.bells.lock().unwrap_or_else(PoisonError::into_inner).iter().for_each(Waker::wake_by_ref);
+    fn wake_movers(&self) {
+        self.wakers.lock().unwrap_or_else(PoisonError::into_inner).iter().for_each(Waker::wake_by_ref);
     }
 
     fn table(&self) -> MutexGuard<'_, BTreeMap<TopicIdPartition, Arc<ReplicaMove>>> {
@@ -148,16 +148,16 @@ impl ReplicaMove {
         handle: PartitionHandle,
         target: Arc<LogDirState>,
         log: Log,
-        set_aside: PathBuf,
+        deleted_path: PathBuf,
     ) -> Self {
         let future = log.reader();
-        let copying = Copying { phase: Phase::Copying, log: Some(log), next: MonoTime(0) };
+        let copying = CopyState { phase: Phase::Copying, log: Some(log), next: MonoTime(0) };
         Self {
             source: handle.shared.log_dir(),
             handle,
             target,
             future,
-            set_aside,
+            deleted_path,
             copying: Mutex::new(copying),
             outcome: Mutex::default(),
         }
@@ -192,7 +192,7 @@ impl ReplicaMove {
         if now.mono < copying.next {
             return Turn::Waits(Some(copying.next));
         }
-        if matches!(copying.phase, Phase::Told | Phase::Swapping) {
+        if matches!(copying.phase, Phase::Assigning | Phase::Swapping) {
             return Turn::Waits(None);
         }
         // Reporting the new directory would make a replica under repair electable.
@@ -200,7 +200,7 @@ impl ReplicaMove {
             return Turn::Waits(Some(now.mono.plus_ms(assignments::RETRY_MS)));
         }
         let Some(log) = copying.log.as_mut() else { return Turn::Waits(None) };
-        let (bytes, left) = match self.copy(log, max_bytes, now) {
+        let (bytes, remaining) = match self.copy(log, max_bytes, now) {
             Ok(copied) => copied,
             Err(error) => {
                 copying.log = None;
@@ -209,13 +209,13 @@ impl ReplicaMove {
                 return Turn::Waits(None);
             }
         };
-        if left > REST_BYTES {
+        if remaining > SWAP_LAG_BYTES {
             return Turn::Copied(bytes);
         }
         if copying.phase == Phase::Copying {
-            copying.phase = Phase::Told;
+            copying.phase = Phase::Assigning;
             drop(copying);
-            self.tell_controller(broker);
+            self.assign_target_dir(broker);
         } else {
             copying.phase = Phase::Swapping;
             let log = copying.log.take().expect("it was there just now");
@@ -230,18 +230,18 @@ impl ReplicaMove {
         let source = self.handle.shared.reader();
         let bytes = log.copy_from(source, max_bytes, now)?;
         let (end, ends) = (log.ends().log_end, source.ends());
-        let left = if end < ends.log_end { source.bytes_between(end, ends.log_end) } else { 0 };
+        let remaining = if end < ends.log_end { source.bytes_between(end, ends.log_end) } else { 0 };
         // Fsync here, so that the shard has less to fsync while produce requests wait.
-        let job = if left > REST_BYTES { log.background_sync_job() } else { log.sync_job() };
+        let job = if remaining > SWAP_LAG_BYTES { log.background_sync_job() } else { log.sync_job() };
         if let Some(job) = job {
             log.synced(job.run(), now).map_err(MoveError::Target)?;
         }
-        Ok((bytes, left))
+        Ok((bytes, remaining))
     }
 
     /// Sends AssignReplicasToDirs. Once it is accepted, a failure of the new directory takes the replica
     /// offline.
-    fn tell_controller(self: &Arc<Self>, broker: &Broker) {
+    fn assign_target_dir(self: &Arc<Self>, broker: &Broker) {
         let target = self.target.id().unwrap_or(DirectoryId::UNASSIGNED);
         let request = assignments::request(broker, &BTreeMap::from([(self.replica(), target)]));
         let (this, moves) = (self.clone(), broker.moves().clone());
@@ -251,7 +251,7 @@ impl ReplicaMove {
                 tracing::warn!(?answer, "the controller does not take the new directory of a replica");
             }
             this.copying().phase = if accepted { Phase::Accepted } else { Phase::Refused };
-            moves.ring();
+            moves.wake_movers();
         });
         let verb = ControllerVerb::AssignReplicasToDirs(request);
         broker.controller().submit(ControllerRequest::internal(verb), on_reply);
@@ -260,7 +260,7 @@ impl ReplicaMove {
     fn swap(self: &Arc<Self>, log: Log, broker: &Broker) {
         let (this, waker) = (self.clone(), broker.controller().waker());
         let visit = move |source: &mut Log, now: Now| {
-            let result = this.swap_here(source, log, now);
+            let result = this.swap_on_shard(source, log, now);
             waker.wake_by_ref();
             result
         };
@@ -268,12 +268,12 @@ impl ReplicaMove {
     }
 
     /// Runs on the shard's thread. Returns only errors of the source directory.
-    fn swap_here(&self, source: &mut Log, future: Log, now: Now) -> Result<(), Error> {
+    fn swap_on_shard(&self, source: &mut Log, future: Log, now: Now) -> Result<(), Error> {
         let mut outcome = self.outcome_slot();
         if outcome.is_some() {
             return Ok(());
         }
-        match source.replace_by(future, &self.set_aside, now) {
+        match source.replace_by(future, &self.deleted_path, now) {
             Ok(old) => {
                 *outcome = Some(Outcome::Swapped);
                 self.handle.shared.set_log_dir(self.target.clone());
@@ -310,7 +310,7 @@ impl ReplicaMove {
         broker.controller().waker().wake_by_ref();
     }
 
-    fn copying(&self) -> MutexGuard<'_, Copying> {
+    fn copying(&self) -> MutexGuard<'_, CopyState> {
         self.copying.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

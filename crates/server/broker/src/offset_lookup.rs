@@ -3,7 +3,7 @@
 //!
 //! Invariants: the latest offset and the result of a search respect the request's isolation level, and the
 //! latest offset that a consumer sees never decreases across leader changes (KIP-207). Checked by the test
-//! `a_new_leader_tells_clients_no_end_before_it_knows_what_was_committed`.
+//! `new_leader_returns_offset_not_available_until_its_high_watermark_catches_up`.
 
 use base::error_code::ErrorCode;
 use base::ids::{LeaderEpoch, Offset, PartitionIndex};
@@ -12,10 +12,10 @@ use storage::Ends;
 use storage::read::TimestampOffset;
 
 use crate::broker::Broker;
-use crate::partition::{DEBUGGER, PartitionHandle};
+use crate::partition::{DEBUGGING_REPLICA_ID, PartitionHandle};
 
 /// A negative sentinel timestamp, and the first version that supports it.
-struct Place {
+struct SpecialTimestamp {
     timestamp: i64,
     from_version: i16,
 }
@@ -27,20 +27,20 @@ pub(crate) const EARLIEST_LOCAL: i64 = -4;
 const LATEST_TIERED: i64 = -5;
 const EARLIEST_PENDING_UPLOAD: i64 = -6;
 
-static PLACES: [Place; 6] = [
-    Place { timestamp: LATEST, from_version: 1 },
-    Place { timestamp: EARLIEST, from_version: 1 },
-    Place { timestamp: MAX_TIMESTAMP, from_version: 7 },
-    Place { timestamp: EARLIEST_LOCAL, from_version: 8 },
-    Place { timestamp: LATEST_TIERED, from_version: 9 },
-    Place { timestamp: EARLIEST_PENDING_UPLOAD, from_version: 11 },
+static SPECIAL_TIMESTAMPS: [SpecialTimestamp; 6] = [
+    SpecialTimestamp { timestamp: LATEST, from_version: 1 },
+    SpecialTimestamp { timestamp: EARLIEST, from_version: 1 },
+    SpecialTimestamp { timestamp: MAX_TIMESTAMP, from_version: 7 },
+    SpecialTimestamp { timestamp: EARLIEST_LOCAL, from_version: 8 },
+    SpecialTimestamp { timestamp: LATEST_TIERED, from_version: 9 },
+    SpecialTimestamp { timestamp: EARLIEST_PENDING_UPLOAD, from_version: 11 },
 ];
 
 /// The result of a lookup; `Ok(None)` if no record matches.
-pub(crate) type Found = Result<Option<TimestampOffset>, ErrorCode>;
+pub(crate) type LookupResult = Result<Option<TimestampOffset>, ErrorCode>;
 
 /// A validated lookup for one partition.
-pub(crate) struct Query {
+pub(crate) struct OffsetQuery {
     pub(crate) handle: PartitionHandle,
     pub(crate) timestamp: i64,
     is_consumer: bool,
@@ -50,17 +50,17 @@ pub(crate) struct Query {
 }
 
 /// Looks up an offset without searching tiered storage.
-pub(crate) fn look_up(
+pub(crate) fn lookup(
     broker: &Broker,
     version: i16,
     request: &ListOffsetsRequest,
     topic: &str,
     partition: &ListOffsetsPartition,
-) -> Found {
-    Query::new(broker, version, request, topic, partition)?.local()
+) -> LookupResult {
+    OffsetQuery::new(broker, version, request, topic, partition)?.local()
 }
 
-impl Query {
+impl OffsetQuery {
     pub(crate) fn new(
         broker: &Broker,
         version: i16,
@@ -69,14 +69,14 @@ impl Query {
         partition: &ListOffsetsPartition,
     ) -> Result<Self, ErrorCode> {
         let timestamp = partition.timestamp;
-        let named = PLACES.iter().find(|place| place.timestamp == timestamp);
-        if timestamp < 0 && named.is_none_or(|place| version < place.from_version) {
+        let special = SPECIAL_TIMESTAMPS.iter().find(|special| special.timestamp == timestamp);
+        if timestamp < 0 && special.is_none_or(|special| version < special.from_version) {
             return Err(ErrorCode::UNSUPPORTED_VERSION);
         }
         let id = broker.image().topic_by_name(topic).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?.id;
         let index = PartitionIndex(partition.partition_index);
         let handle = match broker.led(id, index) {
-            Err(code) if request.replica_id == DEBUGGER.0 => broker.hosted(id, index).ok_or(code),
+            Err(code) if request.replica_id == DEBUGGING_REPLICA_ID.0 => broker.hosted(id, index).ok_or(code),
             found => found,
         }?;
         handle.check_leader_epoch(LeaderEpoch(partition.current_leader_epoch))?;
@@ -99,33 +99,33 @@ impl Query {
 
     /// Returns whether this is a consumer's request and the high watermark is still below the start of the
     /// leader epoch. The previous leader may then have exposed a higher one (KIP-207).
-    fn lags(&self) -> bool {
+    fn high_watermark_lags(&self) -> bool {
         let shared = &self.handle.shared;
         self.is_consumer
             && self.ends.high_watermark
                 < shared.reader().start_of_epoch(shared.leader_epoch()).unwrap_or(self.ends.log_end)
     }
 
-    pub(crate) fn local(&self) -> Found {
+    pub(crate) fn local(&self) -> LookupResult {
         let (handle, ends, reader) = (&self.handle, self.ends, self.handle.shared.reader());
-        let place = |offset: Offset| TimestampOffset {
+        let with_epoch = |offset: Offset| TimestampOffset {
             timestamp: -1,
             offset,
             leader_epoch: epoch_at(handle, offset),
         };
         let found = match self.timestamp {
-            LATEST if self.lags() => return Err(ErrorCode::OFFSET_NOT_AVAILABLE),
+            LATEST if self.high_watermark_lags() => return Err(ErrorCode::OFFSET_NOT_AVAILABLE),
             LATEST => Some(TimestampOffset {
                 timestamp: -1,
                 offset: self.readable,
                 leader_epoch: handle.shared.leader_epoch(),
             }),
-            EARLIEST => Some(place(ends.log_start)),
-            EARLIEST_LOCAL => Some(place(ends.local_log_start)),
+            EARLIEST => Some(with_epoch(ends.log_start)),
+            EARLIEST_LOCAL => Some(with_epoch(ends.local_log_start)),
             LATEST_TIERED => {
-                self.uploaded_end()?.filter(|end| *end > ends.log_start).map(|end| place(end.plus(-1)))
+                self.uploaded_end()?.filter(|end| *end > ends.log_start).map(|end| with_epoch(end.plus(-1)))
             }
-            EARLIEST_PENDING_UPLOAD => self.uploaded_end()?.map(place),
+            EARLIEST_PENDING_UPLOAD => self.uploaded_end()?.map(with_epoch),
             MAX_TIMESTAMP => storage(handle, reader.offset_of_max_timestamp())?,
             timestamp => storage(handle, reader.offset_for_timestamp(timestamp))?,
         };
@@ -146,10 +146,12 @@ impl Query {
         }
     }
 
-    pub(crate) fn visible(&self, found: Option<TimestampOffset>) -> Found {
+    pub(crate) fn visible(&self, found: Option<TimestampOffset>) -> LookupResult {
         let is_readable = |found: &TimestampOffset| !self.is_search() || found.offset < self.readable;
         match found {
-            Some(found) if !is_readable(&found) && self.lags() => Err(ErrorCode::OFFSET_NOT_AVAILABLE),
+            Some(found) if !is_readable(&found) && self.high_watermark_lags() => {
+                Err(ErrorCode::OFFSET_NOT_AVAILABLE)
+            }
             found => Ok(found.filter(is_readable)),
         }
     }

@@ -34,7 +34,7 @@ pub struct Slot {
 }
 
 /// The replica id of a debugging consumer, which may read any replica up to its log end offset.
-pub(crate) const DEBUGGER: NodeId = NodeId(-2);
+pub(crate) const DEBUGGING_REPLICA_ID: NodeId = NodeId(-2);
 
 /// A topic id and partition index.
 pub type TopicIdPartition = (TopicId, PartitionIndex);
@@ -176,11 +176,11 @@ struct Waiters {
 }
 
 /// A byte count that satisfies any waiter.
-const WAKE: i64 = i64::MAX / 2;
+const WAKE_BYTES: i64 = i64::MAX / 2;
 
 /// A parked fetch's count of the bytes that it still needs, shared by all of its partitions.
 pub struct FetchWaiter {
-    wanted: AtomicI64,
+    bytes_needed: AtomicI64,
     waker: Waker,
     /// The waker may register on the partition again, so it is called without the list's lock.
     is_reentrant: bool,
@@ -304,17 +304,17 @@ impl PartitionShared {
     /// that follow a deletion: the partition directory is renamed during writes and fsyncs, which then fail
     /// with "not found" and leave the log offline.
     pub fn observe(&self, error: &storage::Error) -> bool {
-        let is_set_aside = || {
+        let is_renamed = || {
             let dir = self.reader.dir();
             let name = dir.file_name().unwrap_or_default().to_string_lossy();
             TopicPartition::parse_dir(&name).is_some_and(|(_, kind)| kind != DirKind::Current)
         };
-        let may_follow = error.is_gone() || matches!(error, storage::Error::Offline(_));
-        let counts = !(may_follow && is_set_aside());
-        if counts {
+        let may_be_deletion = error.is_gone() || matches!(error, storage::Error::Offline(_));
+        let is_failure = !(may_be_deletion && is_renamed());
+        if is_failure {
             self.log_dir().observe(error);
         }
-        counts
+        is_failure
     }
 
     /// Returns the log's entry for the checkpoint files.
@@ -403,7 +403,7 @@ impl PartitionShared {
         }
     }
 
-    fn tell_sessions(&self, is_urgent: bool) {
+    fn notify_sessions(&self, is_urgent: bool) {
         let mut sessions = self.sessions.lock().unwrap_or_else(PoisonError::into_inner);
         sessions.retain(|session| {
             session.upgrade().map(|news| news.add(self.topic_id, self.index, is_urgent)).is_some()
@@ -412,19 +412,19 @@ impl PartitionShared {
 
     /// Notifies consumers and fetch sessions that the high watermark advanced from `from` to `to`.
     pub fn advanced(&self, from: Offset, to: Offset) {
-        self.tell_sessions(false);
-        self.readers.arrived(|| self.reader.bytes_between(from, to));
+        self.notify_sessions(false);
+        self.readers.add_bytes(|| self.reader.bytes_between(from, to));
     }
 
     /// Notifies followers that the log end offset advanced from `from` to `to`.
     pub fn written(&self, from: Offset, to: Offset) {
-        self.tell_sessions(true);
-        self.followers.arrived(|| self.reader.bytes_between(from, to));
+        self.notify_sessions(true);
+        self.followers.add_bytes(|| self.reader.bytes_between(from, to));
     }
 
     /// Wakes all parked fetches, after a change of leadership, log start offset or disk state.
     pub fn wake_all(&self) {
-        self.tell_sessions(true);
+        self.notify_sessions(true);
         self.wake_readers();
     }
 
@@ -433,24 +433,24 @@ impl PartitionShared {
         for waiters in [&self.readers, &self.followers] {
             let taken = std::mem::take(&mut *waiters.list());
             for waiter in taken {
-                waiter.arrived(WAKE);
+                waiter.add_bytes(WAKE_BYTES);
             }
         }
     }
 }
 
 impl Waiters {
-    fn arrived(&self, bytes: impl FnOnce() -> u64) {
+    fn add_bytes(&self, bytes: impl FnOnce() -> u64) {
         if !self.any.load(Ordering::SeqCst) {
             return;
         }
         let bytes = bytes() as i64;
         let mut waiters = self.list();
         let reentrant: Vec<_> = waiters.extract_if(.., |waiter| waiter.is_reentrant).collect();
-        waiters.retain(|waiter| !waiter.arrived(bytes));
+        waiters.retain(|waiter| !waiter.add_bytes(bytes));
         self.any.store(!waiters.is_empty(), Ordering::SeqCst);
         drop(waiters);
-        reentrant.iter().for_each(|waiter| _ = waiter.arrived(WAKE));
+        reentrant.iter().for_each(|waiter| _ = waiter.add_bytes(WAKE_BYTES));
     }
 
     fn list(&self) -> std::sync::MutexGuard<'_, Vec<Arc<FetchWaiter>>> {
@@ -459,14 +459,14 @@ impl Waiters {
 }
 
 impl FetchWaiter {
-    /// Creates a waiter for `wanted` bytes in total. `waker` wakes its connection.
-    pub fn new(wanted: i64, waker: Waker) -> Arc<Self> {
-        Arc::new(Self { wanted: AtomicI64::new(wanted), waker, is_reentrant: false })
+    /// Creates a waiter for `bytes_needed` bytes in total. `waker` wakes its connection.
+    pub fn new(bytes_needed: i64, waker: Waker) -> Arc<Self> {
+        Arc::new(Self { bytes_needed: AtomicI64::new(bytes_needed), waker, is_reentrant: false })
     }
 
     /// Creates a waiter for any change. `waker` may do its work inline, and register on the partition again.
     pub(crate) fn reentrant(waker: Waker) -> Arc<Self> {
-        Arc::new(Self { wanted: AtomicI64::new(1), waker, is_reentrant: true })
+        Arc::new(Self { bytes_needed: AtomicI64::new(1), waker, is_reentrant: true })
     }
 
     /// Returns the waker of the fetch's connection.
@@ -476,21 +476,22 @@ impl FetchWaiter {
 
     /// Returns whether enough bytes have arrived or the waiter was cancelled.
     pub fn is_done(&self) -> bool {
-        self.wanted.load(Ordering::Acquire) <= 0
+        self.bytes_needed.load(Ordering::Acquire) <= 0
     }
 
     /// Cancels the waiter. Each partition drops it at its next advance.
     pub fn cancel(&self) {
-        self.wanted.store(i64::MIN / 2, Ordering::Release);
+        self.bytes_needed.store(i64::MIN / 2, Ordering::Release);
     }
 
     /// Counts `bytes`. Returns true if the waiter is done and can be dropped.
-    fn arrived(&self, bytes: i64) -> bool {
+    fn add_bytes(&self, bytes: i64) -> bool {
         let bytes = bytes.max(1);
-        // Saturating, because many partitions may each subtract `WAKE` before the fetch runs, and it must
-        // stay done.
-        let before =
-            self.wanted.update(Ordering::AcqRel, Ordering::Acquire, |wanted| wanted.saturating_sub(bytes));
+        // Saturating, because many partitions may each subtract `WAKE_BYTES` before the fetch runs, and it
+        // must stay done.
+        let before = self
+            .bytes_needed
+            .update(Ordering::AcqRel, Ordering::Acquire, |bytes_needed| bytes_needed.saturating_sub(bytes));
         if before > 0 && before <= bytes {
             self.waker.wake_by_ref();
         }
@@ -503,28 +504,28 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_waiter_is_done_when_its_bytes_have_come() {
+    fn waiter_is_done_at_min_bytes() {
         let waiter = FetchWaiter::new(100, Waker::noop().clone());
-        assert!(!waiter.arrived(60));
+        assert!(!waiter.add_bytes(60));
         assert!(!waiter.is_done());
-        assert!(waiter.arrived(40));
+        assert!(waiter.add_bytes(40));
         assert!(waiter.is_done());
-        assert!(waiter.arrived(1), "later advances let go of it too");
+        assert!(waiter.add_bytes(1), "later advances drop it too");
     }
 
     #[test]
     fn a_waiter_that_many_partitions_wake_stays_done() {
         let waiter = FetchWaiter::new(1, Waker::noop().clone());
         for _ in 0..5 {
-            assert!(waiter.arrived(WAKE));
+            assert!(waiter.add_bytes(WAKE_BYTES));
             assert!(waiter.is_done());
         }
     }
 
     #[test]
-    fn a_cancelled_waiter_is_let_go_of() {
+    fn cancelled_waiter_is_dropped() {
         let waiter = FetchWaiter::new(100, Waker::noop().clone());
         waiter.cancel();
-        assert!(waiter.arrived(1));
+        assert!(waiter.add_bytes(1));
     }
 }

@@ -1,7 +1,7 @@
 //! Collects the results of a Produce request's partitions, which shards complete on their own threads.
 //!
 //! Invariant: each partition is completed exactly once, by a validation error, its shard or the timeout. The
-//! response is sent when the last one is. Asserted in `PendingProduce::settle`.
+//! response is sent when the last one is. Asserted in `PendingProduce::complete_partition`.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering::Relaxed;
@@ -25,7 +25,7 @@ use crate::broker::Broker;
 use crate::call;
 use crate::context::RequestContext;
 use crate::metrics::Traffic;
-use crate::refused_batches::Stream;
+use crate::refused_batches::ProducerPartition;
 use crate::replies::{Expire, Replies, Reply, Ticket};
 use crate::shard::{Effects, Woken};
 
@@ -44,12 +44,12 @@ pub struct PendingProduce {
     pub(crate) received: MonoTime,
     pub(crate) replies: Arc<Replies>,
     pub(crate) broker: Arc<Broker>,
-    pub(crate) state: Mutex<State>,
+    pub(crate) state: Mutex<ProduceState>,
 }
 
-pub(crate) struct State {
+pub(crate) struct ProduceState {
     response: ProduceResponse,
-    /// The number of partitions without a result; see [`is_open`].
+    /// The number of partitions without a result; see [`is_pending`].
     remaining: usize,
     _permit: Option<Permit>,
 }
@@ -70,11 +70,11 @@ impl PendingProduce {
         self.context.header.api_version >= TOPIC_IDS_FROM
     }
 
-    fn state(&self) -> std::sync::MutexGuard<'_, State> {
+    fn state(&self) -> std::sync::MutexGuard<'_, ProduceState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn settle(
+    fn complete_partition(
         &self,
         part: (u32, u32),
         fill: impl FnOnce(&mut PartitionProduceResponse),
@@ -85,11 +85,11 @@ impl PendingProduce {
             // The response has already been sent, after a timeout.
             let Some(topic) = state.response.responses.get_mut(part.0 as usize) else { return };
             let response = &mut topic.partition_responses[part.1 as usize];
-            if !is_open(response) {
+            if !is_pending(response) {
                 return;
             }
             fill(response);
-            debug_assert!(!is_open(response), "an answer is an offset or an error");
+            debug_assert!(!is_pending(response), "an answer is an offset or an error");
             state.remaining -= 1;
         }
         self.finish_if_complete(effects);
@@ -121,16 +121,16 @@ impl PendingProduce {
                 None => Reply::Silent,
             };
         }
-        let is_led_elsewhere =
+        let has_leader_error =
             partitions.any(|partition| partition.error_code == ErrorCode::NOT_LEADER_OR_FOLLOWER);
-        if is_led_elsewhere && self.context.header.api_version >= LEADER_FROM {
-            self.say_leaders(&mut response);
+        if has_leader_error && self.context.header.api_version >= LEADER_FROM {
+            self.add_current_leaders(&mut response);
         }
         call::reply(&self.context, &response)
     }
 
     /// Adds the current leaders and their endpoints, which saves the client a Metadata request (KIP-951).
-    fn say_leaders(&self, response: &mut ProduceResponse) {
+    fn add_current_leaders(&self, response: &mut ProduceResponse) {
         let (image, mut leaders) = (self.broker.image(), BTreeSet::new());
         for topic in &mut response.responses {
             for partition in &mut topic.partition_responses {
@@ -165,18 +165,22 @@ impl PendingProduce {
 impl Expire for PendingProduce {
     fn expire(&self) {
         let mut effects = Effects::default();
-        let open: Vec<(u32, u32)> = {
+        let pending_partitions: Vec<(u32, u32)> = {
             let state = self.state();
             let topics = state.response.responses.iter().enumerate();
-            let open = topics.flat_map(|(topic, response)| {
+            let pending_partitions = topics.flat_map(|(topic, response)| {
                 let partitions = response.partition_responses.iter().enumerate();
-                let open = partitions.filter(|(_, response)| is_open(response));
-                open.map(move |(partition, _)| (topic as u32, partition as u32))
+                let pending_partitions = partitions.filter(|(_, response)| is_pending(response));
+                pending_partitions.map(move |(partition, _)| (topic as u32, partition as u32))
             });
-            open.collect()
+            pending_partitions.collect()
         };
-        for part in open {
-            self.settle(part, |response| fill_error(response, ErrorCode::REQUEST_TIMED_OUT), &mut effects);
+        for part in pending_partitions {
+            self.complete_partition(
+                part,
+                |response| fill_error(response, ErrorCode::REQUEST_TIMED_OUT),
+                &mut effects,
+            );
         }
         effects.wake();
     }
@@ -195,24 +199,24 @@ impl ProducePart {
             response.log_append_time_ms = appended.log_append_time.map_or(-1, |time| time.0);
             response.log_start_offset = appended.log_start_offset.0;
         };
-        self.pending.settle((self.topic, self.partition), fill, effects);
+        self.pending.complete_partition((self.topic, self.partition), fill, effects);
     }
 
     /// Returns the error of an earlier batch of the same producer that was rejected and is still missing from
     /// the log.
-    pub(crate) fn earlier_refusal(&self, producers: &Producers, now: Now) -> Option<ErrorCode> {
+    pub(crate) fn earlier_rejection(&self, producers: &Producers, now: Now) -> Option<ErrorCode> {
         let refused = &self.pending.broker.refused_batches;
         let (producer, sequence) = self.sequenced.filter(|_| !refused.is_empty(now.mono))?;
         let entry = producers.entry(producer.id).filter(|entry| entry.epoch() == producer.epoch);
         let last = entry.and_then(|entry| entry.last_batch()).map(|batch| batch.last_sequence);
-        refused.error_for(&self.stream(producer)?, sequence, last, now.mono)
+        refused.error_for(&self.producer_partition(producer)?, sequence, last, now.mono)
     }
 
-    fn stream(&self, producer: Producer) -> Option<Stream> {
+    fn producer_partition(&self, producer: Producer) -> Option<ProducerPartition> {
         let state = self.pending.state();
         let topic = state.response.responses.get(self.topic as usize)?;
         let partition = topic.partition_responses[self.partition as usize].index;
-        Some(Stream {
+        Some(ProducerPartition {
             producer: (producer.id, producer.epoch),
             topic: (topic.name.clone(), topic.topic_id),
             partition,
@@ -230,9 +234,9 @@ impl ProducePart {
             traffic.batches_refused.fetch_add(1, Relaxed);
         }
         if let Some((producer, sequence)) = self.sequenced
-            && let Some(stream) = self.stream(producer)
+            && let Some(key) = self.producer_partition(producer)
         {
-            self.pending.broker.refused_batches.note(stream, sequence, refusal.code, self.pending.received);
+            self.pending.broker.refused_batches.record(key, sequence, refusal.code, self.pending.received);
         }
         let fill = |response: &mut PartitionProduceResponse| {
             fill_error(response, refusal.code);
@@ -249,11 +253,11 @@ impl ProducePart {
                 })
                 .collect();
         };
-        self.pending.settle((self.topic, self.partition), fill, effects);
+        self.pending.complete_partition((self.topic, self.partition), fill, effects);
     }
 }
 
-impl State {
+impl ProduceState {
     pub(crate) fn new(request: &ProduceRequest, permit: Option<Permit>) -> Self {
         let responses: Vec<_> = request.topic_data.iter().map(empty_response).collect();
         let remaining = responses.iter().map(|topic| topic.partition_responses.len()).sum();
@@ -276,7 +280,7 @@ fn empty_response(topic: &TopicProduceData) -> TopicProduceResponse {
 }
 
 /// Returns whether the partition has no result yet: neither an offset nor an error.
-fn is_open(response: &PartitionProduceResponse) -> bool {
+fn is_pending(response: &PartitionProduceResponse) -> bool {
     response.error_code == ErrorCode::NONE && response.base_offset < 0
 }
 

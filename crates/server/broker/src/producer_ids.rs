@@ -10,21 +10,21 @@ use base::ids::{BrokerEpoch, NodeId, ProducerId};
 
 use crate::controller::{ControllerHandle, ProducerIdBlock};
 
-type Taker = Box<dyn FnOnce(Result<ProducerId, ErrorCode>) + Send>;
+type IdCallback = Box<dyn FnOnce(Result<ProducerId, ErrorCode>) + Send>;
 
 /// A broker's producer id allocator. It also stores the broker epoch.
 #[derive(Clone)]
 pub struct ProducerIds {
     node: NodeId,
     controller: Arc<ControllerHandle>,
-    supply: Arc<Mutex<Supply>>,
+    allocator: Arc<Mutex<Allocator>>,
 }
 
 #[derive(Default)]
-struct Supply {
+struct Allocator {
     block: Option<ProducerIdBlock>,
-    takers: VecDeque<Taker>,
-    asked: bool,
+    waiting: VecDeque<IdCallback>,
+    is_serving: bool,
     /// The broker epoch, which the controller checks in AllocateProducerIds.
     epoch: BrokerEpoch,
 }
@@ -32,32 +32,32 @@ struct Supply {
 impl ProducerIds {
     /// Creates an allocator without a block. The first request fetches one.
     pub fn new(node: NodeId, controller: Arc<ControllerHandle>) -> Self {
-        Self { node, controller, supply: Arc::default() }
+        Self { node, controller, allocator: Arc::default() }
     }
 
     /// Sets the broker epoch after registration.
     pub fn set_epoch(&self, epoch: BrokerEpoch) {
-        supply(&self.supply).epoch = epoch;
+        lock(&self.allocator).epoch = epoch;
     }
 
     /// Returns the broker epoch, or the default value before registration.
     pub fn epoch(&self) -> BrokerEpoch {
-        supply(&self.supply).epoch
+        lock(&self.allocator).epoch
     }
 
     /// Discards a block with ids below `least`, which a restore has reserved.
     pub(crate) fn discard_below(&self, least: ProducerId) {
-        supply(&self.supply).block.take_if(|block| block.first < least);
+        lock(&self.allocator).block.take_if(|block| block.first < least);
     }
 
-    /// Calls `taker` with a new id, immediately or once the controller has granted a block.
-    pub fn take(&self, taker: Taker) {
-        let ask = {
-            let mut supply = supply(&self.supply);
-            supply.takers.push_back(taker);
-            !std::mem::replace(&mut supply.asked, true)
+    /// Calls `callback` with a new id, immediately or once the controller has granted a block.
+    pub fn take(&self, callback: IdCallback) {
+        let must_serve = {
+            let mut allocator = lock(&self.allocator);
+            allocator.waiting.push_back(callback);
+            !std::mem::replace(&mut allocator.is_serving, true)
         };
-        if ask {
+        if must_serve {
             self.serve();
         }
     }
@@ -65,47 +65,47 @@ impl ProducerIds {
     /// Serves the waiting requests. If the block runs out, requests another.
     fn serve(&self) {
         loop {
-            let (taker, id) = {
-                let mut supply = supply(&self.supply);
-                if supply.takers.is_empty() {
-                    supply.asked = false;
+            let (callback, id) = {
+                let mut allocator = lock(&self.allocator);
+                if allocator.waiting.is_empty() {
+                    allocator.is_serving = false;
                     return;
                 }
-                let Some(id) = supply.next() else { break };
-                (supply.takers.pop_front().expect("it is not empty"), id)
+                let Some(id) = allocator.next() else { break };
+                (allocator.waiting.pop_front().expect("it is not empty"), id)
             };
-            taker(Ok(id));
+            callback(Ok(id));
         }
-        let again = self.clone();
-        let epoch = supply(&self.supply).epoch;
+        let this = self.clone();
+        let epoch = lock(&self.allocator).epoch;
         self.controller.allocate_producer_ids(
             self.node,
             epoch,
-            Box::new(move |answer| again.on_block(answer)),
+            Box::new(move |result| this.on_block(result)),
         );
     }
 
-    fn on_block(&self, answer: Result<ProducerIdBlock, ErrorCode>) {
-        match answer {
+    fn on_block(&self, result: Result<ProducerIdBlock, ErrorCode>) {
+        match result {
             Ok(block) => {
-                supply(&self.supply).block = Some(block);
+                lock(&self.allocator).block = Some(block);
                 self.serve();
             }
             Err(code) => {
-                let takers = {
-                    let mut supply = supply(&self.supply);
-                    supply.asked = false;
-                    std::mem::take(&mut supply.takers)
+                let waiting = {
+                    let mut allocator = lock(&self.allocator);
+                    allocator.is_serving = false;
+                    std::mem::take(&mut allocator.waiting)
                 };
-                for taker in takers {
-                    taker(Err(code));
+                for callback in waiting {
+                    callback(Err(code));
                 }
             }
         }
     }
 }
 
-impl Supply {
+impl Allocator {
     fn next(&mut self) -> Option<ProducerId> {
         let block = self.block.as_mut()?;
         if block.length == 0 {
@@ -118,6 +118,6 @@ impl Supply {
     }
 }
 
-fn supply(supply: &Mutex<Supply>) -> MutexGuard<'_, Supply> {
-    supply.lock().unwrap_or_else(PoisonError::into_inner)
+fn lock(allocator: &Mutex<Allocator>) -> MutexGuard<'_, Allocator> {
+    allocator.lock().unwrap_or_else(PoisonError::into_inner)
 }

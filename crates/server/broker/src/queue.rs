@@ -9,10 +9,10 @@ use std::task::Waker;
 /// An unbounded FIFO queue that one worker drains in batches.
 pub struct Queue<T> {
     waker: Waker,
-    queued: Mutex<Queued<T>>,
+    state: Mutex<QueueState<T>>,
 }
 
-struct Queued<T> {
+struct QueueState<T> {
     items: Vec<T>,
     closed: bool,
 }
@@ -20,7 +20,7 @@ struct Queued<T> {
 impl<T> Queue<T> {
     /// Creates a queue. `waker` runs or schedules its worker.
     pub fn new(waker: Waker) -> Self {
-        Self { waker, queued: Mutex::new(Queued { items: Vec::new(), closed: false }) }
+        Self { waker, state: Mutex::new(QueueState { items: Vec::new(), closed: false }) }
     }
 
     /// Submits all of `items`, leaving it empty.
@@ -39,9 +39,9 @@ impl<T> Queue<T> {
     /// [`Queue::wake`].
     #[must_use]
     pub fn push(&self, items: &mut Vec<T>) -> bool {
-        let mut queued = self.queued();
-        let was_empty = queued.items.is_empty();
-        queued.items.append(items);
+        let mut state = self.state();
+        let was_empty = state.items.is_empty();
+        state.items.append(items);
         was_empty
     }
 
@@ -54,23 +54,23 @@ impl<T> Queue<T> {
     /// empty, so that the worker may exit.
     pub fn drain(&self, items: &mut Vec<T>) -> bool {
         debug_assert!(items.is_empty());
-        let mut queued = self.queued();
-        std::mem::swap(&mut queued.items, items);
-        !(queued.closed && items.is_empty())
+        let mut state = self.state();
+        std::mem::swap(&mut state.items, items);
+        !(state.closed && items.is_empty())
     }
 
     /// Returns whether the queue is empty.
     pub fn is_empty(&self) -> bool {
-        self.queued().items.is_empty()
+        self.state().items.is_empty()
     }
 
     /// Closes the queue. The worker exits once it has drained it.
     pub fn close(&self) {
-        self.queued().closed = true;
+        self.state().closed = true;
         self.wake();
     }
 
-    fn queued(&self) -> MutexGuard<'_, Queued<T>> {
-        self.queued.lock().unwrap_or_else(PoisonError::into_inner)
+    fn state(&self) -> MutexGuard<'_, QueueState<T>> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

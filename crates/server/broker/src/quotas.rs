@@ -27,11 +27,11 @@ const SWEEP_INTERVAL_MS: i64 = 10_000;
 pub struct Quotas {
     /// Changes with the configured quotas; 0 while there are none.
     generation: AtomicU64,
-    state: Mutex<State>,
+    state: Mutex<QuotaState>,
 }
 
 #[derive(Default)]
-struct State {
+struct QuotaState {
     usage: BTreeMap<(QuotaType, QuotaEntity), Arc<Mutex<Usage>>>,
     /// Connection rates by address; `None` is the default entity.
     connection_rates: BTreeMap<Option<IpAddr>, f64>,
@@ -50,7 +50,7 @@ impl Quotas {
         self.generation.load(Ordering::Acquire)
     }
 
-    pub(crate) fn follow(&self, image: &Image) {
+    pub(crate) fn on_metadata_update(&self, image: &Image) {
         let rates = image.client_quotas().filter_map(|(entity, _, rate)| match &entity[..] {
             [(kind, None)] if **kind == *IP => Some((None, rate)),
             [(kind, Some(name))] if **kind == *IP => {

@@ -14,7 +14,7 @@ use base::time::MonoTime;
 use base::uuid::Uuid;
 
 /// How long a refusal applies to later batches.
-const MEMORY_MS: i64 = 5_000;
+const RETENTION_MS: i64 = 5_000;
 /// Refusals beyond this number are not remembered.
 const ENTRIES_MAX: usize = 100_000;
 const RETRIABLE: [ErrorCode; 5] = [
@@ -27,7 +27,7 @@ const RETRIABLE: [ErrorCode; 5] = [
 
 /// One producer epoch's batches to one partition. The topic is identified as in its requests, by name or id.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Stream {
+pub(crate) struct ProducerPartition {
     pub(crate) producer: (ProducerId, ProducerEpoch),
     pub(crate) topic: (String, Uuid),
     pub(crate) partition: i32,
@@ -38,29 +38,29 @@ pub(crate) struct Stream {
 pub(crate) struct RefusedBatches {
     /// When the last entry expires. After that, the check costs an append only one atomic load.
     until: AtomicU64,
-    state: Mutex<State>,
+    state: Mutex<RefusalState>,
 }
 
 #[derive(Default)]
-struct State {
-    entries: BTreeMap<Stream, (Sequence, ErrorCode, MonoTime)>,
+struct RefusalState {
+    entries: BTreeMap<ProducerPartition, (Sequence, ErrorCode, MonoTime)>,
     next_sweep: MonoTime,
 }
 
 impl RefusedBatches {
-    pub(crate) fn note(&self, stream: Stream, sequence: Sequence, code: ErrorCode, now: MonoTime) {
+    pub(crate) fn record(&self, key: ProducerPartition, sequence: Sequence, code: ErrorCode, now: MonoTime) {
         if !RETRIABLE.contains(&code) {
             return;
         }
-        let (mut state, until) = (self.state(), now.plus_ms(MEMORY_MS));
+        let (mut state, until) = (self.state(), now.plus_ms(RETENTION_MS));
         if state.next_sweep <= now {
             state.entries.retain(|_, (.., until)| now < *until);
             state.next_sweep = until;
         }
         let has_earlier =
-            state.entries.get(&stream).is_some_and(|(first, _, until)| now < *until && first.0 < sequence.0);
+            state.entries.get(&key).is_some_and(|(first, _, until)| now < *until && first.0 < sequence.0);
         if !has_earlier && state.entries.len() < ENTRIES_MAX {
-            state.entries.insert(stream, (sequence, code, until));
+            state.entries.insert(key, (sequence, code, until));
             self.until.fetch_max(until.0, Ordering::Relaxed);
         }
     }
@@ -73,17 +73,17 @@ impl RefusedBatches {
     /// is the producer's last sequence in the log.
     pub(crate) fn error_for(
         &self,
-        stream: &Stream,
+        key: &ProducerPartition,
         sequence: Sequence,
         last: Option<Sequence>,
         now: MonoTime,
     ) -> Option<ErrorCode> {
-        let (first, code, until) = *self.state().entries.get(stream)?;
+        let (first, code, until) = *self.state().entries.get(key)?;
         let expected = last.map_or(first, |last| last.advanced(1));
         (now < until && expected.0 < sequence.0).then_some(code)
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, RefusalState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -213,7 +213,7 @@ impl TieredStorage {
     }
 
     /// Starts the next round early.
-    pub(crate) fn hurry(&self) {
+    pub(crate) fn trigger_round(&self) {
         self.due.notify();
     }
 
@@ -240,7 +240,7 @@ impl TieredStorage {
     }
 
     /// Records a task's outcome for the status, and logs changes between success and failure.
-    fn note<T>(&self, shared: &PartitionShared, kind: Kind, outcome: &Result<T, Failure>) {
+    fn record_outcome<T>(&self, shared: &PartitionShared, kind: Kind, outcome: &Result<T, Failure>) {
         let (key, partition) = ((shared.replica(), kind), shared.name());
         match outcome {
             Ok(_) if lock(&self.failures).remove(&key).is_some() => {

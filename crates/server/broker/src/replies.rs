@@ -9,7 +9,7 @@
 //! sleeps.
 //!
 //! Invariant: each ticket is fulfilled at most once; a second reply, such as one after a timeout, is dropped.
-//! Checked by the tests `a_second_answer_is_dropped` and `replies_leave_in_the_order_of_their_requests`.
+//! Checked by the tests `second_reply_is_dropped` and `replies_are_released_in_request_order`.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -110,11 +110,11 @@ impl Tickets {
     /// Expires the requests whose timeout has passed.
     pub fn expire(&mut self, now: MonoTime) {
         self.expiring.retain(|(_, at, request)| {
-            let is_over = *at <= now;
-            if is_over {
+            let is_expired = *at <= now;
+            if is_expired {
                 request.expire();
             }
-            !is_over
+            !is_expired
         });
     }
 }
@@ -187,7 +187,7 @@ mod tests {
         Reply::Send(output)
     }
 
-    fn looked(tickets: &mut Tickets, replies: &Replies) -> String {
+    fn poll(tickets: &mut Tickets, replies: &Replies) -> String {
         let mut ready = VecDeque::new();
         tickets.look(replies, &mut ready);
         let text = |reply| match reply {
@@ -205,76 +205,76 @@ mod tests {
     }
 
     #[test]
-    fn replies_leave_in_the_order_of_their_requests() {
+    fn replies_are_released_in_request_order() {
         let (count, mut tickets, replies) = connection();
         let [a, b, c, _d] = [tickets.issue(), tickets.issue(), tickets.issue(), tickets.issue()];
         replies.answer(c, send("c"));
         replies.answer(b, Reply::Silent);
-        assert_eq!(looked(&mut tickets, &replies), "");
+        assert_eq!(poll(&mut tickets, &replies), "");
         assert_eq!(count.0.load(Ordering::Relaxed), 0, "nothing could go out yet");
         replies.answer(a, send("a"));
-        assert_eq!(looked(&mut tickets, &replies), "a-c");
+        assert_eq!(poll(&mut tickets, &replies), "a-c");
         assert_eq!(count.0.load(Ordering::Relaxed), 1);
         assert_eq!(tickets.outstanding(), 1);
     }
 
     #[test]
-    fn a_connection_is_woken_once_until_it_looks() {
+    fn connection_is_woken_once_per_poll() {
         let (count, mut tickets, replies) = connection();
-        for (looks, expect) in [(true, 1), (false, 2), (true, 2), (true, 3)] {
+        for (polls, expect) in [(true, 1), (false, 2), (true, 2), (true, 3)] {
             let ticket = tickets.issue();
             replies.answer(ticket, Reply::Silent);
             assert_eq!(count.0.load(Ordering::Relaxed), expect);
-            if looks {
-                looked(&mut tickets, &replies);
+            if polls {
+                poll(&mut tickets, &replies);
             }
         }
     }
 
     #[test]
-    fn a_connection_at_work_is_not_woken() {
+    fn running_connection_is_not_woken() {
         let (count, mut tickets, replies) = connection();
         let [a, b] = [tickets.issue(), tickets.issue()];
         replies.stay_awake();
         replies.answer(a, send("a"));
-        assert_eq!(looked(&mut tickets, &replies), "a");
+        assert_eq!(poll(&mut tickets, &replies), "a");
         assert_eq!(count.0.load(Ordering::Relaxed), 0);
         replies.answer(b, send("b"));
         assert_eq!(count.0.load(Ordering::Relaxed), 1, "it had looked");
     }
 
     #[test]
-    fn a_second_answer_is_dropped() {
+    fn second_reply_is_dropped() {
         let (_, mut tickets, replies) = connection();
         let ticket = tickets.issue();
         replies.answer(ticket, send("first"));
         replies.answer(ticket, send("second"));
-        assert_eq!(looked(&mut tickets, &replies), "first");
+        assert_eq!(poll(&mut tickets, &replies), "first");
         replies.answer(ticket, send("third"));
-        assert_eq!(looked(&mut tickets, &replies), "");
+        assert_eq!(poll(&mut tickets, &replies), "");
     }
 
-    struct GivesUp(Arc<Replies>, Ticket);
+    struct TimesOut(Arc<Replies>, Ticket);
 
-    impl Expire for GivesUp {
+    impl Expire for TimesOut {
         fn expire(&self) {
             self.0.answer(self.1, send("timed out"));
         }
     }
 
     #[test]
-    fn a_request_is_given_up_at_its_time() {
+    fn request_expires_at_its_deadline() {
         let (_, mut tickets, replies) = connection();
         for at in [MonoTime(50), MonoTime(40)] {
             let ticket = tickets.issue();
-            tickets.expire_at(ticket, at, Arc::new(GivesUp(replies.clone(), ticket)));
+            tickets.expire_at(ticket, at, Arc::new(TimesOut(replies.clone(), ticket)));
         }
         assert_eq!(tickets.next_expiry(), Some(MonoTime(40)));
         tickets.expire(MonoTime(49));
         assert_eq!(tickets.next_expiry(), Some(MonoTime(50)));
-        assert_eq!(looked(&mut tickets, &replies), "");
+        assert_eq!(poll(&mut tickets, &replies), "");
         tickets.expire(MonoTime(50));
-        assert_eq!(looked(&mut tickets, &replies), "timed outtimed out");
+        assert_eq!(poll(&mut tickets, &replies), "timed outtimed out");
         assert_eq!(tickets.next_expiry(), None);
     }
 }

@@ -44,7 +44,7 @@ pub struct Scrubber {
     passes: u64,
     pass_ended: MonoTime,
     throttle: Throttle,
-    removals: missing_segments::Removals,
+    missing_segments: missing_segments::MissingSegments,
     /// Corrupt replicas, each with the offset and time of the last attempt to repair it.
     attempts: BTreeMap<TopicIdPartition, (Offset, MonoTime)>,
 }
@@ -61,7 +61,7 @@ impl Scrubber {
             }
         }
         self.retry_repairs(broker, now);
-        self.removals.check(broker, now);
+        self.missing_segments.check(broker, now);
         enforce_quarantine_limit(broker);
         self.continue_pass(broker, now).unwrap_or(now.mono.plus_ms(IDLE_MS))
     }

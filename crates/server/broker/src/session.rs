@@ -25,7 +25,7 @@ use wire::output::Output;
 use wire::reader::Reader;
 
 use crate::access::SaslListener;
-use crate::access::audit::Change;
+use crate::access::audit::AuditedRequest;
 use crate::access::login::LoginState;
 use crate::apis::api_versions::last_version;
 use crate::apis::{delegation_tokens, error_response};
@@ -40,7 +40,7 @@ use crate::replies::{Replies, Reply, Tickets};
 use crate::shard::ShardOps;
 
 /// The maximum number of Produce requests in flight per connection.
-const PIPELINE: usize = 256;
+const MAX_IN_FLIGHT_PRODUCES: usize = 256;
 
 /// The state of one client connection.
 pub struct BrokerSession {
@@ -51,14 +51,14 @@ pub struct BrokerSession {
     /// Replies that are ready to send.
     ready: VecDeque<Reply>,
     /// Replies may have arrived since the last poll.
-    must_look: bool,
+    must_poll: bool,
     gathered: Gathered,
     /// A barrier request that waits for the earlier ones to complete.
-    held: Option<(RequestHeader, Reader, Frame)>,
+    deferred: Option<(RequestHeader, Reader, Frame)>,
     /// The request in flight is a barrier.
-    exclusive: bool,
+    is_barrier: bool,
     /// The request in flight, if it is audited.
-    change: Option<Box<Change>>,
+    audited: Option<Box<AuditedRequest>>,
     /// The API and start of each request whose latency is not counted yet, oldest first.
     started: VecDeque<(ApiKey, MonoTime)>,
     /// How many of those have been responded to.
@@ -76,7 +76,7 @@ impl BrokerSession {
             replies: Replies::new(waker.clone()),
             tickets: Tickets::default(),
             ready: VecDeque::new(),
-            must_look: false,
+            must_poll: false,
             gathered: Gathered {
                 ops: ShardOps::default(),
                 heard: None,
@@ -88,9 +88,9 @@ impl BrokerSession {
                 software: None,
                 share_connection: None,
             },
-            held: None,
-            exclusive: false,
-            change: None,
+            deferred: None,
+            is_barrier: false,
+            audited: None,
             started: VecDeque::new(),
             responded: 0,
         }
@@ -161,8 +161,8 @@ impl BrokerSession {
         if let Some(throttle) = &mut self.gathered.throttle {
             throttle.on_response(response);
         }
-        if let Some(change) = self.change.take() {
-            change.finish(response);
+        if let Some(audited) = self.audited.take() {
+            audited.finish(response);
         }
     }
 
@@ -176,7 +176,7 @@ impl BrokerSession {
         };
         self.admit(&header, permission, now)?;
         self.count_against_quotas(&header, permission, frame.bytes.len(), now);
-        self.exclusive = header.api_key != ApiKey::PRODUCE;
+        self.is_barrier = header.api_key != ApiKey::PRODUCE;
         self.broker.metrics().count_request(header.api_key);
         self.started.push_back((header.api_key, now.mono));
         self.stay_awake();
@@ -191,8 +191,8 @@ impl BrokerSession {
             gathered: &mut self.gathered,
             now,
         };
-        if self.exclusive && permission.is_administrative() && self.broker.access().is_auditing() {
-            self.change = Some(Change::of(&call));
+        if self.is_barrier && permission.is_administrative() && self.broker.access().is_auditing() {
+            self.audited = Some(AuditedRequest::of(&call));
         }
         let allowed = match permission {
             Permission::OnCluster(operations) => call.rights().cluster_any(operations).inspect(|()| {
@@ -211,15 +211,15 @@ impl BrokerSession {
         }
     }
 
-    /// Suppresses wake-ups until [`BrokerSession::look`].
+    /// Suppresses wake-ups until [`BrokerSession::poll_replies`].
     fn stay_awake(&mut self) {
-        if !std::mem::replace(&mut self.must_look, true) {
+        if !std::mem::replace(&mut self.must_poll, true) {
             self.replies.stay_awake();
         }
     }
 
-    fn look(&mut self) {
-        self.must_look = false;
+    fn poll_replies(&mut self) {
+        self.must_poll = false;
         self.tickets.look(&self.replies, &mut self.ready);
     }
 }
@@ -227,10 +227,10 @@ impl BrokerSession {
 impl Session for BrokerSession {
     fn accepts(&self) -> bool {
         let outstanding = self.tickets.outstanding();
-        self.held.is_none()
-            && self.change.is_none()
+        self.deferred.is_none()
+            && self.audited.is_none()
             && self.muted_until().is_none()
-            && (outstanding == 0 || (!self.exclusive && outstanding < PIPELINE))
+            && (outstanding == 0 || (!self.is_barrier && outstanding < MAX_IN_FLIGHT_PRODUCES))
     }
 
     fn on_frame(&mut self, frame: Frame, now: Now) -> Result<(), Close> {
@@ -247,7 +247,7 @@ impl Session for BrokerSession {
         let header = RequestHeader::decode(&mut body)
             .map_err(|error| Close(format!("unreadable request header: {error}")))?;
         if header.api_key != ApiKey::PRODUCE && self.tickets.outstanding() > 0 {
-            self.held = Some((header, body, frame));
+            self.deferred = Some((header, body, frame));
             return Ok(());
         }
         self.start(header, body, frame, now)
@@ -272,9 +272,9 @@ impl Session for BrokerSession {
             self.stay_awake();
             self.gathered.parked = parked.advance(&self.broker, &self.replies, &self.gathered.waker, now);
         }
-        self.look();
+        self.poll_replies();
         if self.tickets.outstanding() == 0
-            && let Some((header, body, frame)) = self.held.take()
+            && let Some((header, body, frame)) = self.deferred.take()
         {
             self.start(header, body, frame, now)?;
         }
@@ -298,13 +298,13 @@ impl Session for BrokerSession {
                 }
                 Some(Reply::Silent) => self.responded += 1,
                 Some(Reply::Close(reason)) => return Some(Err(Close(reason))),
-                None if self.must_look => self.look(),
+                None if self.must_poll => self.poll_replies(),
                 None => break,
             }
         }
         // The last earlier reply has just been sent, so nothing else would wake the connection to start the
         // held request.
-        if self.held.is_some() && self.tickets.outstanding() == 0 {
+        if self.deferred.is_some() && self.tickets.outstanding() == 0 {
             self.gathered.waker.wake_by_ref();
         }
         None

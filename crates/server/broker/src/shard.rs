@@ -34,7 +34,7 @@ use crate::partition::{PartitionShared, Slot, Standing};
 pub(crate) use appender::origin_of;
 pub use appender::{Appender, CoordinatorPart, MISPLACED, MarkerPart, OnWritten, Outcome, Told, Woken};
 pub use queue::{ShardOps, ShardQueue};
-use replica::Hosted;
+use replica::HostedReplica;
 pub use replica::{Follow, Followed, OnFollowed};
 use verifications::Verifications;
 pub use verifications::{Verdict, Verification};
@@ -145,11 +145,11 @@ impl Effects {
 /// A set of partitions that one thread at a time works on.
 #[derive(Default)]
 pub struct Shard {
-    slots: Vec<Option<Hosted>>,
+    slots: Vec<Option<HostedReplica>>,
     /// The slots to settle at the end of this run, each listed once.
     touched: Vec<Slot>,
     verifications: Verifications,
-    /// The earliest [`Hosted::next_timeout`] of any partition.
+    /// The earliest [`HostedReplica::next_timeout`] of any partition.
     next_timeout: Option<MonoTime>,
 }
 
@@ -157,18 +157,18 @@ impl Shard {
     /// Drains and runs `ops`, and adds the caller's follow-up work to `effects`.
     pub fn run(&mut self, ops: &mut Vec<Op>, now: Now, effects: &mut Effects) {
         for op in ops.drain(..) {
-            self.on(op, now, effects);
+            self.handle(op, now, effects);
         }
         if self.next_timeout.is_some_and(|at| at <= now.mono) {
             self.on_timeout(now, effects);
         }
         let mut touched = std::mem::take(&mut self.touched);
         for slot in touched.drain(..) {
-            let Some(hosted) = self.get(slot) else { continue };
-            hosted.is_touched = false;
-            hosted.settle(slot, now, effects);
-            if let Some(at) = hosted.next_timeout() {
-                self.look_at(at);
+            let Some(replica) = self.get(slot) else { continue };
+            replica.is_touched = false;
+            replica.settle(slot, now, effects);
+            if let Some(at) = replica.next_timeout() {
+                self.schedule_timeout(at);
             }
         }
         self.touched = touched;
@@ -179,35 +179,35 @@ impl Shard {
         self.next_timeout
     }
 
-    fn on(&mut self, op: Op, now: Now, effects: &mut Effects) {
+    fn handle(&mut self, op: Op, now: Now, effects: &mut Effects) {
         match op {
             Op::Append(append) => {
                 if let Appender::Marker(part) = &append.appender {
-                    self.verifications.ended(append.slot, &part.marker);
+                    self.verifications.on_marker(append.slot, &part.marker);
                 }
                 self.stage(append, now, effects);
             }
             Op::AppendInTransaction(append, verification) => {
                 self.append_in_transaction(append, verification, now, effects);
             }
-            Op::Verified(slot, producer, verdict) => self.verified(slot, producer, verdict, now, effects),
+            Op::Verified(slot, producer, verdict) => self.on_verified(slot, producer, verdict, now, effects),
             Op::AwaitCommit(slot, appender) => match self.get(slot) {
-                Some(hosted) => {
-                    hosted.await_commit(appender);
+                Some(replica) => {
+                    replica.await_commit(appender);
                     self.touch(slot);
                 }
-                None => appender.refuse_gone(effects),
+                None => appender.reject_not_leader(effects),
             },
-            Op::AwaitLogStart(slot, log_start, until, then) => match self.get(slot) {
-                Some(hosted) => {
-                    hosted.await_log_start(log_start, until, then);
+            Op::AwaitLogStart(slot, log_start, deadline, callback) => match self.get(slot) {
+                Some(replica) => {
+                    replica.await_log_start(log_start, deadline, callback);
                     self.touch(slot);
                 }
-                None => then(Err(ErrorCode::NOT_LEADER_OR_FOLLOWER)),
+                None => callback(Err(ErrorCode::NOT_LEADER_OR_FOLLOWER)),
             },
             Op::Synced(slot, synced) => {
-                if let Some(hosted) = self.get(slot) {
-                    hosted.synced(slot, synced, now, effects);
+                if let Some(replica) = self.get(slot) {
+                    replica.on_synced(slot, synced, now, effects);
                     self.touch(slot);
                 }
             }
@@ -220,66 +220,66 @@ impl Shard {
                 self.touch(slot);
             }
             Op::Configure(slot, config) => {
-                if let Some(hosted) = self.get(slot) {
+                if let Some(replica) = self.get(slot) {
                     effects.has_compacted |= config.cleanup_policy.compact;
-                    hosted.configure(config);
+                    replica.configure(config);
                     self.touch(slot);
                 }
             }
             Op::Stand(slot, standing) => {
-                if let Some(hosted) = self.get(slot) {
-                    hosted.stand(standing, now, effects);
+                if let Some(replica) = self.get(slot) {
+                    replica.apply_leader_state(standing, now, effects);
                     self.touch(slot);
                 }
             }
             Op::Fetched(slot, fetched) => {
-                if let Some(hosted) = self.get(slot) {
-                    hosted.fetched(fetched, now);
+                if let Some(replica) = self.get(slot) {
+                    replica.on_follower_fetch(fetched, now);
                     self.touch(slot);
                 }
             }
             Op::IsAlive(node, epoch) => {
-                self.slots.iter_mut().flatten().for_each(|hosted| hosted.is_alive(node, epoch));
+                self.slots.iter_mut().flatten().for_each(|replica| replica.on_broker_active(node, epoch));
             }
             Op::Follow(slot, epoch, follow, on_followed) => match self.get(slot) {
-                Some(hosted) => {
-                    hosted.follow(epoch, follow, on_followed, now, effects);
+                Some(replica) => {
+                    replica.follow(epoch, follow, on_followed, now, effects);
                     self.touch(slot);
                 }
                 None => on_followed(Followed::Refused),
             },
             Op::InSyncRefused(slot, partition_epoch) => {
-                if let Some(hosted) = self.get(slot) {
-                    hosted.in_sync_refused(partition_epoch);
+                if let Some(replica) = self.get(slot) {
+                    replica.on_isr_rejected(partition_epoch);
                     self.touch(slot);
                 }
             }
             Op::CheckInSync(lag_ms) => {
-                self.slots.iter_mut().flatten().for_each(|hosted| hosted.check_in_sync(lag_ms, now));
+                self.slots.iter_mut().flatten().for_each(|replica| replica.maybe_shrink_isr(lag_ms, now));
             }
             Op::Visit(slot, visit) => {
-                if let Some(hosted) = self.get(slot) {
-                    hosted.visit(visit, now, effects);
-                    let next = hosted.next_timeout();
-                    next.into_iter().for_each(|at| self.look_at(at));
+                if let Some(replica) = self.get(slot) {
+                    replica.visit(visit, now, effects);
+                    let next = replica.next_timeout();
+                    next.into_iter().for_each(|at| self.schedule_timeout(at));
                 }
             }
             Op::TakeOffline(slot) => {
-                if let Some(hosted) = self.get(slot) {
-                    hosted.take_offline(effects);
+                if let Some(replica) = self.get(slot) {
+                    replica.take_offline(effects);
                 }
             }
             Op::Release(slot, take) => self.release(slot, take, now, effects),
             Op::Maintain => {
-                let hosted = self.slots.iter_mut().flatten();
-                let next = hosted.filter_map(|hosted| {
-                    hosted.maintain(now, effects);
-                    hosted.next_timeout()
+                let replica = self.slots.iter_mut().flatten();
+                let next = replica.filter_map(|replica| {
+                    replica.maintain(now, effects);
+                    replica.next_timeout()
                 });
-                next.min().into_iter().for_each(|at| self.look_at(at));
+                next.min().into_iter().for_each(|at| self.schedule_timeout(at));
             }
             Op::ExpireProducers => {
-                self.slots.iter_mut().flatten().for_each(|hosted| hosted.expire_producers(now));
+                self.slots.iter_mut().flatten().for_each(|replica| replica.expire_producers(now));
             }
         }
     }
@@ -287,12 +287,12 @@ impl Shard {
     fn stage(&mut self, append: Append, now: Now, effects: &mut Effects) {
         let slot = append.slot;
         match self.get(slot) {
-            Some(hosted) => {
-                if hosted.stage(append, now, effects) && !std::mem::replace(&mut hosted.is_touched, true) {
+            Some(replica) => {
+                if replica.stage(append, now, effects) && !std::mem::replace(&mut replica.is_touched, true) {
                     self.touched.push(slot);
                 }
             }
-            None => append.appender.refuse_gone(effects),
+            None => append.appender.reject_not_leader(effects),
         }
     }
 
@@ -302,45 +302,45 @@ impl Shard {
             self.slots.resize_with(index + 1, || None);
         }
         debug_assert!(self.slots[index].is_none(), "a slot is given out again only after its release");
-        self.slots[index] = Some(Hosted::new(adopt, now));
+        self.slots[index] = Some(HostedReplica::new(adopt, now));
     }
 
     /// Writes the staged batches and completes all waiters before it hands the log back.
     fn release(&mut self, slot: Slot, take: Box<dyn FnOnce(Log) + Send>, now: Now, effects: &mut Effects) {
-        if let Some(hosted) = self.get(slot) {
-            hosted.settle(slot, now, effects);
-            let hosted = self.slots[slot.index as usize].take().expect("it was there just now");
-            take(hosted.release(effects));
+        if let Some(replica) = self.get(slot) {
+            replica.settle(slot, now, effects);
+            let replica = self.slots[slot.index as usize].take().expect("it was there just now");
+            take(replica.release(effects));
         }
     }
 
     fn on_timeout(&mut self, now: Now, effects: &mut Effects) {
         self.next_timeout = None;
         for index in 0..self.slots.len() {
-            let Some(hosted) = &mut self.slots[index] else { continue };
-            let slot = hosted.slot();
-            hosted.remove_deleted_files(now, effects);
-            match hosted.next_timeout() {
+            let Some(replica) = &mut self.slots[index] else { continue };
+            let slot = replica.slot();
+            replica.remove_deleted_files(now, effects);
+            match replica.next_timeout() {
                 Some(at) if at <= now.mono => self.touch(slot),
-                Some(at) => self.look_at(at),
+                Some(at) => self.schedule_timeout(at),
                 None => {}
             }
         }
     }
 
-    fn get(&mut self, slot: Slot) -> Option<&mut Hosted> {
-        self.slots.get_mut(slot.index as usize)?.as_mut().filter(|hosted| hosted.slot() == slot)
+    fn get(&mut self, slot: Slot) -> Option<&mut HostedReplica> {
+        self.slots.get_mut(slot.index as usize)?.as_mut().filter(|replica| replica.slot() == slot)
     }
 
     fn touch(&mut self, slot: Slot) {
-        if let Some(hosted) = self.get(slot)
-            && !std::mem::replace(&mut hosted.is_touched, true)
+        if let Some(replica) = self.get(slot)
+            && !std::mem::replace(&mut replica.is_touched, true)
         {
             self.touched.push(slot);
         }
     }
 
-    fn look_at(&mut self, at: MonoTime) {
+    fn schedule_timeout(&mut self, at: MonoTime) {
         self.next_timeout = Some(self.next_timeout.map_or(at, |next| next.min(at)));
     }
 }

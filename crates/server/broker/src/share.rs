@@ -85,7 +85,7 @@ impl Shares {
     }
 
     /// Runs an operation on this broker's coordinator.
-    pub(crate) fn run_here(
+    pub(crate) fn run_locally(
         &self,
         partition: PartitionIndex,
         key: Key,
@@ -130,7 +130,7 @@ impl Shares {
     }
 
     /// Applies a metadata update to the coordinators and the worker.
-    pub(crate) fn follow(&self, broker: &Arc<Broker>, delta: &Delta) {
+    pub(crate) fn on_metadata_update(&self, broker: &Arc<Broker>, delta: &Delta) {
         let (image, config, owner) = (broker.image(), broker.config(), Arc::downgrade(broker));
         let on_effect: OnEffect<ShareCoordinator> = Arc::new(move |partition, offset, _| {
             owner.upgrade().iter().for_each(|broker| prune(broker, partition, offset))

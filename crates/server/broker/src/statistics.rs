@@ -49,7 +49,7 @@ impl Broker {
         let parts = gather(vec![Vec::new(); partitions.len()], |all| finish(all.concat()));
         for (partition, part) in partitions.into_iter().zip(parts) {
             let image = self.image();
-            shares.coordinators.look_at(partition, move |shard| {
+            shares.coordinators.read_partition(partition, move |shard| {
                 let Ok(shard) = shard else { return };
                 let started = shard.committed().states().filter(|(_, state)| state.start_offset >= 0);
                 let progress = started.filter_map(|(key, state)| {
@@ -61,7 +61,7 @@ impl Broker {
                         complete: state.complete_count.max(0).into(),
                     })
                 });
-                part.give(progress.collect());
+                part.complete(progress.collect());
             });
         }
     }
@@ -72,7 +72,7 @@ impl Broker {
         let parts =
             gather(vec![Vec::new(); partitions.len()], |all| finish(all.into_iter().flatten().collect()));
         for (partition, part) in partitions.into_iter().zip(parts) {
-            self.groups().look_at(partition, move |shard| {
+            self.groups().read_partition(partition, move |shard| {
                 let Ok(shard) = shard else { return };
                 let (coordinator, groups) = (shard.soft(), shard.committed());
                 let listed =
@@ -89,7 +89,7 @@ impl Broker {
                             state: group.group_state,
                         }
                     });
-                part.give(listed.collect());
+                part.complete(listed.collect());
             });
         }
     }
@@ -103,9 +103,9 @@ impl Broker {
         let partitions = self.transactions().partitions();
         let parts = gather(vec![Vec::new(); partitions.len()], |all| finish(all.concat()));
         for (partition, part) in partitions.into_iter().zip(parts) {
-            self.transactions().look_at(partition, move |shard| {
+            self.transactions().read_partition(partition, move |shard| {
                 let Ok(shard) = shard else { return };
-                part.give(
+                part.complete(
                     shard
                         .committed()
                         .iter()

@@ -21,10 +21,10 @@ const EXPIRY_MIN_MS: i64 = 60_000;
 
 /// The telemetry subscriptions and client instances of a broker.
 #[derive(Default)]
-pub struct Telemetry(Mutex<State>);
+pub struct Telemetry(Mutex<TelemetryState>);
 
 #[derive(Default)]
-struct State {
+struct TelemetryState {
     configs: Vec<ConfigOverrides>,
     subscriptions: Vec<Subscription>,
     instances: BTreeMap<Uuid, Instance>,
@@ -69,7 +69,7 @@ pub(crate) struct Client<'a> {
 }
 
 /// The union of the subscriptions that match a client.
-pub(crate) struct Wanted {
+pub(crate) struct EffectiveSubscription {
     pub(crate) id: i32,
     pub(crate) prefixes: Vec<String>,
     pub(crate) interval_ms: i32,
@@ -92,7 +92,7 @@ impl Telemetry {
             .collect()
     }
 
-    pub(crate) fn follow(&self, image: &Image) {
+    pub(crate) fn on_metadata_update(&self, image: &Image) {
         let configs: Vec<_> =
             image.configs_of(ResourceType::ClientMetrics).map(|(_, configs)| configs.clone()).collect();
         let mut state = self.state();
@@ -101,8 +101,8 @@ impl Telemetry {
         }
     }
 
-    pub(crate) fn wanted(&self, client: &Client<'_>) -> Wanted {
-        self.state().wanted(client)
+    pub(crate) fn effective_subscription(&self, client: &Client<'_>) -> EffectiveSubscription {
+        self.state().effective_subscription(client)
     }
 
     pub(crate) fn push(
@@ -115,8 +115,8 @@ impl Telemetry {
     ) -> Result<(), ErrorCode> {
         let mut state = self.state();
         state.expire(now);
-        let wanted = state.wanted(client);
-        if wanted.id != subscription {
+        let effective = state.effective_subscription(client);
+        if effective.id != subscription {
             return Err(ErrorCode::UNKNOWN_SUBSCRIPTION_ID);
         }
         let previous = state.instances.get(&client.instance);
@@ -137,24 +137,24 @@ impl Telemetry {
             Pushed { instance: client.instance, client_id, payload: Bytes::copy_from_slice(payload) };
         let instance = Instance {
             principal: client.principal.to_owned(),
-            expires: now.plus_ms(EXPIRY_MIN_MS.max(3 * i64::from(wanted.interval_ms))),
+            expires: now.plus_ms(EXPIRY_MIN_MS.max(3 * i64::from(effective.interval_ms))),
             // Clients add jitter to the interval.
-            next_push: now.plus_ms(i64::from(wanted.interval_ms) / 2),
+            next_push: now.plus_ms(i64::from(effective.interval_ms) / 2),
             is_terminating,
-            pushed: (!is_terminating && !wanted.prefixes.is_empty()).then_some(pushed),
+            pushed: (!is_terminating && !effective.prefixes.is_empty()).then_some(pushed),
         };
         state.payload_bytes = payload_bytes - payload.len() + instance.payload_bytes();
         state.instances.insert(client.instance, instance);
         Ok(())
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, TelemetryState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl State {
-    fn wanted(&self, client: &Client<'_>) -> Wanted {
+impl TelemetryState {
+    fn effective_subscription(&self, client: &Client<'_>) -> EffectiveSubscription {
         let matching: Vec<_> =
             self.subscriptions.iter().filter(|subscription| subscription.matches(client)).collect();
         let prefixes: BTreeSet<_> =
@@ -165,7 +165,7 @@ impl State {
             matching.iter().map(|subscription| subscription.interval_ms).min().unwrap_or(DEFAULT_INTERVAL_MS);
         // Every broker computes the same subscription id, so a client can push to any of them.
         let text = format!("{}{interval_ms}{prefixes:?}", client.instance);
-        Wanted {
+        EffectiveSubscription {
             id: text.bytes().fold(0_i32, |hash, byte| hash.wrapping_mul(31).wrapping_add(byte.into())),
             prefixes,
             interval_ms,

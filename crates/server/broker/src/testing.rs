@@ -58,8 +58,8 @@ pub(crate) fn image(topics: &[(&str, i32)]) -> Image {
         image.replay(stamp, &record).expect("records that fit");
     };
     replay(MetadataRecord::RegisterBroker(RegisterBrokerRecord { broker_id: 1, ..Default::default() }));
-    for (place, (name, count)) in topics.iter().enumerate() {
-        let topic_id = Uuid::from_u128(100 + place as u128);
+    for (position, (name, count)) in topics.iter().enumerate() {
+        let topic_id = Uuid::from_u128(100 + position as u128);
         replay(MetadataRecord::Topic(TopicRecord {
             name: (*name).to_owned(),
             topic_id,

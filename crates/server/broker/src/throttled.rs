@@ -14,30 +14,30 @@ use crate::broker::Broker;
 use crate::partition::{PartitionHandle, TopicIdPartition};
 
 /// The topic config that lists the replicas that are throttled on the leader side.
-const AT_LEADER: &str = "leader.replication.throttled.replicas";
+const LEADER_THROTTLED_REPLICAS: &str = "leader.replication.throttled.replicas";
 /// The topic config that lists the replicas that are throttled on the follower side.
-const AT_FOLLOWER: &str = "follower.replication.throttled.replicas";
+const FOLLOWER_THROTTLED_REPLICAS: &str = "follower.replication.throttled.replicas";
 
 /// The leader-side replication throttle, shared by all partitions of a broker.
 #[derive(Debug, Default)]
-pub(crate) struct Throttled(Mutex<Throttle>);
+pub(crate) struct LeaderThrottle(Mutex<Throttle>);
 
-impl Throttled {
+impl LeaderThrottle {
     /// Returns the rate limit for this follower's fetches of a partition, if they are throttled.
     pub(crate) fn rate(&self, broker: &Broker, handle: &PartitionHandle, follower: NodeId) -> Option<i64> {
         let rate = broker.config().leader_replication_throttled_rate.filter(|_| follower.0 >= 0)?;
         let (image, replica) = (broker.image(), handle.shared.replica());
         let is_in_sync = image.partition(replica.0, replica.1)?.isr.contains(&follower);
-        (!is_in_sync && is_named(&image, AT_LEADER, replica, broker.node())).then_some(rate)
+        (!is_in_sync && is_listed(&image, LEADER_THROTTLED_REPLICAS, replica, broker.node())).then_some(rate)
     }
 
     /// Returns whether the quota is currently exceeded.
-    pub(crate) fn is_held(&self, rate: i64, now: Now) -> bool {
+    pub(crate) fn is_exceeded(&self, rate: i64, now: Now) -> bool {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).next_check(Some(rate), now).is_some()
     }
 
     /// Records `bytes` sent against a limit of `rate` bytes per second.
-    pub(crate) fn take(&self, bytes: usize, rate: i64, now: Now) {
+    pub(crate) fn record(&self, bytes: usize, rate: i64, now: Now) {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).take(bytes, rate, now);
     }
 }
@@ -46,16 +46,16 @@ impl Throttled {
 pub fn is_taken_slowly(image: &Image, replica: TopicIdPartition, node: NodeId) -> bool {
     let is_in_sync =
         image.partition(replica.0, replica.1).is_some_and(|partition| partition.isr.contains(&node));
-    !is_in_sync && is_named(image, AT_FOLLOWER, replica, node)
+    !is_in_sync && is_listed(image, FOLLOWER_THROTTLED_REPLICAS, replica, node)
 }
 
 /// Returns whether the topic config lists a broker's replica, as `PARTITION:BROKER` or `*`.
-fn is_named(image: &Image, config: &str, (topic, index): TopicIdPartition, node: NodeId) -> bool {
+fn is_listed(image: &Image, config: &str, (topic, index): TopicIdPartition, node: NodeId) -> bool {
     let Some(topic) = image.topic_by_id(topic) else { return false };
     let configs = image.topic_config(&topic.name);
     let own = format!("{index}:{node}");
-    let named = configs.get(config);
-    named.is_some_and(|named| named.split(',').map(str::trim).any(|one| one == "*" || one == own))
+    let listed = configs.get(config);
+    listed.is_some_and(|listed| listed.split(',').map(str::trim).any(|one| one == "*" || one == own))
 }
 
 #[cfg(test)]
@@ -69,10 +69,10 @@ mod tests {
     use crate::testing;
 
     #[test]
-    fn only_replicas_that_are_named_go_slowly() {
+    fn only_listed_replicas_are_throttled() {
         let mut image = testing::image(&[("t", 12)]);
         let id = image.topic_by_name("t").expect("it was made").id;
-        for (value, named) in [
+        for (value, listed) in [
             ("", [false, false, false]),
             ("1:7", [true, false, false]),
             ("0:1, 11:7,1:17", [false, true, false]),
@@ -81,7 +81,7 @@ mod tests {
             let record = ConfigRecord {
                 resource_type: 2,
                 resource_name: "t".to_owned(),
-                name: AT_FOLLOWER.to_owned(),
+                name: FOLLOWER_THROTTLED_REPLICAS.to_owned(),
                 value: Some(value.to_owned()),
                 ..Default::default()
             };
@@ -89,8 +89,11 @@ mod tests {
             image.replay(stamp, &MetadataRecord::Config(record)).expect("it fits");
             let found = [(1, 7), (11, 7), (0, 7)]
                 .map(|(index, node)| is_taken_slowly(&image, (id, PartitionIndex(index)), NodeId(node)));
-            assert_eq!(found, named, "{value}");
-            assert!(!is_named(&image, AT_LEADER, (id, PartitionIndex(1)), NodeId(7)), "another config");
+            assert_eq!(found, listed, "{value}");
+            assert!(
+                !is_listed(&image, LEADER_THROTTLED_REPLICAS, (id, PartitionIndex(1)), NodeId(7)),
+                "another config"
+            );
         }
     }
 }

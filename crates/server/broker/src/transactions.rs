@@ -45,49 +45,54 @@ pub type TransactionCoordinators = Leading<TransactionCoordinator>;
 
 impl TransactionCoordinators {
     /// Submits an operation to the coordinator of a transactional id.
-    pub(crate) fn decide(&self, image: &Image, id: &str, verb: Verb, on_reply: OnReply<Reply>) {
+    pub(crate) fn submit(&self, image: &Image, id: &str, verb: Verb, on_reply: OnReply<Reply>) {
         self.queue.submit_one(Event::Decide(Self::partition_of(image, id), verb, on_reply));
     }
 
-    /// Like [`Self::decide`]. If the coordinator needs a new producer id, allocates one and submits the
+    /// Like [`Self::submit`]. If the coordinator needs a new producer id, allocates one and submits the
     /// operation again.
-    pub(crate) fn decide_with_id(
+    pub(crate) fn submit_with_producer_id(
         broker: &Arc<Broker>,
         id: &str,
         verb: impl Fn(Option<ProducerId>) -> Verb + Send + 'static,
         on_reply: OnReply<Reply>,
     ) {
-        let (asking, id_again) = (broker.clone(), id.to_owned());
+        let (shared_broker, owned_id) = (broker.clone(), id.to_owned());
         let first = verb(None);
-        let on_first: OnReply<Reply> = Box::new(move |reply| {
+        let on_first_reply: OnReply<Reply> = Box::new(move |reply| {
             if reply != Ok(Reply::WantsProducerId) {
                 return on_reply(reply);
             }
-            let again = asking.clone();
-            asking.producer_ids().take(Box::new(move |fresh| match fresh {
-                Ok(fresh) => {
-                    again.transactions().decide(&again.image(), &id_again, verb(Some(fresh)), on_reply);
+            let retry_broker = shared_broker.clone();
+            shared_broker.producer_ids().take(Box::new(move |producer_id| match producer_id {
+                Ok(producer_id) => {
+                    retry_broker.transactions().submit(
+                        &retry_broker.image(),
+                        &owned_id,
+                        verb(Some(producer_id)),
+                        on_reply,
+                    );
                 }
                 Err(code) => on_reply(Err(code)),
             }));
         });
-        broker.transactions().decide(&broker.image(), id, first, on_first);
+        broker.transactions().submit(&broker.image(), id, first, on_first_reply);
     }
 
     /// Applies a metadata update: elects and resigns coordinators, and broadcasts changed settings.
-    pub(crate) fn follow(broker: &Arc<Broker>, delta: &Delta) {
-        let (own, image) = (broker.transactions(), broker.image());
+    pub(crate) fn on_metadata_update(broker: &Arc<Broker>, delta: &Delta) {
+        let (coordinators, image) = (broker.transactions(), broker.image());
         let settings = settings(broker, &image);
         let make = || TransactionCoordinator::new(settings);
-        let asking = broker.clone();
+        let shared_broker = broker.clone();
         let on_effect: OnEffect<TransactionCoordinator> =
-            Arc::new(move |partition, effect, now| markers::write(&asking, partition, effect, now));
-        let mut events = own.lead(broker, &image, make, &on_effect);
+            Arc::new(move |partition, effect, now| markers::write(&shared_broker, partition, effect, now));
+        let mut events = coordinators.lead(broker, &image, make, &on_effect);
         if delta.features_changed || !delta.configs_changed.is_empty() {
             events.push(Event::TellAll(Arc::new(move || Verb::Settings(settings))));
         }
         if !events.is_empty() {
-            own.queue.submit(&mut events);
+            coordinators.queue.submit(&mut events);
         }
     }
 }

@@ -56,7 +56,7 @@ impl AccessControl {
 
 /// An administrative request in flight. It is recorded on drop, so it is audited even if the client
 /// disconnects before the response.
-pub(crate) struct Change {
+pub(crate) struct AuditedRequest {
     broker: Arc<Broker>,
     caller: Arc<Caller>,
     header: RequestHeader,
@@ -64,7 +64,7 @@ pub(crate) struct Change {
     errors: Option<Vec<&'static str>>,
 }
 
-impl Change {
+impl AuditedRequest {
     pub(crate) fn of(call: &Call<'_>) -> Box<Self> {
         let (header, size) = (call.context.header.clone(), call.body.remaining());
         let mut request = if size > REQUEST_MAX {
@@ -72,7 +72,7 @@ impl Change {
         } else {
             to_json(&header, MessageKind::Request, call.body.clone())
         };
-        visit(&mut request, &mut make_presentable);
+        visit(&mut request, &mut redact);
         Box::new(Self {
             broker: call.broker.clone(),
             caller: call.caller().clone(),
@@ -100,7 +100,7 @@ impl Change {
     }
 }
 
-impl Drop for Change {
+impl Drop for AuditedRequest {
     fn drop(&mut self) {
         let details =
             json!({"api": self.header.api_key.name(), "request": self.request.take(), "errors": self.errors});
@@ -127,7 +127,7 @@ fn visit(value: &mut Value, action: &mut impl FnMut(&mut Value)) {
 }
 
 /// Hides secrets and replaces numeric ACL codes with their names.
-fn make_presentable(object: &mut Value) {
+fn redact(object: &mut Value) {
     let is_public = |name: &str| {
         [&BROKER, &TOPIC, &GROUP, &CLIENT_METRICS]
             .iter()

@@ -19,7 +19,7 @@ use security::sasl::{CredentialStore, Login, Mechanism, Server, ServerExchange, 
 use crate::broker::Broker;
 
 /// The minimum interval between two re-authentications.
-const RENEWAL_INTERVAL_MS: i64 = 1000;
+const REAUTHENTICATION_INTERVAL_MS: i64 = 1000;
 
 /// Returns the current SASL settings of a listener.
 pub type SaslListener = Arc<dyn Fn() -> Arc<Server> + Send + Sync>;
@@ -34,11 +34,11 @@ pub(crate) struct LoginState {
     pub(crate) deadline: Option<MonoTime>,
     established: Option<(Mechanism, Login)>,
     expires: Option<MonoTime>,
-    renewable_from: MonoTime,
+    reauthenticate_from: MonoTime,
 }
 
 /// The outcome of one SASL message.
-pub(crate) struct Step {
+pub(crate) struct SaslStep {
     pub(crate) response: Vec<u8>,
     pub(crate) login: Option<Login>,
     pub(crate) lifetime_ms: i64,
@@ -54,7 +54,7 @@ impl LoginState {
             deadline: Some(now.mono.plus_ms(LOGIN_TIMEOUT_MS)),
             established: None,
             expires: None,
-            renewable_from: now.mono,
+            reauthenticate_from: now.mono,
         }
     }
 
@@ -97,24 +97,24 @@ impl LoginState {
     /// Returns whether a SaslHandshake is allowed now: the first one, or re-authentication of a session that
     /// has a lifetime.
     pub(crate) fn expects_handshake(&self, now: Now) -> bool {
-        !self.is_established() || (self.expires.is_some() && self.renewable_from <= now.mono)
+        !self.is_established() || (self.expires.is_some() && self.reauthenticate_from <= now.mono)
     }
 
     pub(crate) fn begin(&mut self, exchange: ServerExchange, is_raw: bool, now: Now) {
         (self.exchange, self.is_raw) = (Some(exchange), is_raw);
         if self.is_established() {
             self.deadline = Some(now.mono.plus_ms(LOGIN_TIMEOUT_MS));
-            self.renewable_from = now.mono.plus_ms(RENEWAL_INTERVAL_MS);
+            self.reauthenticate_from = now.mono.plus_ms(REAUTHENTICATION_INTERVAL_MS);
         }
     }
 
     /// Processes one SASL message. The error is the cause, for the server log.
-    pub(crate) fn step(&mut self, message: &[u8], broker: &Broker, now: Now) -> Result<Step, String> {
+    pub(crate) fn step(&mut self, message: &[u8], broker: &Broker, now: Now) -> Result<SaslStep, String> {
         let server = self.server();
         let exchange = self.exchange.as_mut().ok_or("no SASL exchange is in progress")?;
         let (response, login) =
             exchange.step(&server, message, broker, now.wall).map_err(|error| error.to_string())?;
-        let Some(login) = login else { return Ok(Step { response, login: None, lifetime_ms: 0 }) };
+        let Some(login) = login else { return Ok(SaslStep { response, login: None, lifetime_ms: 0 }) };
         let mechanism = exchange.mechanism();
         if self
             .established
@@ -129,7 +129,7 @@ impl LoginState {
             configured_ms.chain(login.expires.map(|at| at.0.saturating_sub(now.wall.0).max(1))).min();
         self.expires = lifetime_ms.map(|ms| now.mono.plus_ms(ms));
         (self.exchange, self.deadline, self.established) = (None, None, Some((mechanism, login.clone())));
-        Ok(Step { response, login: Some(login), lifetime_ms: lifetime_ms.unwrap_or(0) })
+        Ok(SaslStep { response, login: Some(login), lifetime_ms: lifetime_ms.unwrap_or(0) })
     }
 }
 

@@ -24,10 +24,10 @@ const DENIALS_MAX: u32 = 100;
 
 /// Authorizes one request against the current ACLs. Costs nothing for a caller that is not subject to ACLs.
 #[derive(Clone)]
-pub struct Rights(Option<Restricted>);
+pub struct Rights(Option<RestrictedCaller>);
 
 #[derive(Clone)]
-struct Restricted {
+struct RestrictedCaller {
     broker: Arc<Broker>,
     caller: Arc<Caller>,
     api: &'static str,
@@ -41,7 +41,7 @@ impl Rights {
     pub fn new(broker: &Arc<Broker>, caller: &Arc<Caller>, api: impl FnOnce() -> &'static str) -> Self {
         Self(caller.is_restricted.then(|| {
             caller.denials.store(0, Ordering::Relaxed);
-            Restricted { broker: broker.clone(), caller: caller.clone(), api: api() }
+            RestrictedCaller { broker: broker.clone(), caller: caller.clone(), api: api() }
         }))
     }
 
@@ -52,7 +52,7 @@ impl Rights {
     /// Returns whether the operation is allowed, without auditing a denial. For filtering results and for
     /// alternative permissions.
     pub fn allows(&self, operation: Operation, kind: ResourceType, name: &str) -> bool {
-        let Some(Restricted { broker, caller, .. }) = &self.0 else { return true };
+        let Some(RestrictedCaller { broker, caller, .. }) = &self.0 else { return true };
         let policy = broker.access().policy().filter(|_| broker.access().is_loaded());
         policy.is_some_and(|policy| {
             policy.allows(broker.image().acl_index().decide(&caller.subject, operation, kind, name))
@@ -61,7 +61,7 @@ impl Rights {
 
     /// Checks that the operation is allowed, and audits a denial.
     pub fn check(&self, operation: Operation, kind: ResourceType, name: &str) -> Result<(), ErrorCode> {
-        let Some(Restricted { broker, caller, api }) =
+        let Some(RestrictedCaller { broker, caller, api }) =
             self.0.as_ref().filter(|_| !self.allows(operation, kind, name))
         else {
             return Ok(());
@@ -79,7 +79,7 @@ impl Rights {
     }
 
     pub(crate) fn topic_id(&self, operation: Operation, id: TopicId) -> Result<(), ErrorCode> {
-        let Some(Restricted { broker, .. }) = &self.0 else { return Ok(()) };
+        let Some(RestrictedCaller { broker, .. }) = &self.0 else { return Ok(()) };
         self.topic(operation, &broker.image().topic_by_id(id).ok_or(ErrorCode::UNKNOWN_TOPIC_ID)?.name)
     }
 
@@ -124,7 +124,7 @@ impl Rights {
     }
 
     pub(crate) fn may_write_any_topic(&self) -> bool {
-        let Some(Restricted { broker, caller, .. }) = &self.0 else { return true };
+        let Some(RestrictedCaller { broker, caller, .. }) = &self.0 else { return true };
         broker.access().policy().is_some_and(|policy| {
             broker.image().acl_index().allows_any(
                 policy,

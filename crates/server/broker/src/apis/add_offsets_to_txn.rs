@@ -39,14 +39,14 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
         version: 0,
         may_wait: true,
     };
-    let told = call.told();
-    let on_reply = call.answer_later(move |reply| respond(told(added(reply))));
-    call.broker.transactions().decide(&image, &request.transactional_id, verb, on_reply);
+    let downgrade = call.told();
+    let on_reply = call.answer_later(move |reply| respond(downgrade(error_code_of(reply))));
+    call.broker.transactions().submit(&image, &request.transactional_id, verb, on_reply);
     Ok(())
 }
 
 /// Returns the error code of the coordinator's reply to `AddPartitions`.
-fn added(reply: Result<Reply, ErrorCode>) -> ErrorCode {
+fn error_code_of(reply: Result<Reply, ErrorCode>) -> ErrorCode {
     match reply {
         Ok(Reply::Added(code)) | Err(code) => code,
         Ok(_) => ErrorCode::UNKNOWN_SERVER_ERROR,

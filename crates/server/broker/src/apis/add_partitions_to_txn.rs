@@ -41,35 +41,37 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
         true => Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED),
         false => rights.topic(Operation::Write, topic),
     };
-    let asked = if is_batch { request.transactions } else { vec![only_transaction(request)] };
-    let (image, told) = (call.broker.image(), call.told());
+    let transactions = if is_batch { request.transactions } else { vec![only_transaction(request)] };
+    let (image, downgrade) = (call.broker.image(), call.told());
     let finish = call.answer_later(move |results| respond(is_batch, results));
-    let gone = |asked: &AddPartitionsToTxnTransaction| result(asked, |_| ErrorCode::NOT_COORDINATOR);
-    let parts = gather(asked.iter().map(gone).collect(), finish);
-    for (asked, part) in asked.into_iter().zip(parts) {
-        if let Err(code) = rights.transactional_id(Operation::Write, &asked.transactional_id) {
-            part.give(result(&asked, |_| code));
+    let fallback =
+        |transaction: &AddPartitionsToTxnTransaction| result(transaction, |_| ErrorCode::NOT_COORDINATOR);
+    let parts = gather(transactions.iter().map(fallback).collect(), finish);
+    for (transaction, part) in transactions.into_iter().zip(parts) {
+        if let Err(code) = rights.transactional_id(Operation::Write, &transaction.transactional_id) {
+            part.complete(result(&transaction, |_| code));
             continue;
         }
-        let partitions = partitions_of(&asked);
-        if let Some(codes) = refused(&image, &partitions, authorize) {
-            part.give(result(&asked, |place| codes[place]));
+        let partitions = partitions_of(&transaction);
+        if let Some(codes) = partition_errors(&image, &partitions, authorize) {
+            part.complete(result(&transaction, |position| codes[position]));
             continue;
         }
-        if asked.transactional_id.is_empty() {
-            part.give(result(&asked, |_| ErrorCode::INVALID_REQUEST));
+        if transaction.transactional_id.is_empty() {
+            part.complete(result(&transaction, |_| ErrorCode::INVALID_REQUEST));
             continue;
         }
-        let (id, version) = (asked.transactional_id.clone(), if is_batch { EPOCH_A_TRANSACTION } else { 0 });
-        let verb = verb_of(&asked, partitions, version);
+        let (id, version) =
+            (transaction.transactional_id.clone(), if is_batch { EPOCH_A_TRANSACTION } else { 0 });
+        let verb = verb_of(&transaction, partitions, version);
         let on_reply = Box::new(move |reply| {
-            part.give(match reply {
-                Ok(Reply::Added(code)) | Err(code) => result(&asked, |_| told(code)),
-                Ok(Reply::Verified(codes)) => result(&asked, |place| codes[place]),
-                Ok(_) => result(&asked, |_| ErrorCode::UNKNOWN_SERVER_ERROR),
+            part.complete(match reply {
+                Ok(Reply::Added(code)) | Err(code) => result(&transaction, |_| downgrade(code)),
+                Ok(Reply::Verified(codes)) => result(&transaction, |position| codes[position]),
+                Ok(_) => result(&transaction, |_| ErrorCode::UNKNOWN_SERVER_ERROR),
             });
         });
-        call.broker.transactions().decide(&image, &id, verb, on_reply);
+        call.broker.transactions().submit(&image, &id, verb, on_reply);
     }
     Ok(())
 }
@@ -84,25 +86,32 @@ fn only_transaction(request: AddPartitionsToTxnRequest) -> AddPartitionsToTxnTra
     }
 }
 
-fn verb_of(asked: &AddPartitionsToTxnTransaction, partitions: Vec<TopicPartition>, version: i16) -> Verb {
-    let id = asked.transactional_id.as_str().into();
-    let producer = Producer { id: ProducerId(asked.producer_id), epoch: ProducerEpoch(asked.producer_epoch) };
-    match asked.verify_only {
+fn verb_of(
+    transaction: &AddPartitionsToTxnTransaction,
+    partitions: Vec<TopicPartition>,
+    version: i16,
+) -> Verb {
+    let id = transaction.transactional_id.as_str().into();
+    let producer = Producer {
+        id: ProducerId(transaction.producer_id),
+        epoch: ProducerEpoch(transaction.producer_epoch),
+    };
+    match transaction.verify_only {
         true => Verb::VerifyPartitions { id, producer, partitions },
         false => Verb::AddPartitions { id, producer, partitions, version, may_wait: true },
     }
 }
 
-fn partitions_of(asked: &AddPartitionsToTxnTransaction) -> Vec<TopicPartition> {
+fn partitions_of(transaction: &AddPartitionsToTxnTransaction) -> Vec<TopicPartition> {
     let of_topic = |topic: &AddPartitionsToTxnTopic| {
         let name = std::sync::Arc::<str>::from(topic.name.as_str());
         topic.partitions.iter().map(|index| (name.clone(), *index)).collect::<Vec<_>>()
     };
-    asked.topics.iter().flat_map(of_topic).collect()
+    transaction.topics.iter().flat_map(of_topic).collect()
 }
 
 /// Returns an error code per partition if any is denied or unknown; the others get OPERATION_NOT_ATTEMPTED.
-fn refused(
+fn partition_errors(
     image: &Image,
     partitions: &[TopicPartition],
     authorize: impl Fn(&str) -> Result<(), ErrorCode>,
@@ -124,12 +133,12 @@ fn refused(
 
 /// Builds a transaction's result. `code_at` maps a partition's position in the request to its error code.
 fn result(
-    asked: &AddPartitionsToTxnTransaction,
+    transaction: &AddPartitionsToTxnTransaction,
     code_at: impl Fn(usize) -> ErrorCode,
 ) -> AddPartitionsToTxnResult {
-    let mut places = 0..;
-    let mut next_code = || places.next().map_or(ErrorCode::UNKNOWN_SERVER_ERROR, &code_at);
-    let topics = asked.topics.iter().map(|topic| AddPartitionsToTxnTopicResult {
+    let mut positions = 0..;
+    let mut next_code = || positions.next().map_or(ErrorCode::UNKNOWN_SERVER_ERROR, &code_at);
+    let topics = transaction.topics.iter().map(|topic| AddPartitionsToTxnTopicResult {
         name: topic.name.clone(),
         results_by_partition: topic
             .partitions
@@ -142,7 +151,7 @@ fn result(
     });
     AddPartitionsToTxnResult {
         topic_results: topics.collect(),
-        transactional_id: asked.transactional_id.clone(),
+        transactional_id: transaction.transactional_id.clone(),
     }
 }
 

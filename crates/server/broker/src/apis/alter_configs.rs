@@ -18,24 +18,24 @@ use base::refusal::Refusal;
 type Outcome = Result<(), Refusal>;
 
 /// Keeps only the resources without a local result, which go to the controller.
-fn keep_undecided<R>(resources: &mut Vec<R>, judged: &[Option<Outcome>]) {
-    let mut undecided = judged.iter().map(Option::is_none);
-    resources.retain(|_| undecided.next().unwrap_or(false));
+fn retain_forwarded<R>(resources: &mut Vec<R>, local_results: &[Option<Outcome>]) {
+    let mut is_forwarded = local_results.iter().map(Option::is_none);
+    resources.retain(|_| is_forwarded.next().unwrap_or(false));
 }
 
 /// Returns `rows` with the controller's results in the positions of the forwarded resources. If the
-/// controller request failed as a whole, `refused` sets its error on each of them.
-fn merged<R>(
+/// controller request failed as a whole, `with_error` sets its error on each of them.
+fn merge_results<R>(
     rows: Vec<R>,
-    judged: &[Option<Outcome>],
-    answered: Result<Vec<R>, ErrorCode>,
-    refused: impl Fn(R, ErrorCode) -> R,
+    local_results: &[Option<Outcome>],
+    controller_results: Result<Vec<R>, ErrorCode>,
+    with_error: impl Fn(R, ErrorCode) -> R,
 ) -> Vec<R> {
-    let mut answered = answered.map(Vec::into_iter);
-    let fill = |(row, judged): (R, &Option<Outcome>)| match (&mut answered, judged) {
+    let mut controller_results = controller_results.map(Vec::into_iter);
+    let fill = |(row, local_result): (R, &Option<Outcome>)| match (&mut controller_results, local_result) {
         (_, Some(_)) => row,
-        (Ok(answers), None) => answers.next().unwrap_or(row),
-        (Err(code), None) => refused(row, *code),
+        (Ok(results), None) => results.next().unwrap_or(row),
+        (Err(code), None) => with_error(row, *code),
     };
-    rows.into_iter().zip(judged).map(fill).collect()
+    rows.into_iter().zip(local_results).map(fill).collect()
 }

@@ -16,7 +16,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
         let late = Refusal { code: ErrorCode::REQUEST_TIMED_OUT, message: None };
         return call.answer(&refusal(&request, &late));
     }
-    call.decide(ControllerVerb::AlterReassignments(request.clone()), move |answer| match answer {
+    call.decide(ControllerVerb::AlterReassignments(request.clone()), move |result| match result {
         Ok(ControllerReply::AlterReassignments(response)) => Ok(response),
         Ok(other) => Err(other),
         Err(code) => Ok(refusal(&request, &Refusal { code, message: None })),

@@ -10,22 +10,23 @@ use protocol::messages::alter_replica_log_dirs_response::{
 };
 
 use crate::call::{self, Call};
-use crate::moves::Ask;
+use crate::moves::MoveRequest;
 
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: AlterReplicaLogDirsRequest = call.decode()?;
-    let wanted = wanted(&request);
-    let named: Vec<(String, i32)> = wanted.iter().map(|(topic, index, _)| (topic.clone(), *index)).collect();
+    let replicas = requested_moves(&request);
+    let partitions_requested: Vec<(String, i32)> =
+        replicas.iter().map(|(topic, index, _)| (topic.clone(), *index)).collect();
     let (context, ticket, replies) = (call.context.clone(), call.ticket, call.replies.clone());
-    let answer = move |codes: Vec<ErrorCode>| {
-        replies.answer(ticket, call::reply(&context, &response(named, codes)));
+    let on_done = move |codes: Vec<ErrorCode>| {
+        replies.answer(ticket, call::reply(&context, &response(partitions_requested, codes)));
     };
-    call.broker.moves().ask(Ask { wanted, answer: Box::new(answer) });
+    call.broker.moves().submit(MoveRequest { replicas, on_done: Box::new(on_done) });
     call.broker.controller().waker().wake_by_ref();
     Ok(())
 }
 
-pub(super) fn refusal(
+pub(super) fn error_response(
     request: &AlterReplicaLogDirsRequest,
     error_code: ErrorCode,
 ) -> AlterReplicaLogDirsResponse {
@@ -42,24 +43,24 @@ pub(super) fn refusal(
 }
 
 /// Returns each partition once, with the last target directory that the request gives for it.
-fn wanted(request: &AlterReplicaLogDirsRequest) -> Vec<(String, i32, String)> {
-    let mut wanted: Vec<(String, i32, String)> = Vec::new();
+fn requested_moves(request: &AlterReplicaLogDirsRequest) -> Vec<(String, i32, String)> {
+    let mut replicas: Vec<(String, i32, String)> = Vec::new();
     for dir in &request.dirs {
         for topic in &dir.topics {
             for index in &topic.partitions {
-                match wanted.iter_mut().find(|(name, known, _)| *name == topic.name && known == index) {
+                match replicas.iter_mut().find(|(name, known, _)| *name == topic.name && known == index) {
                     Some((.., path)) => path.clone_from(&dir.path),
-                    None => wanted.push((topic.name.clone(), *index, dir.path.clone())),
+                    None => replicas.push((topic.name.clone(), *index, dir.path.clone())),
                 }
             }
         }
     }
-    wanted
+    replicas
 }
 
-fn response(named: Vec<(String, i32)>, codes: Vec<ErrorCode>) -> AlterReplicaLogDirsResponse {
+fn response(partitions_requested: Vec<(String, i32)>, codes: Vec<ErrorCode>) -> AlterReplicaLogDirsResponse {
     let mut results: Vec<AlterReplicaLogDirTopicResult> = Vec::new();
-    for ((topic_name, partition_index), error_code) in named.into_iter().zip(codes) {
+    for ((topic_name, partition_index), error_code) in partitions_requested.into_iter().zip(codes) {
         let row = AlterReplicaLogDirPartitionResult { partition_index, error_code };
         match results.iter_mut().find(|topic| topic.topic_name == topic_name) {
             Some(topic) => topic.partitions.push(row),

@@ -51,7 +51,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let respond = call.answer_later(|outcomes: Result<Outcomes, Refusal>| {
         outcomes.map_or_else(error_response, |outcomes| response(topics, &outcomes))
     });
-    group.clone().decide(
+    group.clone().submit(
         Client::default(),
         ShareVerb::BeginReset(start_offsets.keys().copied().collect()),
         move |reply| match reply.map(|reply| reply.initialize) {

@@ -19,11 +19,15 @@ use crate::replies::Reply;
 
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let version = call.context.header.api_version;
-    let known = ApiKey::API_VERSIONS.api().is_some_and(|api| api.serves(version));
-    if !known {
+    let is_supported = ApiKey::API_VERSIONS.api().is_some_and(|api| api.serves(version));
+    if !is_supported {
         let response = ApiVersionsResponse {
             error_code: ErrorCode::UNSUPPORTED_VERSION,
-            api_keys: ApiKey::API_VERSIONS.api().map(|api| row(call.broker, api)).into_iter().collect(),
+            api_keys: ApiKey::API_VERSIONS
+                .api()
+                .map(|api| api_version(call.broker, api))
+                .into_iter()
+                .collect(),
             ..ApiVersionsResponse::default()
         };
         let output = call::frame_as(&call.context, 0, &response)?;
@@ -31,9 +35,9 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
         return Ok(());
     }
     let request: ApiVersionsRequest = call.decode()?;
-    let nameless = version >= 3
+    let has_invalid_software = version >= 3
         && !(is_valid(&request.client_software_name) && is_valid(&request.client_software_version));
-    if nameless {
+    if has_invalid_software {
         let response =
             ApiVersionsResponse { error_code: ErrorCode::INVALID_REQUEST, ..ApiVersionsResponse::default() };
         return call.answer(&response);
@@ -62,7 +66,10 @@ fn response(broker: &Broker, is_controller: bool, version: i16) -> ApiVersionsRe
             || broker.telemetry().is_enabled()
     };
     ApiVersionsResponse {
-        api_keys: dispatch::built(is_controller).filter(is_offered).map(|api| row(broker, api)).collect(),
+        api_keys: dispatch::built(is_controller)
+            .filter(is_offered)
+            .map(|api| api_version(broker, api))
+            .collect(),
         supported_features: supported
             .map(|feature| SupportedFeatureKey {
                 name: feature.name.to_owned(),
@@ -83,7 +90,7 @@ fn response(broker: &Broker, is_controller: bool, version: i16) -> ApiVersionsRe
     }
 }
 
-fn row(broker: &Broker, api: &Api) -> ApiVersion {
+fn api_version(broker: &Broker, api: &Api) -> ApiVersion {
     ApiVersion {
         api_key: api.key.0,
         min_version: api.advertised_min(),

@@ -18,20 +18,20 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
         .group(Operation::Read, &group)
         .and_then(|()| topics.try_for_each(|topic| rights.topic(Operation::Describe, topic)))
     {
-        return call.answer(&refusal(code));
+        return call.answer(&error_response(code));
     }
     let verb = match rights.is_restricted() {
         true => Verb::RestrictedHeartbeat(request, std::sync::Arc::new(rights)),
         false => Verb::ConsumerGroupHeartbeat(request),
     };
-    call.coordinate(&group, verb, |answer| match answer {
+    call.coordinate(&group, verb, |result| match result {
         Ok(Reply::ConsumerGroupHeartbeat(response)) => Some(response),
         Ok(_) => None,
-        Err(code) => Some(refusal(code)),
+        Err(code) => Some(error_response(code)),
     });
     Ok(())
 }
 
-fn refusal(error_code: ErrorCode) -> ConsumerGroupHeartbeatResponse {
+fn error_response(error_code: ErrorCode) -> ConsumerGroupHeartbeatResponse {
     ConsumerGroupHeartbeatResponse { error_code, ..ConsumerGroupHeartbeatResponse::default() }
 }

@@ -13,18 +13,18 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: CreatePartitionsRequest = call.decode()?;
     // In Kafka, such a deadline has already passed when the controller dequeues the request.
     if request.timeout_ms <= 0 && !request.topics.is_empty() {
-        return call.answer(&refusal(request, ErrorCode::REQUEST_TIMED_OUT));
+        return call.answer(&error_response(request, ErrorCode::REQUEST_TIMED_OUT));
     }
-    call.decide(ControllerVerb::CreatePartitions(request.clone()), move |answer| match answer {
+    call.decide(ControllerVerb::CreatePartitions(request.clone()), move |result| match result {
         Ok(ControllerReply::CreatePartitions(response)) => Ok(response),
         Ok(other) => Err(other),
-        Err(code) => Ok(refusal(request, code)),
+        Err(code) => Ok(error_response(request, code)),
     });
     Ok(())
 }
 
 /// Returns a response with `code` for every topic, for a request that failed as a whole.
-fn refusal(request: CreatePartitionsRequest, code: ErrorCode) -> CreatePartitionsResponse {
+fn error_response(request: CreatePartitionsRequest, code: ErrorCode) -> CreatePartitionsResponse {
     let results = request.topics.into_iter().map(|topic| CreatePartitionsTopicResult {
         name: topic.name,
         error_code: code,

@@ -11,16 +11,16 @@ use crate::call::Call;
 
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: CreateTopicsRequest = call.decode()?;
-    call.decide(ControllerVerb::CreateTopics(request.clone()), move |answer| match answer {
+    call.decide(ControllerVerb::CreateTopics(request.clone()), move |result| match result {
         Ok(ControllerReply::CreateTopics(response)) => Ok(response),
         Ok(other) => Err(other),
-        Err(code) => Ok(refusal(request, code)),
+        Err(code) => Ok(error_response(request, code)),
     });
     Ok(())
 }
 
 /// Returns a response with `code` for every topic, for a request that failed as a whole.
-fn refusal(request: CreateTopicsRequest, code: ErrorCode) -> CreateTopicsResponse {
+fn error_response(request: CreateTopicsRequest, code: ErrorCode) -> CreateTopicsResponse {
     let topics = request.topics.into_iter().map(|topic| CreatableTopicResult {
         name: topic.name,
         error_code: code,

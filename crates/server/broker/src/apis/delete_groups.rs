@@ -19,14 +19,14 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
         (call.rights(), request.groups_names, std::collections::BTreeSet::new());
     groups.retain(|group| seen.insert(group.clone()));
     let (context, ticket, replies) = (call.context.clone(), call.ticket, call.replies.clone());
-    let otherwise = groups.iter().map(|group| refusal(group, ErrorCode::NOT_COORDINATOR)).collect();
-    let parts = gather(otherwise, move |results: Vec<DeletableGroupResult>| {
+    let fallback = groups.iter().map(|group| error_result(group, ErrorCode::NOT_COORDINATOR)).collect();
+    let parts = gather(fallback, move |results: Vec<DeletableGroupResult>| {
         let response = DeleteGroupsResponse { results, ..DeleteGroupsResponse::default() };
         replies.answer(ticket, call::reply(&context, &response));
     });
     for (id, part) in groups.into_iter().zip(parts) {
         if let Err(code) = rights.group(Operation::Delete, &id) {
-            part.give(refusal(&id, code));
+            part.complete(error_result(&id, code));
             continue;
         }
         // A share group's state goes first, so that a failure leaves the group in place for a retry.
@@ -36,7 +36,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
                 Ok(None) | Err(Refusal { code: ErrorCode::GROUP_ID_NOT_FOUND, .. }) => {
                     delete(&group.broker, id, part)
                 }
-                Ok(Some(error)) | Err(error) => part.give(refusal(&id, error.code)),
+                Ok(Some(error)) | Err(error) => part.complete(error_result(&id, error.code)),
             }
         });
     }
@@ -44,17 +44,17 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
 }
 
 fn delete(broker: &Broker, id: String, part: Part<DeletableGroupResult>) {
-    let (verb, named) = (Verb::DeleteGroups(vec![id.clone()]), id.clone());
-    let on_reply = Box::new(move |answer| {
-        part.give(match answer {
+    let (verb, group_id) = (Verb::DeleteGroups(vec![id.clone()]), id.clone());
+    let on_reply = Box::new(move |result| {
+        part.complete(match result {
             Ok(Reply::DeleteGroups(mut results)) if results.len() == 1 => results.remove(0),
-            Ok(_) => refusal(&named, ErrorCode::UNKNOWN_SERVER_ERROR),
-            Err(code) => refusal(&named, code),
+            Ok(_) => error_result(&group_id, ErrorCode::UNKNOWN_SERVER_ERROR),
+            Err(code) => error_result(&group_id, code),
         });
     });
-    broker.groups().decide(&broker.surroundings(), &id, Client::default(), verb, on_reply);
+    broker.groups().submit(&broker.surroundings(), &id, Client::default(), verb, on_reply);
 }
 
-fn refusal(group: &str, error_code: ErrorCode) -> DeletableGroupResult {
+fn error_result(group: &str, error_code: ErrorCode) -> DeletableGroupResult {
     DeletableGroupResult { group_id: group.to_owned(), error_code }
 }

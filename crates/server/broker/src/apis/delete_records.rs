@@ -28,47 +28,48 @@ use crate::shard::Op;
 const HIGH_WATERMARK: i64 = -1;
 
 /// A partition's new log start offset (the response's low watermark), or its error.
-type Moved = Result<Offset, ErrorCode>;
+type LowWatermark = Result<Offset, ErrorCode>;
 
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: DeleteRecordsRequest = call.decode()?;
-    let (wanted, rights) = (wanted(&request), call.rights());
+    let (requested, rights) = (requested_offsets(&request), call.rights());
     let (context, ticket, replies) = (call.context.clone(), call.ticket, call.replies.clone());
-    let named: Vec<_> = wanted.iter().map(|(topic, index, _)| ((*topic).to_owned(), *index)).collect();
-    let finish = move |moved: Vec<Moved>| {
-        let response = response(named, moved);
+    let keys: Vec<_> = requested.iter().map(|(topic, index, _)| ((*topic).to_owned(), *index)).collect();
+    let finish = move |results: Vec<LowWatermark>| {
+        let response = response(keys, results);
         replies.answer(ticket, call::reply(&context, &response));
     };
-    let parts = gather(wanted.iter().map(|_| Err(ErrorCode::NOT_LEADER_OR_FOLLOWER)).collect(), finish);
-    for ((topic, index, offset), part) in wanted.iter().zip(parts) {
+    let parts = gather(requested.iter().map(|_| Err(ErrorCode::NOT_LEADER_OR_FOLLOWER)).collect(), finish);
+    for ((topic, index, offset), part) in requested.iter().zip(parts) {
         match rights.topic(Operation::Delete, topic).and_then(|()| find(call.broker, topic, *index)) {
             Ok(handle) => {
-                let (offset, until) = (Offset(*offset), call.now.mono.plus_ms(request.timeout_ms.into()));
+                let (offset, deadline) = (Offset(*offset), call.now.mono.plus_ms(request.timeout_ms.into()));
                 let (shard, slot) = (handle.shard.clone(), handle.slot);
-                let visit = Box::new(move |log: &mut Log, _| move_start(log, offset, &handle, until, part));
+                let visit =
+                    Box::new(move |log: &mut Log, _| advance_log_start(log, offset, &handle, deadline, part));
                 call.gathered.push(&shard, Op::Visit(slot, visit));
             }
-            Err(code) => part.give(Err(code)),
+            Err(code) => part.complete(Err(code)),
         }
     }
     Ok(())
 }
 
 /// Returns each partition once, with the last offset that the request gives for it.
-fn wanted(request: &DeleteRecordsRequest) -> Vec<(&str, i32, i64)> {
-    let mut wanted: Vec<(&str, i32, i64)> = Vec::new();
-    let mut places = BTreeMap::new();
+fn requested_offsets(request: &DeleteRecordsRequest) -> Vec<(&str, i32, i64)> {
+    let mut requested: Vec<(&str, i32, i64)> = Vec::new();
+    let mut positions = BTreeMap::new();
     for topic in &request.topics {
         for partition in &topic.partitions {
             let key = (topic.name.as_str(), partition.partition_index);
-            let place = *places.entry(key).or_insert(wanted.len());
-            match wanted.get_mut(place) {
+            let position = *positions.entry(key).or_insert(requested.len());
+            match requested.get_mut(position) {
                 Some((.., offset)) => *offset = partition.offset,
-                None => wanted.push((key.0, key.1, partition.offset)),
+                None => requested.push((key.0, key.1, partition.offset)),
             }
         }
     }
-    wanted
+    requested
 }
 
 fn find(broker: &Broker, topic: &str, index: i32) -> Result<PartitionHandle, ErrorCode> {
@@ -84,54 +85,55 @@ fn find(broker: &Broker, topic: &str, index: i32) -> Result<PartitionHandle, Err
 }
 
 /// Runs on the shard's thread. Returns an error only for a disk failure.
-fn move_start(
+fn advance_log_start(
     log: &mut Log,
     offset: Offset,
     handle: &PartitionHandle,
-    until: MonoTime,
-    part: Part<Moved>,
+    deadline: MonoTime,
+    part: Part<LowWatermark>,
 ) -> Result<(), Error> {
     let policy = log.config().cleanup_policy;
     if policy.compact && !policy.delete {
-        part.give(Err(ErrorCode::POLICY_VIOLATION));
+        part.complete(Err(ErrorCode::POLICY_VIOLATION));
         return Ok(());
     }
-    let wanted = if offset.0 == HIGH_WATERMARK { log.ends().high_watermark } else { offset };
-    if wanted < Offset::ZERO {
-        part.give(Err(ErrorCode::OFFSET_OUT_OF_RANGE));
+    let requested = if offset.0 == HIGH_WATERMARK { log.ends().high_watermark } else { offset };
+    if requested < Offset::ZERO {
+        part.complete(Err(ErrorCode::OFFSET_OUT_OF_RANGE));
         return Ok(());
     }
-    match log.advance_log_start(wanted) {
+    match log.advance_log_start(requested) {
         Ok(()) => {
             // Parked fetches below the new log start offset must get OFFSET_OUT_OF_RANGE.
             handle.shared.wake_all();
             let log_start = log.ends().log_start;
-            let then = Box::new(move |told: Result<(), _>| part.give(told.map(|()| log_start)));
-            handle.shard.submit_one(Op::AwaitLogStart(handle.slot, log_start, until, then));
+            let on_replicated =
+                Box::new(move |result: Result<(), _>| part.complete(result.map(|()| log_start)));
+            handle.shard.submit_one(Op::AwaitLogStart(handle.slot, log_start, deadline, on_replicated));
             Ok(())
         }
         Err(Error::OutOfRange { .. }) => {
-            part.give(Err(ErrorCode::OFFSET_OUT_OF_RANGE));
+            part.complete(Err(ErrorCode::OFFSET_OUT_OF_RANGE));
             Ok(())
         }
         Err(error) => {
-            part.give(Err(ErrorCode::KAFKA_STORAGE_ERROR));
+            part.complete(Err(ErrorCode::KAFKA_STORAGE_ERROR));
             Err(error)
         }
     }
 }
 
-fn response(named: Vec<(String, i32)>, moved: Vec<Moved>) -> DeleteRecordsResponse {
+fn response(keys: Vec<(String, i32)>, results: Vec<LowWatermark>) -> DeleteRecordsResponse {
     let mut topics: Vec<DeleteRecordsTopicResult> = Vec::new();
-    let mut places = BTreeMap::new();
-    for ((name, partition_index), moved) in named.into_iter().zip(moved) {
-        let (low_watermark, error_code) = match moved {
+    let mut positions = BTreeMap::new();
+    for ((name, partition_index), result) in keys.into_iter().zip(results) {
+        let (low_watermark, error_code) = match result {
             Ok(start) => (start.0, ErrorCode::NONE),
             Err(code) => (-1, code),
         };
         let row = DeleteRecordsPartitionResult { partition_index, low_watermark, error_code };
-        let place = *places.entry(name.clone()).or_insert(topics.len());
-        match topics.get_mut(place) {
+        let position = *positions.entry(name.clone()).or_insert(topics.len());
+        match topics.get_mut(position) {
             Some(topic) => topic.partitions.push(row),
             None => topics.push(DeleteRecordsTopicResult { name, partitions: vec![row] }),
         }

@@ -11,16 +11,16 @@ use crate::call::Call;
 
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: DeleteTopicsRequest = call.decode()?;
-    call.decide(ControllerVerb::DeleteTopics(request.clone()), move |answer| match answer {
+    call.decide(ControllerVerb::DeleteTopics(request.clone()), move |result| match result {
         Ok(ControllerReply::DeleteTopics(response)) => Ok(response),
         Ok(other) => Err(other),
-        Err(code) => Ok(refusal(request, code)),
+        Err(code) => Ok(error_response(request, code)),
     });
     Ok(())
 }
 
 /// Returns a response with `code` for every topic, for a request that failed as a whole.
-fn refusal(request: DeleteTopicsRequest, code: ErrorCode) -> DeleteTopicsResponse {
+fn error_response(request: DeleteTopicsRequest, code: ErrorCode) -> DeleteTopicsResponse {
     let by_name = request.topic_names.into_iter().map(|name| (Some(name), Default::default()));
     let by_either = request.topics.into_iter().map(|topic| (topic.name, topic.topic_id));
     let responses = by_name.chain(by_either).map(|(name, topic_id)| DeletableTopicResult {

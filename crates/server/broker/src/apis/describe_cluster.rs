@@ -19,15 +19,18 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let response = match request.endpoint_type {
         BROKERS if !is_controller => brokers(call.broker, &call, &request),
         CONTROLLERS if is_controller => controllers(call.broker, &call),
-        BROKERS => refusal(
+        BROKERS => error_response(
             ErrorCode::MISMATCHED_ENDPOINT_TYPE,
             "The request was sent to an endpoint of type CONTROLLER, but we wanted an endpoint of type BROKER",
         ),
-        CONTROLLERS => refusal(
+        CONTROLLERS => error_response(
             ErrorCode::MISMATCHED_ENDPOINT_TYPE,
             "The request was sent to an endpoint of type BROKER, but we wanted an endpoint of type CONTROLLER",
         ),
-        other => refusal(ErrorCode::UNSUPPORTED_ENDPOINT_TYPE, &format!("Unsupported endpoint type {other}")),
+        other => error_response(
+            ErrorCode::UNSUPPORTED_ENDPOINT_TYPE,
+            &format!("Unsupported endpoint type {other}"),
+        ),
     };
     call.answer(&response)
 }
@@ -60,7 +63,7 @@ fn brokers(broker: &Broker, call: &Call<'_>, request: &DescribeClusterRequest) -
 fn controllers(broker: &Broker, call: &Call<'_>) -> DescribeClusterResponse {
     let image = broker.image();
     if image.feature(METADATA_VERSION) < CONTROLLER_REGISTRATION {
-        return refusal(
+        return error_response(
             ErrorCode::UNSUPPORTED_VERSION,
             "Direct-to-controller communication is not supported with the current MetadataVersion.",
         );
@@ -84,7 +87,7 @@ fn controllers(broker: &Broker, call: &Call<'_>) -> DescribeClusterResponse {
     }
 }
 
-fn refusal(error_code: ErrorCode, message: &str) -> DescribeClusterResponse {
+fn error_response(error_code: ErrorCode, message: &str) -> DescribeClusterResponse {
     DescribeClusterResponse {
         error_code,
         error_message: Some(message.to_owned()),

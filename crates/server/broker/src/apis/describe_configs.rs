@@ -19,7 +19,7 @@ use security::acl::Operation;
 
 use crate::broker::Broker;
 use crate::call::Call;
-use crate::dynamic_configs::texts;
+use crate::dynamic_configs::to_properties;
 use crate::health;
 use crate::loggers::BROKER_LOGGER;
 
@@ -36,16 +36,16 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
             match rights.configs(Operation::DescribeConfigs, resource.resource_type, &resource.resource_name)
             {
                 Ok(()) => describe(call.broker, &request, resource, call.now),
-                Err(denial) => refused(resource, denial),
+                Err(denial) => error_result(resource, denial),
             }
         }
-        false => refused(resource, invalid(ErrorCode::INVALID_REQUEST.message())),
+        false => error_result(resource, invalid(ErrorCode::INVALID_REQUEST.message())),
     });
     let response = DescribeConfigsResponse { results: results.collect(), ..Default::default() };
     call.answer(&response)
 }
 
-fn refused(resource: &DescribeConfigsResource, refusal: Refusal) -> DescribeConfigsResult {
+fn error_result(resource: &DescribeConfigsResource, refusal: Refusal) -> DescribeConfigsResult {
     DescribeConfigsResult {
         resource_type: resource.resource_type,
         resource_name: resource.resource_name.clone(),
@@ -64,10 +64,10 @@ fn describe(
     match configs(broker, resource) {
         Ok(mut configs) => {
             configs.extend(health_configs(broker, resource, now));
-            let wanted = |config: &DescribedConfig| {
+            let is_requested = |config: &DescribedConfig| {
                 resource.configuration_keys.as_ref().is_none_or(|keys| keys.contains(&config.name))
             };
-            let configs = configs.into_iter().filter(wanted).map(|config| row(config, request));
+            let configs = configs.into_iter().filter(is_requested).map(|config| row(config, request));
             DescribeConfigsResult {
                 resource_type: resource.resource_type,
                 resource_name: resource.resource_name.clone(),
@@ -76,7 +76,7 @@ fn describe(
                 ..DescribeConfigsResult::default()
             }
         }
-        Err(refusal) => refused(resource, refusal),
+        Err(refusal) => error_result(resource, refusal),
     }
 }
 
@@ -84,7 +84,7 @@ fn configs(broker: &Broker, resource: &DescribeConfigsResource) -> Result<Vec<De
     let name = resource.resource_name.as_str();
     let layers = broker.layers();
     if resource.resource_type == BROKER_LOGGER {
-        check_own(broker, name, false)?;
+        check_own_broker_id(broker, name, false)?;
         return Ok(loggers(broker));
     }
     match ResourceType::from_number(resource.resource_type) {
@@ -98,7 +98,7 @@ fn configs(broker: &Broker, resource: &DescribeConfigsResource) -> Result<Vec<De
         }
         Some(ResourceType::Broker) if name.is_empty() => Ok(layers.describe_broker_default()),
         Some(ResourceType::Broker) => {
-            check_own(broker, name, true)?;
+            check_own_broker_id(broker, name, true)?;
             Ok(layers.describe_broker())
         }
         Some(ResourceType::ClientMetrics) if name.is_empty() => {
@@ -170,11 +170,11 @@ fn untyped(name: &str, value: String, source: ConfigSource) -> DescribedConfig {
 }
 
 /// Checks that `name` is this broker's id: a broker knows only its own configs and loggers.
-fn check_own(broker: &Broker, name: &str, or_all: bool) -> Result<(), Refusal> {
+fn check_own_broker_id(broker: &Broker, name: &str, allows_default: bool) -> Result<(), Refusal> {
     let own = broker.node();
     match name.parse::<i32>() {
         Ok(id) if id == own.0 => Ok(()),
-        Ok(id) if or_all => {
+        Ok(id) if allows_default => {
             Err(invalid(format!("Unexpected broker id, expected {own} or empty string, but received {id}")))
         }
         Ok(id) => Err(invalid(format!("Unexpected broker id, expected {own} but received {id}"))),
@@ -195,7 +195,7 @@ fn invalid(message: impl Into<String>) -> Refusal {
 }
 
 fn overrides(broker: &Broker, kind: ResourceType, name: &str) -> Properties {
-    texts(&broker.image().config(&Resource { kind, name: name.into() }))
+    to_properties(&broker.image().config(&Resource { kind, name: name.into() }))
 }
 
 fn row(config: DescribedConfig, request: &DescribeConfigsRequest) -> DescribeConfigsResourceResult {

@@ -16,9 +16,9 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let with_operations = request.include_authorized_operations;
     let version = call.context.header.api_version;
     let (context, ticket, replies) = (call.context.clone(), call.ticket, call.replies.clone());
-    let otherwise = request.groups.iter().map(|id| refusal(id, ErrorCode::NOT_COORDINATOR)).collect();
+    let fallback = request.groups.iter().map(|id| error_result(id, ErrorCode::NOT_COORDINATOR)).collect();
     let rights = call.rights();
-    let parts = gather(otherwise, move |mut groups: Vec<DescribedGroup>| {
+    let parts = gather(fallback, move |mut groups: Vec<DescribedGroup>| {
         for group in groups.iter_mut().filter(|group| with_operations && group.error_code.is_none()) {
             group.authorized_operations = rights.operations(ResourceType::Group, &group.group_id);
         }
@@ -28,20 +28,20 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let (image, rights) = (call.broker.image(), call.rights());
     for (id, part) in request.groups.into_iter().zip(parts) {
         if let Err(code) = rights.group(Operation::Describe, &id) {
-            part.give(refusal(&id, code));
+            part.complete(error_result(&id, code));
             continue;
         }
         let group = id.clone();
-        call.broker.groups().look(&image, &group, move |shard| {
-            part.give(match shard {
+        call.broker.groups().read(&image, &group, move |shard| {
+            part.complete(match shard {
                 Ok(shard) => describe(shard.soft(), shard.committed(), &id, version),
-                Err(code) => refusal(&id, code),
+                Err(code) => error_result(&id, code),
             });
         });
     }
     Ok(())
 }
 
-fn refusal(id: &str, error_code: ErrorCode) -> DescribedGroup {
+fn error_result(id: &str, error_code: ErrorCode) -> DescribedGroup {
     DescribedGroup { group_id: id.to_owned(), error_code, ..DescribedGroup::default() }
 }

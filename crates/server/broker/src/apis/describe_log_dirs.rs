@@ -17,28 +17,28 @@ use crate::partition::PartitionHandle;
 
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: DescribeLogDirsRequest = call.decode()?;
-    let asked = asked(&request);
+    let requested = requested_partitions(&request);
     let partitions = call.broker.partitions();
     let dirs = call.broker.log_dirs();
-    let results = dirs.iter().map(|dir| describe(call.broker, dir, &partitions, asked.as_ref()));
+    let results = dirs.iter().map(|dir| describe(call.broker, dir, &partitions, requested.as_ref()));
     let response = DescribeLogDirsResponse { results: results.collect(), ..Default::default() };
     call.answer(&response)
 }
 
 /// Returns the requested partitions, or `None` for all.
-fn asked(request: &DescribeLogDirsRequest) -> Option<BTreeSet<(&str, i32)>> {
-    let mut asked = BTreeSet::new();
+fn requested_partitions(request: &DescribeLogDirsRequest) -> Option<BTreeSet<(&str, i32)>> {
+    let mut requested = BTreeSet::new();
     for topic in request.topics.as_ref()? {
-        asked.extend(topic.partitions.iter().map(|index| (topic.topic.as_str(), *index)));
+        requested.extend(topic.partitions.iter().map(|index| (topic.topic.as_str(), *index)));
     }
-    Some(asked)
+    Some(requested)
 }
 
 fn describe(
     broker: &Broker,
     dir: &Arc<LogDirState>,
     partitions: &[PartitionHandle],
-    asked: Option<&BTreeSet<(&str, i32)>>,
+    requested: Option<&BTreeSet<(&str, i32)>>,
 ) -> DescribeLogDirsResult {
     let facts = broker.log_dir_facts(dir.path());
     let log_dir = facts.absolute.display().to_string();
@@ -54,8 +54,9 @@ fn describe(
     let mut topics: BTreeMap<String, Vec<DescribeLogDirsPartition>> = BTreeMap::new();
     for handle in partitions {
         let shared = &handle.shared;
-        let is_asked = asked.is_none_or(|asked| asked.contains(&(shared.topic.as_ref(), shared.index.0)));
-        if is_asked && Arc::ptr_eq(&shared.log_dir(), dir) {
+        let is_requested =
+            requested.is_none_or(|requested| requested.contains(&(shared.topic.as_ref(), shared.index.0)));
+        if is_requested && Arc::ptr_eq(&shared.log_dir(), dir) {
             topics.entry(shared.topic.to_string()).or_default().push(DescribeLogDirsPartition {
                 partition_index: shared.index.0,
                 partition_size: i64::try_from(shared.reader().size_bytes()).unwrap_or(i64::MAX),
@@ -65,14 +66,15 @@ fn describe(
             });
         }
     }
-    for moved in broker.moves().all() {
-        let shared = &moved.handle.shared;
-        let is_asked = asked.is_none_or(|asked| asked.contains(&(shared.topic.as_ref(), shared.index.0)));
-        if is_asked && Arc::ptr_eq(&moved.target, dir) {
+    for replica_move in broker.moves().all() {
+        let shared = &replica_move.handle.shared;
+        let is_requested =
+            requested.is_none_or(|requested| requested.contains(&(shared.topic.as_ref(), shared.index.0)));
+        if is_requested && Arc::ptr_eq(&replica_move.target, dir) {
             topics.entry(shared.topic.to_string()).or_default().push(DescribeLogDirsPartition {
                 partition_index: shared.index.0,
-                partition_size: i64::try_from(moved.future.size_bytes()).unwrap_or(i64::MAX),
-                offset_lag: shared.reader().ends().log_end.0 - moved.future.ends().log_end.0,
+                partition_size: i64::try_from(replica_move.future.size_bytes()).unwrap_or(i64::MAX),
+                offset_lag: shared.reader().ends().log_end.0 - replica_move.future.ends().log_end.0,
                 is_future_key: true,
             });
         }

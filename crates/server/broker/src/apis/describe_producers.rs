@@ -32,15 +32,15 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
         let response = DescribeProducersResponse { topics, ..DescribeProducersResponse::default() };
         replies.answer(ticket, call::reply(&context, &response));
     };
-    let asked: Vec<(&str, i32)> = request
+    let requested: Vec<(&str, i32)> = request
         .topics
         .iter()
         .flat_map(|topic| topic.partition_indexes.iter().map(|index| (topic.name.as_str(), *index)))
         .collect();
-    let gone = |(_, index): &(&str, i32)| refusal(*index, ErrorCode::NOT_LEADER_OR_FOLLOWER, None);
-    let parts = gather(asked.iter().map(gone).collect(), finish);
+    let fallback = |(_, index): &(&str, i32)| error_result(*index, ErrorCode::NOT_LEADER_OR_FOLLOWER, None);
+    let parts = gather(requested.iter().map(fallback).collect(), finish);
     let rights = call.rights();
-    for ((topic, index), part) in asked.into_iter().zip(parts) {
+    for ((topic, index), part) in requested.into_iter().zip(parts) {
         match rights
             .topic(Operation::Read, topic)
             .map_err(|code| (code, None))
@@ -48,12 +48,12 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
         {
             Ok(handle) => {
                 let visit = Box::new(move |log: &mut Log, _| {
-                    part.give(describe(log, index));
+                    part.complete(describe(log, index));
                     Ok(())
                 });
                 call.gathered.push(&handle.shard, Op::Visit(handle.slot, visit));
             }
-            Err((code, message)) => part.give(refusal(index, code, message)),
+            Err((code, message)) => part.complete(error_result(index, code, message)),
         }
     }
     Ok(())
@@ -62,12 +62,16 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
 fn find(broker: &Broker, topic: &str, index: i32) -> Result<PartitionHandle, (ErrorCode, Option<String>)> {
     let image = broker.image();
     // Kafka sets an error message only for errors that it finds before it looks up the partition.
-    let code = super::metadata::why_absent(topic);
+    let code = super::metadata::missing_topic_error(topic);
     let id = image.topic_by_name(topic).ok_or_else(|| (code, Some(code.message().to_owned())))?.id;
     broker.partition(id, PartitionIndex(index)).map_err(|code| (code, None))
 }
 
-fn refusal(partition_index: i32, error_code: ErrorCode, error_message: Option<String>) -> PartitionResponse {
+fn error_result(
+    partition_index: i32,
+    error_code: ErrorCode,
+    error_message: Option<String>,
+) -> PartitionResponse {
     PartitionResponse { partition_index, error_code, error_message, ..PartitionResponse::default() }
 }
 

@@ -11,7 +11,7 @@ use crate::call::Call;
 
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: DescribeQuorumRequest = call.decode()?;
-    call.decide(ControllerVerb::DescribeQuorum(request.clone()), move |answer| match answer {
+    call.decide(ControllerVerb::DescribeQuorum(request.clone()), move |result| match result {
         Ok(ControllerReply::DescribeQuorum(response)) => Ok(response),
         Ok(other) => Err(other),
         // On this error, a client that talks to controllers directly tries the other ones.

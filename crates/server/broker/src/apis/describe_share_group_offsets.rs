@@ -32,7 +32,7 @@ use crate::share::request::by_topic;
 /// The ListOffsets timestamp of the high watermark.
 const LATEST: i64 = -1;
 
-type Ends = BTreeMap<TopicIdPartition, Result<i64, ErrorCode>>;
+type HighWatermarks = BTreeMap<TopicIdPartition, Result<i64, ErrorCode>>;
 
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: DescribeShareGroupOffsetsRequest = call.decode()?;
@@ -46,20 +46,20 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
             .collect(),
         respond,
     );
-    for (asked, part) in request.groups.into_iter().zip(parts) {
-        let (group, rights) = match ShareGroup::authorize(&call, &asked.group_id, Operation::Describe) {
+    for (requested, part) in request.groups.into_iter().zip(parts) {
+        let (group, rights) = match ShareGroup::authorize(&call, &requested.group_id, Operation::Describe) {
             Ok(group) => (group, call.rights()),
             Err(refusal) => {
-                part.give(error(&asked.group_id, refusal));
+                part.complete(error(&requested.group_id, refusal));
                 continue;
             }
         };
-        match asked.topics {
+        match requested.topics {
             Some(topics) => describe(group.clone(), named_topics(&group.broker, &rights, topics), part),
-            None => call.broker.groups().look(&call.broker.image(), &asked.group_id, move |shard| {
+            None => call.broker.groups().read(&call.broker.image(), &requested.group_id, move |shard| {
                 let partitions = match shard {
                     Ok(shard) => initialized_partitions(shard.committed(), &group.id),
-                    Err(code) => return part.give(error(&group.id, Refusal::of(code))),
+                    Err(code) => return part.complete(error(&group.id, Refusal::of(code))),
                 };
                 let image = group.broker.image();
                 let topics =
@@ -147,7 +147,7 @@ fn describe(group: ShareGroup, mut topics: Vec<Topic>, part: Part<Group>) {
                             }
                         }
                     }
-                    part.give(Group {
+                    part.complete(Group {
                         group_id: group.id.to_string(),
                         topics,
                         error_code: ErrorCode::NONE,
@@ -163,7 +163,7 @@ fn describe(group: ShareGroup, mut topics: Vec<Topic>, part: Part<Group>) {
 fn high_watermarks(
     broker: &Broker,
     partitions: Vec<TopicIdPartition>,
-    then: impl FnOnce(Ends) + Send + 'static,
+    then: impl FnOnce(HighWatermarks) + Send + 'static,
 ) {
     let image = broker.image();
     let mut by_leader: BTreeMap<NodeId, Vec<TopicIdPartition>> = BTreeMap::new();
@@ -177,7 +177,7 @@ fn high_watermarks(
         partitions
             .iter()
             .map(|partition| (*partition, Err(ErrorCode::LEADER_NOT_AVAILABLE)))
-            .collect::<Ends>()
+            .collect::<HighWatermarks>()
     };
     let parts = gather(by_leader.values().map(unavailable).collect(), |ends| {
         then(ends.into_iter().flatten().collect())
@@ -187,7 +187,7 @@ fn high_watermarks(
             let end = |(topic, index): TopicIdPartition| {
                 broker.led(topic, index).map(|handle| handle.shared.reader().ends().high_watermark.0)
             };
-            part.give(partitions.into_iter().map(|partition| (partition, end(partition))).collect());
+            part.complete(partitions.into_iter().map(|partition| (partition, end(partition))).collect());
             continue;
         }
         let wanted = partitions.iter().map(|(topic, index)| {
@@ -220,7 +220,7 @@ fn high_watermarks(
                     )
                 })
             });
-            part.give(ends.collect());
+            part.complete(ends.collect());
         });
         broker.others().submit_one(Question { node, request, on_answer });
     }

@@ -1,7 +1,7 @@
 //! DescribeTopicPartitions: topics and their partitions, paginated (KIP-966).
 //!
 //! Invariant: every page but the last has at least one partition and a cursor to the next page. Checked by
-//! the test `pages_follow_one_another`.
+//! the test `pagination_matches_kafka`.
 
 use std::collections::BTreeSet;
 
@@ -16,26 +16,26 @@ use protocol::messages::describe_topic_partitions_response::{
 };
 use security::acl::{Operation, ResourceType};
 
-use super::metadata::{partition_response, why_absent};
+use super::metadata::{missing_topic_error, partition_response};
 use crate::access::Rights;
 use crate::broker::Broker;
 use crate::call::Call;
 
 /// The Metadata version that describes a partition in the same way as this API.
-const AS_METADATA: i16 = 12;
+const EQUIVALENT_METADATA_VERSION: i16 = 12;
 
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: DescribeTopicPartitionsRequest = call.decode()?;
-    let most = call.broker.config().max_request_partition_size_limit;
-    call.answer(&page(&call.broker.image(), &request, most, &call.rights()))
+    let broker_limit = call.broker.config().max_request_partition_size_limit;
+    call.answer(&page(&call.broker.image(), &request, broker_limit, &call.rights()))
 }
 
-/// Returns one page of the requested topics (all, if none is named), from the cursor on. `most` is the
-/// broker's limit on partitions.
+/// Returns one page of the requested topics (all, if none is named), from the cursor on. `broker_limit` is
+/// the broker's limit on partitions.
 fn page(
     image: &Image,
     request: &DescribeTopicPartitionsRequest,
-    most: i32,
+    broker_limit: i32,
     rights: &Rights,
 ) -> DescribeTopicPartitionsResponse {
     let mut response = DescribeTopicPartitionsResponse::default();
@@ -53,29 +53,32 @@ fn page(
         false => request.topics.iter().map(|topic| topic.name.as_str()).collect(),
     };
     if begin < 0 || !(wants_all || first.is_empty() || names.contains(first)) {
-        response.topics.extend(request.topics.iter().map(|topic| refusal(&topic.name)));
+        response.topics.extend(request.topics.iter().map(|topic| error_result(&topic.name)));
         return response;
     }
-    let mut left = request.response_partition_limit.min(most).max(1) as usize;
+    let mut remaining = request.response_partition_limit.min(broker_limit).max(1) as usize;
     for name in names.split_off(first) {
         let cursor = |partition_index| Cursor { topic_name: name.to_owned(), partition_index };
-        if left == 0 {
+        if remaining == 0 {
             response.next_cursor = Some(cursor(0));
             break;
         }
         if let Err(error_code) = rights.topic(Operation::Describe, name) {
-            response.topics.push(DescribeTopicPartitionsResponseTopic { error_code, ..refusal(name) });
+            response.topics.push(DescribeTopicPartitionsResponseTopic { error_code, ..error_result(name) });
             continue;
         }
         let Some(topic) = image.topic_by_name(name) else {
-            response.topics.push(absent(name, rights));
+            response.topics.push(missing_topic(name, rights));
             continue;
         };
         let begin = PartitionIndex(if name == first { begin } else { 0 });
         let mut rest = topic.partitions.range(begin..);
-        let partitions: Vec<_> =
-            rest.by_ref().take(left).map(|(index, partition)| described(image, *index, partition)).collect();
-        left -= partitions.len();
+        let partitions: Vec<_> = rest
+            .by_ref()
+            .take(remaining)
+            .map(|(index, partition)| described(image, *index, partition))
+            .collect();
+        remaining -= partitions.len();
         response.next_cursor = rest.next().map(|(index, _)| cursor(index.0));
         response.topics.push(DescribeTopicPartitionsResponseTopic {
             name: Some(name.to_owned()),
@@ -97,7 +100,7 @@ fn described(
     index: PartitionIndex,
     partition: &Partition,
 ) -> DescribeTopicPartitionsResponsePartition {
-    let known = partition_response(image, index.0, partition, AS_METADATA);
+    let known = partition_response(image, index.0, partition, EQUIVALENT_METADATA_VERSION);
     let ids = |nodes: &[NodeId]| Some(nodes.iter().map(|node| node.0).collect());
     DescribeTopicPartitionsResponsePartition {
         error_code: known.error_code,
@@ -117,9 +120,9 @@ fn described(
 }
 
 /// Returns the result for a requested topic that does not exist.
-fn absent(name: &str, rights: &Rights) -> DescribeTopicPartitionsResponseTopic {
+fn missing_topic(name: &str, rights: &Rights) -> DescribeTopicPartitionsResponseTopic {
     DescribeTopicPartitionsResponseTopic {
-        error_code: why_absent(name),
+        error_code: missing_topic_error(name),
         name: Some(name.to_owned()),
         is_internal: Broker::is_internal(name),
         topic_authorized_operations: rights.operations(ResourceType::Topic, name),
@@ -128,7 +131,7 @@ fn absent(name: &str, rights: &Rights) -> DescribeTopicPartitionsResponseTopic {
 }
 
 /// Returns the result for an invalid cursor: its topic was not requested, or its partition is negative.
-fn refusal(name: &str) -> DescribeTopicPartitionsResponseTopic {
+fn error_result(name: &str) -> DescribeTopicPartitionsResponseTopic {
     DescribeTopicPartitionsResponseTopic {
         error_code: ErrorCode::INVALID_REQUEST,
         name: Some(name.to_owned()),
@@ -145,10 +148,11 @@ mod tests {
 
     /// `a b 3 from a 1` requests topics `a` and `b`, at most three partitions, with the cursor at partition 1
     /// of `a`. `expect` is the response in a similar notation.
-    fn check(asked: &str, expect: &str) {
-        let (asked, from) =
-            asked.split_once(" from ").map_or((asked, None), |(asked, from)| (asked, Some(from)));
-        let (names, limit) = asked.rsplit_once(' ').unwrap_or(("", asked));
+    fn check(requested: &str, expect: &str) {
+        let (requested, from) = requested
+            .split_once(" from ")
+            .map_or((requested, None), |(requested, from)| (requested, Some(from)));
+        let (names, limit) = requested.rsplit_once(' ').unwrap_or(("", requested));
         let request = DescribeTopicPartitionsRequest {
             topics: names.split_whitespace().map(|name| TopicRequest { name: name.to_owned() }).collect(),
             response_partition_limit: limit.parse().unwrap(),
@@ -158,24 +162,24 @@ mod tests {
             }),
         };
         let response = page(&image(&[("a", 3), ("b", 2)]), &request, 2000, &Rights::UNRESTRICTED);
-        let mut said: Vec<String> = Vec::new();
+        let mut actual: Vec<String> = Vec::new();
         for topic in &response.topics {
             let indexes: Vec<_> = topic.partitions.iter().map(|one| one.partition_index).collect();
             let name = topic.name.as_deref().unwrap();
-            said.push(match topic.error_code {
+            actual.push(match topic.error_code {
                 ErrorCode::NONE => format!("{name} {indexes:?}"),
                 code => format!("{name} {}", code.0),
             });
         }
-        said.extend(
+        actual.extend(
             response.next_cursor.map(|next| format!("next {} {}", next.topic_name, next.partition_index)),
         );
-        assert_eq!(said.join("; "), expect, "{asked} from {from:?}");
+        assert_eq!(actual.join("; "), expect, "{requested} from {from:?}");
     }
 
     /// The expected values are Apache Kafka 4.3.0's responses.
     #[test]
-    fn pages_follow_one_another() {
+    fn pagination_matches_kafka() {
         check("2000", "a [0, 1, 2]; b [0, 1]");
         check("3", "a [0, 1, 2]; next b 0");
         check("b a missing b*d a 2000", "a [0, 1, 2]; b [0, 1]; b*d 17; missing 3");

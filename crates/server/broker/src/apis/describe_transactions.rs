@@ -18,24 +18,24 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
         transaction_states,
         ..DescribeTransactionsResponse::default()
     });
-    let gone = |id: &String| refusal(id, ErrorCode::NOT_COORDINATOR);
-    let parts = gather(request.transactional_ids.iter().map(gone).collect(), finish);
+    let fallback = |id: &String| error_result(id, ErrorCode::NOT_COORDINATOR);
+    let parts = gather(request.transactional_ids.iter().map(fallback).collect(), finish);
     let (image, rights) = (call.broker.image(), call.rights());
     for (id, part) in request.transactional_ids.into_iter().zip(parts) {
         if let Err(code) = rights.transactional_id(Operation::Describe, &id) {
-            part.give(refusal(&id, code));
+            part.complete(error_result(&id, code));
             continue;
         }
         if id.is_empty() {
-            part.give(refusal(&id, ErrorCode::INVALID_REQUEST));
+            part.complete(error_result(&id, ErrorCode::INVALID_REQUEST));
             continue;
         }
-        let (asked, rights) = (id.clone(), rights.clone());
-        call.broker.transactions().look(&image, &asked, move |shard| {
-            part.give(match shard.map(|shard| shard.committed().get(&id)) {
+        let (key, rights) = (id.clone(), rights.clone());
+        call.broker.transactions().read(&image, &key, move |shard| {
+            part.complete(match shard.map(|shard| shard.committed().get(&id)) {
                 Ok(Some(transaction)) => describe(id, transaction, &rights),
-                Ok(None) => refusal(&id, ErrorCode::TRANSACTIONAL_ID_NOT_FOUND),
-                Err(code) => refusal(&id, code),
+                Ok(None) => error_result(&id, ErrorCode::TRANSACTIONAL_ID_NOT_FOUND),
+                Err(code) => error_result(&id, code),
             });
         });
     }
@@ -67,6 +67,6 @@ fn describe(
     }
 }
 
-fn refusal(id: &str, error_code: ErrorCode) -> TransactionState {
+fn error_result(id: &str, error_code: ErrorCode) -> TransactionState {
     TransactionState { error_code, transactional_id: id.to_owned(), ..TransactionState::default() }
 }

@@ -12,7 +12,7 @@ use protocol::messages::end_txn_response::EndTxnResponse;
 use security::acl::Operation;
 use transactions::{EPOCH_A_TRANSACTION, TransactionalId, Verb};
 
-use super::init_producer_id::producer_in;
+use super::init_producer_id::producer_of_reply;
 use crate::call::Call;
 use crate::transactions::TransactionCoordinators;
 
@@ -33,9 +33,9 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let version = if call.context.header.api_version >= EPOCHS_FROM { EPOCH_A_TRANSACTION } else { 0 };
     let committed = request.committed;
     let verb = move |fresh| Verb::EndTxn { id: id.clone(), producer, committed, version, fresh };
-    let told = call.told();
-    let on_reply = call.answer_later(move |reply| respond(producer_in(reply).map_err(told)));
-    TransactionCoordinators::decide_with_id(call.broker, &request.transactional_id, verb, on_reply);
+    let downgrade = call.told();
+    let on_reply = call.answer_later(move |reply| respond(producer_of_reply(reply).map_err(downgrade)));
+    TransactionCoordinators::submit_with_producer_id(call.broker, &request.transactional_id, verb, on_reply);
     Ok(())
 }
 

@@ -63,8 +63,8 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     if let Err(code) = allowed {
         return call.answer(&enclose(&header, Ok(error_response::to(request, code)?)));
     }
-    call.ask_controller_as(&caller, &header.clone(), verb, move |context, answer| {
-        call::reply(context, &enclose(&header, answer.map(Response::from)))
+    call.submit_to_controller_as(&caller, &header.clone(), verb, move |context, result| {
+        call::reply(context, &enclose(&header, result.map(Response::from)))
     });
     Ok(())
 }

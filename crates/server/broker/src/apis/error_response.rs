@@ -26,7 +26,7 @@ pub(crate) fn to(request: Request, error_code: ErrorCode) -> Result<Response, Cl
             Response::AlterPartitionReassignments(reassignments::refusal(&request, &refusal))
         }
         Request::AlterReplicaLogDirs(request) => {
-            Response::AlterReplicaLogDirs(super::alter_replica_log_dirs::refusal(&request, error_code))
+            Response::AlterReplicaLogDirs(super::alter_replica_log_dirs::error_response(&request, error_code))
         }
         Request::WriteTxnMarkers(request) => Response::WriteTxnMarkers(super::write_txn_markers::respond(
             &request.markers,

@@ -76,7 +76,7 @@ fn denied_follower(request: &FetchRequest, version: i16) -> FetchResponse {
         push(
             &mut response.responses,
             &partition.key,
-            read::refused(&partition, ErrorCode::TOPIC_AUTHORIZATION_FAILED),
+            read::error_data(&partition, ErrorCode::TOPIC_AUTHORIZATION_FAILED),
         );
     }
     response

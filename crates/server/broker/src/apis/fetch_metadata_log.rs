@@ -14,15 +14,19 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: FetchRequest = call.decode()?;
     let image = call.broker.image();
     match Asked::from_fetch(&request, image.cluster_id()) {
-        Ok(asked) => ask(&call, asked, Answer::to_fetch),
+        Ok(raft_request) => submit_raft_request(&call, raft_request, Answer::to_fetch),
         Err(error_code) => return call.answer(&FetchResponse { error_code, ..Default::default() }),
     }
     Ok(())
 }
 
 /// Submits a KRaft request to this node's replica of the metadata log.
-pub(super) fn ask<M: Message + 'static>(call: &Call<'_>, asked: Asked, respond: fn(Answer) -> M) {
+pub(super) fn submit_raft_request<M: Message + 'static>(
+    call: &Call<'_>,
+    raft_request: Asked,
+    respond: fn(Answer) -> M,
+) {
     let (context, ticket, replies) = (call.context.clone(), call.ticket, call.replies.clone());
     let on_answer = Box::new(move |answer| replies.answer(ticket, call::reply(&context, &respond(answer))));
-    call.broker.controller().push(Submission::Replica(asked, on_answer));
+    call.broker.controller().push(Submission::Replica(raft_request, on_answer));
 }

@@ -6,14 +6,14 @@ use protocol::messages::fetch_snapshot_request::FetchSnapshotRequest;
 use protocol::messages::fetch_snapshot_response::FetchSnapshotResponse;
 use quorum::{Answer, Asked};
 
-use super::fetch_metadata_log::ask;
+use super::fetch_metadata_log::submit_raft_request;
 use crate::call::Call;
 
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: FetchSnapshotRequest = call.decode()?;
     let image = call.broker.image();
     match Asked::from_snapshot(&request, image.cluster_id()) {
-        Ok(asked) => ask(&call, asked, Answer::to_snapshot),
+        Ok(raft_request) => submit_raft_request(&call, raft_request, Answer::to_snapshot),
         Err(ErrorCode::INCONSISTENT_CLUSTER_ID) => {
             let error_code = ErrorCode::INCONSISTENT_CLUSTER_ID;
             return call.answer(&FetchSnapshotResponse { error_code, ..Default::default() });

@@ -32,19 +32,19 @@ const TRANSACTION: i8 = 1;
 const SHARE: i8 = 2;
 
 /// The coordinator, or an error code and message.
-type Found = Result<BrokerEndpoint, (ErrorCode, String)>;
+type FindResult = Result<BrokerEndpoint, (ErrorCode, String)>;
 
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: FindCoordinatorRequest = call.decode()?;
     let rights = call.rights();
-    let find = |key: &str| -> Found {
+    let find = |key: &str| -> FindResult {
         let allowed = match request.key_type {
             GROUP => rights.group(Operation::Describe, key),
             TRANSACTION => rights.transactional_id(Operation::Describe, key),
             _ => rights.cluster(Operation::ClusterAction),
         };
         allowed.map_err(|code| (code, code.message().to_owned()))?;
-        let refused = ErrorCode::INVALID_REQUEST;
+        let invalid = ErrorCode::INVALID_REQUEST;
         match request.key_type {
             GROUP => find(&call, OFFSETS_TOPIC, |image| GroupCoordinators::partition_of(image, key))
                 .map_err(|code| (code, code.message().to_owned())),
@@ -57,11 +57,11 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
                     .parse()
                     .ok()
                     .filter(|_| call.context.header.api_version >= SHARE_FROM)
-                    .ok_or((refused, String::new()))?;
+                    .ok_or((invalid, String::new()))?;
                 find(&call, ::share::STATE_TOPIC, |image| Shares::state_partition(image, &key))
                     .map_err(|code| (code, code.message().to_owned()))
             }
-            _ => Err((refused, refused.message().to_owned())),
+            _ => Err((invalid, invalid.message().to_owned())),
         }
     };
     if call.context.header.api_version >= KEYS_FROM {
@@ -99,7 +99,7 @@ fn find(
     found.ok_or(ErrorCode::COORDINATOR_NOT_AVAILABLE)
 }
 
-fn row(key: &str, found: Found) -> Coordinator {
+fn row(key: &str, found: FindResult) -> Coordinator {
     let key = key.to_owned();
     match found {
         Ok(BrokerEndpoint { id, host, port, .. }) => Coordinator {

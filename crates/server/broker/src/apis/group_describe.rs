@@ -20,7 +20,7 @@ const HAS_DENIED_TOPICS: &str =
     "The group has described topic(s) that the client is not authorized to describe.";
 
 /// The description of one type of group.
-trait Described: Send + Sized + 'static {
+trait GroupDescription: Send + Sized + 'static {
     type Response: Message;
     /// The error message for a group with a topic that the caller may not describe.
     const DENIED: &'static str;
@@ -34,7 +34,7 @@ trait Described: Send + Sized + 'static {
 
 macro_rules! described {
     ($module:ident, $response:ident, $denied:expr, $group:ident => $topics:expr) => {
-        impl Described for $module::DescribedGroup {
+        impl GroupDescription for $module::DescribedGroup {
             type Response = $response;
             const DENIED: &'static str = $denied;
 
@@ -113,7 +113,7 @@ pub(crate) fn streams_groups(mut call: Call<'_>) -> Result<(), Close> {
     )
 }
 
-fn describe<G: Described>(
+fn describe<G: GroupDescription>(
     call: &Call<'_>,
     is_enabled: bool,
     ids: Vec<String>,
@@ -124,9 +124,9 @@ fn describe<G: Described>(
     if !is_enabled {
         return call.answer(&G::response(errors(ErrorCode::UNSUPPORTED_VERSION)));
     }
-    let (rights, asked) = (call.rights(), ids.clone());
+    let (rights, requested_ids) = (call.rights(), ids.clone());
     let respond = call.answer_later(move |mut groups: Vec<G>| {
-        for (group, id) in groups.iter_mut().zip(&asked) {
+        for (group, id) in groups.iter_mut().zip(&requested_ids) {
             let allowed = group.topics().try_for_each(|topic| rights.topic(Operation::Describe, topic));
             if let Err(code) = allowed {
                 *group = G::error(id, code, Some(G::DENIED));
@@ -141,10 +141,10 @@ fn describe<G: Described>(
     let (image, rights) = (call.broker.image(), call.rights());
     for (id, part) in ids.into_iter().zip(parts) {
         match rights.group(Operation::Describe, &id) {
-            Err(code) => part.give(G::error(&id, code, None)),
-            Ok(()) if id.is_empty() => part.give(G::error(&id, ErrorCode::INVALID_GROUP_ID, None)),
-            Ok(()) => call.broker.groups().look(&image, &id.clone(), move |shard| {
-                part.give(shard.map_or_else(
+            Err(code) => part.complete(G::error(&id, code, None)),
+            Ok(()) if id.is_empty() => part.complete(G::error(&id, ErrorCode::INVALID_GROUP_ID, None)),
+            Ok(()) => call.broker.groups().read(&image, &id.clone(), move |shard| {
+                part.complete(shard.map_or_else(
                     |code| G::error(&id, code, None),
                     |shard| describe(shard.soft(), shard.committed(), &id),
                 ));

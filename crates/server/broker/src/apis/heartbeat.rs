@@ -13,18 +13,18 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: HeartbeatRequest = call.decode()?;
     let group = request.group_id.clone();
     if let Err(code) = call.rights().group(Operation::Read, &group) {
-        return call.answer(&refusal(code));
+        return call.answer(&error_response(code));
     }
-    call.coordinate(&group, Verb::Heartbeat(request), |answer| match answer {
+    call.coordinate(&group, Verb::Heartbeat(request), |result| match result {
         Ok(Reply::Heartbeat(response)) => Some(response),
         Ok(_) => None,
         // As in Kafka, a loading coordinator reports success, so that the member keeps consuming.
         Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS) => Some(HeartbeatResponse::default()),
-        Err(code) => Some(refusal(code)),
+        Err(code) => Some(error_response(code)),
     });
     Ok(())
 }
 
-fn refusal(error_code: ErrorCode) -> HeartbeatResponse {
+fn error_response(error_code: ErrorCode) -> HeartbeatResponse {
     HeartbeatResponse { error_code, ..HeartbeatResponse::default() }
 }

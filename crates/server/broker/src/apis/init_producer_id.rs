@@ -54,14 +54,14 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     }
     let transactional_id = TransactionalId::from(id);
     let verb = move |fresh| Verb::InitProducerId { id: transactional_id.clone(), timeout_ms, had, fresh };
-    let told = call.told();
-    let on_reply = call.answer_later(move |reply| respond(producer_in(reply).map_err(told)));
-    TransactionCoordinators::decide_with_id(call.broker, id, verb, on_reply);
+    let downgrade = call.told();
+    let on_reply = call.answer_later(move |reply| respond(producer_of_reply(reply).map_err(downgrade)));
+    TransactionCoordinators::submit_with_producer_id(call.broker, id, verb, on_reply);
     Ok(())
 }
 
 /// Extracts the producer id and epoch from the coordinator's reply.
-pub(super) fn producer_in(reply: Result<Reply, ErrorCode>) -> Result<Producer, ErrorCode> {
+pub(super) fn producer_of_reply(reply: Result<Reply, ErrorCode>) -> Result<Producer, ErrorCode> {
     match reply? {
         Reply::Producer(producer) => producer,
         _ => Err(ErrorCode::UNKNOWN_SERVER_ERROR),

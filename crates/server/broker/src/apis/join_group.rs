@@ -17,17 +17,17 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let group = request.group_id.clone();
     let version = call.context.header.api_version;
     if let Err(code) = call.rights().group(Operation::Read, &group) {
-        return call.answer(&refusal(code, version));
+        return call.answer(&error_response(code, version));
     }
-    call.coordinate(&group, Verb::JoinGroup(request), move |answer| match answer {
+    call.coordinate(&group, Verb::JoinGroup(request), move |result| match result {
         Ok(Reply::JoinGroup(response)) => Some(response),
         Ok(_) => None,
-        Err(code) => Some(refusal(code, version)),
+        Err(code) => Some(error_response(code, version)),
     });
     Ok(())
 }
 
-fn refusal(error_code: ErrorCode, version: i16) -> JoinGroupResponse {
+fn error_response(error_code: ErrorCode, version: i16) -> JoinGroupResponse {
     let protocol_name = (version < NO_PROTOCOL_FROM).then(String::new);
     JoinGroupResponse { error_code, protocol_name, ..JoinGroupResponse::default() }
 }

@@ -65,12 +65,13 @@ mod tests {
 
     /// The expected values are Apache Kafka 4.3.0's responses.
     #[test]
-    fn kinds_come_in_kafkas_order_and_once() {
+    fn resource_types_are_deduplicated_and_in_kafkas_order() {
         let image = image(&[("b", 1), ("a", 1)]);
         let check = |kinds: &[i8], expect: Option<&str>| {
             let listed = list(&image, kinds.to_vec()).map(|resources| {
-                let said = resources.iter().map(|one| format!("{} {}", one.resource_type, one.resource_name));
-                said.collect::<Vec<_>>().join("; ")
+                let lines =
+                    resources.iter().map(|one| format!("{} {}", one.resource_type, one.resource_name));
+                lines.collect::<Vec<_>>().join("; ")
             });
             assert_eq!(listed.as_deref(), expect, "{kinds:?}");
         };

@@ -15,9 +15,9 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let partitions = call.broker.groups().partitions();
     let (context, ticket, replies) = (call.context.clone(), call.ticket, call.replies.clone());
     // A partition that this broker has resigned meanwhile contributes no groups.
-    let otherwise = partitions.iter().map(|_| Err(ErrorCode::NOT_COORDINATOR)).collect();
+    let fallback = partitions.iter().map(|_| Err(ErrorCode::NOT_COORDINATOR)).collect();
     let rights = call.rights();
-    let parts = gather(otherwise, move |lists: Vec<Result<Vec<ListedGroup>, ErrorCode>>| {
+    let parts = gather(fallback, move |lists: Vec<Result<Vec<ListedGroup>, ErrorCode>>| {
         let mut response = ListGroupsResponse::default();
         for list in lists {
             match list {
@@ -36,8 +36,8 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     });
     for (partition, part) in partitions.into_iter().zip(parts) {
         let request = request.clone();
-        call.broker.groups().look_at(partition, move |shard| {
-            part.give(shard.map(|shard| list(shard.soft(), shard.committed(), &request)));
+        call.broker.groups().read_partition(partition, move |shard| {
+            part.complete(shard.map(|shard| list(shard.soft(), shard.committed(), &request)));
         });
     }
     Ok(())

@@ -17,7 +17,7 @@ use storage::read::TimestampOffset;
 
 use crate::call::Call;
 use crate::gather::gather;
-use crate::offset_lookup::{Found, Query};
+use crate::offset_lookup::{LookupResult, OffsetQuery};
 use crate::remote::RemoteSearch;
 
 /// The first version whose response has the leader epoch.
@@ -45,7 +45,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
             let duplicate = duplicates.contains(&(topic.name.as_str(), partition.partition_index));
             let query = allowed.and_then(|()| match duplicate {
                 true => Err(ErrorCode::INVALID_REQUEST),
-                false => Query::new(call.broker, version, &request, &topic.name, partition),
+                false => OffsetQuery::new(call.broker, version, &request, &topic.name, partition),
             });
             let found = match query {
                 Ok(query) if query.is_remote() => {
@@ -58,17 +58,17 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
         }
         topics.push(ListOffsetsTopicResponse { name: topic.name.clone(), partitions });
     }
-    let mut whole = ListOffsetsResponse { topics, ..ListOffsetsResponse::default() };
+    let mut full_response = ListOffsetsResponse { topics, ..ListOffsetsResponse::default() };
     if searches.is_empty() {
-        return call.answer(&whole);
+        return call.answer(&full_response);
     }
-    let (places, queries): (Vec<(usize, usize)>, Vec<Query>) = searches.into_iter().unzip();
-    let finish = call.answer_later(move |found: Vec<Found>| {
-        for ((topic, partition), found) in places.into_iter().zip(found) {
-            let row = &mut whole.topics[topic].partitions[partition];
+    let (positions, queries): (Vec<(usize, usize)>, Vec<OffsetQuery>) = searches.into_iter().unzip();
+    let finish = call.answer_later(move |found: Vec<LookupResult>| {
+        for ((topic, partition), found) in positions.into_iter().zip(found) {
+            let row = &mut full_response.topics[topic].partitions[partition];
             *row = response(version, row.partition_index, found);
         }
-        whole
+        full_response
     });
     let timeout_ms = Some(request.timeout_ms.into())
         .filter(|ms| *ms > 0)
@@ -85,7 +85,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
             query.handle.shared.clone(),
             search,
             call.now.mono.plus_ms(timeout_ms),
-            move |found| part.give(found.and_then(|found| query.visible(found))),
+            move |found| part.complete(found.and_then(|found| query.visible(found))),
         );
     }
     Ok(())

@@ -10,7 +10,7 @@ use crate::call::Call;
 
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: ListPartitionReassignmentsRequest = call.decode()?;
-    call.decide(ControllerVerb::ListReassignments(request), |answer| match answer {
+    call.decide(ControllerVerb::ListReassignments(request), |result| match result {
         Ok(ControllerReply::ListReassignments(response)) => Ok(response),
         Ok(other) => Err(other),
         Err(error_code) => Ok(ListPartitionReassignmentsResponse { error_code, ..Default::default() }),

@@ -16,7 +16,7 @@ use crate::call::Call;
 use crate::gather::gather;
 
 /// A state that Kafka accepts as a filter but never persists.
-const UNWRITTEN: &str = "PrepareEpochFence";
+const TRANSIENT_STATE: &str = "PrepareEpochFence";
 
 /// The filters of a request.
 #[derive(Clone)]
@@ -35,13 +35,14 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
             ..ListTransactionsResponse::default()
         });
     };
-    let is_known = |name: &String| *name == UNWRITTEN || State::ALL.iter().any(|state| state.name() == name);
+    let is_known =
+        |name: &String| *name == TRANSIENT_STATE || State::ALL.iter().any(|state| state.name() == name);
     let unknown_state_filters: Vec<String> =
         request.state_filters.iter().filter(|name| !is_known(name)).cloned().collect();
     let filter = Filter { request, pattern, now: call.now.wall };
     let partitions = call.broker.transactions().partitions();
     // A partition that this broker has resigned meanwhile contributes no transactions.
-    let otherwise = partitions.iter().map(|_| Err(ErrorCode::NOT_COORDINATOR)).collect();
+    let fallback = partitions.iter().map(|_| Err(ErrorCode::NOT_COORDINATOR)).collect();
     let rights = call.rights();
     let finish = call.answer_later(move |lists: Vec<Result<Vec<TransactionState>, ErrorCode>>| {
         let mut response = ListTransactionsResponse { unknown_state_filters, ..Default::default() };
@@ -60,10 +61,10 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
         }
         response
     });
-    for (partition, part) in partitions.into_iter().zip(gather(otherwise, finish)) {
+    for (partition, part) in partitions.into_iter().zip(gather(fallback, finish)) {
         let filter = filter.clone();
-        call.broker.transactions().look_at(partition, move |shard| {
-            part.give(shard.map(|shard| filter.list(shard.committed())));
+        call.broker.transactions().read_partition(partition, move |shard| {
+            part.complete(shard.map(|shard| filter.list(shard.committed())));
         });
     }
     Ok(())
@@ -71,22 +72,22 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
 
 impl Filter {
     fn list(&self, transactions: &Transactions) -> Vec<TransactionState> {
-        let meant = transactions.iter().filter(|(id, transaction)| self.means(id, transaction));
+        let matching = transactions.iter().filter(|(id, transaction)| self.matches(id, transaction));
         let state = |(id, transaction): (&transactions::TransactionalId, &Transaction)| TransactionState {
             transactional_id: id.to_string(),
             producer_id: transaction.producer.id.0,
             transaction_state: transaction.state.name().to_owned(),
         };
-        meant.map(state).collect()
+        matching.map(state).collect()
     }
 
-    fn means(&self, id: &str, transaction: &Transaction) -> bool {
+    fn matches(&self, id: &str, transaction: &Transaction) -> bool {
         let ListTransactionsRequest { state_filters, producer_id_filters, duration_filter, .. } =
             &self.request;
-        let lasted_ms = self.now.0 - transaction.began.map_or(-1, |began| began.0);
+        let duration_ms = self.now.0 - transaction.began.map_or(-1, |began| began.0);
         (state_filters.is_empty() || state_filters.iter().any(|name| name == transaction.state.name()))
             && (producer_id_filters.is_empty() || producer_id_filters.contains(&transaction.producer.id.0))
-            && (*duration_filter < 0 || lasted_ms > *duration_filter)
+            && (*duration_filter < 0 || duration_ms > *duration_filter)
             && self.pattern.as_ref().is_none_or(|pattern| pattern.matches(id))
     }
 }

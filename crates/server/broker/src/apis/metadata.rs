@@ -41,7 +41,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: MetadataRequest = call.decode()?;
     let version = call.context.header.api_version;
     if (10..12).contains(&version) && request.topics.iter().flatten().any(uses_id) {
-        return call.answer(&without_ids(&request));
+        return call.answer(&topic_ids_unsupported(&request));
     }
     let rights = call.rights();
     let response = describe(call.broker, &call.context, &rights, &request, call.now);
@@ -50,21 +50,21 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
         .iter()
         .flat_map(|topic| &topic.partitions)
         .map(|partition| NodeId(partition.leader_id));
-    let Some(until) = call.broker.failover().doubted_until(leaders, call.now) else {
+    let Some(until) = call.broker.failover().suspected_until(leaders, call.now) else {
         return call.answer(&response);
     };
     let (broker, context, now) = (call.broker.clone(), call.context.clone(), call.now);
     let respond = call.answer_later(move |()| describe(&broker, &context, &rights, &request, now));
-    let held: Arc<dyn Expire> = Arc::new(Held(Mutex::new(Some(respond))));
-    call.broker.failover().hold(&held);
-    call.tickets.expire_at(call.ticket, until, held);
+    let delayed: Arc<dyn Expire> = Arc::new(DelayedResponse(Mutex::new(Some(respond))));
+    call.broker.failover().hold(&delayed);
+    call.tickets.expire_at(call.ticket, until, delayed);
     Ok(())
 }
 
 /// A response that waits for a failover; see [`crate::failover`].
-struct Held<F>(Mutex<Option<F>>);
+struct DelayedResponse<F>(Mutex<Option<F>>);
 
-impl<F: FnOnce(()) + Send> Expire for Held<F> {
+impl<F: FnOnce(()) + Send> Expire for DelayedResponse<F> {
     fn expire(&self) {
         let respond = self.0.lock().unwrap_or_else(PoisonError::into_inner).take();
         respond.into_iter().for_each(|respond| respond(()));
@@ -84,9 +84,9 @@ fn describe(
     if !missing.is_empty() {
         broker.create_missing_topics(missing);
     }
-    let seeks_leaders = request.topics.as_ref().is_some_and(|topics| !topics.is_empty());
+    let names_topics = request.topics.as_ref().is_some_and(|topics| !topics.is_empty());
     let endpoints = broker.endpoints(&context.connection).filter(|endpoint| {
-        !endpoint.is_fenced || (seeks_leaders && broker.failover().is_still_listed(endpoint.id, now))
+        !endpoint.is_fenced || (names_topics && broker.failover().is_still_listed(endpoint.id, now))
     });
     let brokers = endpoints.map(|endpoint| MetadataResponseBroker {
         node_id: endpoint.id.0,
@@ -112,7 +112,7 @@ fn uses_id(topic: &MetadataRequestTopic) -> bool {
 }
 
 /// Versions 10 and 11 have a topic id field but must not use it: every topic gets INVALID_REQUEST.
-fn without_ids(request: &MetadataRequest) -> MetadataResponse {
+fn topic_ids_unsupported(request: &MetadataRequest) -> MetadataResponse {
     let refused = |topic: &MetadataRequestTopic| MetadataResponseTopic {
         error_code: ErrorCode::INVALID_REQUEST,
         name: Some(topic.name.clone().unwrap_or_default()),
@@ -141,7 +141,7 @@ fn topics(
         topic_authorized_operations: operations(&topic.name),
         ..response(image, topic, version)
     };
-    let Some(named) = request.topics.as_ref().filter(|topics| version > 0 || !topics.is_empty()) else {
+    let Some(requested) = request.topics.as_ref().filter(|topics| version > 0 || !topics.is_empty()) else {
         return image
             .topics()
             .filter(|topic| rights.may_describe(ResourceType::Topic, &topic.name))
@@ -149,11 +149,11 @@ fn topics(
             .collect();
     };
     // If any topic is requested by id, names are ignored: the Java client leaves them empty.
-    let by_id = named.iter().any(|topic| topic.topic_id != TopicId::ZERO.0);
-    let named = named.iter().filter(|topic| !by_id || topic.topic_id != TopicId::ZERO.0);
+    let by_id = requested.iter().any(|topic| topic.topic_id != TopicId::ZERO.0);
+    let requested = requested.iter().filter(|topic| !by_id || topic.topic_id != TopicId::ZERO.0);
     let mut seen = BTreeSet::new();
     let mut responses = Vec::new();
-    for topic in named {
+    for topic in requested {
         let name = topic.name.as_ref().filter(|_| !by_id);
         if !seen.insert((name, topic.topic_id)) {
             continue;
@@ -185,7 +185,8 @@ fn topics(
                 ..MetadataResponseTopic::default()
             },
             (None, Some(name)) => {
-                let error_code = absent(broker, rights, name, request.allow_auto_topic_creation, missing);
+                let error_code =
+                    auto_create_or_error(broker, rights, name, request.allow_auto_topic_creation, missing);
                 MetadataResponseTopic {
                     error_code,
                     name: Some(name.clone()),
@@ -201,25 +202,25 @@ fn topics(
 
 /// Returns the error for a topic that does not exist, and adds it to `missing` if both the request and the
 /// broker allow auto-creation.
-fn absent(
+fn auto_create_or_error(
     broker: &Broker,
     rights: &Rights,
     name: &str,
     allowed: bool,
     missing: &mut BTreeSet<String>,
 ) -> ErrorCode {
-    let why = why_absent(name);
-    if why == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION && allowed && broker.config().auto_create_topics_enable {
+    let code = missing_topic_error(name);
+    if code == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION && allowed && broker.config().auto_create_topics_enable {
         if let Err(code) = rights.cluster_or_topic(Operation::Create, name) {
             return code;
         }
         missing.insert(name.to_owned());
     }
-    why
+    code
 }
 
 /// Returns UNKNOWN_TOPIC_OR_PARTITION for a valid topic name, and INVALID_TOPIC_EXCEPTION otherwise.
-pub(super) fn why_absent(name: &str) -> ErrorCode {
+pub(super) fn missing_topic_error(name: &str) -> ErrorCode {
     match metadata::controller::names::validate(name) {
         Ok(()) => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
         Err(_) => ErrorCode::INVALID_TOPIC_EXCEPTION,

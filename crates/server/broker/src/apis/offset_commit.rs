@@ -27,33 +27,33 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     }
     let image = call.broker.image();
     let by_id = call.context.header.api_version >= TOPIC_IDS_FROM;
-    let refused = take_refused(&image, &rights, by_id, &mut request);
+    let rejected = remove_rejected(&image, &rights, by_id, &mut request);
     if request.topics.is_empty() {
-        return call.answer(&refused);
+        return call.answer(&rejected);
     }
     let request = Arc::new(request);
     // Kept to build an error response if the coordinator fails the request as a whole.
-    let asked = request.clone();
-    call.coordinate(&request.group_id, Verb::OffsetCommit(request.clone()), move |answer| match answer {
-        Ok(Reply::OffsetCommit(response)) => Some(merge(refused, response)),
+    let original = request.clone();
+    call.coordinate(&request.group_id, Verb::OffsetCommit(request.clone()), move |result| match result {
+        Ok(Reply::OffsetCommit(response)) => Some(merge(rejected, response)),
         Ok(_) => None,
-        Err(code) => Some(merge(refused, refusal(&asked, code))),
+        Err(code) => Some(merge(rejected, refusal(&original, code))),
     });
     Ok(())
 }
 
 /// Removes denied and unknown partitions from the request and returns their errors. The remaining topics have
 /// both name and id.
-pub(super) fn take_refused(
+pub(super) fn remove_rejected(
     image: &Image,
     rights: &crate::access::Rights,
     by_id: bool,
     request: &mut OffsetCommitRequest,
 ) -> OffsetCommitResponse {
-    let mut refused = OffsetCommitResponse::default();
-    let mut refuse = |topic: OffsetCommitRequestTopic, code| {
+    let mut rejected = OffsetCommitResponse::default();
+    let mut reject = |topic: OffsetCommitRequestTopic, code| {
         let one = OffsetCommitRequest { topics: vec![topic], ..OffsetCommitRequest::default() };
-        refused.topics.extend(refusal(&one, code).topics);
+        rejected.topics.extend(refusal(&one, code).topics);
     };
     for mut topic in std::mem::take(&mut request.topics) {
         let found = match by_id {
@@ -68,7 +68,7 @@ pub(super) fn take_refused(
         let found: &Topic = match allowed.and(found) {
             Ok(found) => found,
             Err(code) => {
-                refuse(topic, code);
+                reject(topic, code);
                 continue;
             }
         };
@@ -81,7 +81,7 @@ pub(super) fn take_refused(
             topic.partitions.extract_if(.., |partition| !exists(partition.partition_index)).collect();
         if !unknown.is_empty() {
             let (name, topic_id) = (topic.name.clone(), topic.topic_id);
-            refuse(
+            reject(
                 OffsetCommitRequestTopic { name, topic_id, partitions: unknown },
                 ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
             );
@@ -90,22 +90,22 @@ pub(super) fn take_refused(
             request.topics.push(topic);
         }
     }
-    refused
+    rejected
 }
 
 /// Merges the two responses. As in Kafka, rejected partitions come first, and the coordinator's results join
 /// an existing entry of their topic.
 pub(super) fn merge(
-    mut refused: OffsetCommitResponse,
+    mut rejected: OffsetCommitResponse,
     response: OffsetCommitResponse,
 ) -> OffsetCommitResponse {
     for topic in response.topics {
         let same =
-            refused.topics.iter_mut().find(|one| (&one.name, one.topic_id) == (&topic.name, topic.topic_id));
+            rejected.topics.iter_mut().find(|one| (&one.name, one.topic_id) == (&topic.name, topic.topic_id));
         match same {
             Some(same) => same.partitions.extend(topic.partitions),
-            None => refused.topics.push(topic),
+            None => rejected.topics.push(topic),
         }
     }
-    refused
+    rejected
 }

@@ -19,9 +19,9 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     if let Err(error_code) = rights.group(Operation::Delete, &request.group_id) {
         return call.answer(&OffsetDeleteResponse { error_code, ..Default::default() });
     }
-    let unknown = take_refused(&call.broker.image(), &rights, &mut request);
+    let unknown = remove_rejected(&call.broker.image(), &rights, &mut request);
     let group = request.group_id.clone();
-    call.coordinate(&group, Verb::OffsetDelete(request), move |answer| match answer {
+    call.coordinate(&group, Verb::OffsetDelete(request), move |result| match result {
         Ok(Reply::OffsetDelete(response)) if !response.error_code.is_none() => Some(response),
         Ok(Reply::OffsetDelete(response)) => Some(merge(unknown, response)),
         Ok(_) => None,
@@ -31,7 +31,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
 }
 
 /// Removes denied and unknown partitions from the request and returns their errors.
-fn take_refused(
+fn remove_rejected(
     image: &Image,
     rights: &crate::access::Rights,
     request: &mut OffsetDeleteRequest,
@@ -42,16 +42,16 @@ fn take_refused(
         let found = image.topic_by_name(&topic.name).filter(|_| denial.is_none());
         let exists = |index: i32| found.is_some_and(|found| found.has_partition(PartitionIndex(index)));
         let partitions = std::mem::take(&mut topic.partitions).into_iter();
-        let (known, gone): (Vec<_>, Vec<_>) =
+        let (known, missing): (Vec<_>, Vec<_>) =
             partitions.partition(|partition| exists(partition.partition_index));
         topic.partitions = known;
-        if !gone.is_empty() || found.is_none() {
-            let refused = gone.into_iter().map(|partition| OffsetDeleteResponsePartition {
+        if !missing.is_empty() || found.is_none() {
+            let errors = missing.into_iter().map(|partition| OffsetDeleteResponsePartition {
                 partition_index: partition.partition_index,
                 error_code: denial.unwrap_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION),
             });
             unknown
-                .push(OffsetDeleteResponseTopic { name: topic.name.clone(), partitions: refused.collect() });
+                .push(OffsetDeleteResponseTopic { name: topic.name.clone(), partitions: errors.collect() });
         }
     }
     request.topics.retain(|topic: &OffsetDeleteRequestTopic| !topic.partitions.is_empty());

@@ -34,54 +34,55 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let require_stable = request.require_stable;
     let groups = if version >= GROUPS_FROM { request.groups } else { vec![only_group(request)] };
     let (context, ticket, replies) = (call.context.clone(), call.ticket, call.replies.clone());
-    let otherwise = groups.iter().map(|group| refusal(group, ErrorCode::NOT_COORDINATOR, version)).collect();
-    let parts = gather(otherwise, move |groups: Vec<OffsetFetchResponseGroup>| {
+    let fallback =
+        groups.iter().map(|group| error_result(group, ErrorCode::NOT_COORDINATOR, version)).collect();
+    let parts = gather(fallback, move |groups: Vec<OffsetFetchResponseGroup>| {
         let response = match version >= GROUPS_FROM {
             true => OffsetFetchResponse { groups, ..OffsetFetchResponse::default() },
-            false => of_one(groups.into_iter().next().unwrap_or_default(), version),
+            false => single_group_response(groups.into_iter().next().unwrap_or_default(), version),
         };
         replies.answer(ticket, call::reply(&context, &response));
     });
     let (image, rights) = (call.broker.image(), call.rights());
     for (group, part) in groups.into_iter().zip(parts) {
         if let Err(code) = rights.group(Operation::Describe, &group.group_id) {
-            part.give(refusal(&group, code, version));
+            part.complete(error_result(&group, code, version));
             continue;
         }
-        let asked = Asked::new(&image, rights.clone(), group, version);
-        ask(&call, &image, asked, require_stable, part);
+        let group_fetch = GroupFetch::new(&image, rights.clone(), group, version);
+        submit(&call, &image, group_fetch, require_stable, part);
     }
     Ok(())
 }
 
-fn ask(
+fn submit(
     call: &Call<'_>,
     image: &Image,
-    mut asked: Asked,
+    mut group_fetch: GroupFetch,
     require_stable: bool,
     part: Part<OffsetFetchResponseGroup>,
 ) {
-    let group = asked.request.group_id.clone();
+    let group = group_fetch.request.group_id.clone();
     if !require_stable {
-        return call.broker.groups().look(image, &group, move |shard| {
-            let answer = shard.map(|shard| fetch(shard.committed(), &asked.request, false));
-            part.give(asked.answer(answer));
+        return call.broker.groups().read(image, &group, move |shard| {
+            let result = shard.map(|shard| fetch(shard.committed(), &group_fetch.request, false));
+            part.complete(group_fetch.complete(result));
         });
     }
-    let request = asked.request.clone();
-    let on_reply = Box::new(move |answer| {
-        part.give(asked.answer(match answer {
-            Ok(Reply::OffsetFetch(answer)) => Ok(answer),
+    let request = group_fetch.request.clone();
+    let on_reply = Box::new(move |result| {
+        part.complete(group_fetch.complete(match result {
+            Ok(Reply::OffsetFetch(result)) => Ok(result),
             Ok(_) => Err(ErrorCode::UNKNOWN_SERVER_ERROR),
             Err(code) => Err(code),
         }));
     });
     let verb = Verb::OffsetFetch(request);
-    call.broker.groups().decide(&call.broker.surroundings(), &group, call.client(&verb), verb, on_reply);
+    call.broker.groups().submit(&call.broker.surroundings(), &group, call.client(&verb), verb, on_reply);
 }
 
 /// One group's request with topic ids resolved to names, and the topics that were already rejected.
-struct Asked {
+struct GroupFetch {
     request: OffsetFetchRequestGroup,
     rights: Rights,
     /// Topics that are denied, or whose ids are unknown.
@@ -91,7 +92,7 @@ struct Asked {
     version: i16,
 }
 
-impl Asked {
+impl GroupFetch {
     fn new(image: &Image, rights: Rights, mut request: OffsetFetchRequestGroup, version: i16) -> Self {
         let (by_id, mut unknown) = (version >= TOPIC_IDS_FROM, Vec::new());
         let resolve = |topic: &mut OffsetFetchRequestTopics| {
@@ -106,32 +107,32 @@ impl Asked {
         };
         if let Some(topics) = &mut request.topics {
             topics.retain_mut(|topic| {
-                resolve(topic).map_err(|code| unknown.push(refused_topic(topic, code))).is_ok()
+                resolve(topic).map_err(|code| unknown.push(topic_error(topic, code))).is_ok()
             });
         }
         let ids = by_id.then(|| image.topics().map(|topic| (topic.name.to_string(), topic.id)).collect());
         Self { request, rights, unknown, ids, version }
     }
 
-    fn answer(&mut self, answer: Result<OffsetFetchResponseGroup, ErrorCode>) -> OffsetFetchResponseGroup {
-        let mut answer = match answer {
-            Ok(answer) if answer.error_code.is_none() => answer,
-            Ok(answer) => return answer,
-            Err(code) => return refusal(&self.request, code, self.version),
+    fn complete(&mut self, result: Result<OffsetFetchResponseGroup, ErrorCode>) -> OffsetFetchResponseGroup {
+        let mut result = match result {
+            Ok(result) if result.error_code.is_none() => result,
+            Ok(result) => return result,
+            Err(code) => return error_result(&self.request, code, self.version),
         };
         if self.request.topics.is_none() {
-            answer.topics.retain(|topic| self.rights.may_describe(ResourceType::Topic, &topic.name));
+            result.topics.retain(|topic| self.rights.may_describe(ResourceType::Topic, &topic.name));
         }
         if let Some(ids) = &self.ids {
             // A deleted topic has no id, so it is omitted.
-            answer.topics.retain_mut(|topic| {
+            result.topics.retain_mut(|topic| {
                 let id = ids.iter().find(|(name, _)| *name == topic.name);
                 topic.topic_id = id.map(|(_, id)| id.0).unwrap_or_default();
                 id.is_some()
             });
         }
-        answer.topics.append(&mut self.unknown);
-        answer
+        result.topics.append(&mut self.unknown);
+        result
     }
 }
 
@@ -149,7 +150,7 @@ fn only_group(request: OffsetFetchRequest) -> OffsetFetchRequestGroup {
 }
 
 /// Converts a group's result to the single-group response (before version 8).
-fn of_one(group: OffsetFetchResponseGroup, version: i16) -> OffsetFetchResponse {
+fn single_group_response(group: OffsetFetchResponseGroup, version: i16) -> OffsetFetchResponse {
     let topics = group.topics.into_iter().map(|topic| OffsetFetchResponseTopic {
         name: topic.name,
         partitions: topic
@@ -169,17 +170,17 @@ fn of_one(group: OffsetFetchResponseGroup, version: i16) -> OffsetFetchResponse 
 }
 
 /// Returns a group's error result. Versions without a top-level error code repeat it for each partition.
-fn refusal(
+fn error_result(
     request: &OffsetFetchRequestGroup,
     error_code: ErrorCode,
     version: i16,
 ) -> OffsetFetchResponseGroup {
     let topics = request.topics.iter().flatten().filter(|_| version < ERROR_FROM);
-    let topics = topics.map(|topic| refused_topic(topic, error_code));
+    let topics = topics.map(|topic| topic_error(topic, error_code));
     OffsetFetchResponseGroup { group_id: request.group_id.clone(), topics: topics.collect(), error_code }
 }
 
-fn refused_topic(topic: &OffsetFetchRequestTopics, error_code: ErrorCode) -> OffsetFetchResponseTopics {
+fn topic_error(topic: &OffsetFetchRequestTopics, error_code: ErrorCode) -> OffsetFetchResponseTopics {
     let partition = |index: &i32| OffsetFetchResponsePartitions {
         partition_index: *index,
         committed_offset: -1,

@@ -22,8 +22,8 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let is_node = rights.allows_on_cluster(Operation::ClusterAction);
     let topics = request.topics.iter().map(|topic| {
         let allowed = if is_node { Ok(()) } else { rights.topic(Operation::Describe, &topic.topic) };
-        let rows = topic.partitions.iter().map(|asked| {
-            row(asked.partition, allowed.and_then(|()| look_up(call.broker, &topic.topic, asked)))
+        let rows = topic.partitions.iter().map(|requested| {
+            row(requested.partition, allowed.and_then(|()| lookup(call.broker, &topic.topic, requested)))
         });
         OffsetForLeaderTopicResult { topic: topic.topic.clone(), partitions: rows.collect() }
     });
@@ -41,28 +41,28 @@ fn row(partition: i32, found: Result<Option<(LeaderEpoch, Offset)>, ErrorCode>) 
     }
 }
 
-fn look_up(
+fn lookup(
     broker: &Broker,
     topic: &str,
-    asked: &OffsetForLeaderPartition,
+    requested: &OffsetForLeaderPartition,
 ) -> Result<Option<(LeaderEpoch, Offset)>, ErrorCode> {
     let id = broker.image().topic_by_name(topic).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?.id;
-    let handle = broker.led(id, PartitionIndex(asked.partition))?;
-    handle.check_leader_epoch(LeaderEpoch(asked.current_leader_epoch))?;
-    Ok(end_of(&handle, LeaderEpoch(asked.leader_epoch)))
+    let handle = broker.led(id, PartitionIndex(requested.partition))?;
+    handle.check_leader_epoch(LeaderEpoch(requested.current_leader_epoch))?;
+    Ok(end_offset_for_epoch(&handle, LeaderEpoch(requested.leader_epoch)))
 }
 
-/// Returns the largest epoch up to `asked`, with its end offset. The epoch cache may not have the current
+/// Returns the largest epoch up to `requested`, with its end offset. The epoch cache may not have the current
 /// leader epoch before its first batch; until then, that epoch starts at the log end offset.
-fn end_of(handle: &PartitionHandle, asked: LeaderEpoch) -> Option<(LeaderEpoch, Offset)> {
+fn end_offset_for_epoch(handle: &PartitionHandle, requested: LeaderEpoch) -> Option<(LeaderEpoch, Offset)> {
     let reader = handle.shared.reader();
-    let (own, end) = (handle.shared.leader_epoch(), reader.ends().log_end);
+    let (current, end) = (handle.shared.leader_epoch(), reader.ends().log_end);
     match reader.latest_epoch() {
-        Some(latest) if latest >= own => reader.end_offset_for_epoch(asked),
-        _ if asked == own => Some((own, end)),
-        _ if asked > own || asked < LeaderEpoch(0) => None,
-        Some(latest) if asked >= latest => Some((latest, end)),
-        Some(_) => reader.end_offset_for_epoch(asked),
-        None => Some((asked, end)),
+        Some(latest) if latest >= current => reader.end_offset_for_epoch(requested),
+        _ if requested == current => Some((current, end)),
+        _ if requested > current || requested < LeaderEpoch(0) => None,
+        Some(latest) if requested >= latest => Some((latest, end)),
+        Some(_) => reader.end_offset_for_epoch(requested),
+        None => Some((requested, end)),
     }
 }

@@ -19,20 +19,20 @@ use crate::access::Rights;
 use crate::broker::Broker;
 use crate::call::Call;
 use crate::partition::PartitionHandle;
-use crate::produce::State;
+use crate::produce::ProduceState;
 pub use crate::produce::{PendingProduce, ProducePart};
 use crate::shard::{Append, Appender, Effects, Op, Verdict, Verification};
-use crate::transactions::add_partition::Join;
+use crate::transactions::add_partition::AddPartitionRequest;
 
 /// The first version whose clients know TRANSACTION_ABORTABLE (KIP-890).
 const ABORTABLE_FROM: i16 = 11;
 /// The first version in which producing to a partition adds it to the transaction (KIP-890).
-const JOINS_FROM: i16 = 12;
+const ADDS_PARTITIONS_FROM: i16 = 12;
 /// The only client id that may produce to internal topics.
 const ADMIN_CLIENT: &str = "__admin_client";
 
 /// A batch that passed validation and can be submitted to its shard.
-struct Admitted {
+struct ValidatedBatch {
     handle: PartitionHandle,
     batch: bytes::Bytes,
     /// For a transactional batch, the check with the coordinator that must precede the append.
@@ -47,7 +47,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let Call { broker, context, permit, ticket, tickets, replies, gathered, now, .. } = call;
     let acks = Acks::from_wire(request.acks);
     let version = context.header.api_version;
-    let whole = refused_as_a_whole(&request, version);
+    let request_error = request_level_error(&request, version);
     let pending = Arc::new(PendingProduce {
         context,
         // An invalid `acks` value still gets a response, with INVALID_REQUIRED_ACKS.
@@ -57,14 +57,14 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
         received: now.mono,
         replies: replies.clone(),
         broker: broker.clone(),
-        state: Mutex::new(State::new(&request, permit)),
+        state: Mutex::new(ProduceState::new(&request, permit)),
     });
     if acks == Some(Acks::All) {
         tickets.expire_at(ticket, now.mono.plus_ms(request.timeout_ms.into()), pending.clone());
     }
     let mut effects = Effects::default();
     pending.finish_if_complete(&mut effects);
-    for (topic_place, topic) in request.topic_data.into_iter().enumerate() {
+    for (topic_position, topic) in request.topic_data.into_iter().enumerate() {
         let found = broker.find_topic(&topic, pending.by_id());
         let allowed = transaction.and_then(|()| match pending.by_id() {
             true => rights.topic_id(Operation::Write, TopicId(topic.topic_id)),
@@ -74,22 +74,24 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
         // here yet.
         let is_denied = allowed.is_err_and(|code| code != ErrorCode::UNKNOWN_TOPIC_ID);
         let found = allowed.and(found);
-        for (place, data) in topic.partition_data.into_iter().enumerate() {
+        for (position, data) in topic.partition_data.into_iter().enumerate() {
             let mut part = ProducePart {
                 pending: pending.clone(),
-                topic: topic_place as u32,
-                partition: place as u32,
+                topic: topic_position as u32,
+                partition: position as u32,
                 sequenced: sequenced(&data).filter(|_| !is_denied),
                 traffic: None,
             };
-            let admitted = match (&whole, acks, &found) {
+            let validated = match (&request_error, acks, &found) {
                 (Some(refused), ..) => Err(AppendRefusal::from(refused.as_ref().clone())),
                 (None, None, _) => Err(AppendRefusal::of(ErrorCode::INVALID_REQUIRED_ACKS)),
                 (None, Some(_), Err(code)) => Err(AppendRefusal::of(*code)),
-                (None, Some(acks), Ok(id)) => admit(&pending, *id, data).map(|admitted| (admitted, acks)),
+                (None, Some(acks), Ok(id)) => {
+                    validate(&pending, *id, data).map(|validated| (validated, acks))
+                }
             };
-            match admitted {
-                Ok((Admitted { handle, batch, verification, records }, acks)) => {
+            match validated {
+                Ok((ValidatedBatch { handle, batch, verification, records }, acks)) => {
                     part.traffic = Some((
                         broker.metrics().traffic_of(&handle.shared).clone(),
                         batch.len() as u32,
@@ -131,7 +133,7 @@ fn sequenced(data: &PartitionProduceData) -> Option<(Producer, Sequence)> {
 }
 
 /// Maps the transaction coordinator's verification result to the error that the producer gets.
-fn verdict(code: ErrorCode, version: i16) -> Verdict {
+fn verification_result(code: ErrorCode, version: i16) -> Verdict {
     let unverified = || {
         let name = code.name().unwrap_or_default();
         let message = format!(
@@ -151,14 +153,14 @@ fn verdict(code: ErrorCode, version: i16) -> Verdict {
         | ErrorCode::COORDINATOR_LOAD_IN_PROGRESS
         | ErrorCode::COORDINATOR_NOT_AVAILABLE
         | ErrorCode::NOT_COORDINATOR => Err(unverified()),
-        ErrorCode::CONCURRENT_TRANSACTIONS if version < JOINS_FROM => Err(unverified()),
+        ErrorCode::CONCURRENT_TRANSACTIONS if version < ADDS_PARTITIONS_FROM => Err(unverified()),
         code => Err(AppendRefusal::of(code)),
     }
 }
 
 /// Finds a malformed batch that Kafka rejects before it handles partitions individually. Every partition then
 /// gets that error.
-fn refused_as_a_whole(request: &ProduceRequest, version: i16) -> Option<Box<Refused>> {
+fn request_level_error(request: &ProduceRequest, version: i16) -> Option<Box<Refused>> {
     let partitions = request.topic_data.iter().flat_map(|topic| &topic.partition_data);
     let refused = partitions.filter_map(|data| match &data.records {
         Some(Piece::Memory(bytes)) => only_batch(bytes, version).err(),
@@ -168,11 +170,11 @@ fn refused_as_a_whole(request: &ProduceRequest, version: i16) -> Option<Box<Refu
 }
 
 /// Validates a batch before it is submitted to the shard.
-fn admit(
+fn validate(
     pending: &PendingProduce,
     topic: TopicId,
     data: PartitionProduceData,
-) -> Result<Admitted, AppendRefusal> {
+) -> Result<ValidatedBatch, AppendRefusal> {
     let handle = pending.broker.led(topic, PartitionIndex(data.index)).map_err(AppendRefusal::of)?;
     let internal = Broker::is_internal(&handle.shared.topic);
     if internal && pending.context.header.client_id.as_deref() != Some(ADMIN_CLIENT) {
@@ -192,7 +194,7 @@ fn admit(
         }
     };
     let records = header.record_count();
-    Ok(Admitted { handle, batch, verification, records })
+    Ok(ValidatedBatch { handle, batch, verification, records })
 }
 
 /// Prepares the request that verifies or adds the partition at the transaction coordinator. Returns
@@ -205,18 +207,18 @@ fn new_verification(
     base_sequence: Sequence,
 ) -> Option<Verification> {
     let version = pending.context.header.api_version;
-    let adds = version >= JOINS_FROM;
+    let adds = version >= ADDS_PARTITIONS_FROM;
     if !adds && !pending.broker.config().transaction_partition_verification_enable {
         return None;
     }
     let partition = (handle.shared.topic.clone(), handle.shared.index.0);
-    let join = Join { id, producer, partition, adds };
+    let request = AddPartitionRequest { id, producer, partition, adds };
     let (broker, shard, slot) = (pending.broker.clone(), handle.shard.clone(), handle.slot);
     let ask = Box::new(move || {
         let on_answer = Box::new(move |code| {
-            shard.submit_one(Op::Verified(slot, producer, verdict(code, version)));
+            shard.submit_one(Op::Verified(slot, producer, verification_result(code, version)));
         });
-        join.ask(&broker, on_answer);
+        request.send(&broker, on_answer);
     });
     Some(Verification { producer, base_sequence, begins_at_zero: adds, ask })
 }

@@ -11,7 +11,7 @@ use protocol::messages::sasl_handshake_request::SaslHandshakeRequest;
 use protocol::messages::sasl_handshake_response::SaslHandshakeResponse;
 use wire::output::Output;
 
-use crate::access::login::Step;
+use crate::access::login::SaslStep;
 use crate::call::{Call, frame};
 use crate::replies::{Expire, Replies, Reply, Ticket};
 
@@ -67,7 +67,7 @@ pub(crate) fn authenticate(mut call: Call<'_>) -> Result<(), Close> {
             "SaslAuthenticate request received after successful authentication".to_owned(),
         ));
     };
-    let Step { response, login, lifetime_ms } = match login.step(&message, call.broker, call.now) {
+    let SaslStep { response, login, lifetime_ms } = match login.step(&message, call.broker, call.now) {
         Ok(step) => step,
         Err(cause) => {
             let response =

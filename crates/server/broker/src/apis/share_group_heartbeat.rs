@@ -21,7 +21,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     }
     let (group, respond) =
         (ShareGroup::new(call.broker, &request.group_id), call.answer_later(|response| response));
-    group.clone().decide(call.group_client(), ShareVerb::Heartbeat(request), move |reply| match reply {
+    group.clone().submit(call.group_client(), ShareVerb::Heartbeat(request), move |reply| match reply {
         Ok(reply) => {
             respond(reply.response);
             let Some(initialization) = reply.initialize else { return };

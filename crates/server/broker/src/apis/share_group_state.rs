@@ -23,11 +23,11 @@ pub(crate) fn handle(call: Call<'_>) -> Result<(), Close> {
     let (Some(shares), image) = (call.broker.shares(), call.broker.image()) else { return Ok(()) };
     for ((key, operation), part) in operations.into_iter().zip(parts) {
         let partition = key.topic_partition();
-        shares.run_here(
+        shares.run_locally(
             Shares::state_partition(&image, &key),
             key,
             operation,
-            Box::new(move |outcome| part.give((partition, outcome))),
+            Box::new(move |outcome| part.complete((partition, outcome))),
         );
     }
     Ok(())

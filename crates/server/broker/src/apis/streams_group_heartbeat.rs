@@ -37,7 +37,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
         api_version: CREATE_TOPICS_VERSION,
         ..call.context.header.clone()
     };
-    let creator = Creator {
+    let creator = TopicCreator {
         broker: call.broker.clone(),
         caller: call.caller().clone(),
         rights: call.rights(),
@@ -71,25 +71,25 @@ fn admit(call: &Call<'_>, request: &StreamsGroupHeartbeatRequest) -> Result<(), 
         one.source_topics.iter().chain(&one.repartition_sink_topics).chain(internal)
     });
     let topics: Vec<&str> = topics.map(String::as_str).filter(|topic| seen.insert(*topic)).collect();
-    let those = |is_wrong: fn(&str) -> bool| {
+    let topics_where = |is_wrong: fn(&str) -> bool| {
         Some(topics.iter().copied().filter(|topic| is_wrong(topic)).collect::<Vec<_>>())
             .filter(|names| !names.is_empty())
     };
     let invalid = |message| Err(Refusal::new(ErrorCode::STREAMS_INVALID_TOPOLOGY, message));
-    if let Some(names) = those(Broker::is_internal) {
+    if let Some(names) = topics_where(Broker::is_internal) {
         return invalid(format!(
             "Use of Kafka internal topics {} in a Kafka Streams topology is prohibited.",
             names.join(",")
         ));
     }
-    if let Some(names) = those(|topic| names::validate(topic).is_err()) {
+    if let Some(names) = topics_where(|topic| names::validate(topic).is_err()) {
         return invalid(format!("Topic names {} are not valid topic names.", names.join(",")));
     }
     topics.iter().try_for_each(|topic| rights.topic(Operation::Describe, topic)).map_err(bare)?;
     validate(request)
 }
 
-struct Creator {
+struct TopicCreator {
     broker: Arc<Broker>,
     caller: Arc<Caller>,
     rights: Rights,
@@ -97,7 +97,7 @@ struct Creator {
     now: MonoTime,
 }
 
-impl Creator {
+impl TopicCreator {
     /// Starts the creation, and adds to the status why earlier attempts failed.
     fn create_missing_topics(
         self,

@@ -13,16 +13,16 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: SyncGroupRequest = call.decode()?;
     let group = request.group_id.clone();
     if let Err(code) = call.rights().group(Operation::Read, &group) {
-        return call.answer(&refusal(code));
+        return call.answer(&error_response(code));
     }
-    call.coordinate(&group, Verb::SyncGroup(request), |answer| match answer {
+    call.coordinate(&group, Verb::SyncGroup(request), |result| match result {
         Ok(Reply::SyncGroup(response)) => Some(response),
         Ok(_) => None,
-        Err(code) => Some(refusal(code)),
+        Err(code) => Some(error_response(code)),
     });
     Ok(())
 }
 
-fn refusal(error_code: ErrorCode) -> SyncGroupResponse {
+fn error_response(error_code: ErrorCode) -> SyncGroupResponse {
     SyncGroupResponse { error_code, ..SyncGroupResponse::default() }
 }

@@ -18,13 +18,13 @@ pub(crate) fn subscriptions(mut call: Call<'_>) -> Result<(), Close> {
     } else {
         request.client_instance_id
     };
-    let wanted = call.broker.telemetry().wanted(&client(&call, instance));
+    let effective = call.broker.telemetry().effective_subscription(&client(&call, instance));
     call.answer(&GetTelemetrySubscriptionsResponse {
         client_instance_id: instance,
-        subscription_id: wanted.id,
-        push_interval_ms: wanted.interval_ms,
+        subscription_id: effective.id,
+        push_interval_ms: effective.interval_ms,
         telemetry_max_bytes: call.broker.config().telemetry_max_bytes,
-        requested_metrics: wanted.prefixes,
+        requested_metrics: effective.prefixes,
         ..Default::default()
     })
 }

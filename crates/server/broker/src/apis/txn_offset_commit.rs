@@ -26,13 +26,13 @@ use protocol::messages::txn_offset_commit_response::{
 };
 use security::acl::Operation;
 
-use super::offset_commit::{merge, take_refused};
+use super::offset_commit::{merge, remove_rejected};
 use crate::call::Call;
 use crate::groups::GroupCoordinators;
-use crate::transactions::add_partition::Join;
+use crate::transactions::add_partition::AddPartitionRequest;
 
 /// The first version that makes the group's partition part of the transaction.
-const JOINS_FROM: i16 = 5;
+const ADDS_PARTITION_FROM: i16 = 5;
 
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: TxnOffsetCommitRequest = call.decode()?;
@@ -40,7 +40,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let producer =
         Producer { id: ProducerId(request.producer_id), epoch: ProducerEpoch(request.producer_epoch) };
     let id: Arc<str> = request.transactional_id.as_str().into();
-    let mut commit = in_plain_words(request);
+    let mut commit = to_offset_commit(request);
     let rights = call.rights();
     if let Err(code) = rights
         .transactional_id(Operation::Write, &id)
@@ -48,50 +48,50 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     {
         return call.answer(&respond(refusal(&commit, code)));
     }
-    let refused = take_refused(&image, &rights, false, &mut commit);
+    let rejected = remove_rejected(&image, &rights, false, &mut commit);
     if commit.topics.is_empty() {
-        return call.answer(&respond(refused));
+        return call.answer(&respond(rejected));
     }
     let PartitionIndex(index) = GroupCoordinators::partition_of(&image, &commit.group_id);
-    let is_here = image
+    let is_coordinator = image
         .topic_by_name(OFFSETS_TOPIC)
         .is_some_and(|topic| call.broker.led(topic.id, PartitionIndex(index)).is_ok());
-    let wrong = match () {
+    let error = match () {
         () if commit.group_id.is_empty() => Some(ErrorCode::INVALID_GROUP_ID),
-        () if !is_here => Some(ErrorCode::NOT_COORDINATOR),
+        () if !is_coordinator => Some(ErrorCode::NOT_COORDINATOR),
         () => None,
     };
-    if let Some(code) = wrong {
-        return call.answer(&respond(merge(refused, refusal(&commit, code))));
+    if let Some(code) = error {
+        return call.answer(&respond(merge(rejected, refusal(&commit, code))));
     }
     let commit = Arc::new(commit);
     let verb = Verb::TxnOffsetCommit(producer, commit.clone());
-    let (client, broker, told) = (call.client(&verb), call.broker.clone(), call.told());
-    let answer = call.answer_later(move |answer: Result<Reply, ErrorCode>| {
-        respond(match answer {
-            Ok(Reply::OffsetCommit(response)) => merge(refused, response),
-            Ok(_) => merge(refused, refusal(&commit, ErrorCode::UNKNOWN_SERVER_ERROR)),
-            Err(code) => merge(refused, refusal(&commit, told(code))),
+    let (client, broker, downgrade) = (call.client(&verb), call.broker.clone(), call.told());
+    let on_reply = call.answer_later(move |result: Result<Reply, ErrorCode>| {
+        respond(match result {
+            Ok(Reply::OffsetCommit(response)) => merge(rejected, response),
+            Ok(_) => merge(rejected, refusal(&commit, ErrorCode::UNKNOWN_SERVER_ERROR)),
+            Err(code) => merge(rejected, refusal(&commit, downgrade(code))),
         })
     });
-    let adds = call.context.header.api_version >= JOINS_FROM;
-    let join = Join { id, producer, partition: (OFFSETS_TOPIC.into(), index), adds };
-    let on_joined = Box::new(move |code: ErrorCode| match code {
+    let adds = call.context.header.api_version >= ADDS_PARTITION_FROM;
+    let add_partition = AddPartitionRequest { id, producer, partition: (OFFSETS_TOPIC.into(), index), adds };
+    let on_verified = Box::new(move |code: ErrorCode| match code {
         ErrorCode::NONE => {
             let group = match &verb {
                 Verb::TxnOffsetCommit(_, commit) => commit.group_id.clone(),
                 _ => String::new(),
             };
-            broker.groups().decide(&broker.surroundings(), &group, client, verb, answer);
+            broker.groups().submit(&broker.surroundings(), &group, client, verb, on_reply);
         }
-        code => answer(Err(told_to_clients(code))),
+        code => on_reply(Err(client_error(code))),
     });
-    join.ask(call.broker, on_joined);
+    add_partition.send(call.broker, on_verified);
     Ok(())
 }
 
 /// Maps a transaction coordinator's error to the one that the TxnOffsetCommit response carries.
-fn told_to_clients(code: ErrorCode) -> ErrorCode {
+fn client_error(code: ErrorCode) -> ErrorCode {
     match code {
         ErrorCode::PRODUCER_FENCED => ErrorCode::INVALID_PRODUCER_EPOCH,
         // The client should retry without looking up the group coordinator again.
@@ -102,7 +102,7 @@ fn told_to_clients(code: ErrorCode) -> ErrorCode {
     }
 }
 
-fn in_plain_words(request: TxnOffsetCommitRequest) -> OffsetCommitRequest {
+fn to_offset_commit(request: TxnOffsetCommitRequest) -> OffsetCommitRequest {
     let partition = |partition: TxnOffsetCommitRequestPartition| OffsetCommitRequestPartition {
         partition_index: partition.partition_index,
         committed_offset: partition.committed_offset,

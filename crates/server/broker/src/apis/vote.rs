@@ -5,13 +5,13 @@ use protocol::messages::vote_request::VoteRequest;
 use protocol::messages::vote_response::VoteResponse;
 use quorum::{Answer, Asked};
 
-use super::fetch_metadata_log::ask;
+use super::fetch_metadata_log::submit_raft_request;
 use crate::call::Call;
 
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: VoteRequest = call.decode()?;
     match Asked::from_vote(&request, call.broker.image().cluster_id()) {
-        Ok(asked) => ask(&call, asked, Answer::to_vote),
+        Ok(raft_request) => submit_raft_request(&call, raft_request, Answer::to_vote),
         Err(error_code) => return call.answer(&VoteResponse { error_code, ..Default::default() }),
     }
     Ok(())

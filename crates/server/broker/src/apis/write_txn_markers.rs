@@ -18,30 +18,30 @@ use transactions::EPOCH_A_TRANSACTION;
 use crate::call::Call;
 use crate::gather::gather;
 use crate::shard::ShardOps;
-use crate::transactions::markers::write_here;
+use crate::transactions::markers::write_marker_locally;
 
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: WriteTxnMarkersRequest = call.decode()?;
     let image = call.broker.image();
-    let mut asked = Vec::new();
+    let mut requested = Vec::new();
     for marker in &request.markers {
         for topic in &marker.topics {
-            asked
+            requested
                 .extend(topic.partition_indexes.iter().map(|index| (marker_of(marker), &topic.name, *index)));
         }
     }
     let markers = request.markers.clone();
     let finish = call.answer_later(move |codes: Vec<ErrorCode>| respond(&markers, codes));
-    let parts = gather(asked.iter().map(|_| ErrorCode::NOT_LEADER_OR_FOLLOWER).collect(), finish);
+    let parts = gather(requested.iter().map(|_| ErrorCode::NOT_LEADER_OR_FOLLOWER).collect(), finish);
     let mut ops = ShardOps::default();
-    for ((marker, topic, index), part) in asked.into_iter().zip(parts) {
+    for ((marker, topic, index), part) in requested.into_iter().zip(parts) {
         let topic = image.topic_by_name(topic);
         match topic.filter(|topic| topic.has_partition(base::ids::PartitionIndex(index))) {
             Some(topic) => {
-                let on_written = Box::new(|code| part.give(code));
-                write_here(call.broker, topic, index, marker, call.now, on_written, &mut ops);
+                let on_written = Box::new(|code| part.complete(code));
+                write_marker_locally(call.broker, topic, index, marker, call.now, on_written, &mut ops);
             }
-            None => part.give(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION),
+            None => part.complete(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION),
         }
     }
     ops.submit();

@@ -52,7 +52,7 @@ impl Broker {
         match self.hosted(topic, index) {
             Some(handle) if handle.shared.is_offline() => Err(ErrorCode::KAFKA_STORAGE_ERROR),
             Some(handle) => Ok(handle),
-            None => Err(self.why_absent(topic, index)),
+            None => Err(self.not_hosted_error(topic, index)),
         }
     }
 
@@ -61,7 +61,7 @@ impl Broker {
         self.partitions.read().get(&(topic, index)).cloned()
     }
 
-    fn why_absent(&self, topic: TopicId, index: PartitionIndex) -> ErrorCode {
+    fn not_hosted_error(&self, topic: TopicId, index: PartitionIndex) -> ErrorCode {
         let image = self.image();
         match image.topic_by_id(topic) {
             None => ErrorCode::UNKNOWN_TOPIC_ID,
@@ -105,12 +105,12 @@ impl PartitionHandle {
     ///
     /// # Errors
     /// FENCED_LEADER_EPOCH if the request's epoch is older, UNKNOWN_LEADER_EPOCH if it is newer.
-    pub fn check_leader_epoch(&self, claimed: LeaderEpoch) -> Result<(), ErrorCode> {
-        let own = self.shared.leader_epoch();
-        match claimed {
+    pub fn check_leader_epoch(&self, requested: LeaderEpoch) -> Result<(), ErrorCode> {
+        let current = self.shared.leader_epoch();
+        match requested {
             LeaderEpoch::NONE => Ok(()),
-            claimed if claimed < own => Err(ErrorCode::FENCED_LEADER_EPOCH),
-            claimed if claimed > own => Err(ErrorCode::UNKNOWN_LEADER_EPOCH),
+            requested if requested < current => Err(ErrorCode::FENCED_LEADER_EPOCH),
+            requested if requested > current => Err(ErrorCode::UNKNOWN_LEADER_EPOCH),
             _ => Ok(()),
         }
     }

@@ -25,7 +25,7 @@ const BATCH_BYTES: usize = 64 << 10;
 const RECORD_BYTES: usize = 128;
 
 /// The records of one write operation, which are appended atomically.
-pub(super) struct Staged<M: Logged> {
+pub(super) struct StagedWrite<M: Logged> {
     /// The offset of the first record.
     pub(super) base: Offset,
     pub(super) records: Vec<RecordOf<M>>,
@@ -33,7 +33,7 @@ pub(super) struct Staged<M: Logged> {
 }
 
 /// An encoded batch, the base offset that it must get, and its append origin, which selects the validation.
-pub(super) struct Written {
+pub(super) struct EncodedBatch {
     pub(super) base: Offset,
     pub(super) batch: Bytes,
     pub(super) origin: Origin,
@@ -41,7 +41,7 @@ pub(super) struct Written {
 
 /// An iterator that encodes consecutive operations as batches.
 pub(super) struct Batches<M: Logged> {
-    staged: Peekable<IntoIter<Staged<M>>>,
+    staged: Peekable<IntoIter<StagedWrite<M>>>,
     compression: Compression,
     now: WallTime,
     /// The scratch buffer for one record.
@@ -49,7 +49,7 @@ pub(super) struct Batches<M: Logged> {
 }
 
 impl<M: Logged> Batches<M> {
-    pub(super) fn new(staged: Vec<Staged<M>>, compression: Compression, now: WallTime) -> Self {
+    pub(super) fn new(staged: Vec<StagedWrite<M>>, compression: Compression, now: WallTime) -> Self {
         Self {
             staged: staged.into_iter().peekable(),
             compression,
@@ -58,7 +58,7 @@ impl<M: Logged> Batches<M> {
         }
     }
 
-    fn put(&mut self, staged: &Staged<M>, builder: &mut BatchBuilder) {
+    fn put(&mut self, staged: &StagedWrite<M>, builder: &mut BatchBuilder) {
         for record in &staged.records {
             self.record.clear();
             let value = M::encode(record, &mut self.record).expect("a machine writes versions that exist");
@@ -70,14 +70,14 @@ impl<M: Logged> Batches<M> {
 }
 
 impl<M: Logged> Iterator for Batches<M> {
-    type Item = Written;
+    type Item = EncodedBatch;
 
-    fn next(&mut self) -> Option<Written> {
+    fn next(&mut self) -> Option<EncodedBatch> {
         let first = self.staged.next()?;
         let (base, origin) = (first.base, Origin::Coordinator);
         if let InTransaction::End(marker) = first.in_transaction {
             let batch = marker_batch(&marker, self.now);
-            return Some(Written { base, batch, origin: origin_of(&marker) });
+            return Some(EncodedBatch { base, batch, origin: origin_of(&marker) });
         }
         let capacity = first.records.len() * RECORD_BYTES;
         let mut builder = BatchBuilder::with_capacity(self.compression, capacity);
@@ -93,7 +93,7 @@ impl<M: Logged> Iterator for Batches<M> {
             self.put(&next, &mut builder);
             end = next.base.plus(next.records.len() as i64);
         }
-        Some(Written { base, batch: builder.finish(), origin })
+        Some(EncodedBatch { base, batch: builder.finish(), origin })
     }
 }
 

@@ -32,22 +32,22 @@ impl<M: Logged> Leading<M> {
     }
 
     /// Runs a read operation on the coordinator that owns `key`.
-    pub(crate) fn look(
+    pub(crate) fn read(
         &self,
         image: &Image,
         key: &str,
-        look: impl FnOnce(Result<&Shard<M>, ErrorCode>) + Send + 'static,
+        operation: impl FnOnce(Result<&Shard<M>, ErrorCode>) + Send + 'static,
     ) {
-        self.look_at(Self::partition_of(image, key), look);
+        self.read_partition(Self::partition_of(image, key), operation);
     }
 
     /// Runs a read operation on a partition's coordinator.
-    pub(crate) fn look_at(
+    pub(crate) fn read_partition(
         &self,
         partition: PartitionIndex,
-        look: impl FnOnce(Result<&Shard<M>, ErrorCode>) + Send + 'static,
+        operation: impl FnOnce(Result<&Shard<M>, ErrorCode>) + Send + 'static,
     ) {
-        self.queue.submit_one(Event::Look(partition, Box::new(look)));
+        self.queue.submit_one(Event::Look(partition, Box::new(operation)));
     }
 
     /// Returns the partitions that this broker coordinates.
@@ -70,8 +70,8 @@ impl<M: Logged> Leading<M> {
             leads.extend(own.map(|(index, partition)| (*index, (topic.id, partition.leader_epoch))));
         }
         let mut led = self.led.lock().unwrap_or_else(PoisonError::into_inner);
-        let gone = led.keys().filter(|index| !leads.contains_key(index));
-        let mut events: Vec<_> = gone.map(|index| Event::Resign(*index)).collect();
+        let resigned = led.keys().filter(|index| !leads.contains_key(index));
+        let mut events: Vec<_> = resigned.map(|index| Event::Resign(*index)).collect();
         led.retain(|index, _| leads.contains_key(index));
         for (partition, (topic, epoch)) in leads {
             if led.get(&partition) == Some(&(topic, epoch)) {

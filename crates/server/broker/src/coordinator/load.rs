@@ -55,7 +55,7 @@ impl<M: Logged> LoadJob<M> {
     fn load(&self) -> Result<Loaded<M::Hard>, String> {
         let reader = self.shared.reader();
         let ends = reader.ends();
-        let mut reading = Reading::<M> {
+        let mut replay = LogReplay::<M> {
             hard: M::Hard::default(),
             committed: None,
             high_watermark: ends.high_watermark,
@@ -67,15 +67,15 @@ impl<M: Logged> LoadJob<M> {
                 .read(from, ends.log_end, self.buffer_bytes, true)
                 .map_err(|error| error.to_string())?;
             let Some(records) = read.records else { break };
-            let next = reading.take(&records.to_bytes().map_err(|error| error.to_string())?)?;
+            let next = replay.replay_batches(&records.to_bytes().map_err(|error| error.to_string())?)?;
             if next.is_none_or(|next| next <= from) {
                 return Err(format!("no whole batch at offset {from}"));
             }
             from = next.unwrap_or(from);
         }
-        let hard = reading.hard;
+        let hard = replay.hard;
         Ok(Loaded {
-            committed: reading.committed.unwrap_or_else(|| hard.clone()),
+            committed: replay.committed.unwrap_or_else(|| hard.clone()),
             high_watermark: ends.high_watermark.min(ends.log_end),
             hard,
             log_end: ends.log_end,
@@ -83,7 +83,7 @@ impl<M: Logged> LoadJob<M> {
     }
 }
 
-struct Reading<M: Logged> {
+struct LogReplay<M: Logged> {
     hard: M::Hard,
     /// The state at the high watermark, saved when replay passes it.
     committed: Option<M::Hard>,
@@ -91,10 +91,10 @@ struct Reading<M: Logged> {
     decompressors: Decompressors,
 }
 
-impl<M: Logged> Reading<M> {
+impl<M: Logged> LogReplay<M> {
     /// Replays the whole batches in `bytes`, ignoring a truncated last one. Returns the offset after the last
     /// whole batch.
-    fn take(&mut self, bytes: &Bytes) -> Result<Option<Offset>, String> {
+    fn replay_batches(&mut self, bytes: &Bytes) -> Result<Option<Offset>, String> {
         let mut position = 0;
         let mut next = None;
         while position < bytes.len() {

@@ -16,48 +16,48 @@ use replication::acks::Acks;
 use storage::append::Origin;
 use wire::compress::Compression;
 
-use super::batches::{Batches, Staged, Written};
+use super::batches::{Batches, EncodedBatch, StagedWrite};
 use super::load::Loaded;
 use super::{CoordinatorQueue, Lead, Logged, OnEffect, OnReply};
 use crate::partition::PartitionHandle;
 use crate::shard::{Append, Appender, CoordinatorPart, MISPLACED, Op, Outcome};
 
 /// A coordinator partition in one leader epoch.
-pub(super) struct Led<M: Logged> {
+pub(super) struct CoordinatorPartition<M: Logged> {
     partition: PartitionIndex,
     epoch: LeaderEpoch,
     handle: PartitionHandle,
     on_effect: OnEffect<M>,
-    state: State<M>,
-    /// When the machine's first timer is due, as of the last [`Led::tick`].
+    state: LoadState<M>,
+    /// When the machine's first timer is due, as of the last [`CoordinatorPartition::tick`].
     next_timeout: Option<MonoTime>,
 }
 
-enum State<M: Logged> {
+enum LoadState<M: Logged> {
     /// Holds the state machine until the log is replayed.
     Loading(M),
-    Active(Box<Active<M>>),
+    Active(Box<ActiveCoordinator<M>>),
     Failed,
 }
 
-struct Active<M: Logged> {
+struct ActiveCoordinator<M: Logged> {
     shard: Shard<M>,
     /// The log end offset at load. Until the high watermark reaches it, the committed state here may be older
     /// than what a previous leader has exposed.
-    began_at: Offset,
+    loaded_end: Offset,
     waiting: HashMap<Ticket, OnReply<M::Reply>>,
     next_ticket: Ticket,
     /// Records that are not yet submitted to the shard.
-    staged: Vec<Staged<M>>,
+    staged: Vec<StagedWrite<M>>,
     /// Side effects of committed records that have not run yet.
     effects: Vec<M::Effect>,
     outputs: Vec<Output<M>>,
 }
 
-impl<M: Logged> Led<M> {
+impl<M: Logged> CoordinatorPartition<M> {
     pub(super) fn new(lead: Lead<M>) -> Self {
         let Lead { partition, epoch, handle, machine, on_effect } = lead;
-        Self { partition, epoch, handle, on_effect, state: State::Loading(machine), next_timeout: None }
+        Self { partition, epoch, handle, on_effect, state: LoadState::Loading(machine), next_timeout: None }
     }
 
     pub(super) fn epoch(&self) -> LeaderEpoch {
@@ -71,12 +71,12 @@ impl<M: Logged> Led<M> {
     /// COORDINATOR_LOAD_IN_PROGRESS until then, and COORDINATOR_NOT_AVAILABLE if loading failed.
     pub(super) fn shard(&self) -> Result<&Shard<M>, ErrorCode> {
         match &self.state {
-            State::Loading(_) => Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS),
-            State::Active(active) if active.shard.high_watermark() < active.began_at => {
+            LoadState::Loading(_) => Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS),
+            LoadState::Active(active) if active.shard.high_watermark() < active.loaded_end => {
                 Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS)
             }
-            State::Active(active) => Ok(&active.shard),
-            State::Failed => Err(ErrorCode::COORDINATOR_NOT_AVAILABLE),
+            LoadState::Active(active) => Ok(&active.shard),
+            LoadState::Failed => Err(ErrorCode::COORDINATOR_NOT_AVAILABLE),
         }
     }
 
@@ -91,18 +91,20 @@ impl<M: Logged> Led<M> {
         let loaded = match loaded {
             Ok(loaded) => loaded,
             Err(reason) => {
-                tracing::error!(%topic, %partition, reason, "a coordinator's log cannot be read: its questions are refused");
-                self.state = State::Failed;
+                tracing::error!(%topic, %partition, reason, "cannot load a coordinator's log; its requests are rejected");
+                self.state = LoadState::Failed;
                 return;
             }
         };
-        let State::Loading(machine) = std::mem::replace(&mut self.state, State::Failed) else { return };
-        tracing::debug!(%topic, %partition, epoch = %self.epoch, end = %loaded.log_end, "coordinates");
+        let LoadState::Loading(machine) = std::mem::replace(&mut self.state, LoadState::Failed) else {
+            return;
+        };
+        tracing::debug!(%topic, %partition, epoch = %self.epoch, end = %loaded.log_end, "coordinator loaded");
         let mut shard = Shard::new(M::Hard::default(), machine).with_write_timeout_ms(write_timeout_ms);
         shard.load(loaded.committed, loaded.high_watermark, loaded.hard, loaded.log_end);
-        let mut active = Active {
+        let mut active = ActiveCoordinator {
             shard,
-            began_at: loaded.log_end,
+            loaded_end: loaded.log_end,
             waiting: HashMap::new(),
             next_ticket: 0,
             staged: Vec::new(),
@@ -110,14 +112,14 @@ impl<M: Logged> Led<M> {
             outputs: Vec::new(),
         };
         active.shard.elected(self.epoch, loaded.log_end, now, &mut active.outputs);
-        active.settle(ErrorCode::NOT_COORDINATOR);
-        self.state = State::Active(Box::new(active));
+        active.process_outputs(ErrorCode::NOT_COORDINATOR);
+        self.state = LoadState::Active(Box::new(active));
     }
 
     /// Subscribes to the commit of the records that were loaded above the high watermark. Replies that depend
     /// on them wait for it.
     pub(super) fn await_commit(&self, queue: &Arc<CoordinatorQueue<M>>) {
-        if matches!(&self.state, State::Active(active) if active.shard.uncommitted() > 0) {
+        if matches!(&self.state, LoadState::Active(active) if active.shard.uncommitted() > 0) {
             let op = Op::AwaitCommit(
                 self.handle.slot,
                 Appender::Coordinator(self.part(queue, None, Origin::Coordinator)),
@@ -126,42 +128,42 @@ impl<M: Logged> Led<M> {
         }
     }
 
-    pub(super) fn decide(&mut self, verb: M::Verb, on_reply: OnReply<M::Reply>, now: Now) {
+    pub(super) fn submit(&mut self, verb: M::Verb, on_reply: OnReply<M::Reply>, now: Now) {
         match &mut self.state {
-            State::Active(active) => {
+            LoadState::Active(active) => {
                 let ticket = active.next_ticket;
                 active.next_ticket += 1;
                 active.waiting.insert(ticket, on_reply);
                 active.shard.submit(ticket, verb, now, &mut active.outputs);
-                active.settle(ErrorCode::NOT_COORDINATOR);
+                active.process_outputs(ErrorCode::NOT_COORDINATOR);
             }
-            State::Loading(_) => on_reply(Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS)),
-            State::Failed => on_reply(Err(ErrorCode::COORDINATOR_NOT_AVAILABLE)),
+            LoadState::Loading(_) => on_reply(Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS)),
+            LoadState::Failed => on_reply(Err(ErrorCode::COORDINATOR_NOT_AVAILABLE)),
         }
     }
 
     /// Fires the timers that are due. Call it after the run's other events.
     pub(super) fn tick(&mut self, now: Now) {
         self.next_timeout = match &mut self.state {
-            State::Active(active) => {
+            LoadState::Active(active) => {
                 if active.shard.next_timeout().is_some_and(|at| at <= now.mono) {
                     active.shard.tick(now, &mut active.outputs);
-                    active.settle(ErrorCode::NOT_COORDINATOR);
+                    active.process_outputs(ErrorCode::NOT_COORDINATOR);
                 }
                 active.shard.next_timeout()
             }
-            State::Loading(_) | State::Failed => None,
+            LoadState::Loading(_) | LoadState::Failed => None,
         };
     }
 
-    /// Returns the earliest timer as of the last [`Led::tick`].
+    /// Returns the earliest timer as of the last [`CoordinatorPartition::tick`].
     pub(super) fn next_timeout(&self) -> Option<MonoTime> {
         self.next_timeout
     }
 
     /// Runs the side effects of committed records, and submits the staged records to the shard.
     pub(super) fn write(&mut self, queue: &Arc<CoordinatorQueue<M>>, compression: Compression, now: Now) {
-        let State::Active(active) = &mut self.state else { return };
+        let LoadState::Active(active) = &mut self.state else { return };
         for effect in active.effects.drain(..) {
             (self.on_effect)(self.partition, effect, now);
         }
@@ -171,7 +173,7 @@ impl<M: Logged> Led<M> {
         let staged = std::mem::take(&mut active.staged);
         let batches = Batches::new(staged, compression, now.wall);
         let slot = self.handle.slot;
-        let mut ops = batches.map(|Written { base, batch, origin }| {
+        let mut ops = batches.map(|EncodedBatch { base, batch, origin }| {
             let appender = Appender::Coordinator(self.part(queue, Some(base), origin));
             Op::Append(Append { slot, batch, acks: Acks::All, appender })
         });
@@ -180,30 +182,32 @@ impl<M: Logged> Led<M> {
 
     /// Handles an append result. Returns the partition, to be reloaded, if the log end offset differs from
     /// what the state machine expected.
-    pub(super) fn told(&mut self, outcome: Outcome, now: Now) -> Option<Lead<M>> {
-        let State::Active(active) = &mut self.state else { return None };
+    pub(super) fn on_append_result(&mut self, outcome: Outcome, now: Now) -> Option<Lead<M>> {
+        let LoadState::Active(active) = &mut self.state else { return None };
         let epoch = self.epoch;
         match outcome {
             Outcome::Committed(end) => {
                 active.shard.committed_to(epoch, end, &mut active.outputs);
-                active.settle(ErrorCode::NOT_COORDINATOR);
+                active.process_outputs(ErrorCode::NOT_COORDINATOR);
             }
             // Batches behind a rejected one fail with `MISPLACED` too, but were already reverted with it and
             // need no reload.
             Outcome::Refused(base, MISPLACED) if active.shard.has_write_at(base) => {
-                return self.begin_again();
+                return self.reload();
             }
             Outcome::Refused(base, code) => {
                 active.staged.retain(|staged| staged.base < base);
                 active.shard.append_failed(epoch, base, now, &mut active.outputs);
-                active.settle(told_to_clients(code));
+                active.process_outputs(client_error(code));
             }
         }
         None
     }
 
-    fn begin_again(&mut self) -> Option<Lead<M>> {
-        let State::Active(active) = std::mem::replace(&mut self.state, State::Failed) else { return None };
+    fn reload(&mut self) -> Option<Lead<M>> {
+        let LoadState::Active(active) = std::mem::replace(&mut self.state, LoadState::Failed) else {
+            return None;
+        };
         let (handle, on_effect) = (self.handle.clone(), self.on_effect.clone());
         let machine = active.resign();
         Some(Lead { partition: self.partition, epoch: self.epoch, handle, machine, on_effect })
@@ -211,7 +215,7 @@ impl<M: Logged> Led<M> {
 
     /// Fails the pending replies with NOT_COORDINATOR.
     pub(super) fn resign(self) {
-        if let State::Active(active) = self.state {
+        if let LoadState::Active(active) = self.state {
             active.resign();
         }
     }
@@ -227,21 +231,21 @@ impl<M: Logged> Led<M> {
     }
 }
 
-impl<M: Logged> Active<M> {
-    /// Processes the state machine's outputs. `refused` is the error for operations whose append failed.
-    fn settle(&mut self, refused: ErrorCode) {
+impl<M: Logged> ActiveCoordinator<M> {
+    /// Processes the state machine's outputs. `append_error` is the error for operations whose append failed.
+    fn process_outputs(&mut self, append_error: ErrorCode) {
         for output in self.outputs.drain(..) {
             match output {
                 Output::Append { base, records, in_transaction, .. } => {
-                    self.staged.push(Staged { base, records, in_transaction });
+                    self.staged.push(StagedWrite { base, records, in_transaction });
                 }
                 Output::Effect(effect) => self.effects.push(effect),
                 Output::Reply(ticket, result) => {
                     let Some(on_reply) = self.waiting.remove(&ticket) else { continue };
                     on_reply(result.map_err(|failure| match failure {
                         Failure::NotLeader => ErrorCode::NOT_COORDINATOR,
-                        Failure::AppendFailed => refused,
-                        Failure::Undone => told_to_followers(refused),
+                        Failure::AppendFailed => append_error,
+                        Failure::Undone => reverted_error(append_error),
                         Failure::TimedOut => ErrorCode::COORDINATOR_NOT_AVAILABLE,
                     }));
                 }
@@ -252,14 +256,14 @@ impl<M: Logged> Active<M> {
     /// Fails the pending replies with NOT_COORDINATOR, and returns the state machine.
     fn resign(mut self) -> M {
         self.shard.resigned(&mut self.outputs);
-        self.settle(ErrorCode::NOT_COORDINATOR);
+        self.process_outputs(ErrorCode::NOT_COORDINATOR);
         self.shard.into_soft()
     }
 }
 
 /// Returns the error for an operation that was reverted because an earlier append failed with `code`. Errors
 /// that are specific to that append's producer become retriable.
-fn told_to_followers(code: ErrorCode) -> ErrorCode {
+fn reverted_error(code: ErrorCode) -> ErrorCode {
     match code {
         ErrorCode::INVALID_PRODUCER_EPOCH
         | ErrorCode::INVALID_TXN_STATE
@@ -269,7 +273,7 @@ fn told_to_followers(code: ErrorCode) -> ErrorCode {
 }
 
 /// Maps an append error to the error that the coordinator's client gets.
-fn told_to_clients(code: ErrorCode) -> ErrorCode {
+fn client_error(code: ErrorCode) -> ErrorCode {
     match code {
         ErrorCode::UNKNOWN_TOPIC_OR_PARTITION
         | ErrorCode::NOT_ENOUGH_REPLICAS

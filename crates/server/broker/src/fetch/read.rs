@@ -19,7 +19,7 @@ use wire::piece::Piece;
 
 use super::Isolation;
 use crate::broker::Broker;
-use crate::partition::{DEBUGGER, PartitionHandle};
+use crate::partition::{DEBUGGING_REPLICA_ID, PartitionHandle};
 use crate::remote::Delay;
 
 /// The consumer or follower that fetches.
@@ -34,20 +34,20 @@ pub(crate) struct Fetcher {
 }
 
 /// The results of all partitions of a fetch.
-pub(super) struct Reads {
+pub(super) struct FetchReads {
     /// In the order of the request.
-    pub(super) found: Vec<Found>,
+    pub(super) found: Vec<PartitionRead>,
     /// The total bytes of records.
     pub(super) bytes: usize,
     /// The response must be sent immediately: there is an error, a diverging epoch, a preferred read replica,
     /// or records from a closed or remote segment.
-    pub(super) must_answer: bool,
+    pub(super) must_respond: bool,
     /// A partition waits for tiered storage.
     pub(super) is_delayed: bool,
 }
 
 /// The result of reading one partition.
-pub(super) struct Found {
+pub(super) struct PartitionRead {
     /// The partition's entry in the response.
     pub(super) data: PartitionData,
     /// The partition to wait on; `None` if it cannot be served here.
@@ -62,7 +62,7 @@ enum Urgency {
     /// When the fetch has enough bytes.
     Normal,
     /// Immediately, regardless of `min_bytes`.
-    Final,
+    Immediate,
     /// When tiered storage has its records.
     Delayed(Delay),
 }
@@ -77,11 +77,11 @@ impl Fetcher {
     /// Returns whether a follower may serve this fetch: for consumers that support KIP-392, and debugging
     /// consumers.
     fn may_read_followers(&self) -> bool {
-        self.rack.is_some() || self.replica == DEBUGGER
+        self.rack.is_some() || self.replica == DEBUGGING_REPLICA_ID
     }
 }
 
-impl Found {
+impl PartitionRead {
     pub(super) fn drop_records(&mut self) {
         self.data.records = Some(Piece::default());
         self.data.aborted_transactions.iter_mut().for_each(Vec::clear);
@@ -101,12 +101,12 @@ impl Found {
 
     /// Returns whether the result has no records, no error and no diverging epoch.
     pub(super) fn is_empty(&self) -> bool {
-        self.bytes() == 0 && self.goes_on()
+        self.bytes() == 0 && self.matches_log()
     }
 
     /// Returns whether the fetcher's log matches this one below its fetch offset: no error and no diverging
     /// epoch.
-    pub(super) fn goes_on(&self) -> bool {
+    pub(super) fn matches_log(&self) -> bool {
         self.data.error_code == ErrorCode::NONE && !self.diverges()
     }
 
@@ -137,11 +137,11 @@ pub(super) fn read(
     fetcher: &Fetcher,
     max_bytes: usize,
     now: Now,
-) -> Reads {
-    let mut reads = Reads {
+) -> FetchReads {
+    let mut reads = FetchReads {
         found: Vec::with_capacity(partitions.len()),
         bytes: 0,
-        must_answer: false,
+        must_respond: false,
         is_delayed: false,
     };
     let (mut topic, mut allowed) = (None, Ok(()));
@@ -149,29 +149,31 @@ pub(super) fn read(
         if fetcher.rights.is_restricted() && topic.replace(&request.key.topic) != Some(&request.key.topic) {
             allowed = fetcher.authorize(&request.key.topic);
         }
-        let left = max_bytes.saturating_sub(reads.bytes);
-        let limit = left.min(usize::try_from(request.max_bytes).unwrap_or(0));
+        let remaining = max_bytes.saturating_sub(reads.bytes);
+        let limit = remaining.min(usize::try_from(request.max_bytes).unwrap_or(0));
         let found = match allowed.and_then(|()| handle_of(broker, request, fetcher.may_read_followers())) {
             Ok(handle) => {
-                let slow = broker.throttled().rate(broker, &handle, fetcher.replica);
-                let is_held = slow.is_some_and(|rate| broker.throttled().is_held(rate, now));
-                let (limit, is_first) = if is_held { (0, false) } else { (limit, reads.bytes == 0) };
-                let (data, urgency) = read_one(broker, &handle, request, fetcher, (limit, is_first), now)
-                    .unwrap_or_else(|code| (refused(request, code), Urgency::Final));
-                reads.must_answer |= urgency == Urgency::Final;
+                let throttle_rate = broker.throttled().rate(broker, &handle, fetcher.replica);
+                let is_throttled =
+                    throttle_rate.is_some_and(|rate| broker.throttled().is_exceeded(rate, now));
+                let (limit, is_first) = if is_throttled { (0, false) } else { (limit, reads.bytes == 0) };
+                let (data, urgency) =
+                    read_partition(broker, &handle, request, fetcher, (limit, is_first), now)
+                        .unwrap_or_else(|code| (error_data(request, code), Urgency::Immediate));
+                reads.must_respond |= urgency == Urgency::Immediate;
                 let delay = match urgency {
                     Urgency::Delayed(delay) => Some(delay),
                     _ => None,
                 };
                 reads.is_delayed |= delay.is_some();
                 let bytes = data.records.as_ref().map_or(0, Piece::len);
-                slow.into_iter().for_each(|rate| broker.throttled().take(bytes, rate, now));
-                Found { data, handle: Some(handle), delay }
+                throttle_rate.into_iter().for_each(|rate| broker.throttled().record(bytes, rate, now));
+                PartitionRead { data, handle: Some(handle), delay }
             }
-            Err(code) => Found { data: refused(request, code), handle: None, delay: None },
+            Err(code) => PartitionRead { data: error_data(request, code), handle: None, delay: None },
         };
         reads.bytes += found.bytes();
-        reads.must_answer |= found.data.error_code != ErrorCode::NONE;
+        reads.must_respond |= found.data.error_code != ErrorCode::NONE;
         reads.found.push(found);
     }
     reads
@@ -198,7 +200,7 @@ pub(super) fn handle_of(
 }
 
 /// Reads one partition.
-fn read_one(
+fn read_partition(
     broker: &Broker,
     handle: &PartitionHandle,
     request: &FetchPartition,
@@ -220,12 +222,12 @@ fn read_one(
         return Err(if known { ErrorCode::UNKNOWN_LEADER_EPOCH } else { ErrorCode::NOT_LEADER_OR_FOLLOWER });
     }
     let ends = reader.ends();
-    let mut data = with_ends(request, &ends, isolation);
+    let mut data = empty_data(request, &ends, isolation);
     // An offset that is out of range here is out of range on the preferred replica too.
     let is_in_range = (ends.log_start..=ends.high_watermark).contains(&request.fetch_offset);
-    if let Some(nearest) = nearer(broker, handle, fetcher).filter(|_| is_in_range) {
-        data.preferred_read_replica = nearest.0;
-        return Ok((data, Urgency::Final));
+    if let Some(preferred) = preferred_read_replica(broker, handle, fetcher).filter(|_| is_in_range) {
+        data.preferred_read_replica = preferred.0;
+        return Ok((data, Urgency::Immediate));
     }
     if request.last_fetched_epoch.0 >= 0 {
         let end = reader.end_offset_for_epoch(request.last_fetched_epoch);
@@ -235,7 +237,7 @@ fn read_one(
         }
         if epoch < request.last_fetched_epoch || end_offset < request.fetch_offset {
             data.diverging_epoch = EpochEndOffset { epoch: epoch.0, end_offset: end_offset.0 };
-            return Ok((data, Urgency::Final));
+            return Ok((data, Urgency::Immediate));
         }
     }
     let up_to = match isolation {
@@ -246,7 +248,7 @@ fn read_one(
     let (from, is_committed) = (request.fetch_offset, isolation == Isolation::ReadCommitted);
     match reader.read(from, up_to, limit, min_one_batch) {
         Ok(read) => {
-            let urgency = if read.next_segment_follows { Urgency::Final } else { Urgency::Normal };
+            let urgency = if read.next_segment_follows { Urgency::Immediate } else { Urgency::Normal };
             let Some(records) = read.records else { return Ok((data, urgency)) };
             if is_committed {
                 let aborted = reader.aborted_transactions_of(from, up_to, records.len());
@@ -254,9 +256,9 @@ fn read_one(
                 // Local retention may have deleted a transaction index meanwhile. The next fetch reads the
                 // remote one.
                 if from < reader.ends().local_log_start {
-                    return Ok((data, Urgency::Final));
+                    return Ok((data, Urgency::Immediate));
                 }
-                data.aborted_transactions = Some(aborted.iter().map(told).collect());
+                data.aborted_transactions = Some(aborted.iter().map(to_response_entry).collect());
             }
             data.records = Some(records);
             Ok((data, urgency))
@@ -270,9 +272,10 @@ fn read_one(
         Err(ReadError::OffsetOutOfRange { .. }) => {
             match handle.shared.read_remote(from, up_to, (limit, min_one_batch), is_committed, now.mono) {
                 Ok(RemoteRead { records: Some(records), aborted, .. }) => {
-                    data.aborted_transactions = is_committed.then(|| aborted.iter().map(told).collect());
+                    data.aborted_transactions =
+                        is_committed.then(|| aborted.iter().map(to_response_entry).collect());
                     data.records = Some(records);
-                    Ok((data, Urgency::Final))
+                    Ok((data, Urgency::Immediate))
                 }
                 Ok(_) => Ok((data, Urgency::Normal)),
                 Err(delay) => Ok((data, Urgency::Delayed(delay))),
@@ -288,7 +291,7 @@ fn read_one(
 /// Returns the preferred read replica (KIP-392): an ISR member in the consumer's rack, if this leader is in
 /// another rack and `replica.selector.class` is rack-aware. An ISR member has every record below the high
 /// watermark.
-fn nearer(broker: &Broker, handle: &PartitionHandle, fetcher: &Fetcher) -> Option<NodeId> {
+fn preferred_read_replica(broker: &Broker, handle: &PartitionHandle, fetcher: &Fetcher) -> Option<NodeId> {
     let rack = fetcher.rack.as_deref().filter(|rack| !rack.is_empty())?;
     let config = broker.config();
     let selector = config.replica_selector_class.as_deref()?;
@@ -296,24 +299,24 @@ fn nearer(broker: &Broker, handle: &PartitionHandle, fetcher: &Fetcher) -> Optio
         return None;
     }
     let image = broker.image();
-    let is_near = |id: &&NodeId| {
+    let is_in_rack = |id: &&NodeId| {
         let broker = image.broker(**id).filter(|broker| broker.is_active());
         broker.is_some_and(|broker| broker.rack.as_deref() == Some(rack))
     };
-    if is_near(&&broker.node()) {
+    if is_in_rack(&&broker.node()) {
         return None;
     }
-    image.partition(handle.shared.topic_id, handle.shared.index)?.isr.iter().find(is_near).copied()
+    image.partition(handle.shared.topic_id, handle.shared.index)?.isr.iter().find(is_in_rack).copied()
 }
 
-fn told(aborted: &AbortedTransaction) -> protocol::messages::fetch_response::AbortedTransaction {
+fn to_response_entry(aborted: &AbortedTransaction) -> protocol::messages::fetch_response::AbortedTransaction {
     protocol::messages::fetch_response::AbortedTransaction {
         producer_id: aborted.producer_id.0,
         first_offset: aborted.first_offset.0,
     }
 }
 
-fn with_ends(request: &FetchPartition, ends: &Ends, isolation: Isolation) -> PartitionData {
+fn empty_data(request: &FetchPartition, ends: &Ends, isolation: Isolation) -> PartitionData {
     PartitionData {
         partition_index: request.key.index.0,
         high_watermark: ends.high_watermark.0,
@@ -325,7 +328,7 @@ fn with_ends(request: &FetchPartition, ends: &Ends, isolation: Isolation) -> Par
     }
 }
 
-pub(crate) fn refused(request: &FetchPartition, code: ErrorCode) -> PartitionData {
+pub(crate) fn error_data(request: &FetchPartition, code: ErrorCode) -> PartitionData {
     PartitionData {
         partition_index: request.key.index.0,
         error_code: code,

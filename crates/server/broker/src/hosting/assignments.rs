@@ -31,16 +31,16 @@ pub(crate) const RETRY_MS: i64 = 500;
 /// The directory assignments that remain to be reported.
 pub(super) struct Assignments {
     broker: Arc<Broker>,
-    state: Arc<Mutex<State>>,
+    state: Arc<Mutex<AssignmentState>>,
 }
 
 #[derive(Default)]
-struct State {
-    wanted: BTreeMap<TopicIdPartition, DirectoryId>,
+struct AssignmentState {
+    pending: BTreeMap<TopicIdPartition, DirectoryId>,
     /// The assignments of the request in flight; empty if there is none.
-    told: BTreeMap<TopicIdPartition, DirectoryId>,
+    in_flight: BTreeMap<TopicIdPartition, DirectoryId>,
     /// The last request failed.
-    refused: bool,
+    has_failed: bool,
     /// The earliest time for the next request.
     next: MonoTime,
 }
@@ -53,8 +53,8 @@ impl Assignments {
     /// Sets the directory to report for a replica; `None` if there is nothing to report.
     pub(super) fn set(&self, replica: TopicIdPartition, directory: Option<DirectoryId>) {
         match directory {
-            Some(directory) => self.state().wanted.insert(replica, directory),
-            None => self.state().wanted.remove(&replica),
+            Some(directory) => self.state().pending.insert(replica, directory),
+            None => self.state().pending.remove(&replica),
         };
     }
 
@@ -62,7 +62,7 @@ impl Assignments {
     pub(super) fn next_timeout(&self) -> Option<MonoTime> {
         let state = self.state();
         let is_registered = self.broker.producer_ids().epoch() != BrokerEpoch::default();
-        (is_registered && !state.wanted.is_empty() && state.told.is_empty()).then_some(state.next)
+        (is_registered && !state.pending.is_empty() && state.in_flight.is_empty()).then_some(state.next)
     }
 
     /// Sends the pending assignments, if this broker is registered and no request is in flight.
@@ -70,35 +70,33 @@ impl Assignments {
         let is_registered = self.broker.producer_ids().epoch() != BrokerEpoch::default();
         let request = {
             let mut state = self.state();
-            if std::mem::take(&mut state.refused) {
+            if std::mem::take(&mut state.has_failed) {
                 state.next = now.mono.plus_ms(RETRY_MS);
             }
             if now.mono < state.next {
                 return;
             }
-            if !is_registered || state.wanted.is_empty() || !state.told.is_empty() {
+            if !is_registered || state.pending.is_empty() || !state.in_flight.is_empty() {
                 return;
             }
-            let rest = state.wanted.keys().nth(REQUEST_MAX).copied();
-            let rest = rest.map(|rest| state.wanted.split_off(&rest)).unwrap_or_default();
-            state.told = std::mem::replace(&mut state.wanted, rest);
-            request(&self.broker, &state.told)
+            let rest = state.pending.keys().nth(REQUEST_MAX).copied();
+            let rest = rest.map(|rest| state.pending.split_off(&rest)).unwrap_or_default();
+            state.in_flight = std::mem::replace(&mut state.pending, rest);
+            request(&self.broker, &state.in_flight)
         };
         let state = self.state.clone();
-        let on_reply = Box::new(move |answer: Answer| {
+        let on_reply = Box::new(move |result: Answer| {
             let mut state = state.lock().unwrap_or_else(PoisonError::into_inner);
-            let told = std::mem::take(&mut state.told);
-            match answer {
+            let in_flight = std::mem::take(&mut state.in_flight);
+            match result {
                 Ok(ControllerReply::AssignReplicasToDirs(response))
                     if response.error_code == ErrorCode::NONE => {}
                 other => {
-                    tracing::warn!(
-                        ?other,
-                        "the controller was not told where replicas lie; it is told again"
-                    );
-                    state.refused = true;
-                    told.into_iter()
-                        .for_each(|(replica, dir)| _ = state.wanted.entry(replica).or_insert(dir));
+                    tracing::warn!(?other, "AssignReplicasToDirs failed; retrying");
+                    state.has_failed = true;
+                    in_flight
+                        .into_iter()
+                        .for_each(|(replica, dir)| _ = state.pending.entry(replica).or_insert(dir));
                 }
             }
         });
@@ -106,7 +104,7 @@ impl Assignments {
         self.broker.controller().submit(ControllerRequest::internal(verb), on_reply);
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, AssignmentState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

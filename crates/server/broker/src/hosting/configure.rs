@@ -9,15 +9,15 @@ use metadata::delta::Delta;
 use metadata::image::{Image, Partition, Topic};
 use storage::remote::Tiering;
 
-use super::{Governed, Hosting};
-use crate::dynamic_configs::texts;
+use super::{Hosting, PartitionConfig};
+use crate::dynamic_configs::to_properties;
 use crate::partition::{PartitionShared, Role, Standing};
 use crate::shard::Op;
 use crate::topic_config::log_config;
 
 impl Hosting {
     /// Applies dynamic broker configs, and reconfigures all topics if their defaults changed.
-    pub(super) fn follow_broker_configs(&self, image: &Image, delta: &Delta) {
+    pub(super) fn apply_broker_configs(&self, image: &Image, delta: &Delta) {
         let of_topics = |layers: Arc<Layers>, config: Arc<BrokerConfig>| {
             (layers.topic_config(&Properties::new()), config.producer_id_expiration_ms)
         };
@@ -30,10 +30,10 @@ impl Hosting {
     }
 
     pub(super) fn configure(&self, image: &Image, topic: &Topic) {
-        let config = self.governed(image, topic);
+        let config = self.partition_config(image, topic);
         for (index, partition) in &topic.partitions {
             if let Some(handle) = self.broker.hosted(topic.id, *index) {
-                let standing = self.standing(&handle.shared, partition, config.min_in_sync);
+                let standing = self.publish_leader_state(&handle.shared, partition, config.min_in_sync);
                 match (handle.shared.reader().set_tiering(config.tiering), config.tiering) {
                     (None, Some(_)) => self.begin_tiering(topic),
                     (Some(_), None) => handle
@@ -49,7 +49,7 @@ impl Hosting {
 
     pub(super) fn begin_tiering(&self, topic: &Topic) {
         match self.broker.tiered_storage() {
-            Some(tiers) => tiers.hurry(),
+            Some(tiers) => tiers.trigger_round(),
             None => {
                 tracing::error!(topic = %topic.name, "the topic is tiered, but remote.log.storage.system.enable is false: its remote records cannot be read, and its local ones are kept")
             }
@@ -58,25 +58,25 @@ impl Hosting {
 
     /// Publishes a partition's new role and leader epoch to request handlers. Returns the state, which the
     /// caller must submit to the shard.
-    pub(super) fn standing(
+    pub(super) fn publish_leader_state(
         &self,
         shared: &PartitionShared,
         partition: &Partition,
         min_in_sync: i32,
     ) -> Standing {
-        let standing = self.standing_of(partition, min_in_sync);
+        let standing = self.leader_state_of(partition, min_in_sync);
         shared.set_standing(&standing);
         standing
     }
 
-    pub(super) fn standing_of(&self, partition: &Partition, min_in_sync: i32) -> Standing {
+    pub(super) fn leader_state_of(&self, partition: &Partition, min_in_sync: i32) -> Standing {
         let standing = Standing::of(partition, self.broker.node(), min_in_sync);
-        let role = if self.is_member { standing.role } else { Role::Follower };
+        let role = if self.is_registered { standing.role } else { Role::Follower };
         Standing { role, ..standing }
     }
 
-    pub(super) fn governed(&self, image: &Image, topic: &Topic) -> Governed {
-        let overrides = texts(&image.topic_config(&topic.name));
+    pub(super) fn partition_config(&self, image: &Image, topic: &Topic) -> PartitionConfig {
+        let overrides = to_properties(&image.topic_config(&topic.name));
         let config = self.broker.layers().topic_config(&overrides).or_else(|error| {
             // The controller validates configs, but one of another version may accept values that this node
             // does not.
@@ -89,6 +89,6 @@ impl Hosting {
         // The controller rejects compaction on a tiered topic, but the broker default can change afterwards.
         config.cleanup_policy.compact &= !config.remote_storage_enable;
         let log = Arc::new(log_config(&config, &self.broker.config()));
-        Governed { log, min_in_sync: config.min_insync_replicas, tiering: Tiering::of(&config) }
+        PartitionConfig { log, min_in_sync: config.min_insync_replicas, tiering: Tiering::of(&config) }
     }
 }

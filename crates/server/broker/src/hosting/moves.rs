@@ -16,7 +16,7 @@ use storage::partition_metadata;
 
 use super::Hosting;
 use crate::log_dirs::LogDirState;
-use crate::moves::{Ask, Outcome, ReplicaMove};
+use crate::moves::{MoveRequest, Outcome, ReplicaMove};
 use crate::partition::PartitionHandle;
 
 /// The maximum length of a directory name, in Linux and in Kafka.
@@ -29,11 +29,11 @@ impl Hosting {
     }
 
     /// Starts the moves that AlterReplicaLogDirs requests have asked for.
-    pub(super) fn begin_asked(&mut self, now: Now) {
-        for Ask { wanted, answer } in self.broker.moves().take_asked() {
+    pub(super) fn start_requested_moves(&mut self, now: Now) {
+        for MoveRequest { replicas, on_done } in self.broker.moves().take_requests() {
             let codes =
-                wanted.iter().map(|(topic, index, path)| self.alter(topic, *index, path, now)).collect();
-            answer(codes);
+                replicas.iter().map(|(topic, index, path)| self.alter(topic, *index, path, now)).collect();
+            on_done(codes);
         }
     }
 
@@ -61,8 +61,8 @@ impl Hosting {
         let Some(handle) = known.and_then(|topic| self.broker.hosted(topic.id, index)) else {
             // Remember the directory in case the replica is created later.
             self.preferred.insert(name, target);
-            let here = ErrorCode::REPLICA_NOT_AVAILABLE;
-            return Err(known.map_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, |_| here));
+            let unavailable = ErrorCode::REPLICA_NOT_AVAILABLE;
+            return Err(known.map_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, |_| unavailable));
         };
         if handle.shared.is_offline() {
             return Err(ErrorCode::KAFKA_STORAGE_ERROR);
@@ -72,7 +72,7 @@ impl Hosting {
                 return Ok(());
             }
             before.cancel();
-            self.tidy_up(&before, now);
+            self.clean_up_move(&before, now);
         }
         if Arc::ptr_eq(&handle.shared.log_dir(), &target) {
             return Ok(());
@@ -101,13 +101,13 @@ impl Hosting {
         let topic = image.topic_by_id(shared.topic_id).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
         let unique = || Uuid::from_u128((self.random)());
         let future_dir = target.path().join(name.renamed_dir(DirKind::Future, unique()));
-        let set_aside = shared.reader().dir().with_file_name(name.renamed_dir(DirKind::Deleted, unique()));
+        let deleted_path = shared.reader().dir().with_file_name(name.renamed_dir(DirKind::Deleted, unique()));
         let spec = LogSpec {
             disk: self.disk.clone(),
             dir: future_dir,
             topic_partition: name.clone(),
             topic_id: Some(shared.topic_id),
-            config: self.governed(&image, topic).log,
+            config: self.partition_config(&image, topic).log,
         };
         let log = Log::create_future(spec, shared.reader(), now).map_err(|error| {
             tracing::error!(partition = %name, %error, "a replica cannot be moved");
@@ -115,53 +115,53 @@ impl Hosting {
             error.code()
         })?;
         tracing::info!(partition = %name, to = %target.path().display(), "a replica is moved");
-        let moved = ReplicaMove::new(handle, target, log, set_aside);
-        self.broker.moves().insert(moved.replica(), moved);
+        let replica_move = ReplicaMove::new(handle, target, log, deleted_path);
+        self.broker.moves().insert(replica_move.replica(), replica_move);
         Ok(())
     }
 
     /// Cancels moves whose source or target has failed, and cleans up after all moves that have ended.
     pub(super) fn end_moves(&mut self, now: Now) {
-        for moved in self.broker.moves().all() {
-            let is_broken = !moved.source.is_online() || !moved.target.is_online();
+        for replica_move in self.broker.moves().all() {
+            let is_broken = !replica_move.source.is_online() || !replica_move.target.is_online();
             if is_broken {
-                moved.cancel();
+                replica_move.cancel();
             }
-            if moved.outcome().is_some() {
-                self.tidy_up(&moved, now);
+            if replica_move.outcome().is_some() {
+                self.clean_up_move(&replica_move, now);
             }
         }
     }
 
     /// Cancels the move of a replica that is being removed.
     pub(super) fn cancel_move(&mut self, handle: &PartitionHandle, now: Now) {
-        if let Some(moved) = self.broker.moves().get(handle.shared.replica()) {
-            moved.cancel();
-            self.tidy_up(&moved, now);
+        if let Some(replica_move) = self.broker.moves().get(handle.shared.replica()) {
+            replica_move.cancel();
+            self.clean_up_move(&replica_move, now);
         }
     }
 
-    fn tidy_up(&mut self, moved: &ReplicaMove, now: Now) {
-        let shared = &moved.handle.shared;
+    fn clean_up_move(&mut self, replica_move: &ReplicaMove, now: Now) {
+        let shared = &replica_move.handle.shared;
         let name = TopicPartition::new(shared.topic.as_ref(), shared.index.0);
-        self.broker.moves().remove(moved.replica());
-        let outcome = moved.outcome();
+        self.broker.moves().remove(replica_move.replica());
+        let outcome = replica_move.outcome();
         if outcome == Some(Outcome::Swapped) {
-            tracing::info!(partition = %name, to = %moved.target.path().display(), "a replica was moved");
-            for (dir, by) in [(&moved.source, -1), (&moved.target, 1)] {
+            tracing::info!(partition = %name, to = %replica_move.target.path().display(), "a replica was moved");
+            for (dir, by) in [(&replica_move.source, -1), (&replica_move.target, 1)] {
                 let hosted = self.dirs.iter_mut().find(|hosted| Arc::ptr_eq(&hosted.state, dir));
                 hosted
                     .into_iter()
                     .for_each(|hosted| hosted.partitions = hosted.partitions.wrapping_add_signed(by));
             }
-            self.forgotten = true;
-            return self.remove_later(moved.set_aside.clone(), now);
+            self.has_stale_checkpoints = true;
+            return self.remove_later(replica_move.deleted_path.clone(), now);
         }
         // If the source directory failed, the future replica may be the only copy left.
-        if moved.source.is_online() {
-            self.set_aside(&name, &moved.future, DirKind::Deleted, now);
+        if replica_move.source.is_online() {
+            self.rename_log_dir(&name, &replica_move.future, DirKind::Deleted, now);
         }
-        self.review(&self.broker.image(), &moved.handle);
+        self.review(&self.broker.image(), &replica_move.handle);
     }
 
     /// Promotes a future replica found in directory `dir` to the current one, if no current one exists. Does
@@ -177,13 +177,13 @@ impl Hosting {
             return None;
         }
         let target = self.dirs[dir].state.clone();
-        let is_it = |future: &PartitionDir| {
+        let is_match = |future: &PartitionDir| {
             future.topic_partition == *name
                 && future.path.parent() == Some(target.path())
                 && self.topic_of(future) == Some(topic)
         };
-        let place = self.futures.iter().position(is_it)?;
-        let future = self.futures.remove(place);
+        let position = self.futures.iter().position(is_match)?;
+        let future = self.futures.remove(position);
         let path = target.path().join(name.dir_name());
         tracing::warn!(partition = %name, dir = %target.path().display(), "a copy takes the place of a replica that is gone");
         let opened = rename_dir(&*self.disk, &future.path, &path).and_then(|()| {

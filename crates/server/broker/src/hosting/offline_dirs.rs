@@ -8,19 +8,19 @@ use crate::shard::Op;
 
 impl Hosting {
     /// Takes the partitions of newly failed directories offline. Returns an error if the node must shut down.
-    pub(super) fn give_up_failed_dirs(&mut self) -> Result<(), String> {
+    pub(super) fn take_failed_dirs_offline(&mut self) -> Result<(), String> {
         let mut failed = Vec::new();
-        for dir in self.dirs.iter_mut().filter(|dir| !dir.given_up && !dir.state.is_online()) {
-            dir.given_up = true;
+        for dir in self.dirs.iter_mut().filter(|dir| !dir.is_taken_offline && !dir.state.is_online()) {
+            dir.is_taken_offline = true;
             failed.push(dir.state.clone());
         }
         for dir in &failed {
-            self.give_up(dir);
+            self.take_dir_offline(dir);
         }
         if failed.is_empty() { Ok(()) } else { check_rest(&self.broker.log_dirs()) }
     }
 
-    fn give_up(&mut self, dir: &Arc<LogDirState>) {
+    fn take_dir_offline(&mut self, dir: &Arc<LogDirState>) {
         let path = dir.path();
         let mut count = 0;
         for handle in self.broker.partitions() {

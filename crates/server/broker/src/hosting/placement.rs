@@ -2,7 +2,7 @@
 //!
 //! Invariant: no log is created if an older one may be in an offline directory, unless AlterReplicaLogDirs
 //! named a directory for it. Checked by the test
-//! `beside_a_directory_that_is_offline_only_what_is_new_is_made`.
+//! `only_new_partitions_are_created_while_a_directory_is_offline`.
 
 use base::ids::{DirectoryId, PartitionIndex, TopicId};
 use storage::directory::TopicPartition;
@@ -16,13 +16,13 @@ impl Hosting {
     pub(super) fn is_new(&self, topic: TopicId, index: PartitionIndex) -> bool {
         let before = self.broker.image();
         let known = before.topic_by_id(topic).and_then(|topic| topic.partition(index));
-        self.is_published && !known.is_some_and(|partition| self.is_here(partition))
+        self.is_published && !known.is_some_and(|partition| self.is_assigned_here(partition))
     }
 
     /// Returns the directory for a new log: the one that AlterReplicaLogDirs requested, else the one in the
     /// metadata, else the one with the fewest partitions, avoiding cordoned and full ones. Returns `None` if
     /// the log may be in an offline directory.
-    pub(super) fn place(
+    pub(super) fn choose_dir(
         &mut self,
         assigned: DirectoryId,
         name: &TopicPartition,
@@ -40,8 +40,8 @@ impl Hosting {
         if any_offline && !is_new {
             return None;
         }
-        if let Some(named) = online.clone().find(|dir| self.dirs[*dir].state.id() == Some(assigned)) {
-            return Some(named);
+        if let Some(assigned_dir) = online.clone().find(|dir| self.dirs[*dir].state.id() == Some(assigned)) {
+            return Some(assigned_dir);
         }
         if any_offline && assigned != DirectoryId::UNASSIGNED {
             return None;

@@ -2,7 +2,7 @@
 //! files later.
 //!
 //! Invariant: a log's checkpoint entries are dropped before another log of the same name is created. Checked
-//! by the test `a_topic_that_takes_the_name_of_one_deleted_in_the_same_publication_gets_a_log_of_its_own`.
+//! by the test `topic_recreated_in_one_update_gets_a_new_log`.
 
 use std::path::PathBuf;
 
@@ -19,11 +19,11 @@ use crate::broker::Broker;
 use crate::shard::Op;
 
 impl Hosting {
-    pub(super) fn unhost(&mut self, topic: &Topic, now: Now) {
-        topic.partitions.keys().for_each(|index| self.unhost_partition(topic, *index, now));
+    pub(super) fn remove_topic(&mut self, topic: &Topic, now: Now) {
+        topic.partitions.keys().for_each(|index| self.remove_replica(topic, *index, now));
     }
 
-    pub(super) fn unhost_partition(&mut self, topic: &Topic, index: PartitionIndex, now: Now) {
+    pub(super) fn remove_replica(&mut self, topic: &Topic, index: PartitionIndex, now: Now) {
         let Some(handle) = self.broker.remove_partition(topic.id, index) else { return };
         let name = TopicPartition::new(topic.name.as_ref(), index.0);
         if let Some(dir) = self.dir_of(&handle.shared.reader().dir()) {
@@ -32,7 +32,7 @@ impl Hosting {
         self.cancel_move(&handle, now);
         self.assignments.set(handle.shared.replica(), None);
         self.repairs.remove(&name);
-        self.set_aside(&name, handle.shared.reader(), DirKind::Deleted, now);
+        self.rename_log_dir(&name, handle.shared.reader(), DirKind::Deleted, now);
         let (shard, slot) = (handle.shard.clone(), handle.slot);
         handle.shard.submit_one(Op::Release(
             slot,
@@ -46,7 +46,13 @@ impl Hosting {
     /// Renames a partition directory with a `-delete` or `-stray` suffix, so that it is never opened again.
     /// This is immediate, because a new topic may take the name while in-flight appends still go to the old
     /// files. A deleted directory is removed later; a stray one is left for an operator.
-    pub(super) fn set_aside(&mut self, name: &TopicPartition, reader: &LogReader, kind: DirKind, now: Now) {
+    pub(super) fn rename_log_dir(
+        &mut self,
+        name: &TopicPartition,
+        reader: &LogReader,
+        kind: DirKind,
+        now: Now,
+    ) {
         if self.dir_of(&reader.dir()).is_some_and(|dir| !self.dirs[dir].state.is_online()) {
             // If the directory comes back, the next startup finds the log unclaimed.
             return;
@@ -60,11 +66,11 @@ impl Hosting {
         if kind == DirKind::Deleted {
             self.remove_later(path, now);
         }
-        self.forgotten = true;
+        self.has_stale_checkpoints = true;
     }
 
-    pub(super) fn forget(&mut self, write_checkpoints: &impl Fn(&Broker)) {
-        if !self.has_unclaimed() && std::mem::take(&mut self.forgotten) {
+    pub(super) fn rewrite_stale_checkpoints(&mut self, write_checkpoints: &impl Fn(&Broker)) {
+        if !self.has_unclaimed() && std::mem::take(&mut self.has_stale_checkpoints) {
             write_checkpoints(&self.broker);
         }
     }
@@ -72,11 +78,11 @@ impl Hosting {
     pub(super) fn remove_later(&mut self, path: PathBuf, now: Now) {
         let delay_ms = self.broker.config().log_segment_delete_delay_ms;
         let due = now.mono.plus_ms(delay_ms);
-        let place = self.removals.partition_point(|(at, _)| *at <= due);
-        self.removals.insert(place, (due, path));
+        let position = self.removals.partition_point(|(at, _)| *at <= due);
+        self.removals.insert(position, (due, path));
     }
 
-    pub(super) fn remove_set_aside(&mut self, now: Now) {
+    pub(super) fn delete_renamed_dirs(&mut self, now: Now) {
         let needs_space = self.dirs.iter().any(|dir| dir.state.is_full());
         let delay_ms = self.broker.config().log_segment_delete_delay_ms;
         // When space is short, the delay shrinks to one second, which lets the shard release the log.

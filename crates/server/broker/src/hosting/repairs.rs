@@ -111,15 +111,15 @@ impl Hosting {
     }
 
     /// Drops incomplete replicas that are no longer assigned to this broker.
-    pub(super) fn forget_unassigned(&mut self, image: &Image) {
+    pub(super) fn drop_unassigned_repairs(&mut self, image: &Image) {
         let is_assigned = |name: &TopicPartition| {
             let partition =
                 image.topic_by_name(&name.topic).and_then(|topic| topic.partition(name.partition));
-            partition.is_some_and(|partition| self.is_here(partition))
+            partition.is_some_and(|partition| self.is_assigned_here(partition))
         };
-        let gone: Vec<_> =
+        let unassigned: Vec<_> =
             self.repairs.incomplete.keys().filter(|name| !is_assigned(name)).cloned().collect();
-        gone.iter().for_each(|name| self.repairs.remove(name));
+        unassigned.iter().for_each(|name| self.repairs.remove(name));
     }
 
     /// Reviews all replicas if a log directory has requested it.
@@ -137,7 +137,7 @@ impl Hosting {
         let (shared, node) = (&handle.shared, self.broker.node());
         let Some(partition) = image.partition(shared.topic_id, shared.index) else { return };
         let can_report = image.feature(METADATA_VERSION) >= level::DIRECTORY_ASSIGNMENT;
-        if self.is_member {
+        if self.is_registered {
             advance(shared, partition, node, can_report);
         }
         let repair = shared.repair();
@@ -151,7 +151,7 @@ impl Hosting {
         let (assigned, dir) = (partition.directory(node), shared.log_dir());
         let wanted = match repair {
             _ if !can_report => assigned,
-            Repair::Incomplete(_) if !self.is_member => assigned,
+            Repair::Incomplete(_) if !self.is_registered => assigned,
             Repair::Incomplete(_) | Repair::Resigning(_) | Repair::Truncating(_) | Repair::Refetching => {
                 Some(DirectoryId::LOST)
             }
@@ -163,17 +163,24 @@ impl Hosting {
             {
                 assigned
             }
-            _ if dir.is_full() && self.can_be_spared(image, shared, partition) => Some(DirectoryId::FULL),
+            _ if dir.is_full() && self.isr_suffices_without_it(image, shared, partition) => {
+                Some(DirectoryId::FULL)
+            }
             _ => dir.id(),
         };
         self.assignments.set(shared.replica(), wanted.filter(|_| wanted != assigned));
     }
 
     /// Returns whether the ISR meets `min.insync.replicas` without this replica.
-    fn can_be_spared(&self, image: &Image, shared: &PartitionShared, partition: &Partition) -> bool {
+    fn isr_suffices_without_it(
+        &self,
+        image: &Image,
+        shared: &PartitionShared,
+        partition: &Partition,
+    ) -> bool {
         let others = partition.isr.iter().filter(|id| **id != self.broker.node()).count();
         let topic = image.topic_by_id(shared.topic_id).filter(|_| others > 0);
-        topic.is_some_and(|topic| others as i32 >= self.governed(image, topic).min_in_sync)
+        topic.is_some_and(|topic| others as i32 >= self.partition_config(image, topic).min_in_sync)
     }
 }
 

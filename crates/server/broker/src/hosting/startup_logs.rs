@@ -36,7 +36,7 @@ impl Hosting {
         let deleted = std::cell::LazyCell::new(deleted_topics);
         for (name, mut logs) in std::mem::take(&mut self.found) {
             let is_obsolete = |id: TopicId| match image.partition(id, name.partition) {
-                Some(partition) => !self.is_here(partition) && partition.leader != NodeId::NONE,
+                Some(partition) => !self.is_assigned_here(partition) && partition.leader != NodeId::NONE,
                 None => deleted.contains(&id),
             };
             let was_hosted = self.repairs.was_hosted(&name);
@@ -45,7 +45,7 @@ impl Hosting {
             for log in obsolete {
                 tracing::info!(partition = %name, "deleting a replica that was deleted or reassigned meanwhile");
                 self.repairs.remove(&name);
-                self.set_aside(&name, &log.reader(), DirKind::Deleted, now);
+                self.rename_log_dir(&name, &log.reader(), DirKind::Deleted, now);
             }
             if !logs.is_empty() {
                 self.found.insert(name, logs);
@@ -57,13 +57,18 @@ impl Hosting {
     ///
     /// A crash during a move between directories can leave two logs. The longer one wins, because later
     /// appends went to only one of them; on a tie, the one in the assigned directory.
-    pub(super) fn take_found(&mut self, name: &TopicPartition, topic: &Topic, now: Now) -> Option<Log> {
+    pub(super) fn claim_startup_log(
+        &mut self,
+        name: &TopicPartition,
+        topic: &Topic,
+        now: Now,
+    ) -> Option<Log> {
         let found = self.found.remove(name)?;
         let of_topic = |log: &Log| log.topic_id().is_none_or(|id| id == topic.id);
         let (mut own, strays): (Vec<_>, Vec<_>) = found.into_iter().partition(|log| of_topic(log));
         for stray in strays {
             tracing::warn!(partition = %name, "a log of an earlier topic of this name is set aside");
-            self.set_aside(name, &stray.reader(), DirKind::Stray, now);
+            self.rename_log_dir(name, &stray.reader(), DirKind::Stray, now);
         }
         let assigned =
             topic.partition(name.partition).and_then(|partition| partition.directory(self.broker.node()));
@@ -73,12 +78,12 @@ impl Hosting {
         let newest = own.pop();
         for older in own {
             tracing::warn!(partition = %name, dir = %older.dir().display(), "set aside: the replica was moved");
-            self.set_aside(name, &older.reader(), DirKind::Deleted, now);
+            self.rename_log_dir(name, &older.reader(), DirKind::Deleted, now);
         }
         newest.map(|log| *log)
     }
 
-    pub(super) fn adopt_found(&mut self, mut log: Log, new: NewPartition<'_>) {
+    pub(super) fn adopt_existing(&mut self, mut log: Log, new: NewPartition<'_>) {
         log.update_config(new.config.log.clone());
         if let Err(error) = log.assign_topic_id(new.topic.id) {
             // The log is offline from now on, and appends to it fail.
@@ -89,12 +94,12 @@ impl Hosting {
     }
 
     /// Renames all unclaimed logs as strays.
-    pub(super) fn set_strays_aside(&mut self, now: Now) {
+    pub(super) fn rename_strays(&mut self, now: Now) {
         for (name, logs) in std::mem::take(&mut self.found) {
             self.repairs.remove(&name);
             for log in logs {
                 tracing::warn!(partition = %name, "a log of no topic of this cluster is set aside");
-                self.set_aside(&name, &log.reader(), DirKind::Stray, now);
+                self.rename_log_dir(&name, &log.reader(), DirKind::Stray, now);
             }
         }
     }

@@ -24,8 +24,8 @@ use wire::builder::BatchBuilder;
 use wire::compress::Compression;
 
 use super::*;
-use crate::moves::Ask;
-use crate::offset_lookup::look_up;
+use crate::moves::MoveRequest;
+use crate::offset_lookup::lookup;
 use crate::shard::{Effects, Shard};
 use crate::testing::broker;
 
@@ -75,7 +75,7 @@ impl Node {
         let disk = MemoryDisk::new();
         let waker = || Waker::noop().clone();
         let dirs = ["/a", "/b"].map(|path| {
-            disk.shared().create_dir_all(Path::new(path)).expect("the disk is well");
+            disk.shared().create_dir_all(Path::new(path)).expect("the disk has no faults");
             let number = u128::from(path.as_bytes()[1]);
             Arc::new(LogDirState::new(path.into(), Some(DirectoryId(id(number))), path == "/a", waker()))
         });
@@ -94,7 +94,7 @@ impl Node {
         for record in records {
             delta.note(&before, &record);
             let stamp = Stamp::new(Offset(self.image.offset().0 + 1), LeaderEpoch(1));
-            self.image.replay(stamp, &record).expect("it follows from what was there");
+            self.image.replay(stamp, &record).expect("the record is valid");
         }
         let (disk, checkpoints) = (&self.disk, &self.checkpoints);
         self.hosting.publish(Arc::new(self.image.clone()), &delta, NOW, |_| {
@@ -111,7 +111,7 @@ impl Node {
 fn partitions_in(disk: &MemoryDisk, dir: &str) -> Vec<String> {
     let disk = disk.shared();
     let mut found = Vec::new();
-    for DirEntry { name, .. } in disk.list(Path::new(dir)).expect("the disk is well") {
+    for DirEntry { name, .. } in disk.list(Path::new(dir)).expect("the disk has no faults") {
         let path = Path::new(dir).join(&name).join(partition_metadata::FILE_NAME);
         let of = partition_metadata::read(&*disk, &path).expect("whole");
         found.push(format!("{name} of {}", of.expect("it was noted").0.as_u128()));
@@ -121,7 +121,7 @@ fn partitions_in(disk: &MemoryDisk, dir: &str) -> Vec<String> {
 }
 
 #[test]
-fn a_topic_that_takes_the_name_of_one_deleted_in_the_same_publication_gets_a_log_of_its_own() {
+fn topic_recreated_in_one_update_gets_a_new_log() {
     let mut node = Node::new();
     node.publish([]);
     node.publish(topic("t", 1));
@@ -135,12 +135,12 @@ fn a_topic_that_takes_the_name_of_one_deleted_in_the_same_publication_gets_a_log
     assert_eq!(
         *node.checkpoints.borrow(),
         [&after[1..]],
-        "they forgot the old log before the new one was made"
+        "checkpoints were rewritten before the new log was created"
     );
 }
 
 #[test]
-fn beside_a_directory_that_is_offline_only_what_is_new_is_made() {
+fn only_new_partitions_are_created_while_a_directory_is_offline() {
     let mut node = Node::new();
     node.dirs[1].fail("a test");
     let known_before: Vec<_> = topic("t", 1).into_iter().collect();
@@ -151,12 +151,12 @@ fn beside_a_directory_that_is_offline_only_what_is_new_is_made() {
 }
 
 #[test]
-fn a_file_that_is_gone_with_its_deleted_topic_is_no_failure_of_the_disk() {
+fn missing_file_of_a_deleted_topic_does_not_fail_the_directory() {
     for is_deleted in [false, true] {
         let mut node = Node::new();
         node.publish([]);
         node.publish(topic("t", 1));
-        let handle = node.broker.hosted(TopicId(id(1)), PartitionIndex(0)).expect("it was made");
+        let handle = node.broker.hosted(TopicId(id(1)), PartitionIndex(0)).expect("the partition is hosted");
         // Like an fsync in flight: the shard sees its failure before it sees the topic's deletion.
         let source = std::io::ErrorKind::NotFound.into();
         let gone = storage::Error::Io { action: "sync", path: "/a/t-0".into(), source };
@@ -186,7 +186,7 @@ fn replicated(node: &mut Node, isr: &[i32], min_in_sync: i32) -> (PartitionHandl
     };
     node.publish([]);
     node.publish([name, MetadataRecord::Config(config), MetadataRecord::Partition(partition)]);
-    let handle = node.broker.hosted(TopicId(id(1)), PartitionIndex(0)).expect("it was made");
+    let handle = node.broker.hosted(TopicId(id(1)), PartitionIndex(0)).expect("the partition is hosted");
     let append = |log: &mut Log, now| {
         let mut batch = BatchBuilder::new(Compression::None);
         batch.append(5, None, Some(b"v"), &[]);
@@ -212,36 +212,40 @@ fn fetched(offset: i64) -> Fetched {
 }
 
 #[test]
-fn a_new_leader_tells_clients_no_end_before_it_knows_what_was_committed() {
+fn new_leader_returns_offset_not_available_until_its_high_watermark_catches_up() {
     let mut node = Node::new();
     let (handle, mut shard) = replicated(&mut node, &[1, 2], 1);
     // ListOffsets by replica id and timestamp.
     let broker = node.broker.clone();
-    let ask = |replica_id: i32, timestamp: i64| {
+    let list_offset = |replica_id: i32, timestamp: i64| {
         let request = ListOffsetsRequest { replica_id, ..Default::default() };
         let partition = ListOffsetsPartition { timestamp, current_leader_epoch: -1, ..Default::default() };
-        look_up(&broker, 9, &request, "t", &partition).map(|found| found.map(|found| found.offset.0))
+        lookup(&broker, 9, &request, "t", &partition).map(|found| found.map(|found| found.offset.0))
     };
-    assert_eq!((ask(-1, -1), ask(-1, 5), ask(-2, -1)), (Ok(Some(0)), Ok(None), Ok(Some(1))), "not committed");
+    assert_eq!(
+        (list_offset(-1, -1), list_offset(-1, 5), list_offset(-2, -1)),
+        (Ok(Some(0)), Ok(None), Ok(Some(1))),
+        "not committed"
+    );
 
     let elected = PartitionChangeRecord { topic_id: id(1), partition_id: 0, leader: 1, ..Default::default() };
     node.publish([MetadataRecord::PartitionChange(elected)]);
     run(&mut shard, &handle);
     let unknown = Err(ErrorCode::OFFSET_NOT_AVAILABLE);
     assert_eq!(
-        (ask(-1, -1), ask(-1, 5)),
+        (list_offset(-1, -1), list_offset(-1, 5)),
         (unknown, unknown),
         "its predecessor may have committed the record"
     );
-    assert_eq!((ask(-1, -2), ask(-2, -1)), (Ok(Some(0)), Ok(Some(1))));
+    assert_eq!((list_offset(-1, -2), list_offset(-2, -1)), (Ok(Some(0)), Ok(Some(1))));
 
     handle.shard.submit_one(Op::Fetched(handle.slot, fetched(1)));
     run(&mut shard, &handle);
-    assert_eq!((ask(-1, -1), ask(-1, 5)), (Ok(Some(1)), Ok(Some(0))));
+    assert_eq!((list_offset(-1, -1), list_offset(-1, 5)), (Ok(Some(1)), Ok(Some(0))));
 }
 
 #[test]
-fn with_too_few_in_sync_nothing_is_committed() {
+fn high_watermark_does_not_advance_below_min_isr() {
     for (min_in_sync, alone) in [(1, 1), (2, 0)] {
         let mut node = Node::new();
         let (handle, mut shard) = replicated(&mut node, &[1], min_in_sync);
@@ -249,7 +253,7 @@ fn with_too_few_in_sync_nothing_is_committed() {
         assert_eq!(committed(), alone, "the leader has it, and min.insync.replicas={min_in_sync}");
         handle.shard.submit_one(Op::Fetched(handle.slot, fetched(1)));
         run(&mut shard, &handle);
-        assert_eq!(committed(), alone, "who is not in sync does not count");
+        assert_eq!(committed(), alone, "a follower outside the ISR does not count");
         let joined = PartitionChangeRecord {
             topic_id: id(1),
             partition_id: 0,
@@ -263,14 +267,14 @@ fn with_too_few_in_sync_nothing_is_committed() {
 }
 
 #[test]
-fn a_mover_that_misses_the_copy_of_a_deleted_topic_does_not_fail_the_target() {
+fn missing_future_replica_of_a_deleted_topic_does_not_fail_the_target() {
     for is_deleted in [true, false] {
         let mut node = Node::new();
         node.publish([]);
         node.publish(topic("t", 1));
-        let answer = Box::new(|codes: Vec<_>| assert_eq!(codes, [ErrorCode::NONE]));
-        node.broker.moves().ask(Ask { wanted: vec![("t".into(), 0, "/b".into())], answer });
-        node.hosting.begin_asked(NOW);
+        let on_done = Box::new(|codes: Vec<_>| assert_eq!(codes, [ErrorCode::NONE]));
+        node.broker.moves().submit(MoveRequest { replicas: vec![("t".into(), 0, "/b".into())], on_done });
+        node.hosting.start_requested_moves(NOW);
         let moved = node.broker.moves().all().remove(0);
         let (path, source) = (moved.future.dir().to_path_buf(), std::io::ErrorKind::NotFound.into());
         node.publish(is_deleted.then(|| removal(1)));

@@ -48,7 +48,7 @@ impl LogDirs {
     /// # Errors
     /// The directory of the metadata log failed.
     pub fn audit(&mut self, found: &Found) -> Result<(), storage::Error> {
-        let Some((dir, home)) = self.held.iter().find(|(_, state)| state.holds_metadata()) else {
+        let Some((dir, home)) = self.locked.iter().find(|(_, state)| state.holds_metadata()) else {
             return Ok(());
         };
         let disk = dir.disk().clone();
@@ -105,7 +105,7 @@ impl LogDirs {
         let all_online = self.states.iter().all(|dir| dir.is_online());
         let mut expected = recorded.logs.clone();
         expected.retain(|name, _| if actual.contains_key(name) { is_current } else { all_online });
-        let online = self.held.iter().filter(|(_, state)| state.is_online());
+        let online = self.locked.iter().filter(|(_, state)| state.is_online());
         for (name, end) in online.flat_map(|(dir, _)| dir.checkpointed_ends()) {
             // The checkpoints lag behind a truncation; the inventory does not.
             let extent = expected.entry(name).or_insert(Extent::EMPTY);

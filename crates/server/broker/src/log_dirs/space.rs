@@ -25,7 +25,7 @@ pub(super) struct SpaceGuard {
 }
 
 /// The result of a measurement.
-pub(super) struct Measured {
+pub(super) struct SpaceMeasurement {
     /// The bytes that may be written before the reserve is reached.
     pub(super) spare_bytes: u64,
     /// Offset commits and transaction markers may use the reserve and half of the ballast.
@@ -51,10 +51,10 @@ impl SpaceGuard {
         self.allowance.fetch_sub(bytes as i64, Ordering::Relaxed) >= bytes as i64
     }
 
-    pub(super) fn measure(&self, dir: &Path) -> Measured {
+    pub(super) fn measure(&self, dir: &Path) -> SpaceMeasurement {
         let Some(space) = self.disk.space(dir) else {
             self.allowance.store(ALLOWANCE_MAX as i64, Ordering::Relaxed);
-            return Measured { spare_bytes: u64::MAX, admits_internal: true, has_changed: false };
+            return SpaceMeasurement { spare_bytes: u64::MAX, admits_internal: true, has_changed: false };
         };
         let available = space.usable_bytes + ballast::size(&*self.disk, dir);
         let reserve = u64::try_from(self.reserve_bytes.load(Ordering::Relaxed));
@@ -64,7 +64,11 @@ impl SpaceGuard {
         let spare_bytes = available.saturating_sub(if self.is_full() { floor + floor / 4 } else { floor });
         self.allowance.store(ALLOWANCE_MAX.min(spare_bytes / 2) as i64, Ordering::Relaxed);
         let has_changed = self.is_full.swap(spare_bytes == 0, Ordering::Relaxed) != (spare_bytes == 0);
-        Measured { spare_bytes, admits_internal: available > ballast::full_size(space) / 2, has_changed }
+        SpaceMeasurement {
+            spare_bytes,
+            admits_internal: available > ballast::full_size(space) / 2,
+            has_changed,
+        }
     }
 
     pub(super) fn refill_ballast(&self, dir: &Path) {

@@ -11,7 +11,7 @@ use std::task::Waker;
 use base::ids::DirectoryId;
 use storage::disk::Disk;
 
-use super::space::{Measured, SpaceGuard};
+use super::space::{SpaceGuard, SpaceMeasurement};
 
 /// A log directory of this broker.
 pub struct LogDirState {
@@ -82,7 +82,7 @@ impl LogDirState {
         }
     }
 
-    fn measure(&self, space: &SpaceGuard) -> Measured {
+    fn measure(&self, space: &SpaceGuard) -> SpaceMeasurement {
         let measured = space.measure(&self.path);
         if measured.has_changed {
             let dir = self.path.display();

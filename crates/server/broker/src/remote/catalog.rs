@@ -24,7 +24,7 @@ use crate::partition::TopicIdPartition;
 
 /// The state of a remote segment, with Kafka's numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum State {
+pub(super) enum SegmentState {
     CopyStarted = 0,
     CopyFinished = 1,
     DeleteStarted = 2,
@@ -49,7 +49,7 @@ struct Progress {
 
 #[derive(Default)]
 struct Segments {
-    by_id: BTreeMap<Uuid, (Arc<RemoteSegment>, State)>,
+    by_id: BTreeMap<Uuid, (Arc<RemoteSegment>, SegmentState)>,
     uploaded: Arc<RemoteLog>,
 }
 
@@ -66,13 +66,13 @@ pub(super) fn metadata_partition((topic, index): TopicIdPartition, count: usize)
 /// Returns the record that moves a segment to `state`.
 pub(super) fn record(
     segment: &RemoteSegment,
-    state: State,
+    state: SegmentState,
     broker: NodeId,
     now: WallTime,
 ) -> RemoteLogRecord {
     let (name, id, partition) =
         (segment.partition.topic.to_string(), segment.partition.topic_id.0, segment.partition.index.0);
-    if state != State::CopyStarted {
+    if state != SegmentState::CopyStarted {
         let topic_id_partition = updated::TopicIdPartitionEntry { name, id, partition, ..Default::default() };
         return RemoteLogRecord::RemoteLogSegmentMetadataUpdate(
             updated::RemoteLogSegmentMetadataUpdateRecord {
@@ -114,9 +114,13 @@ pub(super) fn record(
 }
 
 fn segment_of(record: &added::RemoteLogSegmentMetadataRecord) -> Option<RemoteSegment> {
-    let added::RemoteLogSegmentIdEntry { topic_id_partition: named, id, .. } = &record.remote_log_segment_id;
-    let partition =
-        RemotePartition::new(named.name.as_str().into(), TopicId(named.id), PartitionIndex(named.partition));
+    let added::RemoteLogSegmentIdEntry { topic_id_partition: partition_key, id, .. } =
+        &record.remote_log_segment_id;
+    let partition = RemotePartition::new(
+        partition_key.name.as_str().into(),
+        TopicId(partition_key.id),
+        PartitionIndex(partition_key.partition),
+    );
     let end = record
         .end_offset
         .checked_add(1)
@@ -167,42 +171,46 @@ impl Catalog {
     }
 
     pub(super) fn apply(&mut self, record: &RemoteLogRecord) {
-        let (named, id, state) = match record {
+        let (partition_key, id, state) = match record {
             RemoteLogRecord::RemoteLogSegmentMetadata(record) => {
                 let Some(segment) = segment_of(record) else { return };
-                let (named, id) = ((segment.partition.topic_id, segment.partition.index), segment.id);
+                let (partition_key, id) = ((segment.partition.topic_id, segment.partition.index), segment.id);
                 self.partitions
-                    .entry(named)
+                    .entry(partition_key)
                     .or_default()
                     .by_id
                     .entry(id)
-                    .or_insert((Arc::new(segment), State::CopyStarted));
-                (named, id, record.remote_log_segment_state)
+                    .or_insert((Arc::new(segment), SegmentState::CopyStarted));
+                (partition_key, id, record.remote_log_segment_state)
             }
             RemoteLogRecord::RemoteLogSegmentMetadataUpdate(record) => {
-                let updated::RemoteLogSegmentIdEntry { topic_id_partition: named, id, .. } =
+                let updated::RemoteLogSegmentIdEntry { topic_id_partition: partition_key, id, .. } =
                     &record.remote_log_segment_id;
-                ((TopicId(named.id), PartitionIndex(named.partition)), *id, record.remote_log_segment_state)
+                (
+                    (TopicId(partition_key.id), PartitionIndex(partition_key.partition)),
+                    *id,
+                    record.remote_log_segment_state,
+                )
             }
             // Kafka writes neither snapshots nor partition deletions to the topic.
             _ => return,
         };
-        let Some(segments) = self.partitions.get_mut(&named) else { return };
+        let Some(segments) = self.partitions.get_mut(&partition_key) else { return };
         let Some((segment, known)) = segments.by_id.get_mut(&id) else { return };
-        let later = [State::CopyFinished, State::DeleteStarted, State::DeleteFinished]
+        let later = [SegmentState::CopyFinished, SegmentState::DeleteStarted, SegmentState::DeleteFinished]
             .into_iter()
             .find(|later| *later as i8 == state && later > known);
         let Some(later) = later else { return };
         *known = later;
         match later {
-            State::CopyFinished => Arc::make_mut(&mut segments.uploaded).insert(segment.clone()),
+            SegmentState::CopyFinished => Arc::make_mut(&mut segments.uploaded).insert(segment.clone()),
             _ => Arc::make_mut(&mut segments.uploaded).remove(segment),
         }
-        if later == State::DeleteFinished {
+        if later == SegmentState::DeleteFinished {
             segments.by_id.remove(&id);
         }
         if segments.by_id.is_empty() {
-            self.partitions.remove(&named);
+            self.partitions.remove(&partition_key);
         }
     }
 
@@ -215,7 +223,7 @@ impl Catalog {
         })
     }
 
-    pub(super) fn state_of(&self, segment: &RemoteSegment) -> Option<State> {
+    pub(super) fn state_of(&self, segment: &RemoteSegment) -> Option<SegmentState> {
         let segments = self.partitions.get(&(segment.partition.topic_id, segment.partition.index))?;
         segments.by_id.get(&segment.id).map(|(_, state)| *state)
     }
@@ -224,7 +232,7 @@ impl Catalog {
     pub(super) fn segments(
         &self,
         partition: TopicIdPartition,
-    ) -> impl Iterator<Item = &(Arc<RemoteSegment>, State)> {
+    ) -> impl Iterator<Item = &(Arc<RemoteSegment>, SegmentState)> {
         self.partitions.get(&partition).into_iter().flat_map(|segments| segments.by_id.values())
     }
 
@@ -263,7 +271,7 @@ mod tests {
         (segment.broker, segment.created) = (NodeId(2), WallTime(2000));
         segment.epochs = [EpochStart { epoch: LeaderEpoch(5), start: Offset(10) }].into_iter().collect();
         let mut output = Output::with_capacity(128);
-        record(&segment, State::CopyStarted, NodeId(2), WallTime(0)).encode(0, &mut output).unwrap();
+        record(&segment, SegmentState::CopyStarted, NodeId(2), WallTime(0)).encode(0, &mut output).unwrap();
         let hex: String = output.to_bytes().unwrap().iter().map(|byte| format!("{byte:02x}")).collect();
         assert_eq!(
             hex,

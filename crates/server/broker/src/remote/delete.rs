@@ -15,10 +15,10 @@ use futures_util::future::try_join_all;
 use metadata::image::Image;
 use storage::remote::{ObjectKind, RemoteSegment, StoreError};
 
-use super::catalog::State;
+use super::catalog::SegmentState;
 use super::{Context, Failure, Replica, lock};
 use crate::controller::describe_high_watermark;
-use crate::dynamic_configs::texts;
+use crate::dynamic_configs::to_properties;
 use crate::partition::TopicIdPartition;
 
 /// The number of segments whose objects are deleted concurrently.
@@ -32,8 +32,10 @@ impl Context {
         let (history, log_start) = (reader.history(), reader.ends().log_start);
         let expired = self.select(replica.shared().replica(), |segment, state| match state {
             _ if segment.end <= log_start => true,
-            State::CopyStarted => remote.covered_end(&history, segment.start.max(log_start)) >= segment.end,
-            state => state == State::DeleteStarted,
+            SegmentState::CopyStarted => {
+                remote.covered_end(&history, segment.start.max(log_start)) >= segment.end
+            }
+            state => state == SegmentState::DeleteStarted,
         });
         self.delete(expired).await
     }
@@ -65,7 +67,7 @@ impl Context {
 
     fn is_abandoned(&self, image: &Image, (topic, _): TopicIdPartition) -> bool {
         let Some(topic) = image.topic_by_id(topic) else { return true };
-        let config = self.broker.layers().topic_config(&texts(&image.topic_config(&topic.name)));
+        let config = self.broker.layers().topic_config(&to_properties(&image.topic_config(&topic.name)));
         config.is_ok_and(|config| !config.remote_storage_enable && config.remote_log_delete_on_disable)
     }
 
@@ -74,7 +76,7 @@ impl Context {
     pub(super) async fn has_current_metadata(&self) -> bool {
         // A deposed controller could hide newer metadata once, but not twice.
         for _ in 0..2 {
-            let Some(committed) = self.committed_metadata().await else { return false };
+            let Some(committed) = self.metadata_high_watermark().await else { return false };
             let timeout_ms = self.broker.config().controller_quorum_fetch_timeout_ms;
             self.clock.sleep_ms(timeout_ms.saturating_mul(2).into()).await;
             if self.broker.image().offset().plus(1) < committed {
@@ -85,7 +87,7 @@ impl Context {
     }
 
     /// Returns the high watermark of the cluster's metadata log.
-    async fn committed_metadata(&self) -> Option<Offset> {
+    async fn metadata_high_watermark(&self) -> Option<Offset> {
         let (sender, receiver) = oneshot::channel();
         self.broker.controller().push(describe_high_watermark(|offset| _ = sender.send(offset)));
         receiver.await.ok()?.filter(|offset| *offset > Offset::ZERO)
@@ -94,8 +96,8 @@ impl Context {
     fn select(
         &self,
         partition: TopicIdPartition,
-        is_chosen: impl Fn(&RemoteSegment, State) -> bool,
-    ) -> Vec<(Arc<RemoteSegment>, State)> {
+        is_chosen: impl Fn(&RemoteSegment, SegmentState) -> bool,
+    ) -> Vec<(Arc<RemoteSegment>, SegmentState)> {
         let all: Vec<_> = lock(&self.tiers.catalog).segments(partition).cloned().collect();
         let mut chosen: Vec<_> =
             all.into_iter().filter(|(segment, state)| is_chosen(segment, *state)).collect();
@@ -103,13 +105,13 @@ impl Context {
         chosen
     }
 
-    async fn delete(&self, segments: Vec<(Arc<RemoteSegment>, State)>) -> Result<(), Failure> {
+    async fn delete(&self, segments: Vec<(Arc<RemoteSegment>, SegmentState)>) -> Result<(), Failure> {
         let new: Vec<_> = segments
             .iter()
-            .filter(|(_, state)| *state < State::DeleteStarted)
+            .filter(|(_, state)| *state < SegmentState::DeleteStarted)
             .map(|(segment, _)| segment.clone())
             .collect();
-        self.record(&new, &[State::DeleteStarted]).await?;
+        self.record(&new, &[SegmentState::DeleteStarted]).await?;
         let segments: Vec<_> = segments.into_iter().map(|(segment, _)| segment).collect();
         for batch in segments.chunks(BATCH) {
             let _permit = self
@@ -121,7 +123,7 @@ impl Context {
                 try_join_all(batch.iter().map(|segment| self.delete_objects(segment)).collect::<Vec<_>>())
                     .await;
             deleted.inspect_err(|_| _ = self.tiers.counters.delete_errors.fetch_add(1, Relaxed))?;
-            self.record(batch, &[State::DeleteFinished]).await?;
+            self.record(batch, &[SegmentState::DeleteFinished]).await?;
         }
         Ok(())
     }

@@ -11,7 +11,7 @@ use protocol::messages::offset_for_leader_epoch_request::{
 use protocol::request::{Request, Response};
 use storage::remote::{RemoteSegment, RemoteStart};
 
-use super::metadata_topic::{Led, check};
+use super::metadata_topic::{PartitionLeader, check};
 use super::{Activity, Context, Failure, Kind, TieredStorage, lock};
 use crate::offset_lookup::{EARLIEST, EARLIEST_LOCAL};
 use crate::partition::PartitionShared;
@@ -34,9 +34,12 @@ impl TieredStorage {
         let shared = shared.clone();
         self.spawn_once(Activity::Of(shared.replica(), Kind::StartFollower), move |context| async move {
             let start = context
-                .follower_start(&shared, Led { topic: &shared.topic, index: shared.index, leader, epoch })
+                .follower_start(
+                    &shared,
+                    PartitionLeader { topic: &shared.topic, index: shared.index, leader, epoch },
+                )
                 .await;
-            context.tiers.note(&shared, Kind::StartFollower, &start);
+            context.tiers.record_outcome(&shared, Kind::StartFollower, &start);
             lock(&context.tiers.starts).extend(start.map(|start| (shared.replica(), (epoch, start))));
         });
         None
@@ -44,11 +47,15 @@ impl TieredStorage {
 }
 
 impl Context {
-    async fn follower_start(&self, shared: &PartitionShared, led: Led<'_>) -> Result<RemoteStart, Failure> {
+    async fn follower_start(
+        &self,
+        shared: &PartitionShared,
+        source: PartitionLeader<'_>,
+    ) -> Result<RemoteStart, Failure> {
         // The follower's next fetch gets the same error and handles it.
         let obsolete = |_: ErrorCode| Failure::Obsolete;
-        let log_start = self.list_offset(led, EARLIEST).await.map_err(obsolete)?;
-        let local_start = self.list_offset(led, EARLIEST_LOCAL).await.map_err(obsolete)?;
+        let log_start = self.list_offset(source, EARLIEST).await.map_err(obsolete)?;
+        let local_start = self.list_offset(source, EARLIEST_LOCAL).await.map_err(obsolete)?;
         self.catch_up_on(shared.replica()).await?;
         let mut candidates: Vec<Arc<RemoteSegment>> =
             self.remote_log(shared)?.after(local_start.plus(-1)).cloned().collect();
@@ -56,7 +63,7 @@ impl Context {
             candidates.reverse();
         }
         for segment in candidates {
-            if self.leader_has(led, &segment).await.map_err(obsolete)? {
+            if self.leader_has_segment(source, &segment).await.map_err(obsolete)? {
                 let _permit =
                     self.limits.downloads.acquire(self.broker.config().remote_log_reader_threads).await;
                 return Ok(RemoteStart::after(&self.download_indexes(&segment).await?, log_start));
@@ -68,18 +75,24 @@ impl Context {
     }
 
     /// Returns whether the segment's last record is in the leader's log.
-    async fn leader_has(&self, led: Led<'_>, segment: &RemoteSegment) -> Result<bool, ErrorCode> {
+    async fn leader_has_segment(
+        &self,
+        source: PartitionLeader<'_>,
+        segment: &RemoteSegment,
+    ) -> Result<bool, ErrorCode> {
         let partition = OffsetForLeaderPartition {
-            partition: led.index.0,
-            current_leader_epoch: led.epoch.0,
+            partition: source.index.0,
+            current_leader_epoch: source.epoch.0,
             leader_epoch: segment.last_epoch().0,
         };
-        let topics = vec![OffsetForLeaderTopic { topic: led.topic.to_owned(), partitions: vec![partition] }];
+        let topics =
+            vec![OffsetForLeaderTopic { topic: source.topic.to_owned(), partitions: vec![partition] }];
         let request = Request::OffsetForLeaderEpoch(OffsetForLeaderEpochRequest {
             replica_id: self.broker.node().0,
             topics,
         });
-        let Response::OffsetForLeaderEpoch(response) = self.ask(led.leader, request).await? else {
+        let Response::OffsetForLeaderEpoch(response) = self.send_request(source.leader, request).await?
+        else {
             return Err(ErrorCode::UNKNOWN_SERVER_ERROR);
         };
         let end = response

@@ -62,7 +62,9 @@ impl Context {
         }
         let shape = self.metadata_shape();
         let Ok((_, count)) = shape else {
-            tiered.values().for_each(|replica| tiers.note(replica.shared(), Kind::ReadMetadata, &shape));
+            tiered
+                .values()
+                .for_each(|replica| tiers.record_outcome(replica.shared(), Kind::ReadMetadata, &shape));
             return true;
         };
         let is_restoring = tiered
@@ -87,7 +89,7 @@ impl Context {
             caught_up = self.catch_up(index).await;
         }
         for replica in replicas {
-            self.tiers.note(replica.shared(), Kind::ReadMetadata, &caught_up);
+            self.tiers.record_outcome(replica.shared(), Kind::ReadMetadata, &caught_up);
             if let Err(failure) = self.apply_retention(&replica).await {
                 tracing::debug!(partition = %replica.shared().name(), %failure, "retention is skipped");
             }
@@ -109,11 +111,15 @@ impl Context {
             context.upload_all(&uploading).await
         });
         tiers.spawn_once(Activity::Of(partition, Kind::Delete), move |context| async move {
-            context.tiers.note(deleting.shared(), Kind::Delete, &context.delete_expired(&deleting).await);
+            context.tiers.record_outcome(
+                deleting.shared(),
+                Kind::Delete,
+                &context.delete_expired(&deleting).await,
+            );
         });
         if self.is_reconciliation_due(&replica) {
             tiers.spawn_once(Activity::Of(partition, Kind::Reconcile), move |context| async move {
-                context.tiers.note(
+                context.tiers.record_outcome(
                     reconciling.shared(),
                     Kind::Reconcile,
                     &context.reconcile(&reconciling).await,

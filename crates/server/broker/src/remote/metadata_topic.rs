@@ -22,7 +22,7 @@ use wire::compress::{Compression, Decompressors};
 use wire::output::Output;
 use wire::record::Records;
 
-use super::catalog::{self, State, metadata_partition};
+use super::catalog::{self, SegmentState, metadata_partition};
 use super::{Context, Failure, lock};
 use crate::offset_lookup::{self, EARLIEST, LATEST};
 use crate::others::{self, Question};
@@ -35,7 +35,7 @@ const DECOMPRESSED_MAX: usize = 64 << 20;
 
 /// A partition with its leader and leader epoch.
 #[derive(Clone, Copy)]
-pub(super) struct Led<'a> {
+pub(super) struct PartitionLeader<'a> {
     pub(super) topic: &'a str,
     pub(super) index: PartitionIndex,
     pub(super) leader: NodeId,
@@ -69,8 +69,8 @@ impl Context {
         let readers = lock(&self.limits.metadata_reads).entry(index).or_default().clone();
         let _permit = readers.acquire(1).await;
         let shape = self.metadata_shape()?;
-        let led = self.metadata_leader(shape.0, index)?;
-        let end = self.list_offset(led, LATEST).await?;
+        let source = self.metadata_leader(shape.0, index)?;
+        let end = self.list_offset(source, LATEST).await?;
         let mut next = lock(&self.tiers.catalog).next_offset(index);
         if next > end {
             tracing::warn!(partition = %index, "{METADATA_TOPIC} was truncated; reading it again");
@@ -78,10 +78,10 @@ impl Context {
             next = Offset::ZERO;
         }
         if next == Offset::ZERO && next < end {
-            next = self.list_offset(led, EARLIEST).await?;
+            next = self.list_offset(source, EARLIEST).await?;
         }
         while next < end {
-            let fetched = self.fetch(led, shape.0, next).await;
+            let fetched = self.fetch(source, shape.0, next).await;
             let mut catalog = lock(&self.tiers.catalog);
             if matches!(&fetched, Err(code) if *code == ErrorCode::OFFSET_OUT_OF_RANGE) {
                 catalog.reset(index);
@@ -101,7 +101,7 @@ impl Context {
     pub(super) async fn record(
         &self,
         segments: &[Arc<RemoteSegment>],
-        states: &[State],
+        states: &[SegmentState],
     ) -> Result<(), Failure> {
         let Some(first) = segments.first() else { return Ok(()) };
         let (id, count) = self.metadata_shape()?;
@@ -144,7 +144,7 @@ impl Context {
     }
 
     /// Sends a request to another broker.
-    pub(super) async fn ask(&self, node: NodeId, request: Request) -> Result<Response, ErrorCode> {
+    pub(super) async fn send_request(&self, node: NodeId, request: Request) -> Result<Response, ErrorCode> {
         let (sender, receiver) = oneshot::channel();
         self.broker.others().submit_one(Question {
             node,
@@ -155,20 +155,25 @@ impl Context {
     }
 
     /// Gets one of ListOffsets' special offsets from a partition's leader.
-    pub(super) async fn list_offset(&self, led: Led<'_>, timestamp: i64) -> Result<Offset, ErrorCode> {
+    pub(super) async fn list_offset(
+        &self,
+        source: PartitionLeader<'_>,
+        timestamp: i64,
+    ) -> Result<Offset, ErrorCode> {
         let partition = ListOffsetsPartition {
-            partition_index: led.index.0,
-            current_leader_epoch: led.epoch.0,
+            partition_index: source.index.0,
+            current_leader_epoch: source.epoch.0,
             timestamp,
         };
         let topics =
-            vec![ListOffsetsTopic { name: led.topic.to_owned(), partitions: vec![partition.clone()] }];
+            vec![ListOffsetsTopic { name: source.topic.to_owned(), partitions: vec![partition.clone()] }];
         let request = ListOffsetsRequest { replica_id: -1, topics, ..Default::default() };
-        if led.leader == self.broker.node() {
-            let found = offset_lookup::look_up(&self.broker, i16::MAX, &request, led.topic, &partition)?;
+        if source.leader == self.broker.node() {
+            let found = offset_lookup::lookup(&self.broker, i16::MAX, &request, source.topic, &partition)?;
             return found.map(|found| found.offset).ok_or(ErrorCode::OFFSET_NOT_AVAILABLE);
         }
-        let Response::ListOffsets(response) = self.ask(led.leader, Request::ListOffsets(request)).await?
+        let Response::ListOffsets(response) =
+            self.send_request(source.leader, Request::ListOffsets(request)).await?
         else {
             return Err(ErrorCode::UNKNOWN_SERVER_ERROR);
         };
@@ -182,20 +187,34 @@ impl Context {
             .and((found.offset >= 0).then_some(Offset(found.offset)).ok_or(ErrorCode::OFFSET_NOT_AVAILABLE))
     }
 
-    fn metadata_leader(&self, id: TopicId, index: PartitionIndex) -> Result<Led<'static>, ErrorCode> {
+    fn metadata_leader(
+        &self,
+        id: TopicId,
+        index: PartitionIndex,
+    ) -> Result<PartitionLeader<'static>, ErrorCode> {
         let image = self.broker.image();
         let partition = image
             .partition(id, index)
             .filter(|partition| partition.leader != NodeId::NONE)
             .ok_or(ErrorCode::LEADER_NOT_AVAILABLE)?;
-        Ok(Led { topic: METADATA_TOPIC, index, leader: partition.leader, epoch: partition.leader_epoch })
+        Ok(PartitionLeader {
+            topic: METADATA_TOPIC,
+            index,
+            leader: partition.leader,
+            epoch: partition.leader_epoch,
+        })
     }
 
-    async fn fetch(&self, led: Led<'_>, id: TopicId, from: Offset) -> Result<Bytes, ErrorCode> {
-        let records = if led.leader == self.broker.node() {
+    async fn fetch(
+        &self,
+        source: PartitionLeader<'_>,
+        id: TopicId,
+        from: Offset,
+    ) -> Result<Bytes, ErrorCode> {
+        let records = if source.leader == self.broker.node() {
             // A long load must not keep other tasks waiting.
             self.clock.sleep_ms(0).await;
-            let shared = self.broker.led(id, led.index)?.shared;
+            let shared = self.broker.led(id, source.index)?.shared;
             match shared.reader().read(from, shared.reader().ends().high_watermark, READ_BYTES as usize, true)
             {
                 Ok(read) => read.records,
@@ -206,14 +225,17 @@ impl Context {
             }
         } else {
             let partition = FetchPartition {
-                partition: led.index.0,
-                current_leader_epoch: led.epoch.0,
+                partition: source.index.0,
+                current_leader_epoch: source.epoch.0,
                 fetch_offset: from.0,
                 partition_max_bytes: READ_BYTES,
                 ..Default::default()
             };
-            let topics =
-                vec![FetchTopic { topic: led.topic.to_owned(), topic_id: id.0, partitions: vec![partition] }];
+            let topics = vec![FetchTopic {
+                topic: source.topic.to_owned(),
+                topic_id: id.0,
+                partitions: vec![partition],
+            }];
             let request = FetchRequest {
                 max_wait_ms: 0,
                 min_bytes: 0,
@@ -221,7 +243,8 @@ impl Context {
                 topics,
                 ..Default::default()
             };
-            let Response::Fetch(response) = self.ask(led.leader, Request::Fetch(request)).await? else {
+            let Response::Fetch(response) = self.send_request(source.leader, Request::Fetch(request)).await?
+            else {
                 return Err(ErrorCode::UNKNOWN_SERVER_ERROR);
             };
             check(response.error_code)?;

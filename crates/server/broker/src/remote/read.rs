@@ -222,9 +222,9 @@ impl TieredStorage {
             };
             if shared.is_remote(offset) && !is_found() {
                 let hole = Failure::Other(format!("no remote segment has offset {offset}"));
-                tiers.note(shared, Kind::Download, &caught_up.and(Err::<(), _>(hole)));
+                tiers.record_outcome(shared, Kind::Download, &caught_up.and(Err::<(), _>(hole)));
                 context.clock.sleep_ms(RETRY_MS).await;
-                tiers.hurry();
+                tiers.trigger_round();
             }
             // In a separate task, so that a reader that misses again finds this activity finished and can
             // restart it.
@@ -240,7 +240,7 @@ impl TieredStorage {
     /// Drops a segment without checksums that a read found corrupt. It is downloaded again after a pause.
     fn reject(&self, shared: &PartitionShared, id: base::uuid::Uuid, reason: String) {
         self.counters.download_errors.fetch_add(1, Relaxed);
-        self.note(
+        self.record_outcome(
             shared,
             Kind::Download,
             &Err::<(), _>(Failure::Other(format!("segment {id} is corrupt: {reason}"))),
@@ -328,7 +328,7 @@ impl Context {
             .hosted(topic_id, index)
             .filter(|handle| download.segment.end > handle.shared.reader().ends().log_start)
         {
-            self.tiers.note(&handle.shared, Kind::Download, &loaded);
+            self.tiers.record_outcome(&handle.shared, Kind::Download, &loaded);
         }
         let Ok(part) = loaded else {
             self.tiers.counters.download_errors.fetch_add(1, Relaxed);

@@ -15,10 +15,10 @@ use storage::remote::{
     Manifest, ObjectKind, ObjectName, RemoteLog, RemoteSegment, RemoteStart, StoreError, StoredObject,
 };
 
-use super::catalog::State;
+use super::catalog::SegmentState;
 use super::{Context, Failure, Replica, lock};
 use crate::shard::{Appender, Op, ShardOps};
-use crate::transactions::markers::write_here;
+use crate::transactions::markers::write_marker_locally;
 
 /// The number of manifests that are downloaded concurrently.
 const BATCH: usize = 32;
@@ -27,7 +27,7 @@ const HOLE_RETRY_MS: i64 = 60_000;
 
 /// The objects of a segment that the catalog does not know.
 #[derive(Default)]
-struct Unknown {
+struct UnknownSegment {
     objects: BTreeMap<ObjectKind, StoredObject>,
     /// The segment that its manifest describes; `None` if an object is missing.
     segment: Option<Arc<RemoteSegment>>,
@@ -76,7 +76,7 @@ impl Context {
             .collect();
         if !missing.is_empty() {
             tracing::warn!(partition = %replica.shared().name(), segments = missing.len(), "adding segments from the store that __remote_log_metadata does not list");
-            self.record(&missing, &[State::CopyStarted, State::CopyFinished]).await?;
+            self.record(&missing, &[SegmentState::CopyStarted, SegmentState::CopyFinished]).await?;
         }
         // After a crash the checkpointed log start may be below what retention has deleted.
         let first = self
@@ -105,19 +105,19 @@ impl Context {
         }
     }
 
-    async fn list_unknown(&self, replica: &Replica) -> Result<Vec<Unknown>, Failure> {
+    async fn list_unknown(&self, replica: &Replica) -> Result<Vec<UnknownSegment>, Failure> {
         let (partition, prefix) = (replica.shared().replica(), &self.tiers.settings.key_prefix);
         // A segment that is deleted during the listing is known before it, and one that is uploaded is known
         // after it.
         let mut known = BTreeSet::new();
-        let mut note_known =
+        let mut add_known =
             || known.extend(lock(&self.tiers.catalog).segments(partition).map(|(segment, _)| segment.id));
         self.catch_up_on(partition).await?;
-        note_known();
+        add_known();
         let objects = self.tiers.store.list(&replica.partition().folder(prefix)).await?;
         self.catch_up_on(partition).await?;
-        note_known();
-        let mut unknown: BTreeMap<Uuid, Unknown> = BTreeMap::new();
+        add_known();
+        let mut unknown: BTreeMap<Uuid, UnknownSegment> = BTreeMap::new();
         for object in objects {
             if let Some(name) =
                 ObjectName::parse(prefix, &object.key).filter(|name| !known.contains(&name.id))
@@ -125,7 +125,7 @@ impl Context {
                 unknown.entry(name.id).or_default().objects.insert(name.kind, object);
             }
         }
-        let mut unknown: Vec<Unknown> = unknown.into_values().collect();
+        let mut unknown: Vec<UnknownSegment> = unknown.into_values().collect();
         for batch in unknown.chunks_mut(BATCH) {
             try_join_all(batch.iter_mut().map(|unknown| self.read_manifest(unknown)).collect::<Vec<_>>())
                 .await?;
@@ -133,7 +133,7 @@ impl Context {
         Ok(unknown)
     }
 
-    async fn read_manifest(&self, unknown: &mut Unknown) -> Result<(), StoreError> {
+    async fn read_manifest(&self, unknown: &mut UnknownSegment) -> Result<(), StoreError> {
         let [Some(log), Some(_), Some(StoredObject { key, .. })] =
             ObjectKind::ALL.map(|kind| unknown.objects.get(&kind))
         else {
@@ -149,9 +149,14 @@ impl Context {
         Ok(())
     }
 
-    async fn sweep(&self, replica: &Replica, unknown: &[Unknown], log_start: Offset) -> Result<(), Failure> {
+    async fn sweep(
+        &self,
+        replica: &Replica,
+        unknown: &[UnknownSegment],
+        log_start: Offset,
+    ) -> Result<(), Failure> {
         let before = self.now().wall.0.saturating_sub(self.tiers.settings.orphan_grace_ms);
-        let is_orphan = |Unknown { objects, segment }: &&Unknown| {
+        let is_orphan = |UnknownSegment { objects, segment }: &&UnknownSegment| {
             segment.as_ref().is_none_or(|segment| segment.end <= log_start)
                 && objects.values().all(|object| object.modified.0 < before)
         };
@@ -182,7 +187,7 @@ impl Context {
         if ends.log_start == ends.log_end {
             let complete: Vec<_> =
                 self.list_unknown(replica).await?.into_iter().filter_map(|unknown| unknown.segment).collect();
-            self.record(&complete, &[State::CopyStarted, State::CopyFinished]).await?;
+            self.record(&complete, &[SegmentState::CopyStarted, SegmentState::CopyFinished]).await?;
             let remote = self.remote_log(replica.shared())?;
             let Some(newest) = remote.newest() else { return Ok(()) };
             let mut start = RemoteStart::after(&self.download_indexes(newest).await?, newest.start);
@@ -219,7 +224,7 @@ impl Context {
         replica.check_leads(&self.broker)?;
         for marker in open {
             tracing::warn!(partition = %replica.shared().name(), producer = %marker.producer.id, "aborting a transaction whose end was not uploaded");
-            write_here(
+            write_marker_locally(
                 &self.broker,
                 topic,
                 replica.shared().index.0,

@@ -5,7 +5,7 @@ use base::time::Now;
 use serde_json::json;
 use storage::Ends;
 
-use super::catalog::State;
+use super::catalog::SegmentState;
 use super::{Kind, lock};
 use crate::partition::PartitionShared;
 
@@ -77,10 +77,11 @@ impl PartitionShared {
             .collect();
         let sizes: Vec<(u64, bool)> = tiers.map_or_else(Vec::new, |tiers| {
             let catalog = lock(&tiers.catalog);
-            let stored = catalog.segments(self.replica()).filter(|(_, state)| *state != State::CopyStarted);
+            let stored =
+                catalog.segments(self.replica()).filter(|(_, state)| *state != SegmentState::CopyStarted);
             stored
                 .map(|(segment, state)| {
-                    (segment.size, *state == State::CopyFinished && segment.end > ends.log_start)
+                    (segment.size, *state == SegmentState::CopyFinished && segment.end > ends.log_start)
                 })
                 .collect()
         });

@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use bytes::Bytes;
 use storage::remote::{LocalSegment, ObjectKind, RemoteSegment, SegmentUpload};
 
-use super::catalog::State;
+use super::catalog::SegmentState;
 use super::{Context, Failure, Kind, Replica, lock};
 
 /// An upload that is retried under one segment id.
@@ -28,7 +28,7 @@ impl Context {
         let (mut attempt, mut failures) = (None, 0);
         loop {
             let uploaded = self.upload_next(replica, &mut attempt).await;
-            self.tiers.note(replica.shared(), Kind::Upload, &uploaded);
+            self.tiers.record_outcome(replica.shared(), Kind::Upload, &uploaded);
             match uploaded {
                 Ok(true) => failures = 0,
                 Ok(false) | Err(Failure::Obsolete) => return,
@@ -69,7 +69,7 @@ impl Context {
         let reader = replica.shared().reader();
         let current = match attempt.take().filter(|Attempt { segment, .. }| {
             segment.start == local.start
-                && self.state_of(segment).is_none_or(|state| state == State::CopyStarted)
+                && self.state_of(segment).is_none_or(|state| state == SegmentState::CopyStarted)
         }) {
             Some(earlier) => earlier,
             None => {
@@ -86,20 +86,20 @@ impl Context {
         let current = attempt.insert(current);
         let segments = [current.segment.clone()];
         if self.state_of(&segments[0]).is_none() {
-            self.record(&segments, &[State::CopyStarted]).await?;
+            self.record(&segments, &[SegmentState::CopyStarted]).await?;
         }
         self.store_objects(replica, current).await?;
         replica.check_leads(&self.broker)?;
-        self.record(&segments, &[State::CopyFinished]).await?;
+        self.record(&segments, &[SegmentState::CopyFinished]).await?;
         *attempt = None;
-        if self.state_of(&segments[0]) != Some(State::CopyFinished) {
+        if self.state_of(&segments[0]) != Some(SegmentState::CopyFinished) {
             return Err(Failure::Obsolete);
         }
         tracing::debug!(partition = %replica.shared().name(), start = %local.start, end = %local.end, "uploaded a segment");
         self.apply_retention(replica).await.or(Ok(())).map(|()| true)
     }
 
-    fn state_of(&self, segment: &RemoteSegment) -> Option<State> {
+    fn state_of(&self, segment: &RemoteSegment) -> Option<SegmentState> {
         lock(&self.tiers.catalog).state_of(segment)
     }
 

@@ -16,13 +16,13 @@ use crate::partition::TopicIdPartition;
 const CONFIRM_MS: i64 = 3_000;
 
 #[derive(Default)]
-pub(super) struct Removals {
+pub(super) struct MissingSegments {
     next_check: MonoTime,
     /// The files that were missing at the previous check.
     missing: BTreeMap<TopicIdPartition, PathBuf>,
 }
 
-impl Removals {
+impl MissingSegments {
     pub(super) fn check(&mut self, broker: &Broker, now: Now) {
         if now.mono < self.next_check {
             return;

@@ -14,7 +14,7 @@ use storage::scrub::Patched;
 
 use crate::broker::Broker;
 use crate::others::Question;
-use crate::partition::{DEBUGGER, PartitionHandle};
+use crate::partition::{DEBUGGING_REPLICA_ID, PartitionHandle};
 use crate::repair::Repair;
 use crate::shard::Op;
 
@@ -62,11 +62,11 @@ impl Attempt {
         if shared.advance_repair(Repair::Intact, Repair::Corrupt(offset)) {
             tracing::error!(partition = %shared.name(), %offset, position = found.position, reason = found.reason, "corrupt batch found");
         }
-        self.ask_next();
+        self.fetch_from_next();
         Ok(())
     }
 
-    fn ask_next(mut self) {
+    fn fetch_from_next(mut self) {
         let Some((node, is_in_sync)) = self.sources.pop() else {
             let (shared, offset) = (&self.handle.shared, self.offset);
             if self.can_refetch && shared.advance_repair(Repair::Corrupt(offset), Repair::Resigning(offset)) {
@@ -78,7 +78,7 @@ impl Attempt {
         let on_answer =
             Box::new(move |response: Result<Response, _>| match response.ok().and_then(records) {
                 Some(copy) => self.on_shard(move |this, log| this.patch(log, &copy, node, is_in_sync)),
-                None => self.ask_next(),
+                None => self.fetch_from_next(),
             });
         broker.others().submit_one(Question { node, request, on_answer });
     }
@@ -98,7 +98,7 @@ impl Attempt {
             }
             other => {
                 self.can_refetch |= is_in_sync && other == Patched::DoesNotFit;
-                self.ask_next();
+                self.fetch_from_next();
             }
         }
         Ok(())
@@ -113,7 +113,7 @@ impl Attempt {
             ..FetchPartition::default()
         };
         FetchRequest {
-            replica_state: ReplicaState { replica_id: DEBUGGER.0, replica_epoch: -1 },
+            replica_state: ReplicaState { replica_id: DEBUGGING_REPLICA_ID.0, replica_epoch: -1 },
             max_bytes: FETCH_BYTES,
             topics: vec![FetchTopic {
                 topic: shared.topic.to_string(),

@@ -104,7 +104,7 @@ impl Appender {
     pub(super) fn accept(self, appended: Appended, effects: &mut Effects) {
         match self {
             Self::Producer(part) => part.accept(appended, effects),
-            Self::Coordinator(part) => part.tell(Outcome::Committed(appended.last_offset.next()), effects),
+            Self::Coordinator(part) => part.report(Outcome::Committed(appended.last_offset.next()), effects),
             Self::Marker(MarkerPart { on_written, .. }) | Self::Broker(on_written) => {
                 notify(on_written, ErrorCode::NONE, effects)
             }
@@ -122,7 +122,7 @@ impl Appender {
             Self::Producer(part) => part.refuse_at(log_start, refusal, effects),
             Self::Coordinator(part) => {
                 if let Some(base) = part.base {
-                    part.tell(Outcome::Refused(base, refusal.code), effects);
+                    part.report(Outcome::Refused(base, refusal.code), effects);
                 }
             }
             Self::Marker(MarkerPart { on_written, .. }) | Self::Broker(on_written) => {
@@ -132,13 +132,13 @@ impl Appender {
     }
 
     /// Reports NOT_LEADER_OR_FOLLOWER: the partition was removed or lost leadership after it was resolved.
-    pub(super) fn refuse_gone(self, effects: &mut Effects) {
+    pub(super) fn reject_not_leader(self, effects: &mut Effects) {
         self.refuse(AppendRefusal::of(ErrorCode::NOT_LEADER_OR_FOLLOWER), effects);
     }
 }
 
 impl CoordinatorPart {
-    fn tell(self, outcome: Outcome, effects: &mut Effects) {
+    fn report(self, outcome: Outcome, effects: &mut Effects) {
         if self.told.tell(self.partition, self.epoch, outcome) {
             effects.wakes.push(Woken::Coordinators(self.told));
         }
@@ -160,7 +160,7 @@ impl Woken {
         match self {
             Self::Connection(replies) => replies.wake(),
             Self::Coordinators(told) => told.wake(),
-            Self::Then(go_on) => go_on(),
+            Self::Then(callback) => callback(),
         }
     }
 }

@@ -47,7 +47,7 @@ use inventory::RecordedExtent;
 pub use follower::{Follow, Followed, OnFollowed};
 
 /// A replica that its shard owns.
-pub(super) struct Hosted {
+pub(super) struct HostedReplica {
     slot: Slot,
     log: Log,
     shared: Arc<PartitionShared>,
@@ -58,18 +58,18 @@ pub(super) struct Hosted {
     pub(super) is_touched: bool,
     syncing: bool,
     /// The pending appends: first those that need only the leader's log, then those with acks=all.
-    waiting: [VecDeque<Waiting>; 2],
+    waiting: [VecDeque<PendingAppend>; 2],
     /// DeleteRecords requests that wait for the ISR's log start offsets, with their deadlines.
-    trimmed: Vec<(Offset, MonoTime, OnLogStart)>,
+    log_start_waiters: Vec<(Offset, MonoTime, OnLogStart)>,
     /// The followers' fetch positions, while this node leads.
     followers: Followers,
-    leads_since: MonoTime,
+    leader_since: MonoTime,
     /// The ISR (without this node) that was proposed to the controller and is neither in the metadata nor
     /// rejected yet.
-    asked: Option<Vec<NodeId>>,
+    proposed_isr: Option<Vec<NodeId>>,
     /// The members of proposed ISRs that the controller rejected. Cleared by the next follower fetch or ISR
     /// check.
-    refused: Vec<NodeId>,
+    rejected_members: Vec<NodeId>,
     in_sync: Arc<InSync>,
     /// The result of applying the last fetch response, and the replica fetcher's callback for it.
     followed: Option<(Followed, OnFollowed)>,
@@ -84,14 +84,14 @@ pub(super) struct Hosted {
 }
 
 /// An append that is acknowledged when the offset that its `acks` level selects reaches `needed`.
-struct Waiting {
+struct PendingAppend {
     needed: Offset,
     acks: Acks,
     appended: Appended,
     appender: Appender,
 }
 
-impl Hosted {
+impl HostedReplica {
     pub(super) fn new(adopt: Adopt, now: Now) -> Self {
         let durability = durability_of(&adopt.config);
         adopt.shared.set_durability(durability);
@@ -110,16 +110,16 @@ impl Hosted {
             is_touched: false,
             syncing: false,
             waiting: Default::default(),
-            trimmed: Vec::new(),
+            log_start_waiters: Vec::new(),
             followers: Followers::new(Offset::ZERO),
-            leads_since: now.mono,
-            asked: None,
-            refused: Vec::new(),
+            leader_since: now.mono,
+            proposed_isr: None,
+            rejected_members: Vec::new(),
             in_sync: adopt.in_sync,
             followed: None,
         };
-        hosted.begin_to_lead(now);
-        hosted.raise_high_watermark();
+        hosted.become_leader(now);
+        hosted.advance_high_watermark();
         hosted
     }
 
@@ -134,7 +134,7 @@ impl Hosted {
     }
 
     /// Returns whether the log has state for this producer id.
-    pub(super) fn knows(&self, producer: ProducerId) -> bool {
+    pub(super) fn has_producer(&self, producer: ProducerId) -> bool {
         self.log.producers().entry(producer).is_some()
     }
 
@@ -146,7 +146,7 @@ impl Hosted {
     pub(super) fn stage(&mut self, append: Append, now: Now, effects: &mut Effects) -> bool {
         let Append { batch, acks, appender, .. } = append;
         if !self.standing.leads() {
-            appender.refuse_gone(effects);
+            appender.reject_not_leader(effects);
             return false;
         }
         if self.is_restoring && !matches!(appender, Appender::Marker(_)) {
@@ -156,7 +156,7 @@ impl Hosted {
             );
             return false;
         }
-        if acks == Acks::All && !self.has_enough_in_sync() {
+        if acks == Acks::All && !self.meets_min_isr() {
             appender.refuse(AppendRefusal::of(ErrorCode::NOT_ENOUGH_REPLICAS), effects);
             return false;
         }
@@ -168,7 +168,7 @@ impl Hosted {
             return false;
         }
         if let Appender::Producer(part) = &appender
-            && let Some(code) = part.earlier_refusal(self.log.producers(), now)
+            && let Some(code) = part.earlier_rejection(self.log.producers(), now)
         {
             appender.refuse(AppendRefusal::of(code), effects);
             return false;
@@ -180,7 +180,7 @@ impl Hosted {
         match staged {
             Ok(appended) => {
                 let needed = appended.last_offset.next();
-                self.wait(Waiting { needed, acks, appended, appender });
+                self.wait(PendingAppend { needed, acks, appended, appender });
                 self.staged = true;
                 true
             }
@@ -201,10 +201,10 @@ impl Hosted {
             log_start_offset: self.ends().log_start,
             duplicate: false,
         };
-        self.wait(Waiting { needed, acks: Acks::All, appended, appender });
+        self.wait(PendingAppend { needed, acks: Acks::All, appended, appender });
     }
 
-    fn wait(&mut self, mut waiting: Waiting) {
+    fn wait(&mut self, mut waiting: PendingAppend) {
         let queue = &mut self.waiting[usize::from(waiting.acks == Acks::All)];
         // A duplicate batch has old offsets. It waits behind the newer appends, which keeps the queue sorted.
         waiting.needed = queue.back().map_or(waiting.needed, |last| last.needed.max(waiting.needed));
@@ -212,7 +212,7 @@ impl Hosted {
     }
 
     /// Returns whether this node leads and the ISR meets `min.insync.replicas`.
-    fn has_enough_in_sync(&self) -> bool {
+    fn meets_min_isr(&self) -> bool {
         let Role::Leader { in_sync, .. } = &self.standing.role else { return false };
         in_sync.len() + 1 >= self.standing.min_in_sync
     }
@@ -232,14 +232,14 @@ impl Hosted {
             return self.fail(&Error::Offline(self.log.dir().to_path_buf()), effects);
         }
         let committed = self.log.ends().high_watermark;
-        self.raise_high_watermark();
+        self.advance_high_watermark();
         if let Err(error) = self.record_extent(now) {
             return self.fail(&error, effects);
         }
         self.track_stall(committed, now);
-        self.answer(effects);
-        self.tell_trimmed(now);
-        self.tell_follower();
+        self.acknowledge(effects);
+        self.complete_log_start_waiters(now);
+        self.notify_fetcher();
         if !self.syncing {
             let job = if self.wants_sync(now) { self.log.sync_job() } else { self.log.background_sync_job() };
             if let Some(job) = job {
@@ -250,8 +250,8 @@ impl Hosted {
         effects.write_backs.extend(self.log.write_back());
     }
 
-    /// Handles a completed fsync. The shard calls [`Hosted::settle`] afterwards.
-    pub(super) fn synced(&mut self, _slot: Slot, synced: Synced, now: Now, effects: &mut Effects) {
+    /// Handles a completed fsync. The shard calls [`HostedReplica::settle`] afterwards.
+    pub(super) fn on_synced(&mut self, _slot: Slot, synced: Synced, now: Now, effects: &mut Effects) {
         self.syncing = false;
         if let Err(error) = self.log.synced(synced, now) {
             self.fail(&error, effects);
@@ -267,42 +267,44 @@ impl Hosted {
 
     /// Applies a new leader and ISR state. If this node is not the leader, pending appends fail with
     /// NOT_LEADER_OR_FOLLOWER, because the new leader may lack their records.
-    pub(super) fn stand(&mut self, standing: Standing, now: Now, effects: &mut Effects) {
-        assert!(self.standing.epoch <= standing.epoch, "epochs only grow");
+    pub(super) fn apply_leader_state(&mut self, standing: Standing, now: Now, effects: &mut Effects) {
+        assert!(self.standing.epoch <= standing.epoch, "the leader epoch never decreases");
         if standing.partition_epoch > self.standing.partition_epoch {
-            self.asked = None;
+            self.proposed_isr = None;
         }
-        let begins = standing.epoch > self.standing.epoch || !self.standing.leads();
+        let is_new_epoch = standing.epoch > self.standing.epoch || !self.standing.leads();
         self.standing = standing;
         if !self.standing.leads() {
-            self.give_up_waiting(effects);
-        } else if begins {
-            self.begin_to_lead(now);
+            self.fail_waiters(effects);
+        } else if is_new_epoch {
+            self.become_leader(now);
         } else {
-            self.let_join();
+            self.maybe_expand_isr();
         }
         self.shared.wake_all();
     }
 
     /// Starts a leader epoch. Follower positions are reset, because followers may have truncated since an
     /// earlier epoch.
-    fn begin_to_lead(&mut self, now: Now) {
+    fn become_leader(&mut self, now: Now) {
         let Role::Leader { replicas, .. } = &self.standing.role else { return };
         if !replicas.is_empty() {
             self.log.begin_epoch(self.standing.epoch);
         }
         self.followers = Followers::new(self.log.staged_end());
-        self.leads_since = now.mono;
+        self.leader_since = now.mono;
     }
 
-    fn give_up_waiting(&mut self, effects: &mut Effects) {
+    fn fail_waiters(&mut self, effects: &mut Effects) {
         let all = self.waiting.iter_mut().flat_map(|queue| queue.drain(..));
-        all.for_each(|waiting| waiting.appender.refuse_gone(effects));
-        self.trimmed.drain(..).for_each(|(.., then)| then(Err(ErrorCode::NOT_LEADER_OR_FOLLOWER)));
+        all.for_each(|waiting| waiting.appender.reject_not_leader(effects));
+        self.log_start_waiters
+            .drain(..)
+            .for_each(|(.., callback)| callback(Err(ErrorCode::NOT_LEADER_OR_FOLLOWER)));
     }
 
     pub(super) fn visit(&mut self, visit: Visit, now: Now, effects: &mut Effects) {
-        if let Err(error) = self.shrinking(LOG_END, now, |this| visit(&mut this.log, now)) {
+        if let Err(error) = self.with_lowered_extent(LOG_END, now, |this| visit(&mut this.log, now)) {
             self.fail(&error, effects);
         }
         self.dir = self.shared.log_dir();
@@ -320,7 +322,8 @@ impl Hosted {
             return;
         }
         let start_before = self.ends().log_start;
-        let mut result = self.shrinking(LOG_END, now, |this| this.log.delete_old_segments(now).map(drop));
+        let mut result =
+            self.with_lowered_extent(LOG_END, now, |this| this.log.delete_old_segments(now).map(drop));
         if result.is_ok() && self.dir.is_full() {
             // Space matters more now than `file.delete.delay.ms`.
             result = self.log.remove_deleted_files(Now { mono: MonoTime(u64::MAX), ..now });
@@ -354,11 +357,11 @@ impl Hosted {
         // The completion of an fsync in flight triggers a run anyway.
         let flush_at = self.log.next_flush_at().filter(|_| !self.syncing);
         let is_online = !self.log.is_offline() && !self.shared.is_offline();
-        let given_up_at = self.trimmed.iter().map(|(_, until, _)| *until);
+        let deadlines = self.log_start_waiters.iter().map(|(_, deadline, _)| *deadline);
         flush_at
             .into_iter()
             .chain(self.log.next_removal_at())
-            .chain(given_up_at)
+            .chain(deadlines)
             .chain(self.recorded.due)
             .min()
             .filter(|_| is_online)
@@ -366,7 +369,7 @@ impl Hosted {
 
     /// Hands the log back. Waiters fail with NOT_LEADER_OR_FOLLOWER.
     pub(super) fn release(mut self, effects: &mut Effects) -> Log {
-        self.give_up_waiting(effects);
+        self.fail_waiters(effects);
         if let Some((_, on_followed)) = self.followed.take() {
             on_followed(Followed::Refused);
         }
@@ -380,14 +383,16 @@ impl Hosted {
 
     fn wants_sync(&self, now: Now) -> bool {
         let ends = self.ends();
-        let promised = self.durability == Durability::Synced && ends.durable_end < ends.log_end;
-        promised || self.log.flush_due(now)
+        let must_fsync = self.durability == Durability::Synced && ends.durable_end < ends.log_end;
+        must_fsync || self.log.flush_due(now)
     }
 
-    fn raise_high_watermark(&mut self) {
+    fn advance_high_watermark(&mut self) {
         let ends = self.ends();
         let own = leader_end(self.durability, ends.log_end, ends.durable_end);
-        if let Some(committed) = self.committed(own).filter(|committed| *committed > ends.high_watermark) {
+        if let Some(committed) =
+            self.high_watermark_candidate(own).filter(|committed| *committed > ends.high_watermark)
+        {
             self.log.set_high_watermark(committed);
             self.shared.advanced(ends.high_watermark, committed);
         }
@@ -403,7 +408,7 @@ impl Hosted {
         );
     }
 
-    fn answer(&mut self, effects: &mut Effects) {
+    fn acknowledge(&mut self, effects: &mut Effects) {
         let ends = self.ends();
         let ends = ReplicaEnds {
             log_end: ends.log_end,
@@ -413,14 +418,14 @@ impl Hosted {
         for queue in &mut self.waiting {
             debug_assert!(
                 queue.iter().is_sorted_by_key(|waiting| waiting.needed),
-                "the first is answered first"
+                "pending appends are sorted by offset"
             );
             while let Some(first) = queue.front() {
                 let end = answering_end(first.acks, self.durability, ends);
                 if end.is_some_and(|end| end < first.needed) {
                     break;
                 }
-                let Waiting { appended, appender, .. } = queue.pop_front().expect("there is a first");
+                let PendingAppend { appended, appender, .. } = queue.pop_front().expect("there is a first");
                 appender.accept(appended, effects);
             }
         }
@@ -438,7 +443,9 @@ impl Hosted {
         if let Some((_, on_followed)) = self.followed.take() {
             on_followed(Followed::Refused);
         }
-        self.trimmed.drain(..).for_each(|(.., then)| then(Err(ErrorCode::KAFKA_STORAGE_ERROR)));
+        self.log_start_waiters
+            .drain(..)
+            .for_each(|(.., callback)| callback(Err(ErrorCode::KAFKA_STORAGE_ERROR)));
     }
 }
 

@@ -37,11 +37,11 @@ pub struct Verification {
 
 /// The batches that await verification, by partition and producer id.
 #[derive(Default)]
-pub(super) struct Verifications(HashMap<(Slot, ProducerId), Waiting>);
+pub(super) struct Verifications(HashMap<(Slot, ProducerId), PendingVerification>);
 
-struct Waiting {
+struct PendingVerification {
     /// The producer epoch that is being verified.
-    asked: Producer,
+    verifying: Producer,
     /// A marker arrived after the request was sent, so its result may describe a transaction that has ended.
     has_ended: bool,
     batches: VecDeque<(Append, Verification)>,
@@ -49,9 +49,9 @@ struct Waiting {
 
 impl Verifications {
     /// Records that a marker is about to be staged.
-    pub(super) fn ended(&mut self, slot: Slot, marker: &Marker) {
+    pub(super) fn on_marker(&mut self, slot: Slot, marker: &Marker) {
         let waiting = self.0.get_mut(&(slot, marker.producer.id));
-        if let Some(waiting) = waiting.filter(|waiting| waiting.asked == marker.producer) {
+        if let Some(waiting) = waiting.filter(|waiting| waiting.verifying == marker.producer) {
             // A marker with a bumped epoch ends the previous transaction, not the one that is being verified.
             waiting.has_ended |= !marker.is_epoch_new;
         }
@@ -72,22 +72,26 @@ impl Shard {
             return waiting.batches.push_back((append, verification));
         }
         match self.get(slot) {
-            None => append.appender.refuse_gone(effects),
-            Some(hosted) if hosted.is_in_transaction(producer) => self.stage(append, now, effects),
-            Some(_) => self.ask(append, verification, effects),
+            None => append.appender.reject_not_leader(effects),
+            Some(replica) if replica.is_in_transaction(producer) => self.stage(append, now, effects),
+            Some(_) => self.start_verification(append, verification, effects),
         }
     }
 
-    fn ask(&mut self, append: Append, mut verification: Verification, effects: &mut Effects) {
-        let (slot, asked) = (append.slot, verification.producer);
+    fn start_verification(&mut self, append: Append, mut verification: Verification, effects: &mut Effects) {
+        let (slot, verifying) = (append.slot, verification.producer);
         let ask = std::mem::replace(&mut verification.ask, Box::new(|| {}));
         effects.wakes.push(super::Woken::Then(ask));
-        let waiting = Waiting { asked, has_ended: false, batches: VecDeque::from([(append, verification)]) };
-        self.verifications.0.insert((slot, asked.id), waiting);
+        let waiting = PendingVerification {
+            verifying,
+            has_ended: false,
+            batches: VecDeque::from([(append, verification)]),
+        };
+        self.verifications.0.insert((slot, verifying.id), waiting);
     }
 
     /// Handles the coordinator's result: stages or rejects the queued batches in order.
-    pub(super) fn verified(
+    pub(super) fn on_verified(
         &mut self,
         slot: Slot,
         producer: Producer,
@@ -104,10 +108,10 @@ impl Shard {
             waiting.batches.pop_front_if(|(_, verification)| verification.producer == producer)
         {
             match &verdict {
-                Ok(()) if self.begins_late(slot, &verification) => {
+                Ok(()) if self.has_sequence_gap(slot, &verification) => {
                     let refusal = AppendRefusal::of(ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER);
                     let log_start =
-                        self.get(slot).map_or(base::ids::Offset::NONE, |hosted| hosted.log_start());
+                        self.get(slot).map_or(base::ids::Offset::NONE, |replica| replica.log_start());
                     let refusal = AppendRefusal { tells_log_start_offset: true, ..refusal };
                     append.appender.refuse_at(log_start, refusal, effects);
                 }
@@ -123,8 +127,8 @@ impl Shard {
 
     /// Returns whether the batch should start at sequence 0 but does not, so that earlier batches are
     /// missing.
-    fn begins_late(&mut self, slot: Slot, verification: &Verification) -> bool {
-        let is_known = self.get(slot).is_some_and(|hosted| hosted.knows(verification.producer.id));
+    fn has_sequence_gap(&mut self, slot: Slot, verification: &Verification) -> bool {
+        let is_known = self.get(slot).is_some_and(|replica| replica.has_producer(verification.producer.id));
         verification.begins_at_zero && verification.base_sequence != Sequence(0) && !is_known
     }
 }

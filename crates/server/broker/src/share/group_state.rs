@@ -52,7 +52,7 @@ impl ShareGroup {
     }
 
     /// Sends a request to the group coordinator.
-    pub(crate) fn decide(
+    pub(crate) fn submit(
         &self,
         client: Client,
         verb: ShareVerb,
@@ -63,7 +63,7 @@ impl ShareGroup {
             Ok(_) => then(Err(Refusal::of(ErrorCode::UNKNOWN_SERVER_ERROR))),
             Err(code) => then(Err(Refusal::of(code))),
         });
-        self.broker.groups().decide(
+        self.broker.groups().submit(
             &self.broker.surroundings(),
             &self.id,
             client,
@@ -87,7 +87,7 @@ impl ShareGroup {
             then(outcomes.into_iter().collect())
         });
         let calls = partitions.into_iter().zip(parts).map(|(partition, part)| {
-            let on_outcome: OnOutcome = Box::new(move |outcome| part.give((partition, outcome)));
+            let on_outcome: OnOutcome = Box::new(move |outcome| part.complete((partition, outcome)));
             (Key::new(self.id.clone(), partition), operation(partition), on_outcome)
         });
         if let Some(shares) = self.broker.shares() {
@@ -137,7 +137,7 @@ impl ShareGroup {
         let is_fenced = outcomes.values().any(|outcome| {
             outcome.as_ref().is_err_and(|refusal| refusal.code == ErrorCode::FENCED_STATE_EPOCH)
         });
-        self.decide(Client::default(), ShareVerb::Initialized { done, is_fenced }, |reply| {
+        self.submit(Client::default(), ShareVerb::Initialized { done, is_fenced }, |reply| {
             then(reply.map(|_| outcomes))
         });
     }
@@ -150,7 +150,7 @@ impl ShareGroup {
         then: impl FnOnce(Result<BTreeMap<TopicId, Option<Refusal>>, Refusal>) + Send + 'static,
     ) {
         let group = self.clone();
-        self.decide(Client::default(), ShareVerb::BeginDelete(topics), move |reply| {
+        self.submit(Client::default(), ShareVerb::BeginDelete(topics), move |reply| {
             let partitions = match reply {
                 Ok(reply) => reply.delete,
                 Err(refusal) => return then(Err(refusal)),
@@ -167,7 +167,7 @@ impl ShareGroup {
                     }
                     let deleted =
                         topics.iter().filter(|(_, error)| error.is_none()).map(|(topic, _)| *topic).collect();
-                    group.decide(Client::default(), ShareVerb::Deleted(deleted), |reply| {
+                    group.submit(Client::default(), ShareVerb::Deleted(deleted), |reply| {
                         then(reply.map(|_| topics))
                     });
                 },

@@ -143,14 +143,14 @@ pub(super) fn records_of(
 }
 
 /// One fetch's read of one share partition.
-pub(super) struct Reading<'a> {
+pub(super) struct ShareRead<'a> {
     pub(super) log: &'a PartitionShared,
     pub(super) partition: &'a mut SharePartition,
     pub(super) decompressors: &'a mut Decompressors,
     pub(super) now: Now,
 }
 
-impl Reading<'_> {
+impl ShareRead<'_> {
     /// Returns the batches that contain the acquired records, if there are any.
     pub(super) fn acquire(
         &mut self,

@@ -117,7 +117,7 @@ impl StateClient {
                 node if node == broker.node() => {
                     let (key, operation, queue) =
                         (call.key.clone(), call.operation.clone(), shares.worker.clone());
-                    shares.run_here(
+                    shares.run_locally(
                         partition,
                         key,
                         operation,

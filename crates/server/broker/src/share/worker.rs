@@ -19,7 +19,7 @@ use super::request::ShareRequest;
 use super::state_client::{StateCall, StateClient};
 use super::{ShareQueue, is_state_stored};
 use crate::broker::Broker;
-use requests::Pending;
+use requests::PendingRequest;
 
 /// The maximum number of groups whose settings and counts are kept without a loaded share partition.
 const IDLE_GROUPS_MAX: usize = 1_000;
@@ -80,7 +80,7 @@ pub struct ShareWorker {
     sessions: Sessions,
     groups: BTreeMap<Arc<str>, Group>,
     deliveries: BTreeMap<Key, Delivery>,
-    pending: BTreeMap<u64, Pending>,
+    pending: BTreeMap<u64, PendingRequest>,
     /// The counter for request ids and delivery generations.
     next_id: u64,
     timers: BTreeSet<(MonoTime, Timer)>,

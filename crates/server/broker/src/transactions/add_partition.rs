@@ -19,7 +19,7 @@ use crate::shard::OnWritten;
 
 /// A request to add or verify one partition of a transaction.
 #[derive(Clone, Debug)]
-pub(crate) struct Join {
+pub(crate) struct AddPartitionRequest {
     /// The transactional id.
     pub(crate) id: Arc<str>,
     /// The producer id and epoch.
@@ -30,9 +30,9 @@ pub(crate) struct Join {
     pub(crate) adds: bool,
 }
 
-impl Join {
+impl AddPartitionRequest {
     /// Sends the request to the transaction's coordinator, local or remote.
-    pub(crate) fn ask(self, broker: &Broker, on_answer: OnWritten) {
+    pub(crate) fn send(self, broker: &Broker, on_answer: OnWritten) {
         if self.id.is_empty() {
             return on_answer(ErrorCode::INVALID_REQUEST);
         }
@@ -46,7 +46,7 @@ impl Join {
         }
         if coordinator != broker.node() {
             let request = Request::AddPartitionsToTxn(self.request());
-            let on_answer = Box::new(|answer: Result<Response, _>| on_answer(code_in(answer.ok())));
+            let on_answer = Box::new(|response: Result<Response, _>| on_answer(error_code_of(response.ok())));
             return broker.others().submit_one(Question { node: coordinator, request, on_answer });
         }
         let Self { id, producer, partition, adds } = self;
@@ -68,7 +68,7 @@ impl Join {
                 Err(code) => code,
             });
         });
-        broker.transactions().decide(&image, &id, verb, on_reply);
+        broker.transactions().submit(&image, &id, verb, on_reply);
     }
 
     fn request(&self) -> AddPartitionsToTxnRequest {
@@ -85,8 +85,8 @@ impl Join {
 }
 
 /// Returns the error code for the single partition of an AddPartitionsToTxn request.
-fn code_in(answer: Option<Response>) -> ErrorCode {
-    let Some(Response::AddPartitionsToTxn(response)) = answer else { return ErrorCode::NETWORK_EXCEPTION };
+fn error_code_of(response: Option<Response>) -> ErrorCode {
+    let Some(Response::AddPartitionsToTxn(response)) = response else { return ErrorCode::NETWORK_EXCEPTION };
     if !response.error_code.is_none() {
         return response.error_code;
     }

@@ -36,43 +36,45 @@ pub(super) fn write(
     WriteMarkers { id, ending }: WriteMarkers,
     now: Now,
 ) {
-    let asked: Vec<TopicPartition> = ending.untold.iter().cloned().collect();
-    let (marker, told) = (marker_of(&ending), broker.clone());
-    let (partitions, producer) = (asked.clone(), ending.producer);
+    let remaining: Vec<TopicPartition> = ending.untold.iter().cloned().collect();
+    let (marker, owner) = (marker_of(&ending), broker.clone());
+    let (partitions, producer) = (remaining.clone(), ending.producer);
     // A dropped part counts as not written.
-    let otherwise = asked.iter().map(|_| ErrorCode::NOT_LEADER_OR_FOLLOWER).collect();
-    let parts = gather(otherwise, move |codes: Vec<ErrorCode>| {
+    let fallback = remaining.iter().map(|_| ErrorCode::NOT_LEADER_OR_FOLLOWER).collect();
+    let parts = gather(fallback, move |codes: Vec<ErrorCode>| {
         let fenced = codes.iter().any(|code| is_fenced(*code));
-        let told_now = partitions.into_iter().zip(codes).filter(|(_, code)| is_done(*code));
-        let done = told_now.map(|(partition, _)| partition).collect();
+        let written = partitions.into_iter().zip(codes).filter(|(_, code)| is_done(*code));
+        let done = written.map(|(partition, _)| partition).collect();
         let verb = Verb::MarkersWritten { id, producer, done, fenced };
-        told.transactions().queue.submit_one(Event::Decide(coordinator, verb, Box::new(|_| {})));
+        owner.transactions().queue.submit_one(Event::Decide(coordinator, verb, Box::new(|_| {})));
     });
     let image = broker.image();
-    let mut elsewhere: BTreeMap<NodeId, Vec<(TopicPartition, Part<ErrorCode>)>> = BTreeMap::new();
+    let mut by_leader: BTreeMap<NodeId, Vec<(TopicPartition, Part<ErrorCode>)>> = BTreeMap::new();
     let mut ops = ShardOps::default();
-    for (partition, part) in asked.into_iter().zip(parts) {
+    for (partition, part) in remaining.into_iter().zip(parts) {
         let topic = image.topic_by_name(&partition.0);
         let found = topic.and_then(|topic| Some((topic, topic.partition(PartitionIndex(partition.1))?)));
         match found {
             // The partition was deleted and needs no marker.
-            None => part.give(ErrorCode::NONE),
+            None => part.complete(ErrorCode::NONE),
             Some((topic, found)) if found.leader == broker.node() => {
-                let on_written = Box::new(|code| part.give(code));
-                write_here(broker, topic, partition.1, marker, now, on_written, &mut ops);
+                let on_written = Box::new(|code| part.complete(code));
+                write_marker_locally(broker, topic, partition.1, marker, now, on_written, &mut ops);
             }
-            Some((_, found)) if found.leader == NodeId::NONE => part.give(ErrorCode::LEADER_NOT_AVAILABLE),
-            Some((_, found)) => elsewhere.entry(found.leader).or_default().push((partition, part)),
+            Some((_, found)) if found.leader == NodeId::NONE => {
+                part.complete(ErrorCode::LEADER_NOT_AVAILABLE)
+            }
+            Some((_, found)) => by_leader.entry(found.leader).or_default().push((partition, part)),
         }
     }
     ops.submit();
-    for (node, partitions) in elsewhere {
-        ask(broker, node, &ending, partitions);
+    for (node, partitions) in by_leader {
+        send_markers(broker, node, &ending, partitions);
     }
 }
 
 /// Appends a marker to a partition that this broker is expected to lead.
-pub(crate) fn write_here(
+pub(crate) fn write_marker_locally(
     broker: &Broker,
     topic: &Topic,
     index: i32,
@@ -104,7 +106,12 @@ fn marker_of(ending: &Ending) -> Marker {
     }
 }
 
-fn ask(broker: &Broker, node: NodeId, ending: &Ending, partitions: Vec<(TopicPartition, Part<ErrorCode>)>) {
+fn send_markers(
+    broker: &Broker,
+    node: NodeId,
+    ending: &Ending,
+    partitions: Vec<(TopicPartition, Part<ErrorCode>)>,
+) {
     let mut topics: Vec<WritableTxnMarkerTopic> = Vec::new();
     for ((topic, index), _) in &partitions {
         match topics.last_mut().filter(|last| *last.name == **topic) {
@@ -122,18 +129,18 @@ fn ask(broker: &Broker, node: NodeId, ending: &Ending, partitions: Vec<(TopicPar
         transaction_version: ending.version as i8,
     };
     let request = Request::WriteTxnMarkers(WriteTxnMarkersRequest { markers: vec![marker] });
-    let on_answer = Box::new(move |answer: Result<Response, _>| {
-        let Ok(Response::WriteTxnMarkers(response)) = answer else { return };
+    let on_answer = Box::new(move |result: Result<Response, _>| {
+        let Ok(Response::WriteTxnMarkers(response)) = result else { return };
         let topics = response.markers.iter().flat_map(|marker| &marker.topics);
         let codes: BTreeMap<(&str, i32), ErrorCode> = topics
             .flat_map(|topic| {
                 let partitions = topic.partitions.iter();
-                partitions.map(|told| ((topic.name.as_str(), told.partition_index), told.error_code))
+                partitions.map(|one| ((topic.name.as_str(), one.partition_index), one.error_code))
             })
             .collect();
         for ((topic, index), part) in partitions {
             if let Some(code) = codes.get(&(&*topic, index)) {
-                part.give(*code);
+                part.complete(*code);
             }
         }
     });

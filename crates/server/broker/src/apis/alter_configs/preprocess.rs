@@ -22,13 +22,13 @@ const SUBTRACT: i8 = 3;
 
 /// One config entry of a request.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Change<'a> {
+pub(super) struct ConfigChange<'a> {
     pub(super) name: &'a str,
     pub(super) operation: i8,
     pub(super) value: Option<&'a str>,
 }
 
-impl<'a> Change<'a> {
+impl<'a> ConfigChange<'a> {
     pub(super) fn set(name: &'a str, value: Option<&'a str>) -> Self {
         Self { name, operation: SET, value }
     }
@@ -36,14 +36,14 @@ impl<'a> Change<'a> {
 
 /// One resource of a request, with its changes.
 #[derive(Debug)]
-pub(super) struct Altered<'a> {
+pub(super) struct ResourceChanges<'a> {
     pub(super) kind: i8,
     pub(super) name: &'a str,
-    pub(super) changes: Vec<Change<'a>>,
+    pub(super) changes: Vec<ConfigChange<'a>>,
 }
 
 /// Checks that no key is repeated and that only DELETE has a null value.
-pub(super) fn check_keys(changes: &[Change<'_>]) -> Outcome {
+pub(super) fn check_keys(changes: &[ConfigChange<'_>]) -> Outcome {
     let mut seen = BTreeSet::new();
     if !changes.iter().all(|change| seen.insert(change.name)) {
         return Err(invalid("Error due to duplicate config keys"));
@@ -58,7 +58,7 @@ pub(super) fn check_keys(changes: &[Change<'_>]) -> Outcome {
 
 /// Checks an incremental change of broker configs. A broker accepts changes for itself or for the cluster
 /// default, a controller for any node. The resulting configuration must be valid.
-pub(super) fn check_broker(call: &Call<'_>, resource: &Altered<'_>) -> Outcome {
+pub(super) fn check_broker(call: &Call<'_>, resource: &ResourceChanges<'_>) -> Outcome {
     let (broker, scope) = (call.broker, scope(call, resource.name)?);
     let overrides =
         broker.image().config(&Resource { kind: ResourceType::Broker, name: resource.name.into() });
@@ -76,7 +76,7 @@ pub(super) fn check_broker(call: &Call<'_>, resource: &Altered<'_>) -> Outcome {
 }
 
 /// Like [`check_broker`], for AlterConfigs, which replaces all dynamic configs of the resource.
-pub(super) fn check_broker_whole(call: &Call<'_>, resource: &Altered<'_>) -> Outcome {
+pub(super) fn check_broker_replacement(call: &Call<'_>, resource: &ResourceChanges<'_>) -> Outcome {
     let (broker, scope) = (call.broker, scope(call, resource.name)?);
     let given = resource.changes.iter().filter_map(|change| Some((change.name, change.value?)));
     let proposed = given.map(|(name, text)| (name.to_owned(), text.to_owned())).collect();
@@ -123,7 +123,7 @@ fn scope(call: &Call<'_>, name: &str) -> Result<Scope, Refusal> {
     }
 }
 
-fn apply(proposed: &mut Properties, change: &Change<'_>) -> Outcome {
+fn apply(proposed: &mut Properties, change: &ConfigChange<'_>) -> Outcome {
     let value = change.value.unwrap_or_default();
     match change.operation {
         SET => drop(proposed.insert(change.name.to_owned(), value.to_owned())),
@@ -143,7 +143,7 @@ fn apply(proposed: &mut Properties, change: &Change<'_>) -> Outcome {
             for entry in value.split(',') {
                 match (operation, entries.iter().position(|old| *old == entry)) {
                     (APPEND, None) => entries.push(entry),
-                    (SUBTRACT, Some(place)) => drop(entries.remove(place)),
+                    (SUBTRACT, Some(position)) => drop(entries.remove(position)),
                     _ => {}
                 }
             }
@@ -154,7 +154,7 @@ fn apply(proposed: &mut Properties, change: &Change<'_>) -> Outcome {
 }
 
 /// Checks all changes to loggers, then makes them.
-pub(super) fn alter_loggers(broker: &Broker, resource: &Altered<'_>, validate_only: bool) -> Outcome {
+pub(super) fn alter_loggers(broker: &Broker, resource: &ResourceChanges<'_>, validate_only: bool) -> Outcome {
     check_own_loggers(broker, resource.name)?;
     let loggers = broker.loggers();
     let mut changes = Vec::new();

@@ -10,26 +10,26 @@ use protocol::messages::alter_configs_request::{AlterConfigsRequest, AlterConfig
 use protocol::messages::alter_configs_response::{AlterConfigsResourceResponse, AlterConfigsResponse};
 use security::acl::Operation;
 
-use super::preprocess::{self, Altered, Change, invalid};
-use super::{Outcome, keep_undecided, merged};
+use super::preprocess::{self, ConfigChange, ResourceChanges, invalid};
+use super::{Outcome, merge_results, retain_forwarded};
 use crate::call::Call;
 
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let mut request: AlterConfigsRequest = call.decode()?;
-    let judged = judge(&call, &request)?;
-    let rows: Vec<_> = request.resources.iter().zip(&judged).map(row).collect();
-    keep_undecided(&mut request.resources, &judged);
+    let local_results = preprocess_all(&call, &request)?;
+    let rows: Vec<_> = request.resources.iter().zip(&local_results).map(row).collect();
+    retain_forwarded(&mut request.resources, &local_results);
     if request.resources.is_empty() {
         return call.answer(&AlterConfigsResponse { responses: rows, ..Default::default() });
     }
-    call.decide(ControllerVerb::AlterConfigs(request), move |answer| {
-        let answered = match answer {
+    call.decide(ControllerVerb::AlterConfigs(request), move |result| {
+        let controller_results = match result {
             Ok(ControllerReply::AlterConfigs(response)) => Ok(response.responses),
             Ok(other) => return Err(other),
             Err(code) => Err(code),
         };
-        let refused = |row, error_code| AlterConfigsResourceResponse { error_code, ..row };
-        let responses = merged(rows, &judged, answered, refused);
+        let with_error = |row, error_code| AlterConfigsResourceResponse { error_code, ..row };
+        let responses = merge_results(rows, &local_results, controller_results, with_error);
         Ok(AlterConfigsResponse { responses, ..Default::default() })
     });
     Ok(())
@@ -39,7 +39,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
 ///
 /// # Errors
 /// A resource appears twice. Kafka closes the connection in that case.
-fn judge(call: &Call<'_>, request: &AlterConfigsRequest) -> Result<Vec<Option<Outcome>>, Close> {
+fn preprocess_all(call: &Call<'_>, request: &AlterConfigsRequest) -> Result<Vec<Option<Outcome>>, Close> {
     let mut seen = BTreeSet::new();
     for resource in &request.resources {
         if !seen.insert((resource.resource_type, &resource.resource_name)) {
@@ -47,30 +47,34 @@ fn judge(call: &Call<'_>, request: &AlterConfigsRequest) -> Result<Vec<Option<Ou
         }
     }
     let rights = call.rights();
-    let judge = |resource: &AlterConfigsResource| {
+    let check = |resource: &AlterConfigsResource| {
         rights
             .configs(Operation::AlterConfigs, resource.resource_type, &resource.resource_name)
-            .and_then(|()| judge_one(call, resource))
+            .and_then(|()| preprocess_resource(call, resource))
             .err()
             .map(Err)
     };
-    Ok(request.resources.iter().map(judge).collect())
+    Ok(request.resources.iter().map(check).collect())
 }
 
-fn judge_one(call: &Call<'_>, resource: &AlterConfigsResource) -> Outcome {
-    let changes = resource.configs.iter().map(|config| Change::set(&config.name, config.value.as_deref()));
-    let altered =
-        Altered { kind: resource.resource_type, name: &resource.resource_name, changes: changes.collect() };
-    preprocess::check_keys(&altered.changes)?;
-    match ResourceType::from_number(altered.kind) {
-        Some(ResourceType::Broker) => preprocess::check_broker_whole(call, &altered),
+fn preprocess_resource(call: &Call<'_>, resource: &AlterConfigsResource) -> Outcome {
+    let changes =
+        resource.configs.iter().map(|config| ConfigChange::set(&config.name, config.value.as_deref()));
+    let resource_changes = ResourceChanges {
+        kind: resource.resource_type,
+        name: &resource.resource_name,
+        changes: changes.collect(),
+    };
+    preprocess::check_keys(&resource_changes.changes)?;
+    match ResourceType::from_number(resource_changes.kind) {
+        Some(ResourceType::Broker) => preprocess::check_broker_replacement(call, &resource_changes),
         Some(_) => Ok(()),
-        None => Err(invalid(format!("Unknown resource type {}", altered.kind))),
+        None => Err(invalid(format!("Unknown resource type {}", resource_changes.kind))),
     }
 }
 
-fn row((resource, judged): (&AlterConfigsResource, &Option<Outcome>)) -> AlterConfigsResourceResponse {
-    let (error_code, error_message) = told(judged.clone().unwrap_or(Ok(())));
+fn row((resource, local_result): (&AlterConfigsResource, &Option<Outcome>)) -> AlterConfigsResourceResponse {
+    let (error_code, error_message) = told(local_result.clone().unwrap_or(Ok(())));
     AlterConfigsResourceResponse {
         error_code,
         error_message,

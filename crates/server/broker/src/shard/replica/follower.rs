@@ -13,7 +13,7 @@ use replication::acks::leader_end;
 use storage::error::Error;
 use storage::remote::RemoteStart;
 
-use super::Hosted;
+use super::HostedReplica;
 use crate::repair::Repair;
 use crate::shard::Effects;
 
@@ -58,7 +58,7 @@ pub enum Followed {
 /// The callback for the result of a [`Follow`].
 pub type OnFollowed = Box<dyn FnOnce(Followed) + Send>;
 
-impl Hosted {
+impl HostedReplica {
     /// Applies a fetch response from the leader of `epoch`.
     pub(in crate::shard) fn follow(
         &mut self,
@@ -85,12 +85,14 @@ impl Hosted {
             }
             Follow::CutAt(offset) => self.truncate(offset, now),
             Follow::BeginAt(offset) => self
-                .shrinking(offset, now, |this| this.log.truncate_fully_and_start_at(offset, now))
+                .with_lowered_extent(offset, now, |this| this.log.truncate_fully_and_start_at(offset, now))
                 .map(|()| Followed::Cut),
             Follow::BeginAfterRemote(start) => {
                 tracing::info!(partition = %self.shared.name(), offset = %start.offset, "continuing after the remote segments");
-                self.shrinking(Offset::ZERO, now, |this| this.log.start_after_remote(&start, true, now))
-                    .map(|()| Followed::Cut)
+                self.with_lowered_extent(Offset::ZERO, now, |this| {
+                    this.log.start_after_remote(&start, true, now)
+                })
+                .map(|()| Followed::Cut)
             }
         };
         match followed {
@@ -166,21 +168,22 @@ impl Hosted {
         let (partition, high_watermark) = (self.shared.name(), self.known_high_watermark());
         if offset.max(self.ends().log_start) >= high_watermark {
             tracing::info!(%partition, %offset, "truncating uncommitted records");
-            self.shrinking(Offset::ZERO, now, |this| this.log.truncate_to(offset, now))?;
+            self.with_lowered_extent(Offset::ZERO, now, |this| this.log.truncate_to(offset, now))?;
             return Ok(Followed::Cut);
         }
         if !self.dir.has_spare(self.log.quarantine_copy_bytes(offset)) {
             tracing::error!(%partition, %offset, "cannot truncate committed records: no disk space to quarantine them");
             return Ok(Followed::Refused);
         }
-        let dir = self.shrinking(Offset::ZERO, now, |this| this.log.quarantine_and_truncate(offset, now))?;
+        let dir = self
+            .with_lowered_extent(Offset::ZERO, now, |this| this.log.quarantine_and_truncate(offset, now))?;
         tracing::error!(%partition, %offset, %high_watermark, quarantine = %dir.display(), "truncated below the high watermark; the records are quarantined");
         self.dir.has_quarantined.store(true, Ordering::Release);
         Ok(Followed::Cut)
     }
 
     /// Notifies the replica fetcher, once the log is as durable as its next fetch offset will claim.
-    pub(super) fn tell_follower(&mut self) {
+    pub(super) fn notify_fetcher(&mut self) {
         let ends = self.ends();
         if leader_end(self.durability, ends.log_end, ends.durable_end) < ends.log_end {
             return;

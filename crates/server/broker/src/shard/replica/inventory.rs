@@ -8,7 +8,7 @@ use base::time::{MonoTime, Now};
 use storage::Error;
 use storage::inventory::Extent;
 
-use super::Hosted;
+use super::HostedReplica;
 use crate::partition::{PartitionShared, Role};
 
 /// A high watermark that moves without an append is recorded at the next multiple of this, for all partitions
@@ -31,7 +31,7 @@ impl RecordedExtent {
     }
 }
 
-impl Hosted {
+impl HostedReplica {
     /// Returns the highest known high watermark, including that of a previous process.
     pub(super) fn known_high_watermark(&self) -> Offset {
         let ends = self.log.ends();
@@ -59,7 +59,7 @@ impl Hosted {
     }
 
     /// Runs an operation that may delete segments or truncate to `log_end`, with the entry lowered meanwhile.
-    pub(super) fn shrinking<T>(
+    pub(super) fn with_lowered_extent<T>(
         &mut self,
         log_end: Offset,
         now: Now,

@@ -15,7 +15,7 @@ use storage::log::{Log, LogSpec};
 use wire::builder::BatchBuilder;
 use wire::compress::Compression;
 
-use super::{Follow, Hosted};
+use super::{Follow, HostedReplica};
 use crate::in_sync::InSync;
 use crate::log_dirs::LogDirState;
 use crate::partition::{PartitionShared, Role, Slot, Standing};
@@ -30,7 +30,7 @@ fn standing(epoch: i32, role: Role) -> Standing {
 
 /// Returns a follower in leader epoch 9 with one record in each of `epochs`, and with high watermark
 /// `committed`.
-fn follower(epochs: &[i32], committed: i64) -> Hosted {
+fn follower(epochs: &[i32], committed: i64) -> HostedReplica {
     let waker = Waker::noop().clone();
     let spec = LogSpec {
         disk: MemoryDisk::new().shared(),
@@ -52,7 +52,7 @@ fn follower(epochs: &[i32], committed: i64) -> Hosted {
         standing,
         in_sync: InSync::new(waker),
     };
-    let mut hosted = Hosted::new(adopt, NOW);
+    let mut replica = HostedReplica::new(adopt, NOW);
     let batch = |(offset, epoch): (i64, &i32)| {
         let builder = BatchBuilder::new(Compression::None).base_offset(Offset(offset));
         let mut builder = builder.partition_leader_epoch(LeaderEpoch(*epoch));
@@ -61,21 +61,21 @@ fn follower(epochs: &[i32], committed: i64) -> Hosted {
     };
     let batches: Vec<u8> = (0..).zip(epochs).flat_map(batch).collect();
     let high_watermark = Offset(committed);
-    follow(&mut hosted, Follow::Append { batches: batches.into(), high_watermark, log_start: Offset::ZERO });
-    hosted
+    follow(&mut replica, Follow::Append { batches: batches.into(), high_watermark, log_start: Offset::ZERO });
+    replica
 }
 
-fn follow(hosted: &mut Hosted, follow: Follow) {
-    hosted.follow(LeaderEpoch(9), follow, Box::new(|_| {}), NOW, &mut Effects::default());
+fn follow(replica: &mut HostedReplica, follow: Follow) {
+    replica.follow(LeaderEpoch(9), follow, Box::new(|_| {}), NOW, &mut Effects::default());
 }
 
 #[test]
-fn a_log_is_cut_where_its_epochs_part_from_the_leaders() {
+fn follower_truncates_to_the_diverging_epoch() {
     let check = |epochs: &[i32], (epoch, end): (i32, i64), expect: i64| {
-        let mut hosted = follower(epochs, 1);
-        follow(&mut hosted, Follow::Cut { epoch: LeaderEpoch(epoch), end: Offset(end) });
+        let mut replica = follower(epochs, 1);
+        follow(&mut replica, Follow::Cut { epoch: LeaderEpoch(epoch), end: Offset(end) });
         assert_eq!(
-            hosted.ends().log_end,
+            replica.ends().log_end,
             Offset(expect),
             "{epochs:?}, the leader's epoch {epoch} ends at {end}"
         );
@@ -88,59 +88,63 @@ fn a_log_is_cut_where_its_epochs_part_from_the_leaders() {
 }
 
 #[test]
-fn what_the_leader_of_an_earlier_epoch_says_is_not_done() {
-    let mut hosted = follower(&[1, 1], 0);
-    hosted.follow(LeaderEpoch(8), Follow::CutAt(Offset(1)), Box::new(|_| {}), NOW, &mut Effects::default());
-    assert_eq!(hosted.ends().log_end, Offset(2));
+fn response_from_a_stale_leader_epoch_is_ignored() {
+    let mut replica = follower(&[1, 1], 0);
+    replica.follow(LeaderEpoch(8), Follow::CutAt(Offset(1)), Box::new(|_| {}), NOW, &mut Effects::default());
+    assert_eq!(replica.ends().log_end, Offset(2));
 }
 
 #[test]
-fn what_a_follower_had_in_an_earlier_epoch_says_nothing_of_the_next() {
-    let mut hosted = follower(&[1, 1, 1], 1);
+fn follower_positions_are_reset_in_a_new_leader_epoch() {
+    let mut replica = follower(&[1, 1, 1], 1);
     let lead = || Role::Leader { in_sync: vec![NodeId(2)], replicas: vec![NodeId(2)] };
     let fetched = |offset: i64| {
         let (node, epoch, log_start) = (NodeId(2), BrokerEpoch(7), Offset::ZERO);
         Fetched { node, epoch, offset: Offset(offset), log_start, is_alive: true }
     };
     let effects = &mut Effects::default();
-    hosted.stand(standing(10, lead()), NOW, effects);
-    hosted.fetched(fetched(2), NOW);
-    hosted.settle(SLOT, NOW, effects);
-    assert_eq!(hosted.ends().high_watermark, Offset(2));
+    replica.apply_leader_state(standing(10, lead()), NOW, effects);
+    replica.on_follower_fetch(fetched(2), NOW);
+    replica.settle(SLOT, NOW, effects);
+    assert_eq!(replica.ends().high_watermark, Offset(2));
     // The follower may have truncated under another leader.
-    hosted.stand(standing(11, Role::Follower), NOW, effects);
-    hosted.stand(standing(12, lead()), NOW, effects);
-    assert_eq!(hosted.committed(Offset(3)), None);
-    hosted.fetched(fetched(3), NOW);
-    assert_eq!(hosted.committed(Offset(3)), Some(Offset(3)));
+    replica.apply_leader_state(standing(11, Role::Follower), NOW, effects);
+    replica.apply_leader_state(standing(12, lead()), NOW, effects);
+    assert_eq!(replica.high_watermark_candidate(Offset(3)), None);
+    replica.on_follower_fetch(fetched(3), NOW);
+    assert_eq!(replica.high_watermark_candidate(Offset(3)), Some(Offset(3)));
 }
 
 #[test]
-fn who_lags_counts_as_in_sync_until_the_controller_has_left_it_out() {
-    let mut hosted = follower(&[1, 1, 1], 1);
+fn lagging_follower_holds_the_high_watermark_until_the_shrink_is_committed() {
+    let mut replica = follower(&[1, 1, 1], 1);
     let lead = |in_sync: &[i32]| Role::Leader {
         in_sync: in_sync.iter().copied().map(NodeId).collect(),
         replicas: vec![NodeId(2)],
     };
-    hosted.stand(standing(10, lead(&[2])), NOW, &mut Effects::default());
+    replica.apply_leader_state(standing(10, lead(&[2])), NOW, &mut Effects::default());
     let later = Now { mono: MonoTime(0).plus_ms(60_000), ..NOW };
-    hosted.check_in_sync(30_000, later);
-    assert_eq!(hosted.asked.as_deref(), Some(&[][..]), "the controller is asked to");
-    assert_eq!(hosted.committed(Offset(3)), None);
-    hosted.stand(Standing { partition_epoch: 11, ..standing(10, lead(&[])) }, later, &mut Effects::default());
-    assert_eq!(hosted.committed(Offset(3)), Some(Offset(3)));
+    replica.maybe_shrink_isr(30_000, later);
+    assert_eq!(replica.proposed_isr.as_deref(), Some(&[][..]), "the shrink is proposed");
+    assert_eq!(replica.high_watermark_candidate(Offset(3)), None);
+    replica.apply_leader_state(
+        Standing { partition_epoch: 11, ..standing(10, lead(&[])) },
+        later,
+        &mut Effects::default(),
+    );
+    assert_eq!(replica.high_watermark_candidate(Offset(3)), Some(Offset(3)));
 }
 
 #[test]
 fn a_topic_that_is_deleted_during_a_sync_does_not_fail_its_log_directory() {
     let check = |name: &str, stays_online: bool| {
-        let (mut hosted, effects) = (follower(&[1], 0), &mut Effects::default());
-        hosted.log.roll(NOW).unwrap();
-        let job = hosted.log.sync_job().expect("a segment was closed");
-        hosted.shared.reader().rename_dir(&PathBuf::from("/data").join(name)).unwrap();
-        hosted.synced(SLOT, job.run(), NOW, effects);
-        hosted.settle(SLOT, NOW, effects);
-        assert_eq!(hosted.shared.log_dir().is_online(), stays_online, "{name}: {:?}", effects.failures);
+        let (mut replica, effects) = (follower(&[1], 0), &mut Effects::default());
+        replica.log.roll(NOW).unwrap();
+        let job = replica.log.sync_job().expect("a segment was closed");
+        replica.shared.reader().rename_dir(&PathBuf::from("/data").join(name)).unwrap();
+        replica.on_synced(SLOT, job.run(), NOW, effects);
+        replica.settle(SLOT, NOW, effects);
+        assert_eq!(replica.shared.log_dir().is_online(), stays_online, "{name}: {:?}", effects.failures);
     };
     check("t-0.16ab2ad37964a924e76a491585d1f7b0-delete", true);
     // Files that vanish from a log that was not deleted are a failure.

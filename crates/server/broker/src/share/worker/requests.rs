@@ -21,13 +21,13 @@ use super::{ShareWorker, Timer};
 use crate::broker::Broker;
 use crate::partition::TopicIdPartition;
 use crate::share::delivery::Delivery;
-use crate::share::read::Reading;
+use crate::share::read::ShareRead;
 use crate::share::request::{Fetch, ShareRequest, ShareResponse};
 
 /// How long acknowledgements wait for the share coordinator. It is below the clients' request timeout.
 const ACKNOWLEDGE_TIMEOUT_MS: i64 = 15_000;
 
-pub(super) struct Pending {
+pub(super) struct PendingRequest {
     request: ShareRequest,
     response: Result<ShareResponse, ErrorCode>,
     /// The partitions whose acknowledgements are not stored yet.
@@ -58,7 +58,7 @@ impl ShareWorker {
             ..Default::default()
         });
         let partitions = std::mem::take(&mut request.partitions);
-        let mut pending = Pending {
+        let mut pending = PendingRequest {
             request,
             response,
             unconfirmed: BTreeSet::new(),
@@ -146,15 +146,15 @@ impl ShareWorker {
     /// Acquires what a fetch can get now, and responds if that is enough or its deadline has passed.
     pub(super) fn poll(&mut self, broker: &Broker, id: u64, now: Now) {
         let Some(mut pending) = self.pending.remove(&id) else { return };
-        let is_late = pending.deadline <= now.mono;
+        let is_expired = pending.deadline <= now.mono;
         let is_done = match (&pending.request.fetch, &mut pending.response) {
             (Some(fetch), Ok(response)) => {
-                self.acquire(broker, (&pending.request, fetch), &pending.fetching, response, is_late, now)
+                self.acquire(broker, (&pending.request, fetch), &pending.fetching, response, is_expired, now)
             }
             _ => false,
         };
         self.pending.insert(id, pending);
-        if (is_done || is_late)
+        if (is_done || is_expired)
             && let Some(pending) = self.take(id)
         {
             self.respond(pending);
@@ -166,13 +166,13 @@ impl ShareWorker {
         self.next_id
     }
 
-    fn park(&mut self, id: u64, mut pending: Pending, until: MonoTime) {
+    fn park(&mut self, id: u64, mut pending: PendingRequest, until: MonoTime) {
         self.timers.insert((*pending.timer.insert(until), Timer::Request(id)));
         self.pending.insert(id, pending);
     }
 
     /// Removes a request from the pending table, the timers and its deliveries.
-    fn take(&mut self, id: u64) -> Option<Pending> {
+    fn take(&mut self, id: u64) -> Option<PendingRequest> {
         let mut pending = self.pending.remove(&id)?;
         pending.timer.take().map(|at| self.timers.remove(&(at, Timer::Request(id))));
         for key in &pending.fetching {
@@ -266,7 +266,7 @@ impl ShareWorker {
         Ok(delivery.confirm_when_stored(id))
     }
 
-    fn start_fetch(&mut self, broker: &Broker, id: u64, mut pending: Pending, now: Now) {
+    fn start_fetch(&mut self, broker: &Broker, id: u64, mut pending: PendingRequest, now: Now) {
         let request = &pending.request;
         let is_fetching =
             request.fetch.as_ref().is_some_and(|fetch| fetch.max_records > 0 && fetch.max_bytes > 0);
@@ -330,7 +330,7 @@ impl ShareWorker {
         (request, fetch): (&ShareRequest, &Fetch),
         keys: &[Key],
         response: &mut ShareResponse,
-        is_late: bool,
+        is_expired: bool,
         now: Now,
     ) -> bool {
         let (mut has_failure, mut available_bytes) = (false, 0);
@@ -346,7 +346,7 @@ impl ShareWorker {
                     delivery.log.reader().bytes_between(Offset(offsets.start), Offset(offsets.end));
             }
         }
-        if fetch.min_bytes > 1 && !is_late && available_bytes < fetch.min_bytes as u64 {
+        if fetch.min_bytes > 1 && !is_expired && available_bytes < fetch.min_bytes as u64 {
             return has_failure;
         }
         let (mut records_left, mut bytes_left) = (i64::from(fetch.max_records), fetch.max_bytes as usize);
@@ -371,8 +371,9 @@ impl ShareWorker {
                     fetch.batch_size.into(),
                 ),
             );
-            let read = Reading { log: &delivery.log, partition, decompressors: &mut self.decompressors, now }
-                .acquire(&mut acquisition, bytes_left, is_empty);
+            let read =
+                ShareRead { log: &delivery.log, partition, decompressors: &mut self.decompressors, now }
+                    .acquire(&mut acquisition, bytes_left, is_empty);
             match read {
                 Ok(Some(records)) => {
                     let traffic = broker.metrics().traffic_of(&delivery.log);
@@ -397,7 +398,7 @@ impl ShareWorker {
         has_failure || !is_empty
     }
 
-    fn respond(&mut self, Pending { request, mut response, .. }: Pending) {
+    fn respond(&mut self, PendingRequest { request, mut response, .. }: PendingRequest) {
         // A partition without records is reported once: when it is new in the session, or when its error is
         // gone.
         if let (Some(session), Ok(response), true) =
