@@ -200,7 +200,7 @@ impl Call<'_> {
         let on_reply = Box::new(move |result| {
             let response = match respond(result) {
                 Some(response) => reply(&context, &response),
-                None => Reply::Close(format!("{} got the answer to another api", context.header.api_key)),
+                None => Reply::Close(format!("{} got the reply to another API", context.header.api_key)),
             };
             replies.answer(ticket, response);
         });
@@ -288,7 +288,8 @@ pub fn frame_of(
     let mut output = Output::with_capacity(128);
     output.put_i32(0);
     encode_response_header(header.api_key, version, header.correlation_id, &mut output);
-    write(&mut output).map_err(|error| Close(format!("unsayable {} response: {error}", header.api_key)))?;
+    write(&mut output)
+        .map_err(|error| Close(format!("cannot encode the {} response: {error}", header.api_key)))?;
     let size = output.len() - 4;
     output.patch_i32(0, i32::try_from(size).map_err(|_| Close(format!("a response of {size} bytes")))?);
     Ok(output)

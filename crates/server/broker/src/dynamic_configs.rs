@@ -57,7 +57,7 @@ impl Configs {
             // They were validated before they were committed, but possibly by a node with different static
             // configs.
             Err(error) => {
-                tracing::error!(%error, "the configs set for this node are not followed");
+                tracing::error!(%error, "ignoring invalid dynamic broker configs");
                 return false;
             }
         };

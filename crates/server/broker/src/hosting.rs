@@ -365,13 +365,13 @@ impl Hosting {
         }
         let name = TopicPartition::new(topic.name.as_ref(), index.0);
         if let Some(log) = self.claim_startup_log(&name, topic, now) {
-            let dir = self.dir_of(&log.dir()).expect("it was found in one of them");
+            let dir = self.dir_of(&log.dir()).expect("a startup log is in a log directory");
             self.adopt_existing(log, NewPartition { topic, index, dir, config });
             return None;
         }
         let assigned = partition.directory(self.broker.node()).unwrap_or(DirectoryId::UNASSIGNED);
         let Some(dir) = self.choose_dir(assigned, &name, self.is_new(topic.id, index)) else {
-            tracing::warn!(partition = %name, directory = %assigned, "not made: it may lie in a directory that is offline");
+            tracing::warn!(partition = %name, directory = %assigned, "not creating the log: it may exist in an offline directory");
             return None;
         };
         self.check_replaced_disk(&name, assigned);
@@ -403,7 +403,7 @@ impl Hosting {
                 Ok(log) => self.adopt(log, new),
                 Err(error) => {
                     let (topic, partition) = (&new.topic.name, new.index);
-                    tracing::error!(%topic, %partition, %error, "a partition cannot be made");
+                    tracing::error!(%topic, %partition, %error, "cannot create the partition's log");
                     self.dirs[new.dir].state.observe(&error);
                 }
             }

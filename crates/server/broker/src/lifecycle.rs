@@ -215,7 +215,7 @@ impl Lifecycle {
                 self.on_heartbeat(&response, now);
             }
             other => {
-                tracing::warn!(answer = ?other, "the controller did not answer this broker");
+                tracing::warn!(answer = ?other, "a registration or heartbeat request to the controller failed");
                 // Without a controller, leaderships cannot be moved, so there is nothing to wait for.
                 self.may_stop |= self.wants_shutdown;
                 let heartbeat_ms = self.heartbeat_ms();

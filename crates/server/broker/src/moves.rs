@@ -218,7 +218,7 @@ impl ReplicaMove {
             self.assign_target_dir(broker);
         } else {
             copying.phase = Phase::Swapping;
-            let log = copying.log.take().expect("it was there just now");
+            let log = copying.log.take().expect("checked above");
             drop(copying);
             self.swap(log, broker);
         }
@@ -248,7 +248,7 @@ impl ReplicaMove {
         let on_reply = Box::new(move |answer: Answer| {
             let accepted = matches!(&answer, Ok(ControllerReply::AssignReplicasToDirs(response)) if is_accepted(response));
             if !accepted {
-                tracing::warn!(?answer, "the controller does not take the new directory of a replica");
+                tracing::warn!(?answer, "AssignReplicasToDirs failed for a moved replica; retrying");
             }
             this.copying().phase = if accepted { Phase::Accepted } else { Phase::Refused };
             moves.wake_movers();

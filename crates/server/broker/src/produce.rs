@@ -89,7 +89,7 @@ impl PendingProduce {
                 return;
             }
             fill(response);
-            debug_assert!(!is_pending(response), "an answer is an offset or an error");
+            debug_assert!(!is_pending(response), "a result is an offset or an error");
             state.remaining -= 1;
         }
         self.finish_if_complete(effects);

@@ -240,7 +240,7 @@ mod tests {
         assert_eq!(poll(&mut tickets, &replies), "a");
         assert_eq!(count.0.load(Ordering::Relaxed), 0);
         replies.answer(b, send("b"));
-        assert_eq!(count.0.load(Ordering::Relaxed), 1, "it had looked");
+        assert_eq!(count.0.load(Ordering::Relaxed), 1, "it has polled since");
     }
 
     #[test]

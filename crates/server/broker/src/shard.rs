@@ -301,7 +301,7 @@ impl Shard {
         if self.slots.len() <= index {
             self.slots.resize_with(index + 1, || None);
         }
-        debug_assert!(self.slots[index].is_none(), "a slot is given out again only after its release");
+        debug_assert!(self.slots[index].is_none(), "a slot is reused only after its release");
         self.slots[index] = Some(HostedReplica::new(adopt, now));
     }
 
@@ -309,7 +309,7 @@ impl Shard {
     fn release(&mut self, slot: Slot, take: Box<dyn FnOnce(Log) + Send>, now: Now, effects: &mut Effects) {
         if let Some(replica) = self.get(slot) {
             replica.settle(slot, now, effects);
-            let replica = self.slots[slot.index as usize].take().expect("it was there just now");
+            let replica = self.slots[slot.index as usize].take().expect("checked above");
             take(replica.release(effects));
         }
     }

@@ -31,7 +31,7 @@ pub(crate) fn broker(dirs: &[Arc<LogDirState>]) -> Arc<Broker> {
     ];
     let set = set.into_iter().filter(|(_, value)| !value.is_empty());
     let set = set.map(|(name, value)| (name.to_owned(), value.to_owned()));
-    let config = NodeConfig::parse(set.collect()).expect("it is one of Kafka's");
+    let config = NodeConfig::parse(set.collect()).expect("the config is valid");
     let handle = Arc::new(ControllerHandle::new(Waker::noop().clone()));
     let image = Arc::new(Image::empty("cluster"));
     let groups = Arc::new(Queue::new(Waker::noop().clone()));
@@ -55,7 +55,7 @@ pub(crate) fn image(topics: &[(&str, i32)]) -> Image {
     let mut image = Image::empty("cluster");
     let mut replay = |record: MetadataRecord| {
         let stamp = Stamp::new(image.offset().next(), LeaderEpoch(0));
-        image.replay(stamp, &record).expect("records that fit");
+        image.replay(stamp, &record).expect("the record is valid");
     };
     replay(MetadataRecord::RegisterBroker(RegisterBrokerRecord { broker_id: 1, ..Default::default() }));
     for (position, (name, count)) in topics.iter().enumerate() {

@@ -71,7 +71,7 @@ mod tests {
     #[test]
     fn only_listed_replicas_are_throttled() {
         let mut image = testing::image(&[("t", 12)]);
-        let id = image.topic_by_name("t").expect("it was made").id;
+        let id = image.topic_by_name("t").expect("the topic exists").id;
         for (value, listed) in [
             ("", [false, false, false]),
             ("1:7", [true, false, false]),
@@ -86,7 +86,7 @@ mod tests {
                 ..Default::default()
             };
             let stamp = Stamp::new(image.offset().next(), LeaderEpoch(0));
-            image.replay(stamp, &MetadataRecord::Config(record)).expect("it fits");
+            image.replay(stamp, &MetadataRecord::Config(record)).expect("the record is valid");
             let found = [(1, 7), (11, 7), (0, 7)]
                 .map(|(index, node)| is_taken_slowly(&image, (id, PartitionIndex(index)), NodeId(node)));
             assert_eq!(found, listed, "{value}");

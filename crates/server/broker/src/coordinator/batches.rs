@@ -61,7 +61,8 @@ impl<M: Logged> Batches<M> {
     fn put(&mut self, staged: &StagedWrite<M>, builder: &mut BatchBuilder) {
         for record in &staged.records {
             self.record.clear();
-            let value = M::encode(record, &mut self.record).expect("a machine writes versions that exist");
+            let value =
+                M::encode(record, &mut self.record).expect("a coordinator writes only valid record versions");
             let bytes = self.record.memory();
             let key = &bytes[..value.unwrap_or(bytes.len())];
             builder.append(self.now.0, Some(key), value.map(|begin| &bytes[begin..]), &[]);

@@ -114,7 +114,7 @@ impl Hosting {
             target.observe(&error);
             error.code()
         })?;
-        tracing::info!(partition = %name, to = %target.path().display(), "a replica is moved");
+        tracing::info!(partition = %name, to = %target.path().display(), "moving a replica");
         let replica_move = ReplicaMove::new(handle, target, log, deleted_path);
         self.broker.moves().insert(replica_move.replica(), replica_move);
         Ok(())
@@ -185,7 +185,7 @@ impl Hosting {
         let position = self.futures.iter().position(is_match)?;
         let future = self.futures.remove(position);
         let path = target.path().join(name.dir_name());
-        tracing::warn!(partition = %name, dir = %target.path().display(), "a copy takes the place of a replica that is gone");
+        tracing::warn!(partition = %name, dir = %target.path().display(), "promoting a future replica, because the current one is missing");
         let opened = rename_dir(&*self.disk, &future.path, &path).and_then(|()| {
             let spec = LogSpec {
                 disk: self.disk.clone(),

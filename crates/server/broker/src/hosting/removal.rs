@@ -60,7 +60,7 @@ impl Hosting {
         let unique = Uuid::from_u128((self.random)());
         let path = reader.dir().with_file_name(name.renamed_dir(kind, unique));
         if let Err(error) = reader.rename_dir(&path) {
-            tracing::error!(partition = %name, %error, "the partition cannot be set aside");
+            tracing::error!(partition = %name, %error, "cannot rename the partition directory");
             return self.observe(&path, &error);
         }
         if kind == DirKind::Deleted {
@@ -90,7 +90,7 @@ impl Hosting {
         let due = self.removals.partition_point(|(at, _)| *at <= horizon);
         for (_, path) in self.removals.drain(..due).collect::<Vec<_>>() {
             if let Err(error) = remove_dir_with_files(&*self.disk, &path) {
-                tracing::error!(%error, "a deleted partition's files stay");
+                tracing::error!(%error, "cannot delete a deleted partition's files");
                 self.observe(&path, &error);
             }
         }

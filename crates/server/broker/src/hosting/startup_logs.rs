@@ -67,7 +67,7 @@ impl Hosting {
         let of_topic = |log: &Log| log.topic_id().is_none_or(|id| id == topic.id);
         let (mut own, strays): (Vec<_>, Vec<_>) = found.into_iter().partition(|log| of_topic(log));
         for stray in strays {
-            tracing::warn!(partition = %name, "a log of an earlier topic of this name is set aside");
+            tracing::warn!(partition = %name, "renaming a stray log that has another topic id");
             self.rename_log_dir(name, &stray.reader(), DirKind::Stray, now);
         }
         let assigned =
@@ -77,7 +77,7 @@ impl Hosting {
         own.sort_by_key(|log| (log.ends().log_end, is_assigned(log)));
         let newest = own.pop();
         for older in own {
-            tracing::warn!(partition = %name, dir = %older.dir().display(), "set aside: the replica was moved");
+            tracing::warn!(partition = %name, dir = %older.dir().display(), "deleting the old copy of a moved replica");
             self.rename_log_dir(name, &older.reader(), DirKind::Deleted, now);
         }
         newest.map(|log| *log)
@@ -87,7 +87,7 @@ impl Hosting {
         log.update_config(new.config.log.clone());
         if let Err(error) = log.assign_topic_id(new.topic.id) {
             // The log is offline from now on, and appends to it fail.
-            tracing::error!(partition = %log.topic_partition(), %error, "its topic's id cannot be noted");
+            tracing::error!(partition = %log.topic_partition(), %error, "cannot write the topic id to partition.metadata");
             self.dirs[new.dir].state.observe(&error);
         }
         self.adopt(log, new);
@@ -98,7 +98,7 @@ impl Hosting {
         for (name, logs) in std::mem::take(&mut self.found) {
             self.repairs.remove(&name);
             for log in logs {
-                tracing::warn!(partition = %name, "a log of no topic of this cluster is set aside");
+                tracing::warn!(partition = %name, "renaming a stray log that is not assigned to this broker");
                 self.rename_log_dir(&name, &log.reader(), DirKind::Stray, now);
             }
         }

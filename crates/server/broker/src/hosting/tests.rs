@@ -114,7 +114,7 @@ fn partitions_in(disk: &MemoryDisk, dir: &str) -> Vec<String> {
     for DirEntry { name, .. } in disk.list(Path::new(dir)).expect("the disk has no faults") {
         let path = Path::new(dir).join(&name).join(partition_metadata::FILE_NAME);
         let of = partition_metadata::read(&*disk, &path).expect("whole");
-        found.push(format!("{name} of {}", of.expect("it was noted").0.as_u128()));
+        found.push(format!("{name} of {}", of.expect("the topic id is stored").0.as_u128()));
     }
     found.sort();
     found
@@ -145,7 +145,7 @@ fn only_new_partitions_are_created_while_a_directory_is_offline() {
     node.dirs[1].fail("a test");
     let known_before: Vec<_> = topic("t", 1).into_iter().collect();
     node.publish(known_before);
-    assert!(!node.hosts(1), "its log may lie in the other directory");
+    assert!(!node.hosts(1), "its log may be in the offline directory");
     node.publish(topic("u", 2));
     assert_eq!((node.hosts(1), node.hosts(2)), (false, true));
 }

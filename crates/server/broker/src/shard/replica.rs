@@ -425,7 +425,7 @@ impl HostedReplica {
                 if end.is_some_and(|end| end < first.needed) {
                     break;
                 }
-                let PendingAppend { appended, appender, .. } = queue.pop_front().expect("there is a first");
+                let PendingAppend { appended, appender, .. } = queue.pop_front().expect("checked above");
                 appender.accept(appended, effects);
             }
         }

@@ -129,7 +129,7 @@ impl HostedReplica {
             && let Err(refusal) = self.log.stage_replicated(now, self.standing.epoch, batches)
         {
             let partition = self.log.topic_partition();
-            tracing::error!(%partition, reason = refusal.reason, message = ?refusal.message, "what the leader sent is not taken");
+            tracing::error!(%partition, reason = refusal.reason, message = ?refusal.message, "rejected the batches fetched from the leader");
             return Ok(Followed::Refused);
         }
         self.log.write_staged(now)?;

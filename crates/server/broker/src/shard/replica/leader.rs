@@ -79,7 +79,7 @@ impl HostedReplica {
         let lags = |node: &NodeId| self.followers.lags(*node, log_end, self.leader_since, lag_ms, now);
         let (out, remaining): (Vec<_>, Vec<_>) = in_sync.iter().copied().partition(lags);
         if !out.is_empty() {
-            tracing::info!(partition = %self.log.topic_partition(), ?out, "followers lag and are left out of the ISR");
+            tracing::info!(partition = %self.log.topic_partition(), ?out, "shrinking the ISR by lagging followers");
             out.iter().for_each(|node| self.followers.mark_stalled(*node));
             self.propose_isr(remaining);
         } else {
