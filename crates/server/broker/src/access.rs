@@ -1,6 +1,7 @@
 //! Authentication and authorization: the principal behind a request, and the operations it may perform.
 //!
 //! Invariant: with an authorizer, only super users are served until the node has loaded the cluster's ACLs.
+//! `BrokerSession::admit` and the Envelope handler enforce it, and [`Rights`] denies everything until then.
 
 pub(crate) mod audit;
 pub(crate) mod login;

@@ -3,6 +3,7 @@
 //!
 //! Invariant: only [`crate::hosting`] changes the image and the partition table, in this order: a topic's
 //! logs are created before the image lists it, and are removed after the image no longer does.
+//! [`crate::hosting`] describes the exception and the test.
 
 mod directories;
 mod endpoints;

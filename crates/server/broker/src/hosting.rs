@@ -6,7 +6,8 @@
 //! ```
 //! Invariant: a topic's logs are created before clients see it, so the first Produce after CreateTopics finds
 //! its partition. A deleted topic's logs are released only after clients no longer see it, unless a new topic
-//! in the same update takes its name.
+//! in the same update takes its name. That case is checked by the test
+//! `topic_recreated_in_one_update_gets_a_new_log`, and the order by the simulator tests in `seeds.rs`.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -241,6 +242,7 @@ impl Hosting {
             }
         }
         self.rename_strays(now);
+        assert!(!self.has_unclaimed(), "every startup log is hosted or renamed by the first update");
         self.is_published = true;
         let held = self.broker.failover().record_crashes(&before, &image, delta, now);
         self.broker.set_image(image.clone());

@@ -8,7 +8,8 @@
 //! A mover thread copies into a future replica, while the current one keeps serving until the swap.
 //!
 //! Invariants: the controller knows the new directory before the swap, so that it takes the replica offline
-//! if that directory fails; a cancelled move is never swapped, because both take the `outcome` lock.
+//! if that directory fails; a cancelled move is never swapped, because both take the `outcome` lock. The
+//! first is asserted in [`ReplicaMove::turn`].
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -217,6 +218,7 @@ impl ReplicaMove {
             drop(copying);
             self.assign_target_dir(broker);
         } else {
+            assert_eq!(copying.phase, Phase::Accepted, "the controller knows the target before the swap");
             copying.phase = Phase::Swapping;
             let log = copying.log.take().expect("checked above");
             drop(copying);

@@ -1,7 +1,8 @@
 //! The thread-safe view of a hosted partition: its role, its log reader and its parked fetches.
 //!
 //! Only the partition's shard writes the log. A fetch registers its waiter first and then reads the offsets
-//! again, so that no wake-up is lost between the read and the wait.
+//! again, so that no wake-up is lost between the read and the wait. The simulator tests in `seeds.rs` check
+//! that no fetch waits forever.
 
 use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, AtomicU8, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};

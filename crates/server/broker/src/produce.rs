@@ -1,7 +1,7 @@
 //! Collects the results of a Produce request's partitions, which shards complete on their own threads.
 //!
 //! Invariant: each partition is completed exactly once, by a validation error, its shard or the timeout. The
-//! response is sent when the last one is. Asserted in `PendingProduce::complete_partition`.
+//! response is sent when the last one is. Asserted in `PendingProduce::finish_if_complete`.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering::Relaxed;
@@ -101,6 +101,10 @@ impl PendingProduce {
             if state.remaining > 0 {
                 return;
             }
+            debug_assert!(
+                !state.response.responses.iter().flat_map(|topic| &topic.partition_responses).any(is_pending),
+                "the response is sent only when every partition has a result"
+            );
             state._permit = None;
             std::mem::take(&mut state.response)
         };

@@ -1,6 +1,7 @@
 //! Allocates producer ids from blocks that the controller grants, like Kafka's `RPCProducerIdManager`.
 //!
 //! Invariant: no id is issued twice. Requests that arrive while a block is being fetched wait in FIFO order.
+//! The simulator tests in `seeds.rs` check that ids are unique across crashes.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

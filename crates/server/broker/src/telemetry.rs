@@ -1,7 +1,7 @@
 //! Client telemetry (KIP-714): subscriptions, and the latest metrics of each client instance.
 //!
 //! Invariant: the instances and their payloads are bounded. No compression is offered, so a payload is never
-//! inflated.
+//! inflated. The bounds are asserted in `Telemetry::push`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -145,6 +145,8 @@ impl Telemetry {
         };
         state.payload_bytes = payload_bytes - payload.len() + instance.payload_bytes();
         state.instances.insert(client.instance, instance);
+        assert!(state.instances.len() <= INSTANCES_MAX, "the number of client instances is bounded");
+        assert!(state.payload_bytes <= PAYLOAD_BYTES_MAX, "the stored payloads are bounded");
         Ok(())
     }
 

@@ -1,6 +1,8 @@
 //! Audit events: logins, denials and administrative changes.
 //!
 //! Invariant: no event contains a binary field of a request, or the value of a sensitive or unknown config.
+//! The `ottla` test `failures_are_logged_with_their_fix_and_no_log_or_response_has_a_secret` checks this for
+//! a password config.
 
 use std::sync::Arc;
 

@@ -5,7 +5,7 @@
 //!  resources ─► duplicates, null values ─► broker configs: valid here? ─► controller ─► results in order
 //!                     └─ rejected ─────────────────┴─ rejected, or applied (loggers) ─────►┘
 //! ```
-//! Invariant: the response has one result per resource, in request order.
+//! Invariant: the response has one result per resource, in request order. Asserted in `merge_results`.
 
 pub mod incremental;
 mod preprocess;
@@ -31,6 +31,7 @@ fn merge_results<R>(
     controller_results: Result<Vec<R>, ErrorCode>,
     with_error: impl Fn(R, ErrorCode) -> R,
 ) -> Vec<R> {
+    assert_eq!(rows.len(), local_results.len(), "each resource has one result");
     let mut controller_results = controller_results.map(Vec::into_iter);
     let fill = |(row, local_result): (R, &Option<Outcome>)| match (&mut controller_results, local_result) {
         (_, Some(_)) => row,

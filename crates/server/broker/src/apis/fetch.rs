@@ -65,6 +65,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
         min_bytes: request.min_bytes.min(max_bytes).into(),
         max_bytes: max_bytes as usize,
     };
+    assert!(call.gathered.parked.is_none(), "a Fetch starts only after the previous one has completed");
     call.gathered.parked =
         fetch.start(call.broker, call.replies, request.max_wait_ms, &call.gathered.waker, call.now);
     Ok(())

@@ -1,6 +1,7 @@
 //! Derives a hosted partition's log config and its leader and ISR state from the configs and the metadata.
 //!
 //! This node is a follower of every partition until the metadata has the registration of its incarnation.
+//! Checked by the simulator test `clusters_keep_their_promises`.
 
 use std::sync::Arc;
 

@@ -7,7 +7,8 @@
 //! | [`DirectoryId::FULL`] | cannot append, and enough other replicas are in sync |
 //!
 //! The broker stays fenced until the metadata marks every replica that was incomplete at startup; see
-//! [`Hosting::has_unreported_losses`].
+//! [`Hosting::has_unreported_losses`]. Checked by the `ottla` test
+//! `a_killed_leader_without_its_folder_is_not_elected`.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

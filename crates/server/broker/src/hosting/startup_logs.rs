@@ -1,6 +1,7 @@
 //! Matches the logs found at startup to the topics in the first metadata update.
 //!
-//! Invariant: after that update, each of them is hosted or has been renamed as stray or deleted.
+//! Invariant: after that update, each of them is hosted or has been renamed as stray or deleted. Asserted in
+//! [`Hosting::publish`].
 
 use std::collections::BTreeSet;
 

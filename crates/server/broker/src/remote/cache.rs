@@ -1,7 +1,7 @@
 //! An LRU cache of downloaded chunks and indexes.
 //!
 //! Invariant: the size exceeds the limit only by parts that are pinned for a waiting read, for at most
-//! [`PIN_MS`].
+//! [`PIN_MS`]. Checked by the test `the_least_recently_used_part_is_evicted_unless_a_read_waits_for_it`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -137,6 +137,7 @@ impl Cache {
         self.remove_if(|_, entry| retention_ms >= 0 && entry.last_use.1.plus_ms(retention_ms) < now);
         self.failed.retain(|key| self.loading.contains_key(key));
         self.shrink(now);
+        debug_assert_eq!(self.size, self.entries.values().map(|entry| entry.size).sum::<u64>());
     }
 
     fn remove_if(&mut self, is_removed: impl Fn(&Key, &Entry) -> bool) {

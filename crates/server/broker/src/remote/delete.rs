@@ -3,7 +3,7 @@
 //!
 //! Invariant: a partition's leader deletes only segments that are below its log start offset or covered by
 //! other uploaded segments. An unfinished upload may have finished on a former leader meanwhile, and replicas
-//! may rely on it.
+//! may rely on it. Checked by the simulator test `tiered_topics_keep_their_records`.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;

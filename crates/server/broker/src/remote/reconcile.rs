@@ -2,7 +2,8 @@
 //! that lost records, and deletes orphaned objects.
 //!
 //! Invariant: a complete segment that is not in the catalog is deleted only below the log start offset,
-//! because it may be the only copy.
+//! because it may be the only copy. Checked by the `ottla` test
+//! `a_deleted_metadata_topic_is_rebuilt_from_the_store_and_orphans_are_swept`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -2,6 +2,8 @@
 //!
 //! The replica leaves the ISR to re-fetch only if an in-sync replica has an intact copy that cannot be
 //! patched in, or if the batch is above the high watermark, so that no other replica needs to have it.
+//! Checked by the `ottla` tests `a_leader_with_extensive_damage_resigns_and_fetches_again` and
+//! `corruption_without_an_intact_copy_is_reported_and_writes_go_on`.
 
 use std::sync::Arc;
 

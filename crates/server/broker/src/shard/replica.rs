@@ -393,6 +393,7 @@ impl HostedReplica {
         if let Some(committed) =
             self.high_watermark_candidate(own).filter(|committed| *committed > ends.high_watermark)
         {
+            assert!(committed <= own, "the high watermark covers only what the leader has stored");
             self.log.set_high_watermark(committed);
             self.shared.advanced(ends.high_watermark, committed);
         }

@@ -6,7 +6,7 @@
 //!      └──► it has none: verify ─► its later batches queue behind it ─► result: staged or rejected
 //! ```
 //! Invariant: a producer's batches are staged in arrival order, and none after the marker that ended its
-//! transaction.
+//! transaction. Checked by the simulator test `transactions_keep_their_promises`.
 
 use std::collections::{HashMap, VecDeque};
 
@@ -87,7 +87,8 @@ impl Shard {
             has_ended: false,
             batches: VecDeque::from([(append, verification)]),
         };
-        self.verifications.0.insert((slot, verifying.id), waiting);
+        let previous = self.verifications.0.insert((slot, verifying.id), waiting);
+        assert!(previous.is_none(), "a producer has at most one verification in flight per partition");
     }
 
     /// Handles the coordinator's result: stages or rejects the queued batches in order.

@@ -1,7 +1,7 @@
 //! Writes rejected and exhausted records to a group's dead-letter topic (KIP-1191).
 //!
 //! Invariant: a record is archived only after its dead letter is committed. Dead letters are therefore
-//! written at least once.
+//! written at least once. Checked by the simulator test `share_groups_keep_their_promises`.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

@@ -1,7 +1,8 @@
 //! One share partition in the worker: loads its state, stores its changes, and writes its dead letters.
 //!
 //! Invariants: at most one state write is in flight, and later changes share the next one; nothing is
-//! delivered before the start offset is stored.
+//! delivered before the start offset is stored. `Delivery::flush` and `Delivery::deliverable` enforce them,
+//! and the simulator test `share_groups_keep_their_promises` checks the resulting deliveries.
 
 use std::collections::BTreeSet;
 use std::ops::Range;

@@ -2,7 +2,8 @@
 //! diverges from the leader's.
 //!
 //! Invariant: the replica fetcher is notified only when the log holds everything below its next fetch offset;
-//! with `flush.messages=1`, after the fsync. The leader treats that offset as an acknowledgement.
+//! with `flush.messages=1`, after the fsync. The leader treats that offset as an acknowledgement. Checked by
+//! the simulator test `clusters_keep_their_promises`.
 
 use std::sync::atomic::Ordering;
 

@@ -114,6 +114,8 @@ impl HostedReplica {
     }
 
     fn propose_isr(&mut self, in_sync: Vec<NodeId>) {
+        assert!(self.standing.leads(), "only a leader proposes an ISR");
+        assert!(self.proposed_isr.is_none(), "at most one ISR change is proposed at a time");
         let epochs = in_sync.iter().map(|node| (*node, self.followers.epoch_of(*node))).collect();
         self.in_sync.ask(InSyncChange {
             replica: self.shared.replica(),

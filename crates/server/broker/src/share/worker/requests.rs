@@ -3,7 +3,8 @@
 //! ```text
 //!  check the session ─► apply acknowledgements ─► wait until they are stored ─► wait for records ─► respond
 //! ```
-//! Invariant: an acknowledgement is confirmed only after the share coordinator has committed it.
+//! Invariant: an acknowledgement is confirmed only after the share coordinator has committed it. Checked by
+//! the simulator test `share_groups_keep_their_promises`.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering::Relaxed;
