@@ -1,8 +1,8 @@
-//! The tables of apis that are built, one for the listeners of brokers and one for those of controllers: key → permission and
-//! handler. What
-//! is not in them is not advertised.
+//! The routing tables from API key to permission and handler, one for broker listeners and one for controller
+//! listeners. ApiVersions advertises exactly the APIs in them.
 //!
-//! Invariant: an api is here only if every version that Apache Kafka 4.3.0 serves is.
+//! Add an API only if its handler supports every version that Apache Kafka 4.3.0 does. The test
+//! `tables_are_sorted_and_match_the_listener_type` checks the order and the listener type.
 
 use net::session::Close;
 use protocol::api::{Api, ApiKey};
@@ -29,9 +29,11 @@ pub enum Permission {
     AnyUser,
     /// One of these operations on the cluster. Checked before the handler runs.
     OnCluster(&'static [Operation]),
-    /// A login that may hold delegation tokens, and CreateTokens on any other owner. Checked before the handler runs.
+    /// A login that may hold delegation tokens, and CreateTokens on any other owner. Checked before the
+    /// handler runs.
     TokenOwner,
-    /// These operations on the resources that the request names. The handler checks them and responds per resource.
+    /// These operations on the resources that the request names. The handler checks them and responds per
+    /// resource.
     Each(&'static [(Operation, ResourceType)]),
     /// The handler leaves out the resources that the caller may not describe.
     Filtered(ResourceType),
@@ -44,7 +46,7 @@ const ALTER_CONFIGS: Permission =
     Each(&[(AlterConfigs, Topic), (AlterConfigs, Group), (AlterConfigs, Cluster)]);
 
 impl Permission {
-    /// Whether the API changes the cluster administratively, which the audit log records.
+    /// Returns whether the API makes an administrative change, which the audit log records.
     pub(crate) fn is_administrative(self) -> bool {
         matches!(
             self,
@@ -55,7 +57,7 @@ impl Permission {
     }
 }
 
-/// Sorted by key, as ApiVersions lists them.
+/// The APIs of broker listeners, sorted by key as in ApiVersions.
 static HANDLERS: &[Row] = &[
     (ApiKey::PRODUCE, Each(&[(Write, Topic), (Write, TransactionalId)]), apis::produce::handle),
     (ApiKey::FETCH, Each(&[(Read, Topic), (ClusterAction, Cluster)]), apis::fetch::handle),
@@ -103,17 +105,17 @@ static HANDLERS: &[Row] = &[
         apis::txn_offset_commit::handle,
     ),
     (ApiKey::DESCRIBE_ACLS, OnCluster(&[Describe]), apis::describe_acls::handle),
-    (ApiKey::CREATE_ACLS, OnCluster(&[Alter]), apis::of_brokers::handle),
-    (ApiKey::DELETE_ACLS, OnCluster(&[Alter]), apis::of_brokers::handle),
+    (ApiKey::CREATE_ACLS, OnCluster(&[Alter]), apis::create_acls::handle),
+    (ApiKey::DELETE_ACLS, OnCluster(&[Alter]), apis::delete_acls::handle),
     (ApiKey::DESCRIBE_CONFIGS, DESCRIBE_CONFIGS, apis::describe_configs::handle),
     (ApiKey::ALTER_CONFIGS, ALTER_CONFIGS, apis::alter_configs::replace::handle),
     (ApiKey::ALTER_REPLICA_LOG_DIRS, OnCluster(&[Alter]), apis::alter_replica_log_dirs::handle),
     (ApiKey::DESCRIBE_LOG_DIRS, OnCluster(&[Describe]), apis::describe_log_dirs::handle),
     (ApiKey::SASL_AUTHENTICATE, BeforeLogin, apis::sasl::authenticate),
     (ApiKey::CREATE_PARTITIONS, Each(&[(Alter, Topic)]), apis::create_partitions::handle),
-    (ApiKey::CREATE_DELEGATION_TOKEN, TokenOwner, apis::of_brokers::handle),
-    (ApiKey::RENEW_DELEGATION_TOKEN, TokenOwner, apis::of_brokers::handle),
-    (ApiKey::EXPIRE_DELEGATION_TOKEN, TokenOwner, apis::of_brokers::handle),
+    (ApiKey::CREATE_DELEGATION_TOKEN, TokenOwner, apis::delegation_tokens::change),
+    (ApiKey::RENEW_DELEGATION_TOKEN, TokenOwner, apis::delegation_tokens::change),
+    (ApiKey::EXPIRE_DELEGATION_TOKEN, TokenOwner, apis::delegation_tokens::change),
     (ApiKey::DESCRIBE_DELEGATION_TOKEN, Filtered(DelegationToken), apis::delegation_tokens::describe),
     (ApiKey::DELETE_GROUPS, Each(&[(Delete, Group)]), apis::delete_groups::handle),
     (ApiKey::ELECT_LEADERS, OnCluster(&[Alter]), apis::elect_leaders::handle),
@@ -126,18 +128,18 @@ static HANDLERS: &[Row] = &[
     ),
     (ApiKey::OFFSET_DELETE, Each(&[(Delete, Group), (Read, Topic)]), apis::offset_delete::handle),
     (ApiKey::DESCRIBE_CLIENT_QUOTAS, OnCluster(&[DescribeConfigs]), apis::describe_client_quotas::handle),
-    (ApiKey::ALTER_CLIENT_QUOTAS, OnCluster(&[AlterConfigs]), apis::of_brokers::handle),
+    (ApiKey::ALTER_CLIENT_QUOTAS, OnCluster(&[AlterConfigs]), apis::alter_client_quotas::handle),
     (
         ApiKey::DESCRIBE_USER_SCRAM_CREDENTIALS,
         OnCluster(&[Describe]),
         apis::describe_user_scram_credentials::handle,
     ),
-    (ApiKey::ALTER_USER_SCRAM_CREDENTIALS, OnCluster(&[Alter]), apis::of_brokers::handle),
+    (ApiKey::ALTER_USER_SCRAM_CREDENTIALS, OnCluster(&[Alter]), apis::alter_user_scram_credentials::handle),
     (ApiKey::DESCRIBE_QUORUM, OnCluster(&[Describe]), apis::describe_quorum::handle),
-    (ApiKey::UPDATE_FEATURES, OnCluster(&[Alter]), apis::of_brokers::handle),
+    (ApiKey::UPDATE_FEATURES, OnCluster(&[Alter]), apis::update_features::handle),
     (ApiKey::DESCRIBE_CLUSTER, AnyUser, apis::describe_cluster::handle),
     (ApiKey::DESCRIBE_PRODUCERS, Each(&[(Read, Topic)]), apis::describe_producers::handle),
-    (ApiKey::UNREGISTER_BROKER, OnCluster(&[Alter]), apis::of_brokers::handle),
+    (ApiKey::UNREGISTER_BROKER, OnCluster(&[Alter]), apis::unregister_broker::handle),
     (
         ApiKey::DESCRIBE_TRANSACTIONS,
         Each(&[(Describe, TransactionalId)]),
@@ -170,8 +172,8 @@ static HANDLERS: &[Row] = &[
     ),
     (ApiKey::SHARE_FETCH, Each(&[(Read, Group), (Read, Topic)]), apis::share_fetch::handle),
     (ApiKey::SHARE_ACKNOWLEDGE, Each(&[(Read, Group), (Read, Topic)]), apis::share_acknowledge::handle),
-    (ApiKey::ADD_RAFT_VOTER, OnCluster(&[Alter]), apis::of_brokers::handle),
-    (ApiKey::REMOVE_RAFT_VOTER, OnCluster(&[Alter]), apis::of_brokers::handle),
+    (ApiKey::ADD_RAFT_VOTER, OnCluster(&[Alter]), apis::raft_voters::handle),
+    (ApiKey::REMOVE_RAFT_VOTER, OnCluster(&[Alter]), apis::raft_voters::handle),
     (ApiKey::INITIALIZE_SHARE_GROUP_STATE, NODES_ONLY, apis::share_group_state::handle),
     (ApiKey::READ_SHARE_GROUP_STATE, NODES_ONLY, apis::share_group_state::handle),
     (ApiKey::WRITE_SHARE_GROUP_STATE, NODES_ONLY, apis::share_group_state::handle),
@@ -204,23 +206,23 @@ static HANDLERS: &[Row] = &[
     ),
 ];
 
-/// The same for the listeners of controllers.
+/// The APIs of controller listeners, sorted by key.
 static CONTROLLER_HANDLERS: &[Row] = &[
-    (ApiKey::FETCH, NODES_ONLY, apis::metadata_log::fetch),
+    (ApiKey::FETCH, NODES_ONLY, apis::fetch_metadata_log::handle),
     (ApiKey::SASL_HANDSHAKE, BeforeLogin, apis::sasl::handshake),
     (ApiKey::API_VERSIONS, BeforeLogin, apis::api_versions::handle),
     (ApiKey::CREATE_TOPICS, Each(&[(Create, Topic)]), apis::create_topics::handle),
     (ApiKey::DELETE_TOPICS, Each(&[(Delete, Topic)]), apis::delete_topics::handle),
     (ApiKey::DESCRIBE_ACLS, OnCluster(&[Describe]), apis::describe_acls::handle),
-    (ApiKey::CREATE_ACLS, OnCluster(&[Alter]), apis::of_brokers::handle),
-    (ApiKey::DELETE_ACLS, OnCluster(&[Alter]), apis::of_brokers::handle),
+    (ApiKey::CREATE_ACLS, OnCluster(&[Alter]), apis::create_acls::handle),
+    (ApiKey::DELETE_ACLS, OnCluster(&[Alter]), apis::delete_acls::handle),
     (ApiKey::DESCRIBE_CONFIGS, DESCRIBE_CONFIGS, apis::describe_configs::handle),
     (ApiKey::ALTER_CONFIGS, ALTER_CONFIGS, apis::alter_configs::replace::handle),
     (ApiKey::SASL_AUTHENTICATE, BeforeLogin, apis::sasl::authenticate),
     (ApiKey::CREATE_PARTITIONS, Each(&[(Alter, Topic)]), apis::create_partitions::handle),
-    (ApiKey::CREATE_DELEGATION_TOKEN, TokenOwner, apis::of_brokers::handle),
-    (ApiKey::RENEW_DELEGATION_TOKEN, TokenOwner, apis::of_brokers::handle),
-    (ApiKey::EXPIRE_DELEGATION_TOKEN, TokenOwner, apis::of_brokers::handle),
+    (ApiKey::CREATE_DELEGATION_TOKEN, TokenOwner, apis::delegation_tokens::change),
+    (ApiKey::RENEW_DELEGATION_TOKEN, TokenOwner, apis::delegation_tokens::change),
+    (ApiKey::EXPIRE_DELEGATION_TOKEN, TokenOwner, apis::delegation_tokens::change),
     (ApiKey::DESCRIBE_DELEGATION_TOKEN, Filtered(DelegationToken), apis::delegation_tokens::describe),
     (ApiKey::ELECT_LEADERS, OnCluster(&[Alter]), apis::elect_leaders::handle),
     (ApiKey::INCREMENTAL_ALTER_CONFIGS, ALTER_CONFIGS, apis::alter_configs::incremental::handle),
@@ -230,59 +232,59 @@ static CONTROLLER_HANDLERS: &[Row] = &[
         OnCluster(&[Describe]),
         apis::list_partition_reassignments::handle,
     ),
-    (ApiKey::ALTER_CLIENT_QUOTAS, OnCluster(&[AlterConfigs]), apis::of_brokers::handle),
+    (ApiKey::ALTER_CLIENT_QUOTAS, OnCluster(&[AlterConfigs]), apis::alter_client_quotas::handle),
     (
         ApiKey::DESCRIBE_USER_SCRAM_CREDENTIALS,
         OnCluster(&[Describe]),
         apis::describe_user_scram_credentials::handle,
     ),
-    (ApiKey::ALTER_USER_SCRAM_CREDENTIALS, OnCluster(&[Alter]), apis::of_brokers::handle),
-    (ApiKey::VOTE, NODES_ONLY, apis::metadata_log::vote),
-    (ApiKey::BEGIN_QUORUM_EPOCH, NODES_ONLY, apis::metadata_log::begin_epoch),
-    (ApiKey::END_QUORUM_EPOCH, NODES_ONLY, apis::metadata_log::end_epoch),
+    (ApiKey::ALTER_USER_SCRAM_CREDENTIALS, OnCluster(&[Alter]), apis::alter_user_scram_credentials::handle),
+    (ApiKey::VOTE, NODES_ONLY, apis::vote::handle),
+    (ApiKey::BEGIN_QUORUM_EPOCH, NODES_ONLY, apis::begin_quorum_epoch::handle),
+    (ApiKey::END_QUORUM_EPOCH, NODES_ONLY, apis::end_quorum_epoch::handle),
     (ApiKey::DESCRIBE_QUORUM, OnCluster(&[Describe]), apis::describe_quorum::handle),
-    (ApiKey::ALTER_PARTITION, NODES_ONLY, apis::of_brokers::handle),
-    (ApiKey::UPDATE_FEATURES, OnCluster(&[Alter]), apis::of_brokers::handle),
+    (ApiKey::ALTER_PARTITION, NODES_ONLY, apis::alter_partition::handle),
+    (ApiKey::UPDATE_FEATURES, OnCluster(&[Alter]), apis::update_features::handle),
     (ApiKey::ENVELOPE, NODES_ONLY, apis::envelope::handle),
-    (ApiKey::FETCH_SNAPSHOT, NODES_ONLY, apis::metadata_log::fetch_snapshot),
+    (ApiKey::FETCH_SNAPSHOT, NODES_ONLY, apis::fetch_snapshot::handle),
     (ApiKey::DESCRIBE_CLUSTER, OnCluster(&[Alter]), apis::describe_cluster::handle),
-    (ApiKey::BROKER_REGISTRATION, NODES_ONLY, apis::of_brokers::handle),
-    (ApiKey::BROKER_HEARTBEAT, NODES_ONLY, apis::of_brokers::handle),
-    (ApiKey::UNREGISTER_BROKER, OnCluster(&[Alter]), apis::of_brokers::handle),
-    (ApiKey::ALLOCATE_PRODUCER_IDS, NODES_ONLY, apis::of_brokers::handle),
-    (ApiKey::CONTROLLER_REGISTRATION, NODES_ONLY, apis::of_brokers::handle),
-    (ApiKey::ASSIGN_REPLICAS_TO_DIRS, NODES_ONLY, apis::of_brokers::handle),
-    (ApiKey::ADD_RAFT_VOTER, OnCluster(&[Alter]), apis::of_brokers::handle),
-    (ApiKey::REMOVE_RAFT_VOTER, OnCluster(&[Alter]), apis::of_brokers::handle),
-    (ApiKey::UPDATE_RAFT_VOTER, NODES_ONLY, apis::of_brokers::handle),
+    (ApiKey::BROKER_REGISTRATION, NODES_ONLY, apis::broker_registration::handle),
+    (ApiKey::BROKER_HEARTBEAT, NODES_ONLY, apis::broker_heartbeat::handle),
+    (ApiKey::UNREGISTER_BROKER, OnCluster(&[Alter]), apis::unregister_broker::handle),
+    (ApiKey::ALLOCATE_PRODUCER_IDS, NODES_ONLY, apis::allocate_producer_ids::handle),
+    (ApiKey::CONTROLLER_REGISTRATION, NODES_ONLY, apis::controller_registration::handle),
+    (ApiKey::ASSIGN_REPLICAS_TO_DIRS, NODES_ONLY, apis::assign_replicas_to_dirs::handle),
+    (ApiKey::ADD_RAFT_VOTER, OnCluster(&[Alter]), apis::raft_voters::handle),
+    (ApiKey::REMOVE_RAFT_VOTER, OnCluster(&[Alter]), apis::raft_voters::handle),
+    (ApiKey::UPDATE_RAFT_VOTER, NODES_ONLY, apis::raft_voters::handle),
 ];
 
 fn table(is_controller: bool) -> &'static [Row] {
     if is_controller { CONTROLLER_HANDLERS } else { HANDLERS }
 }
 
-/// The permission that an API needs on the listeners of controllers, or of brokers.
+/// Returns the permission that an API needs on a controller or broker listener.
 pub fn permission(is_controller: bool, key: ApiKey) -> Option<Permission> {
     table(is_controller).iter().find(|row| row.0 == key).map(|row| row.1)
 }
 
-/// The apis that are built for the listeners of controllers, or of brokers.
+/// Returns the APIs that a controller or broker listener supports.
 pub fn built(is_controller: bool) -> impl Iterator<Item = &'static Api> {
     table(is_controller).iter().filter_map(|(key, ..)| key.api())
 }
 
-/// The handler of an api and version, or why there is none.
+/// Returns the handler of an API version, or the reason to close the connection if it is unsupported.
 pub fn handler(is_controller: bool, key: ApiKey, version: i16) -> Result<Handler, Close> {
     route(is_controller, key, version).map(|row| row.2)
 }
 
 pub(crate) fn route(is_controller: bool, key: ApiKey, version: i16) -> Result<&'static Row, Close> {
-    let refused = || Close(format!("unsupported request: {key} version {version}"));
+    let unsupported = || Close(format!("unsupported request: {key} version {version}"));
     let found = table(is_controller).iter().find(|(built, ..)| *built == key);
-    let row = found.ok_or_else(refused)?;
-    // An ApiVersions of an unknown version is answered, so that the client learns which one to use.
-    let answered = key == ApiKey::API_VERSIONS || key.api().is_some_and(|api| api.serves(version));
-    if answered { Ok(row) } else { Err(refused()) }
+    let row = found.ok_or_else(unsupported)?;
+    // ApiVersions gets a response even in an unknown version, so that the client learns which one to use.
+    let is_supported = key == ApiKey::API_VERSIONS || key.api().is_some_and(|api| api.serves(version));
+    if is_supported { Ok(row) } else { Err(unsupported()) }
 }
 
 #[cfg(test)]
@@ -290,7 +292,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_tables_are_sorted_and_known() {
+    fn tables_are_sorted_and_match_the_listener_type() {
         for is_controller in [false, true] {
             let table = table(is_controller);
             assert!(table.is_sorted_by_key(|(key, ..)| *key));

@@ -1,10 +1,13 @@
-//! The logs of this node follow the metadata: made, configured and deleted as topics are.
+//! Applies metadata updates to this node's replicas: creates, configures and deletes their logs. It has the
+//! role of Kafka's `BrokerMetadataPublisher` and `LogManager`.
 //!
 //! ```text
-//!  publish(image, delta):  new logs made ─► image told ─► deleted topics' logs released, set aside, removed later
+//!  publish(image, delta):  create new logs ─► publish the image ─► release and rename deleted logs
 //! ```
-//! Invariant: a topic is told to clients only when its logs are there, so the first produce after a CreateTopics finds
-//! its partition; a deleted topic's logs go only after it is no longer told.
+//! Invariant: a topic's logs are created before clients see it, so the first Produce after CreateTopics finds
+//! its partition. A deleted topic's logs are released only after clients no longer see it, unless a new topic
+//! in the same update takes its name. That case is checked by the test
+//! `topic_recreated_in_one_update_gets_a_new_log`, and the order by the simulator tests in `seeds.rs`.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -33,12 +36,12 @@ use crate::transactions::TransactionCoordinators;
 
 pub(crate) mod assignments;
 mod configure;
-mod failures;
-mod found;
 mod moves;
+mod offline_dirs;
 mod placement;
 mod removal;
 mod repairs;
+mod startup_logs;
 
 use assignments::Assignments;
 use repairs::Repairs;
@@ -47,73 +50,75 @@ use repairs::Repairs;
 pub struct HostedDir {
     state: Arc<LogDirState>,
     shards: Vec<Arc<ShardQueue>>,
-    /// How many partitions it holds.
+    /// The number of partitions in the directory.
     partitions: usize,
-    /// Whether its partitions were taken offline.
-    given_up: bool,
+    /// Whether its partitions have been taken offline after a failure.
+    is_taken_offline: bool,
 }
 
-/// Makes logs, each from its specification, and gives them in the same order. Whoever has threads uses them: each log waits
-/// for the disk until its topic's id is noted.
+/// Creates a log from each specification and returns the results in the same order. The runtime does it in
+/// parallel, because each log blocks until its `partition.metadata` is on disk.
 pub type CreateLogs = Box<dyn Fn(Vec<LogSpec>, Now) -> Vec<Result<Log, storage::Error>> + Send>;
 
-/// Makes and unmakes the partitions of a node.
+/// Creates, configures and deletes the replicas of a node.
 pub struct Hosting {
     broker: Arc<Broker>,
     disk: Arc<dyn Disk>,
     create_logs: CreateLogs,
     dirs: Vec<HostedDir>,
     random: Random,
-    /// Directories set aside, and when they are removed; in the order of that time.
+    /// Renamed partition directories and the times to delete them, sorted by time.
     removals: Vec<(MonoTime, PathBuf)>,
-    /// Logs found at the start that the first publication has not claimed yet.
+    /// Logs found at startup that the first metadata update has not claimed yet.
     #[expect(clippy::vec_box, reason = "a vector of one has room for four")]
     found: BTreeMap<TopicPartition, Vec<Box<Log>>>,
-    /// Copies on their way into a directory, found at the start.
+    /// Future replicas (unfinished moves between log directories) found at startup.
     futures: Vec<PartitionDir>,
-    /// Where logs are to be made that somebody asked to be moved before they were there.
+    /// The directories that AlterReplicaLogDirs requested for replicas that did not exist yet.
     preferred: BTreeMap<TopicPartition, Arc<LogDirState>>,
-    /// The first publication came: a partition that the next one adds has no log yet.
+    /// The first metadata update was applied, so a partition that a later one adds cannot have a log yet.
     is_published: bool,
-    /// Logs were set aside of which the checkpoints still speak.
-    forgotten: bool,
-    /// Replicas whose directory the controller does not know yet.
+    /// Logs were renamed or moved, and the checkpoint files still list them.
+    has_stale_checkpoints: bool,
+    /// Directory assignments that the controller does not know yet.
     assignments: Assignments,
     repairs: Repairs,
-    /// What leaders ask the controller about their followers.
+    /// The AlterPartition requests of this node's leaders.
     in_sync: Arc<InSync>,
-    /// This process, as it registers; `None` where nobody registers.
+    /// The incarnation id that this process registers with; `None` if it does not register.
     incarnation: Option<Uuid>,
-    /// The metadata knows this process. What they say of the last one, which may have had more, is no order to lead.
-    is_member: bool,
+    /// The metadata has this incarnation's registration. Until then, leadership in the metadata belongs to
+    /// the previous incarnation, whose logs may have been longer, and is ignored.
+    is_registered: bool,
 }
 
-/// What a topic's configs mean for its partitions.
+/// The settings that a topic's configs give its partitions.
 #[derive(Clone)]
-struct Governed {
+struct PartitionConfig {
     log: Arc<LogConfig>,
     min_in_sync: i32,
     tiering: Option<Tiering>,
 }
 
 impl HostedDir {
-    /// A directory with its shards, at least one.
+    /// Creates a directory with its shards. Panics if there are none.
     pub fn new(state: Arc<LogDirState>, shards: Vec<Arc<ShardQueue>>) -> Self {
         assert!(!shards.is_empty(), "every directory has a shard");
-        Self { state, shards, partitions: 0, given_up: false }
+        Self { state, shards, partitions: 0, is_taken_offline: false }
     }
 }
 
-/// A partition whose log is to be made, in a directory by its number.
+/// A partition whose log is to be created, with the index of its log directory.
 struct NewPartition<'a> {
     topic: &'a Topic,
     index: PartitionIndex,
     dir: usize,
-    config: Governed,
+    config: PartitionConfig,
 }
 
 impl Hosting {
-    /// Hosts nothing yet. `dirs` are those that serve. Logs are made one after the other.
+    /// Creates an instance without partitions. `dirs` are the online directories. By default, logs are
+    /// created sequentially.
     pub fn new(broker: Arc<Broker>, disk: Arc<dyn Disk>, dirs: Vec<HostedDir>, random: Random) -> Self {
         let assignments = Assignments::new(broker.clone());
         let in_sync = InSync::new(broker.controller().waker());
@@ -130,44 +135,47 @@ impl Hosting {
             futures: Vec::new(),
             preferred: BTreeMap::new(),
             is_published: false,
-            forgotten: false,
+            has_stale_checkpoints: false,
             repairs: Repairs::default(),
             assignments,
             in_sync,
             incarnation: None,
-            is_member: true,
+            is_registered: true,
         }
     }
 
-    /// Leads nothing before the metadata knows the process that registers as `incarnation`.
+    /// Prevents this node from leading until the metadata has its registration as `incarnation`.
     pub fn lead_only_as(&mut self, incarnation: Uuid) {
-        (self.incarnation, self.is_member) = (Some(incarnation), false);
+        (self.incarnation, self.is_registered) = (Some(incarnation), false);
     }
 
-    /// Logs are made this way.
+    /// Replaces the function that creates logs.
     pub fn create_logs_with(&mut self, create_logs: CreateLogs) {
         self.create_logs = create_logs;
     }
 
-    /// Does what is due: takes partitions of directories offline that failed, tells the controller where replicas are,
-    /// removes what was set aside long enough ago.
+    /// Does the pending work: takes the partitions of failed directories offline, starts and finishes replica
+    /// moves, sends AssignReplicasToDirs and AlterPartition, and deletes renamed directories whose delay has
+    /// passed.
     ///
     /// # Errors
-    /// The last directory failed, or the one that holds the metadata log: the node cannot go on.
+    /// The last log directory failed, or the one with the metadata log. The node must shut down.
     pub fn run(&mut self, now: Now) -> Result<(), String> {
-        self.give_up_failed_dirs()?;
-        self.begin_asked(now);
+        self.take_failed_dirs_offline()?;
+        self.start_requested_moves(now);
         self.end_moves(now);
         self.review_if_requested();
         self.assignments.submit(now);
         self.in_sync.submit(&self.broker, now);
-        self.remove_set_aside(now);
+        self.delete_renamed_dirs(now);
         Ok(())
     }
 
-    /// The metadata changed. `write_checkpoints` is called when logs were set aside: the checkpoints must forget them before a
-    /// log of the same name is made, because to that one their offsets would be a start behind its end and syncs that never
-    /// were.
+    /// Applies a metadata update.
+    ///
+    /// `write_checkpoints` is called after logs were deleted. Their entries must be gone before a log of the
+    /// same name is created, which would otherwise inherit a log start offset beyond its end and a recovery
+    /// point that it never reached.
     pub fn publish(
         &mut self,
         image: Arc<Image>,
@@ -176,21 +184,21 @@ impl Hosting {
         write_checkpoints: impl Fn(&Broker),
     ) {
         let own = image.broker(self.broker.node());
-        let is_member =
+        let is_registered =
             self.incarnation.is_none_or(|id| own.is_some_and(|broker| broker.incarnation_id == id));
-        let is_new_member = !std::mem::replace(&mut self.is_member, is_member) && is_member;
+        let is_newly_registered = !std::mem::replace(&mut self.is_registered, is_registered) && is_registered;
         self.in_sync.set_image(image.clone());
-        self.follow_broker_configs(&image, delta);
+        self.apply_broker_configs(&image, delta);
         let before = self.broker.image();
         assert!(before.offset() <= image.offset(), "older metadata would delete the logs of newer topics");
         let deleted = delta.topics_deleted.iter();
         let deleted = deleted.filter_map(|(id, name)| Some((before.topic_by_id(*id)?, name)));
-        let (replaced, gone): (Vec<_>, Vec<_>) =
+        let (replaced, deleted_topics): (Vec<_>, Vec<_>) =
             deleted.partition(|(_, name)| image.topic_by_name(name).is_some());
         for (topic, _) in replaced {
-            self.unhost(topic, now);
+            self.remove_topic(topic, now);
         }
-        self.forget(&write_checkpoints);
+        self.rewrite_stale_checkpoints(&write_checkpoints);
         let created = delta.topics_created.iter().filter_map(|id| image.topic_by_id(*id));
         let restore = |topic: &Topic| image.topic_config(&topic.name).get(RESTORE)?.parse::<Restore>().ok();
         created
@@ -200,18 +208,18 @@ impl Hosting {
         let created = created.flat_map(|topic| topic.partitions.keys().map(move |index| (topic, *index)));
         let changed = delta.partitions_changed.iter();
         let changed = changed.filter_map(|(id, index)| Some((image.topic_by_id(*id)?, *index)));
-        let (mut new, mut configs, mut left) = (Vec::new(), BTreeMap::new(), Vec::new());
+        let (mut new, mut configs, mut reassigned) = (Vec::new(), BTreeMap::new(), Vec::new());
         let mut touched = Vec::new();
         for (topic, index) in created.chain(changed) {
-            if topic.partition(index).is_some_and(|partition| self.is_here(partition)) {
+            if topic.partition(index).is_some_and(|partition| self.is_assigned_here(partition)) {
                 touched.push((topic.id, index));
                 new.extend(self.host(&image, topic, index, &mut configs, now));
             } else if self.broker.hosted(topic.id, index).is_some() {
-                left.push((topic, index));
+                reassigned.push((topic, index));
             }
         }
         if !self.is_published {
-            self.forget_unassigned(&image);
+            self.drop_unassigned_repairs(&image);
         }
         self.repairs.persist();
         self.create(new, now);
@@ -220,10 +228,10 @@ impl Hosting {
                 self.review(&image, &handle);
             }
         }
-        if is_new_member || delta.features_changed || !delta.configs_changed.is_empty() {
+        if is_newly_registered || delta.features_changed || !delta.configs_changed.is_empty() {
             self.dirs.iter().for_each(|dir| dir.state.request_review());
         }
-        if is_new_member {
+        if is_newly_registered {
             image.topics().for_each(|topic| self.configure(&image, topic));
         }
         for resource in &delta.configs_changed {
@@ -233,36 +241,38 @@ impl Hosting {
                 self.configure(&image, topic);
             }
         }
-        self.set_strays_aside(now);
+        self.rename_strays(now);
+        assert!(!self.has_unclaimed(), "every startup log is hosted or renamed by the first update");
         self.is_published = true;
-        let held = self.broker.failover().note_crashes(&before, &image, delta, now);
+        let held = self.broker.failover().record_crashes(&before, &image, delta, now);
         self.broker.set_image(image.clone());
         held.iter().for_each(|response| response.expire());
-        self.broker.groups().follow(&self.broker, delta);
-        TransactionCoordinators::follow(&self.broker, delta);
+        self.broker.groups().on_metadata_update(&self.broker, delta);
+        TransactionCoordinators::on_metadata_update(&self.broker, delta);
         if let Some(shares) = self.broker.shares() {
-            shares.follow(&self.broker, delta);
+            shares.on_metadata_update(&self.broker, delta);
         }
-        self.tell_who_is_alive(&image, delta);
+        self.notify_active_brokers(&image, delta);
         self.count_isr_changes(&before, &image, delta);
         self.resume_moves(now);
-        for (topic, _) in gone {
-            self.unhost(topic, now);
+        for (topic, _) in deleted_topics {
+            self.remove_topic(topic, now);
         }
-        for (topic, index) in left {
+        for (topic, index) in reassigned {
             tracing::info!(topic = %topic.name, partition = %index, "the replica was assigned to other brokers");
-            self.unhost_partition(topic, index, now);
+            self.remove_replica(topic, index, now);
         }
-        self.forget(&write_checkpoints);
+        self.rewrite_stale_checkpoints(&write_checkpoints);
     }
 
-    /// Lets go of every partition: its log comes out of the receiver once its shard has done what was submitted before.
+    /// Releases all partitions. Each log arrives at the receiver once its shard has run the operations
+    /// submitted before.
     pub fn release_all(self) -> Receiver<Log> {
         let (sender, receiver) = channel();
         for handle in self.broker.partitions() {
             let sender = sender.clone();
             let take = move |log| {
-                // The receiver is gone only when nobody wants to close the logs any more.
+                // The receiver is gone only if the caller no longer wants to close the logs.
                 let _ = sender.send(log);
             };
             handle.shard.submit_one(Op::Release(handle.slot, Box::new(take)));
@@ -270,7 +280,7 @@ impl Hosting {
         receiver
     }
 
-    /// When [`Hosting::run`] has something to do by itself.
+    /// Returns when [`Hosting::run`] must be called next, even without events.
     pub fn next_timeout(&self) -> Option<MonoTime> {
         self.removals
             .first()
@@ -281,7 +291,8 @@ impl Hosting {
             .min()
     }
 
-    /// Has every leader leave out followers that have lagged for longer than `replica.lag.time.max.ms`.
+    /// Makes every leader shrink its ISR by the followers that have lagged for longer than
+    /// `replica.lag.time.max.ms`.
     pub fn check_in_sync(&self) {
         let lag_ms = self.broker.config().replica_lag_time_max_ms;
         for shard in self.dirs.iter().flat_map(|dir| &dir.shards) {
@@ -301,8 +312,8 @@ impl Hosting {
         }
     }
 
-    /// Leaders hear of brokers that may be in sync from now on.
-    fn tell_who_is_alive(&self, image: &Image, delta: &Delta) {
+    /// Notifies the leaders of brokers that may have become eligible for the ISR.
+    fn notify_active_brokers(&self, image: &Image, delta: &Delta) {
         let changed = delta.brokers_changed.iter().filter_map(|id| image.broker(*id));
         for broker in changed.filter(|broker| broker.is_active() && broker.id != self.broker.node()) {
             for shard in self.dirs.iter().flat_map(|dir| &dir.shards) {
@@ -311,71 +322,71 @@ impl Hosting {
         }
     }
 
-    /// Has every shard look after its logs.
+    /// Makes every shard apply retention to its logs.
     pub fn maintain(&self) {
         for shard in self.dirs.iter().flat_map(|dir| &dir.shards) {
             shard.submit_one(Op::Maintain);
         }
     }
 
-    /// Applies retention at once in directories that are full.
+    /// Applies retention immediately in directories that are full.
     pub fn reclaim_space(&self) {
         for shard in self.dirs.iter().filter(|dir| dir.state.is_full()).flat_map(|dir| &dir.shards) {
             shard.submit_one(Op::Maintain);
         }
     }
 
-    /// Has every shard forget producers that have been idle for longer than `producer.id.expiration.ms`.
+    /// Makes every shard expire producers that have been idle for longer than `producer.id.expiration.ms`.
     pub fn expire_producers(&self) {
         for shard in self.dirs.iter().flat_map(|dir| &dir.shards) {
             shard.submit_one(Op::ExpireProducers);
         }
     }
 
-    fn is_here(&self, partition: &Partition) -> bool {
+    fn is_assigned_here(&self, partition: &Partition) -> bool {
         partition.replicas.contains(&self.broker.node())
     }
 
-    /// Takes the log of a partition that belongs here, or tells its shard who leads now. If there is no log, one is to be
-    /// made. `configs` keeps each topic's for its other partitions.
+    /// Handles a partition that is assigned to this node: updates its leader and ISR if it is hosted, or
+    /// adopts an existing log. Otherwise returns the log to create. `configs` caches each topic's settings.
     fn host<'a>(
         &mut self,
         image: &Image,
         topic: &'a Topic,
         index: PartitionIndex,
-        configs: &mut BTreeMap<TopicId, Governed>,
+        configs: &mut BTreeMap<TopicId, PartitionConfig>,
         now: Now,
     ) -> Option<NewPartition<'a>> {
         let partition = topic.partition(index)?;
-        let config = configs.entry(topic.id).or_insert_with(|| self.governed(image, topic)).clone();
-        // One whose disk failed stays as it is: a new log in its place would hide what it holds.
+        let config = configs.entry(topic.id).or_insert_with(|| self.partition_config(image, topic)).clone();
+        // An offline replica stays hosted: a new log in its place would hide its data.
         if let Some(handle) = self.broker.hosted(topic.id, index) {
-            let standing = self.standing(&handle.shared, partition, config.min_in_sync);
+            let standing = self.publish_leader_state(&handle.shared, partition, config.min_in_sync);
             handle.shard.submit_one(Op::Stand(handle.slot, standing));
             return None;
         }
         let name = TopicPartition::new(topic.name.as_ref(), index.0);
-        if let Some(log) = self.take_found(&name, topic, now) {
-            let dir = self.dir_of(&log.dir()).expect("it was found in one of them");
-            self.adopt_found(log, NewPartition { topic, index, dir, config });
+        if let Some(log) = self.claim_startup_log(&name, topic, now) {
+            let dir = self.dir_of(&log.dir()).expect("a startup log is in a log directory");
+            self.adopt_existing(log, NewPartition { topic, index, dir, config });
             return None;
         }
         let assigned = partition.directory(self.broker.node()).unwrap_or(DirectoryId::UNASSIGNED);
-        let Some(dir) = self.place(assigned, &name, self.is_new(topic.id, index)) else {
-            tracing::warn!(partition = %name, directory = %assigned, "not made: it may lie in a directory that is offline");
+        let Some(dir) = self.choose_dir(assigned, &name, self.is_new(topic.id, index)) else {
+            tracing::warn!(partition = %name, directory = %assigned, "not creating the log: it may exist in an offline directory");
             return None;
         };
         self.check_replaced_disk(&name, assigned);
         if let Some(log) = self.promote(&name, topic.id, dir, now) {
-            self.adopt_found(log, NewPartition { topic, index, dir, config });
+            self.adopt_existing(log, NewPartition { topic, index, dir, config });
             return None;
         }
-        // It counts from now on, so that the next one finds another place.
+        // Counted now, so that the next placement in this update sees it.
         self.dirs[dir].partitions += 1;
         Some(NewPartition { topic, index, dir, config })
     }
 
-    /// Makes logs.
+    /// Creates and adopts the logs of new partitions.
     fn create(&mut self, new: Vec<NewPartition<'_>>, now: Now) {
         let spec = |new: &NewPartition<'_>| {
             let topic_partition = TopicPartition::new(new.topic.name.as_ref(), new.index.0);
@@ -394,19 +405,19 @@ impl Hosting {
                 Ok(log) => self.adopt(log, new),
                 Err(error) => {
                     let (topic, partition) = (&new.topic.name, new.index);
-                    tracing::error!(%topic, %partition, %error, "a partition cannot be made");
+                    tracing::error!(%topic, %partition, %error, "cannot create the partition's log");
                     self.dirs[new.dir].state.observe(&error);
                 }
             }
         }
     }
 
-    /// The directory that a partition's directory is in.
+    /// Returns the index of the log directory that contains a partition directory.
     fn dir_of(&self, partition: &Path) -> Option<usize> {
         self.dirs.iter().position(|dir| partition.parent() == Some(dir.state.path()))
     }
 
-    /// An operation on a partition's directory failed.
+    /// Reports an error on a partition directory to its log directory.
     fn observe(&self, partition: &Path, error: &storage::Error) {
         if let Some(dir) = self.dir_of(partition) {
             self.dirs[dir].state.observe(error);
@@ -416,11 +427,11 @@ impl Hosting {
     fn adopt(&mut self, mut log: Log, new: NewPartition<'_>) {
         let NewPartition { topic, index, dir, config } = new;
         let partition = topic.partition(index).expect("the partition is of this topic");
-        let standing = self.standing_of(partition, config.min_in_sync);
+        let standing = self.leader_state_of(partition, config.min_in_sync);
         let dir = &mut self.dirs[dir];
         dir.partitions += 1;
-        let place = topic.id.0.as_u128() as usize ^ index.0 as usize;
-        let shard = dir.shards[place % dir.shards.len()].clone();
+        let hash = topic.id.0.as_u128() as usize ^ index.0 as usize;
+        let shard = dir.shards[hash % dir.shards.len()].clone();
         let slot = shard.reserve();
         log.open_tiered(config.tiering);
         let reader = log.reader();

@@ -1,23 +1,23 @@
-//! The loggers of this process and their levels, as the broker-logger resource shows and sets them.
+//! The loggers of this process and their levels, for the BROKER_LOGGER config resource (KIP-412).
 //!
-//! There is one logger for each part of the program; Kafka's loggers stand for the parts that do their work here. One that was
-//! given no level has that of the logger above it: `kafka` for `kafka.server.KafkaApis`, in the end `root`. Nothing is logged
-//! here: whoever does follows the levels of the parts.
+//! Each component (crate) has a logger, and Kafka's logger names are aliases for the component that does the
+//! same work. A logger without its own level inherits from its parent: `kafka.server.KafkaApis` from `kafka`,
+//! and that from `root`. This module only stores the levels; the runtime applies them.
 
 use std::collections::BTreeMap;
 use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};
 
-/// The resource type of a broker's loggers, which no metadata record has.
+/// The BROKER_LOGGER resource type, which is never stored in the metadata.
 pub(crate) const BROKER_LOGGER: i8 = 8;
 
-/// The logger that the others take their level from.
+/// The root logger, from which all others inherit.
 pub const ROOT: &str = "root";
 
-/// Stands for every part.
+/// The component name that stands for all components.
 const ALL: &str = "";
 
-/// The parts, each a logger of its own name, and Kafka's loggers of the same work.
-const PARTS: [(&str, &[&str]); 11] = [
+/// Each component, which is also a logger name, with the Kafka loggers that map to it.
+const COMPONENTS: [(&str, &[&str]); 11] = [
     (ALL, &["kafka", "org.apache.kafka"]),
     (
         "broker",
@@ -97,33 +97,33 @@ const PARTS: [(&str, &[&str]); 11] = [
     ),
 ];
 
-/// Every logger but [`ROOT`], with its part.
+/// Every logger except [`ROOT`], with its component.
 static LOGGERS: LazyLock<BTreeMap<&str, &str>> = LazyLock::new(|| {
-    let of_part = |(part, names): (&'static str, &'static [&str])| {
-        let own = Some(part).filter(|part| *part != ALL);
-        names.iter().copied().chain(own).map(move |name| (name, part))
+    let of_component = |(component, names): (&'static str, &'static [&str])| {
+        let own = Some(component).filter(|component| *component != ALL);
+        names.iter().copied().chain(own).map(move |name| (name, component))
     };
-    PARTS.into_iter().flat_map(of_part).collect()
+    COMPONENTS.into_iter().flat_map(of_component).collect()
 });
 
-/// Kafka's levels, the quietest first; FATAL shows what ERROR shows.
+/// Kafka's levels, least verbose first. FATAL behaves like ERROR.
 const LEVELS: [&str; 6] = ["FATAL", "ERROR", "WARN", "INFO", "DEBUG", "TRACE"];
 
-/// Told the levels of the parts whenever one changes: those that have another than `root`, and `root`.
+/// A listener for level changes. It gets `root` and every component with an explicit level.
 type OnChange = Box<dyn Fn(&BTreeMap<&'static str, &'static str>) + Send + Sync>;
 
-/// The loggers' levels.
+/// The levels of the loggers.
 pub struct Loggers {
-    state: Mutex<State>,
+    state: Mutex<LoggerState>,
 }
 
-struct State {
-    /// Those that were given one; `root` always was.
+struct LoggerState {
+    /// The explicitly set levels, always including `root`.
     levels: BTreeMap<&'static str, &'static str>,
     on_change: Option<OnChange>,
 }
 
-/// A change that was checked.
+/// A validated change of one logger's level.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LevelChange<'a> {
     logger: &'a str,
@@ -131,13 +131,13 @@ pub struct LevelChange<'a> {
 }
 
 impl<'a> LevelChange<'a> {
-    /// The logger gets this level; nothing when there is no such level.
+    /// Returns the change that sets a logger's level, or `None` if the level is unknown.
     pub fn set(logger: &'a str, level: &str) -> Option<Self> {
         let level = LEVELS.into_iter().find(|known| *known == level)?;
         Some(Self { logger, level: Some(level) })
     }
 
-    /// The logger takes its level from the one above it again.
+    /// Returns the change that makes a logger inherit its level again.
     pub fn unset(logger: &'a str) -> Self {
         Self { logger, level: None }
     }
@@ -145,18 +145,18 @@ impl<'a> LevelChange<'a> {
 
 impl Default for Loggers {
     fn default() -> Self {
-        let state = State { levels: BTreeMap::from([(ROOT, "INFO")]), on_change: None };
+        let state = LoggerState { levels: BTreeMap::from([(ROOT, "INFO")]), on_change: None };
         Self { state: Mutex::new(state) }
     }
 }
 
 impl Loggers {
-    /// Whether there is such a logger.
+    /// Returns whether the logger exists.
     pub fn has(&self, name: &str) -> bool {
         known(name).is_some()
     }
 
-    /// Every logger with the level that it has, its own or that of the one above it; sorted by name.
+    /// Returns every logger with its effective level, sorted by name.
     pub fn levels(&self) -> Vec<(&'static str, &'static str)> {
         let state = self.state();
         let names = LOGGERS.keys().copied().chain([ROOT]);
@@ -165,12 +165,12 @@ impl Loggers {
         levels
     }
 
-    /// `follow` is told of every change from now on.
-    pub fn on_change(&self, follow: OnChange) {
-        self.state().on_change = Some(follow);
+    /// Sets the listener for level changes.
+    pub fn on_change(&self, listener: OnChange) {
+        self.state().on_change = Some(listener);
     }
 
-    /// Makes the changes.
+    /// Applies the changes and notifies the listener.
     pub fn apply<'a>(&self, changes: impl IntoIterator<Item = LevelChange<'a>>) {
         let mut state = self.state();
         for LevelChange { logger, level } in changes {
@@ -181,39 +181,40 @@ impl Loggers {
                 None => drop(state.levels.remove(logger)),
             }
         }
-        if let Some(follow) = &state.on_change {
-            follow(&state.of_parts());
+        if let Some(listener) = &state.on_change {
+            listener(&state.component_levels());
         }
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, LoggerState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl State {
+impl LoggerState {
     fn level(&self, name: &str) -> &'static str {
-        let above = std::iter::successors(Some(name), |name| Some(name.rsplit_once('.')?.0));
-        let own = above.into_iter().find_map(|name| self.levels.get(name));
+        let ancestors = std::iter::successors(Some(name), |name| Some(name.rsplit_once('.')?.0));
+        let own = ancestors.into_iter().find_map(|name| self.levels.get(name));
         own.copied().unwrap_or(self.levels[ROOT])
     }
 
-    /// A part has the level of its own logger, or else the loudest that Kafka's loggers were given for it.
-    fn of_parts(&self) -> BTreeMap<&'static str, &'static str> {
-        let mut parts = BTreeMap::from([(ROOT, self.levels[ROOT])]);
-        for (part, _) in PARTS.into_iter().filter(|(part, _)| *part != ALL) {
-            let stands = |name: &&str| LOGGERS.get(*name).is_some_and(|of| *of == part || *of == ALL);
-            let given = self.levels.iter().filter(|(name, _)| stands(name)).map(|(_, level)| *level);
-            let loudest = given.max_by_key(|level| LEVELS.iter().position(|known| known == level));
-            if let Some(level) = self.levels.get(part).copied().or(loudest) {
-                parts.insert(part, level);
+    /// Returns each component's level: that of its own logger, or else the most verbose one set on its Kafka
+    /// aliases.
+    fn component_levels(&self) -> BTreeMap<&'static str, &'static str> {
+        let mut components = BTreeMap::from([(ROOT, self.levels[ROOT])]);
+        for (component, _) in COMPONENTS.into_iter().filter(|(component, _)| *component != ALL) {
+            let is_alias = |name: &&str| LOGGERS.get(*name).is_some_and(|of| *of == component || *of == ALL);
+            let given = self.levels.iter().filter(|(name, _)| is_alias(name)).map(|(_, level)| *level);
+            let most_verbose = given.max_by_key(|level| LEVELS.iter().position(|known| known == level));
+            if let Some(level) = self.levels.get(component).copied().or(most_verbose) {
+                components.insert(component, level);
             }
         }
-        parts
+        components
     }
 }
 
-/// The name as the table has it.
+/// Returns the `'static` name of a known logger.
 fn known(name: &str) -> Option<&'static str> {
     let in_table = LOGGERS.get_key_value(name).map(|(name, _)| *name);
     in_table.or((name == ROOT).then_some(ROOT))
@@ -225,38 +226,39 @@ mod tests {
 
     use super::*;
 
-    /// What the parts are told after these changes, and the levels that are shown.
+    /// Applies these changes. Returns what the listener last received, and the effective levels.
     fn changed(changes: &[(&str, Option<&str>)]) -> (String, BTreeMap<&'static str, &'static str>) {
         let loggers = Loggers::default();
-        let told = Arc::new(Mutex::new(String::new()));
-        let teller = told.clone();
+        let notified = Arc::new(Mutex::new(String::new()));
+        let slot = notified.clone();
         loggers.on_change(Box::new(move |levels| {
-            let levels: Vec<_> = levels.iter().map(|(part, level)| format!("{part}={level}")).collect();
-            *teller.lock().unwrap() = levels.join(" ");
+            let levels: Vec<_> =
+                levels.iter().map(|(component, level)| format!("{component}={level}")).collect();
+            *slot.lock().unwrap() = levels.join(" ");
         }));
         for (name, level) in changes {
             assert!(loggers.has(name), "{name}");
             let change = level.map_or(Some(LevelChange::unset(name)), |level| LevelChange::set(name, level));
             loggers.apply(change);
         }
-        let told = told.lock().unwrap().clone();
-        (told, loggers.levels().into_iter().collect())
+        let notified = notified.lock().unwrap().clone();
+        (notified, loggers.levels().into_iter().collect())
     }
 
     #[test]
-    fn a_logger_without_a_level_has_that_of_the_one_above_it() {
-        let (told, levels) = changed(&[("storage", Some("DEBUG")), (ROOT, Some("WARN"))]);
-        assert_eq!(told, "root=WARN storage=DEBUG");
+    fn logger_without_a_level_inherits_from_its_parent() {
+        let (notified, levels) = changed(&[("storage", Some("DEBUG")), (ROOT, Some("WARN"))]);
+        assert_eq!(notified, "root=WARN storage=DEBUG");
         assert_eq!((levels["storage"], levels["broker"], levels["kafka"]), ("DEBUG", "WARN", "WARN"));
-        let (told, levels) =
+        let (notified, levels) =
             changed(&[(ROOT, Some("WARN")), ("storage", Some("DEBUG")), ("storage", None), (ROOT, None)]);
-        assert_eq!((told.as_str(), levels["storage"]), ("root=WARN", "WARN"));
+        assert_eq!((notified.as_str(), levels["storage"]), ("root=WARN", "WARN"));
         let (_, levels) = changed(&[("kafka", Some("DEBUG"))]);
         assert_eq!((levels["kafka.server.KafkaApis"], levels["state.change.logger"]), ("DEBUG", "INFO"));
     }
 
     #[test]
-    fn kafkas_loggers_stand_for_the_parts_that_do_their_work() {
+    fn kafka_logger_names_map_to_components() {
         let check = |changes: &[(&str, Option<&str>)], expect: &str| assert_eq!(changed(changes).0, expect);
         check(&[("kafka.server.KafkaApis", Some("DEBUG"))], "broker=DEBUG root=INFO");
         check(
@@ -280,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn only_kafkas_levels_are_levels() {
+    fn unknown_levels_and_loggers_are_rejected() {
         for level in LEVELS {
             assert!(LevelChange::set(ROOT, level).is_some(), "{level}");
         }

@@ -1,12 +1,15 @@
-//! Replicas on their way to another log directory of this broker (AlterReplicaLogDirs, KIP-113 and KIP-858).
+//! Moves replicas between this broker's log directories (AlterReplicaLogDirs, KIP-113 and KIP-858).
 //!
 //! ```text
-//!  asked for ─► COPYING ─► little is missing: the controller is told ─► TOLD ─► it knows ─► ACCEPTED ─► SWAPPING ─► over
-//!                 ▲             (a thread of its own, turn by turn)                        (the replica's own shard) │
-//!                 └─ again when the controller did not take it                          Hosting tidies up ◄──────────┘
+//!  Copying ─almost caught up─► Assigning ─controller accepts─► Accepted ─► Swapping ─► Hosting cleans up
+//!     ▲                           │                                      (on the replica's shard)
+//!     └───────── Refused ◄────────┘
 //! ```
-//! Invariants: the replica is written and read in its old directory until the swap; the controller knows of the new
-//! directory before it counts, so that its failure concerns the replica; a move that was cancelled is never completed.
+//! A mover thread copies into a future replica, while the current one keeps serving until the swap.
+//!
+//! Invariants: the controller knows the new directory before the swap, so that it takes the replica offline
+//! if that directory fails; a cancelled move is never swapped, because both take the `outcome` lock. The
+//! first is asserted in [`ReplicaMove::turn`].
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -31,40 +34,41 @@ use crate::partition::{PartitionHandle, TopicIdPartition};
 use crate::repair::Repair;
 use crate::shard::Op;
 
-/// What may be missing when the shard takes over: it copies the rest while its producers wait.
-const REST_BYTES: u64 = 256 << 10;
-/// All moves under way.
+/// The maximum lag at which the shard takes over. It copies the remainder while produce requests wait.
+const SWAP_LAG_BYTES: u64 = 256 << 10;
+/// The moves in progress.
 #[derive(Default)]
 pub struct Moves {
     table: Mutex<BTreeMap<TopicIdPartition, Arc<ReplicaMove>>>,
-    asked: Mutex<Vec<Ask>>,
-    bells: Mutex<Vec<Waker>>,
+    requests: Mutex<Vec<MoveRequest>>,
+    wakers: Mutex<Vec<Waker>>,
 }
 
-/// What a client asks for: replicas by topic name, index and directory; and who is told what became of it, in that order.
-pub(crate) struct Ask {
-    pub(crate) wanted: Vec<(String, i32, String)>,
-    pub(crate) answer: Box<dyn FnOnce(Vec<ErrorCode>) + Send>,
+/// An AlterReplicaLogDirs request: each replica's topic, partition and target directory, and a callback that
+/// gets their error codes in that order.
+pub(crate) struct MoveRequest {
+    pub(crate) replicas: Vec<(String, i32, String)>,
+    pub(crate) on_done: Box<dyn FnOnce(Vec<ErrorCode>) + Send>,
 }
 
-/// One replica on its way.
+/// The move of one replica.
 pub struct ReplicaMove {
     pub(crate) handle: PartitionHandle,
     pub(crate) source: Arc<LogDirState>,
     pub(crate) target: Arc<LogDirState>,
-    /// The log to be.
+    /// The future replica's log.
     pub(crate) future: Arc<LogReader>,
-    /// What becomes the name of the old one.
-    pub(crate) set_aside: PathBuf,
-    copying: Mutex<Copying>,
-    /// Held during the swap: whoever cancels comes before or after.
+    /// The path that the old partition directory is renamed to.
+    pub(crate) deleted_path: PathBuf,
+    copying: Mutex<CopyState>,
+    /// Locked during the swap, so that a cancellation happens entirely before or after it.
     outcome: Mutex<Option<Outcome>>,
 }
 
-struct Copying {
+struct CopyState {
     phase: Phase,
     log: Option<Log>,
-    /// Nothing to do before this.
+    /// The earliest time for the next step.
     next: MonoTime,
 }
 
@@ -72,7 +76,7 @@ struct Copying {
 enum Phase {
     Copying,
     Refused,
-    Told,
+    Assigning,
     Accepted,
     Swapping,
 }
@@ -80,30 +84,30 @@ enum Phase {
 /// How a move ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Outcome {
-    /// The replica lies in the new directory.
+    /// The future replica has replaced the current one.
     Swapped,
-    /// It lies where it was.
+    /// The replica stays in its source directory.
     Failed,
-    /// Nobody wants it any more.
+    /// The move was superseded, the replica was removed, or one of the directories failed.
     Cancelled,
 }
 
-/// What a turn of a move came to.
+/// The result of one step of a move.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Turn {
-    /// So many bytes were copied; there may be more.
+    /// This many bytes were copied; there may be more.
     Copied(usize),
-    /// Nothing can be done before this time, or before the bell rings.
+    /// Nothing can be done until this time, or until a waker from [`Moves::add_bell`] is woken.
     Waits(Option<MonoTime>),
 }
 
 impl Moves {
-    /// `bell` is rung when there may be something to do for a turn.
-    pub fn add_bell(&self, bell: Waker) {
-        self.bells.lock().unwrap_or_else(PoisonError::into_inner).push(bell);
+    /// Registers a waker that is woken when a move may be able to make progress.
+    pub fn add_bell(&self, waker: Waker) {
+        self.wakers.lock().unwrap_or_else(PoisonError::into_inner).push(waker);
     }
 
-    /// All moves under way.
+    /// Returns the moves in progress.
     pub fn all(&self) -> Vec<Arc<ReplicaMove>> {
         self.table().values().cloned().collect()
     }
@@ -114,24 +118,24 @@ impl Moves {
 
     pub(crate) fn insert(&self, replica: TopicIdPartition, moved: ReplicaMove) {
         self.table().insert(replica, Arc::new(moved));
-        self.ring();
+        self.wake_movers();
     }
 
     pub(crate) fn remove(&self, replica: TopicIdPartition) {
         self.table().remove(&replica);
     }
 
-    /// Leaves a request to whoever hosts the replicas.
-    pub(crate) fn ask(&self, ask: Ask) {
-        self.asked.lock().unwrap_or_else(PoisonError::into_inner).push(ask);
+    /// Enqueues a request for [`crate::hosting::Hosting`].
+    pub(crate) fn submit(&self, request: MoveRequest) {
+        self.requests.lock().unwrap_or_else(PoisonError::into_inner).push(request);
     }
 
-    pub(crate) fn take_asked(&self) -> Vec<Ask> {
-        std::mem::take(&mut *self.asked.lock().unwrap_or_else(PoisonError::into_inner))
+    pub(crate) fn take_requests(&self) -> Vec<MoveRequest> {
+        std::mem::take(&mut *self.requests.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    fn ring(&self) {
-        self.bells.lock().unwrap_or_else(PoisonError::into_inner).iter().for_each(Waker::wake_by_ref);
+    fn wake_movers(&self) {
+        self.wakers.lock().unwrap_or_else(PoisonError::into_inner).iter().for_each(Waker::wake_by_ref);
     }
 
     fn table(&self) -> MutexGuard<'_, BTreeMap<TopicIdPartition, Arc<ReplicaMove>>> {
@@ -140,42 +144,43 @@ impl Moves {
 }
 
 impl ReplicaMove {
-    /// A move that begins: `log` is the future log in `target`.
+    /// Starts a move. `log` is the future replica in `target`.
     pub(crate) fn new(
         handle: PartitionHandle,
         target: Arc<LogDirState>,
         log: Log,
-        set_aside: PathBuf,
+        deleted_path: PathBuf,
     ) -> Self {
         let future = log.reader();
-        let copying = Copying { phase: Phase::Copying, log: Some(log), next: MonoTime(0) };
+        let copying = CopyState { phase: Phase::Copying, log: Some(log), next: MonoTime(0) };
         Self {
             source: handle.shared.log_dir(),
             handle,
             target,
             future,
-            set_aside,
+            deleted_path,
             copying: Mutex::new(copying),
             outcome: Mutex::default(),
         }
     }
 
-    /// Which replica.
+    /// Returns the partition that is being moved.
     pub fn replica(&self) -> TopicIdPartition {
         self.handle.shared.replica()
     }
 
-    /// How it ended, if it did.
+    /// Returns the outcome, if the move has ended.
     pub(crate) fn outcome(&self) -> Option<Outcome> {
         *self.outcome_slot()
     }
 
-    /// Ends it, unless it has ended; how it has.
+    /// Cancels the move unless it has already ended. Returns its outcome.
     pub(crate) fn cancel(&self) -> Outcome {
         *self.outcome_slot().get_or_insert(Outcome::Cancelled)
     }
 
-    /// Does a piece of it, on the calling thread: copies at most `max_bytes`, or goes on to the next phase.
+    /// Runs one step on the calling thread: copies at most `max_bytes`, and advances to the next phase if the
+    /// copy has caught up.
     pub fn turn(self: &Arc<Self>, broker: &Broker, max_bytes: usize, now: Now) -> Turn {
         let mut copying = self.copying();
         if self.outcome().is_some() {
@@ -188,7 +193,7 @@ impl ReplicaMove {
         if now.mono < copying.next {
             return Turn::Waits(Some(copying.next));
         }
-        if matches!(copying.phase, Phase::Told | Phase::Swapping) {
+        if matches!(copying.phase, Phase::Assigning | Phase::Swapping) {
             return Turn::Waits(None);
         }
         // Reporting the new directory would make a replica under repair electable.
@@ -196,7 +201,7 @@ impl ReplicaMove {
             return Turn::Waits(Some(now.mono.plus_ms(assignments::RETRY_MS)));
         }
         let Some(log) = copying.log.as_mut() else { return Turn::Waits(None) };
-        let (bytes, left) = match self.copy(log, max_bytes, now) {
+        let (bytes, remaining) = match self.copy(log, max_bytes, now) {
             Ok(copied) => copied,
             Err(error) => {
                 copying.log = None;
@@ -205,48 +210,50 @@ impl ReplicaMove {
                 return Turn::Waits(None);
             }
         };
-        if left > REST_BYTES {
+        if remaining > SWAP_LAG_BYTES {
             return Turn::Copied(bytes);
         }
         if copying.phase == Phase::Copying {
-            copying.phase = Phase::Told;
+            copying.phase = Phase::Assigning;
             drop(copying);
-            self.tell_controller(broker);
+            self.assign_target_dir(broker);
         } else {
+            assert_eq!(copying.phase, Phase::Accepted, "the controller knows the target before the swap");
             copying.phase = Phase::Swapping;
-            let log = copying.log.take().expect("it was there just now");
+            let log = copying.log.take().expect("checked above");
             drop(copying);
             self.swap(log, broker);
         }
         Turn::Copied(bytes)
     }
 
-    /// Copies; how many bytes, and about how many are left.
+    /// Returns the bytes copied and an estimate of the bytes left.
     fn copy(&self, log: &mut Log, max_bytes: usize, now: Now) -> Result<(usize, u64), MoveError> {
         let source = self.handle.shared.reader();
         let bytes = log.copy_from(source, max_bytes, now)?;
         let (end, ends) = (log.ends().log_end, source.ends());
-        let left = if end < ends.log_end { source.bytes_between(end, ends.log_end) } else { 0 };
-        // All that can be synced now need not be by the shard, with producers waiting.
-        let job = if left > REST_BYTES { log.background_sync_job() } else { log.sync_job() };
+        let remaining = if end < ends.log_end { source.bytes_between(end, ends.log_end) } else { 0 };
+        // Fsync here, so that the shard has less to fsync while produce requests wait.
+        let job = if remaining > SWAP_LAG_BYTES { log.background_sync_job() } else { log.sync_job() };
         if let Some(job) = job {
             log.synced(job.run(), now).map_err(MoveError::Target)?;
         }
-        Ok((bytes, left))
+        Ok((bytes, remaining))
     }
 
-    /// From now on a failure of the new directory concerns the replica.
-    fn tell_controller(self: &Arc<Self>, broker: &Broker) {
+    /// Sends AssignReplicasToDirs. Once it is accepted, a failure of the new directory takes the replica
+    /// offline.
+    fn assign_target_dir(self: &Arc<Self>, broker: &Broker) {
         let target = self.target.id().unwrap_or(DirectoryId::UNASSIGNED);
         let request = assignments::request(broker, &BTreeMap::from([(self.replica(), target)]));
         let (this, moves) = (self.clone(), broker.moves().clone());
         let on_reply = Box::new(move |answer: Answer| {
             let accepted = matches!(&answer, Ok(ControllerReply::AssignReplicasToDirs(response)) if is_accepted(response));
             if !accepted {
-                tracing::warn!(?answer, "the controller does not take the new directory of a replica");
+                tracing::warn!(?answer, "AssignReplicasToDirs failed for a moved replica; retrying");
             }
             this.copying().phase = if accepted { Phase::Accepted } else { Phase::Refused };
-            moves.ring();
+            moves.wake_movers();
         });
         let verb = ControllerVerb::AssignReplicasToDirs(request);
         broker.controller().submit(ControllerRequest::internal(verb), on_reply);
@@ -255,25 +262,25 @@ impl ReplicaMove {
     fn swap(self: &Arc<Self>, log: Log, broker: &Broker) {
         let (this, waker) = (self.clone(), broker.controller().waker());
         let visit = move |source: &mut Log, now: Now| {
-            let result = this.swap_here(source, log, now);
+            let result = this.swap_on_shard(source, log, now);
             waker.wake_by_ref();
             result
         };
         self.handle.shard.submit_one(Op::Visit(self.handle.slot, Box::new(visit)));
     }
 
-    /// On the thread that owns the log. An error is one of the directory that it lies in.
-    fn swap_here(&self, source: &mut Log, future: Log, now: Now) -> Result<(), Error> {
+    /// Runs on the shard's thread. Returns only errors of the source directory.
+    fn swap_on_shard(&self, source: &mut Log, future: Log, now: Now) -> Result<(), Error> {
         let mut outcome = self.outcome_slot();
         if outcome.is_some() {
             return Ok(());
         }
-        match source.replace_by(future, &self.set_aside, now) {
+        match source.replace_by(future, &self.deleted_path, now) {
             Ok(old) => {
                 *outcome = Some(Outcome::Swapped);
                 self.handle.shared.set_log_dir(self.target.clone());
                 if let Err(error) = old {
-                    // The replica is elsewhere by now.
+                    // The replica is in the target directory by now, so only the source is affected.
                     self.source.observe(&error);
                 }
                 Ok(())
@@ -291,7 +298,8 @@ impl ReplicaMove {
     }
 
     pub(crate) fn fail(&self, error: &MoveError, broker: &Broker) {
-        // The copy of a cancelled move is set aside while its mover may still write or sync there.
+        // A cancelled move's future replica is renamed while the mover may still write or fsync there, so its
+        // errors are expected.
         if *self.outcome_slot().get_or_insert(Outcome::Failed) == Outcome::Cancelled {
             return;
         }
@@ -304,7 +312,7 @@ impl ReplicaMove {
         broker.controller().waker().wake_by_ref();
     }
 
-    fn copying(&self) -> MutexGuard<'_, Copying> {
+    fn copying(&self) -> MutexGuard<'_, CopyState> {
         self.copying.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

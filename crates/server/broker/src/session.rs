@@ -1,8 +1,9 @@
-//! One client's connection above the framing: which request may start now, and what it gathers for the shards.
+//! A client connection above the framing layer: decides when each request may start, and returns the
+//! responses in order.
 //!
-//! Kafka processes one request of a connection at a time, and clients lean on that. Here consecutive produces overlap,
-//! because their shards keep their order; any other request is a barrier: it starts when everything before it is
-//! answered, and nothing after it starts before it is answered itself.
+//! Kafka processes one request per connection at a time, and clients rely on that. Here consecutive Produce
+//! requests are pipelined, because the shards preserve their order. Any other request is a barrier: it starts
+//! when all earlier requests have completed, and no later request starts before it completes.
 //!
 //! ```text
 //!   P P P | M | F…………(parked)……… | P P
@@ -24,10 +25,9 @@ use wire::output::Output;
 use wire::reader::Reader;
 
 use crate::access::SaslListener;
-use crate::access::audit::Change;
+use crate::access::audit::AuditedRequest;
 use crate::access::login::LoginState;
 use crate::apis::api_versions::last_version;
-use crate::apis::fetch::ParkedFetch;
 use crate::apis::{delegation_tokens, error_response};
 use crate::broker::Broker;
 use crate::call::Call;
@@ -35,37 +35,38 @@ pub use crate::call::Gathered;
 use crate::context::{ConnectionContext, RequestContext};
 use crate::controller::Submission;
 use crate::dispatch::{self, Permission};
+use crate::fetch::ParkedFetch;
 use crate::replies::{Replies, Reply, Tickets};
 use crate::shard::ShardOps;
 
-/// Produces of one connection that may be under way together.
-const PIPELINE: usize = 256;
+/// The maximum number of Produce requests in flight per connection.
+const MAX_IN_FLIGHT_PRODUCES: usize = 256;
 
-/// A connection of a client.
+/// The state of one client connection.
 pub struct BrokerSession {
     broker: Arc<Broker>,
     connection: Arc<ConnectionContext>,
     replies: Arc<Replies>,
     tickets: Tickets,
-    /// Answers that may go out.
+    /// Replies that are ready to send.
     ready: VecDeque<Reply>,
-    /// Answers may have come since the last look.
-    must_look: bool,
+    /// Replies may have arrived since the last poll.
+    must_poll: bool,
     gathered: Gathered,
-    /// A request that waits for those before it.
-    held: Option<(RequestHeader, Reader, Frame)>,
-    /// The request under way is a barrier.
-    exclusive: bool,
-    /// The request in flight, if it is for the audit log.
-    change: Option<Box<Change>>,
+    /// A barrier request that waits for the earlier ones to complete.
+    deferred: Option<(RequestHeader, Reader, Frame)>,
+    /// The request in flight is a barrier.
+    is_barrier: bool,
+    /// The request in flight, if it is audited.
+    audited: Option<Box<AuditedRequest>>,
     /// The API and start of each request whose latency is not counted yet, oldest first.
     started: VecDeque<(ApiKey, MonoTime)>,
-    /// How many of those have their response.
+    /// How many of those have been responded to.
     responded: usize,
 }
 
 impl BrokerSession {
-    /// A new connection; `waker` makes its driver look again.
+    /// Creates the session of a new connection. `waker` makes the runtime poll it again.
     pub fn new(broker: Arc<Broker>, connection: ConnectionContext, waker: Waker) -> Self {
         let caller =
             broker.access().caller(Principal::anonymous(), connection.peer, &connection.listener.name, false);
@@ -75,7 +76,7 @@ impl BrokerSession {
             replies: Replies::new(waker.clone()),
             tickets: Tickets::default(),
             ready: VecDeque::new(),
-            must_look: false,
+            must_poll: false,
             gathered: Gathered {
                 ops: ShardOps::default(),
                 heard: None,
@@ -87,9 +88,9 @@ impl BrokerSession {
                 software: None,
                 share_connection: None,
             },
-            held: None,
-            exclusive: false,
-            change: None,
+            deferred: None,
+            is_barrier: false,
+            audited: None,
             started: VecDeque::new(),
             responded: 0,
         }
@@ -105,7 +106,7 @@ impl BrokerSession {
         self.gathered.login = Some(Box::new(LoginState::new(listener, now)));
     }
 
-    /// Checks that the connection may send this request at all.
+    /// Checks that the connection's authentication state allows this request.
     fn admit(&mut self, header: &RequestHeader, permission: Permission, now: Now) -> Result<(), Close> {
         let (access, caller) = (self.broker.access(), &self.gathered.caller);
         if let Some(login) = &mut self.gathered.login {
@@ -155,27 +156,27 @@ impl BrokerSession {
         self.gathered.login.as_ref()?.deadline
     }
 
-    /// Completes the response to the last request that was started.
+    /// Applies throttling and auditing to the response to the most recent request.
     fn finish_last(&mut self, response: &mut Output) {
         if let Some(throttle) = &mut self.gathered.throttle {
             throttle.on_response(response);
         }
-        if let Some(change) = self.change.take() {
-            change.finish(response);
+        if let Some(audited) = self.audited.take() {
+            audited.finish(response);
         }
     }
 
     fn start(&mut self, header: RequestHeader, body: Reader, frame: Frame, now: Now) -> Result<(), Close> {
         let &(_, permission, handler) = {
             let is_controller = self.connection.listener.is_controller;
-            // An api has one handler, for a version that is not stable too.
+            // An unstable version has the same handler as the last stable one.
             let api =
                 header.api_key.api().filter(|api| header.api_version == last_version(&self.broker, api));
             dispatch::route(is_controller, header.api_key, api.map_or(header.api_version, |api| api.max))?
         };
         self.admit(&header, permission, now)?;
         self.count_against_quotas(&header, permission, frame.bytes.len(), now);
-        self.exclusive = header.api_key != ApiKey::PRODUCE;
+        self.is_barrier = header.api_key != ApiKey::PRODUCE;
         self.broker.metrics().count_request(header.api_key);
         self.started.push_back((header.api_key, now.mono));
         self.stay_awake();
@@ -190,8 +191,8 @@ impl BrokerSession {
             gathered: &mut self.gathered,
             now,
         };
-        if self.exclusive && permission.is_administrative() && self.broker.access().is_auditing() {
-            self.change = Some(Change::of(&call));
+        if self.is_barrier && permission.is_administrative() && self.broker.access().is_auditing() {
+            self.audited = Some(AuditedRequest::of(&call));
         }
         let allowed = match permission {
             Permission::OnCluster(operations) => call.rights().cluster_any(operations).inspect(|()| {
@@ -210,15 +211,15 @@ impl BrokerSession {
         }
     }
 
-    /// What is answered until [`BrokerSession::look`] need not wake this connection.
+    /// Suppresses wake-ups until [`BrokerSession::poll_replies`].
     fn stay_awake(&mut self) {
-        if !std::mem::replace(&mut self.must_look, true) {
+        if !std::mem::replace(&mut self.must_poll, true) {
             self.replies.stay_awake();
         }
     }
 
-    fn look(&mut self) {
-        self.must_look = false;
+    fn poll_replies(&mut self) {
+        self.must_poll = false;
         self.tickets.look(&self.replies, &mut self.ready);
     }
 }
@@ -226,10 +227,10 @@ impl BrokerSession {
 impl Session for BrokerSession {
     fn accepts(&self) -> bool {
         let outstanding = self.tickets.outstanding();
-        self.held.is_none()
-            && self.change.is_none()
+        self.deferred.is_none()
+            && self.audited.is_none()
             && self.muted_until().is_none()
-            && (outstanding == 0 || (!self.exclusive && outstanding < PIPELINE))
+            && (outstanding == 0 || (!self.is_barrier && outstanding < MAX_IN_FLIGHT_PRODUCES))
     }
 
     fn on_frame(&mut self, frame: Frame, now: Now) -> Result<(), Close> {
@@ -246,7 +247,7 @@ impl Session for BrokerSession {
         let header = RequestHeader::decode(&mut body)
             .map_err(|error| Close(format!("unreadable request header: {error}")))?;
         if header.api_key != ApiKey::PRODUCE && self.tickets.outstanding() > 0 {
-            self.held = Some((header, body, frame));
+            self.deferred = Some((header, body, frame));
             return Ok(());
         }
         self.start(header, body, frame, now)
@@ -271,9 +272,9 @@ impl Session for BrokerSession {
             self.stay_awake();
             self.gathered.parked = parked.advance(&self.broker, &self.replies, &self.gathered.waker, now);
         }
-        self.look();
+        self.poll_replies();
         if self.tickets.outstanding() == 0
-            && let Some((header, body, frame)) = self.held.take()
+            && let Some((header, body, frame)) = self.deferred.take()
         {
             self.start(header, body, frame, now)?;
         }
@@ -297,12 +298,13 @@ impl Session for BrokerSession {
                 }
                 Some(Reply::Silent) => self.responded += 1,
                 Some(Reply::Close(reason)) => return Some(Err(Close(reason))),
-                None if self.must_look => self.look(),
+                None if self.must_poll => self.poll_replies(),
                 None => break,
             }
         }
-        // The last reply before it has just left, so nobody else will wake the connection for what was held back.
-        if self.held.is_some() && self.tickets.outstanding() == 0 {
+        // The last earlier reply has just been sent, so nothing else would wake the connection to start the
+        // held request.
+        if self.deferred.is_some() && self.tickets.outstanding() == 0 {
             self.gathered.waker.wake_by_ref();
         }
         None

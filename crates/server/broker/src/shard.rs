@@ -1,15 +1,17 @@
-//! A shard: the partitions that one thread at a time works on, and the queue by which others reach them.
+//! A shard: a set of partitions that one thread at a time appends to, and the operations that other threads
+//! submit to it.
 //!
 //! ```text
-//!  connections ──► ShardQueue ──► Shard::run: stage all ─► one write per partition ─► answers ─► wakes
-//!  sync pool   ──►    (ops)                                        └─► sync jobs ──► sync pool
+//!  connections ──► ShardQueue ──► Shard::run: stage all ─► one write per partition ─► replies ─► wake-ups
+//!  sync pool   ──►    (ops)                                        └─► fsync jobs ──► sync pool
 //! ```
-//! A plain value: whoever drives it brings the ops and the time, and carries out the effects. Invariants: a partition has
-//! at most one sync under way; nobody is woken before everything that was drained together is answered.
+//! It has no thread or clock: the caller supplies the operations and the time, and executes the [`Effects`].
+//! Wake-ups are among them, so a connection sees all replies of a run at once. Invariant: a partition has at
+//! most one fsync in flight. `HostedReplica::settle` starts one only while its `syncing` flag is clear.
 
 mod appender;
-mod hosted;
 mod queue;
+mod replica;
 mod verifications;
 
 use std::sync::Arc;
@@ -31,106 +33,108 @@ use crate::partition::{PartitionShared, Slot, Standing};
 
 pub(crate) use appender::origin_of;
 pub use appender::{Appender, CoordinatorPart, MISPLACED, MarkerPart, OnWritten, Outcome, Told, Woken};
-use hosted::Hosted;
-pub use hosted::{Follow, Followed, OnFollowed};
 pub use queue::{ShardOps, ShardQueue};
+use replica::HostedReplica;
+pub use replica::{Follow, Followed, OnFollowed};
 use verifications::Verifications;
 pub use verifications::{Verdict, Verification};
 
-/// One thing to do for a partition.
+/// An operation on one partition, or on all partitions of a shard.
 pub enum Op {
-    /// A batch.
+    /// Appends a batch.
     Append(Append),
-    /// A batch that is part of a transaction, if the transaction's coordinator knows of that.
+    /// Appends a transactional batch, once the coordinator has confirmed that the partition is in the
+    /// transaction.
     AppendInTransaction(Append, Verification),
-    /// The coordinator says whether a producer's partition takes part.
+    /// The transaction coordinator's verification result for a producer.
     Verified(Slot, Producer, Verdict),
-    /// Tells when everything that is in the log now is committed.
+    /// Notifies the appender when the high watermark reaches the current log end offset.
     AwaitCommit(Slot, Appender),
-    /// Tells when the logs of all in sync begin there or later, or the time is over.
+    /// Calls back when every ISR member's log start offset has reached this offset, or at the deadline.
     AwaitLogStart(Slot, Offset, MonoTime, OnLogStart),
-    /// A log to own from now on.
+    /// Takes ownership of a log.
     Adopt(Box<Adopt>),
-    /// Another configuration.
+    /// Changes the log's config.
     Configure(Slot, Arc<LogConfig>),
-    /// This node leads or follows from now on, or others must have what it leads.
+    /// Applies a new leader, leader epoch or ISR.
     Stand(Slot, Standing),
-    /// A sync ended.
+    /// An fsync has completed.
     Synced(Slot, Synced),
-    /// The log is handed back, to be closed or deleted.
+    /// Hands the log back, to be closed or deleted.
     Release(Slot, Box<dyn FnOnce(Log) + Send>),
-    /// Something to do with the log on the thread that owns it, such as a step of a compaction. An error takes the log
-    /// offline. Dropped if the log is not here.
+    /// Runs a closure on the log, such as a step of a compaction. An error takes the log offline. The closure
+    /// is dropped if the log is no longer here.
     Visit(Slot, Visit),
-    /// The log's directory failed.
+    /// The log's directory has failed.
     TakeOffline(Slot),
-    /// A follower has come further.
+    /// A follower has fetched at an offset.
     Fetched(Slot, Fetched),
-    /// This process of a broker is alive, as the metadata say: it may be in sync, in all partitions.
+    /// The metadata shows this broker as active in this broker epoch, so it may join the ISR of any
+    /// partition.
     IsAlive(NodeId, BrokerEpoch),
-    /// What the leader of an epoch has for this follower.
+    /// Applies a fetch response from the leader of this epoch to the follower's log.
     Follow(Slot, LeaderEpoch, Follow, OnFollowed),
-    /// The controller will not have the ISR that was asked for in this epoch of the partition.
+    /// The controller rejected the ISR change that was proposed in this partition epoch.
     InSyncRefused(Slot, i32),
-    /// Followers that have lagged for longer than so many ms are to be left out, in all partitions.
+    /// Shrinks every ISR by the followers that have lagged for longer than this many ms.
     CheckInSync(i64),
-    /// Retention, for all partitions.
+    /// Applies retention to all partitions.
     Maintain,
-    /// Producers that have been idle for too long are forgotten, in all partitions.
+    /// Expires idle producers in all partitions.
     ExpireProducers,
 }
 
-/// Told that a log begins elsewhere for everybody, or why that is not known.
+/// The callback of [`Op::AwaitLogStart`].
 pub type OnLogStart = Box<dyn FnOnce(Result<(), ErrorCode>) + Send>;
 
-/// What an [`Op::Visit`] does.
+/// The closure of an [`Op::Visit`].
 pub type Visit = Box<dyn FnOnce(&mut Log, Now) -> Result<(), storage::Error> + Send>;
 
 /// A batch to append.
 pub struct Append {
-    /// Where.
+    /// The partition.
     pub slot: Slot,
-    /// The batch as it was sent.
+    /// The batch as it was received.
     pub batch: Bytes,
-    /// When its appender is answered.
+    /// When the append is acknowledged.
     pub acks: Acks,
-    /// Who is told what came of it.
+    /// The recipient of the result.
     pub appender: Appender,
 }
 
-/// A log that comes to a shard.
+/// A log that is handed to a shard.
 pub struct Adopt {
-    /// Its place, given by the queue.
+    /// The slot from [`ShardQueue::reserve`].
     pub slot: Slot,
     /// The log.
     pub log: Log,
-    /// Its shared side.
+    /// The partition's shared state.
     pub shared: Arc<PartitionShared>,
-    /// What governs it.
+    /// The log's config.
     pub config: Arc<LogConfig>,
-    /// What this node is to it.
+    /// The initial leader and ISR state.
     pub standing: Standing,
-    /// Where it asks for another ISR.
+    /// Where the leader submits ISR changes.
     pub in_sync: Arc<InSync>,
 }
 
-/// What a shard asks its driver to do after a run.
+/// The work that a shard leaves to its caller after a run.
 #[derive(Default)]
 pub struct Effects {
-    /// Those that have an answer.
+    /// The connections and coordinators to wake, and callbacks to run.
     pub wakes: Vec<Woken>,
-    /// Syncs to run elsewhere; their end comes back as [`Op::Synced`].
+    /// Fsyncs to run on another thread. Each result comes back as [`Op::Synced`].
     pub syncs: Vec<(Slot, SyncJob)>,
-    /// Bytes that may go to the disk when there is time, elsewhere.
+    /// File ranges whose write-back can be started in the background.
     pub write_backs: Vec<WriteBack>,
-    /// Logs that went offline, by name with the reason.
+    /// The logs that went offline, each as its name and the reason.
     pub failures: Vec<String>,
-    /// There is a log whose `cleanup.policy` has `compact`, which it may not have had before.
+    /// A log whose `cleanup.policy` includes `compact` was adopted or reconfigured.
     pub has_compacted: bool,
 }
 
 impl Effects {
-    /// Wakes those that have an answer.
+    /// Performs and clears the wake-ups.
     pub fn wake(&mut self) {
         for woken in self.wakes.drain(..) {
             woken.wake();
@@ -138,72 +142,72 @@ impl Effects {
     }
 }
 
-/// Partitions that are worked on together.
+/// A set of partitions that one thread at a time works on.
 #[derive(Default)]
 pub struct Shard {
-    slots: Vec<Option<Hosted>>,
-    /// Slots with something staged in this run, each once.
+    slots: Vec<Option<HostedReplica>>,
+    /// The slots to settle at the end of this run, each listed once.
     touched: Vec<Slot>,
     verifications: Verifications,
-    /// When the first log asks for a look: see [`Hosted::next_timeout`].
+    /// The earliest [`HostedReplica::next_timeout`] of any partition.
     next_timeout: Option<MonoTime>,
 }
 
 impl Shard {
-    /// Does all of `ops`, leaving it empty, and says in `effects` what is left to others.
+    /// Drains and runs `ops`, and adds the caller's follow-up work to `effects`.
     pub fn run(&mut self, ops: &mut Vec<Op>, now: Now, effects: &mut Effects) {
         for op in ops.drain(..) {
-            self.on(op, now, effects);
+            self.handle(op, now, effects);
         }
         if self.next_timeout.is_some_and(|at| at <= now.mono) {
             self.on_timeout(now, effects);
         }
         let mut touched = std::mem::take(&mut self.touched);
         for slot in touched.drain(..) {
-            let Some(hosted) = self.get(slot) else { continue };
-            hosted.is_touched = false;
-            hosted.settle(slot, now, effects);
-            if let Some(at) = hosted.next_timeout() {
-                self.look_at(at);
+            let Some(replica) = self.get(slot) else { continue };
+            replica.is_touched = false;
+            replica.settle(slot, now, effects);
+            if let Some(at) = replica.next_timeout() {
+                self.schedule_timeout(at);
             }
         }
         self.touched = touched;
     }
 
-    /// When [`Shard::run`] must be called at the latest, if only with no ops.
+    /// Returns when [`Shard::run`] must be called next, even without operations.
     pub fn next_timeout(&self) -> Option<MonoTime> {
         self.next_timeout
     }
 
-    fn on(&mut self, op: Op, now: Now, effects: &mut Effects) {
+    fn handle(&mut self, op: Op, now: Now, effects: &mut Effects) {
         match op {
             Op::Append(append) => {
                 if let Appender::Marker(part) = &append.appender {
-                    self.verifications.ended(append.slot, &part.marker);
+                    self.verifications.on_marker(append.slot, &part.marker);
                 }
                 self.stage(append, now, effects);
             }
             Op::AppendInTransaction(append, verification) => {
                 self.append_in_transaction(append, verification, now, effects);
             }
-            Op::Verified(slot, producer, verdict) => self.verified(slot, producer, verdict, now, effects),
+            Op::Verified(slot, producer, verdict) => self.on_verified(slot, producer, verdict, now, effects),
             Op::AwaitCommit(slot, appender) => match self.get(slot) {
-                Some(hosted) => {
-                    hosted.await_commit(appender);
+                Some(replica) => {
+                    replica.await_commit(appender);
                     self.touch(slot);
                 }
-                None => appender.refuse_gone(effects),
+                None => appender.reject_not_leader(effects),
             },
-            Op::AwaitLogStart(slot, log_start, until, then) => match self.get(slot) {
-                Some(hosted) => {
-                    hosted.await_log_start(log_start, until, then);
+            Op::AwaitLogStart(slot, log_start, deadline, callback) => match self.get(slot) {
+                Some(replica) => {
+                    replica.await_log_start(log_start, deadline, callback);
                     self.touch(slot);
                 }
-                None => then(Err(ErrorCode::NOT_LEADER_OR_FOLLOWER)),
+                None => callback(Err(ErrorCode::NOT_LEADER_OR_FOLLOWER)),
             },
             Op::Synced(slot, synced) => {
-                if let Some(hosted) = self.get(slot) {
-                    hosted.synced(slot, synced, now, effects);
+                if let Some(replica) = self.get(slot) {
+                    replica.on_synced(slot, synced, now, effects);
                     self.touch(slot);
                 }
             }
@@ -211,70 +215,71 @@ impl Shard {
                 let slot = adopt.slot;
                 effects.has_compacted |= adopt.config.cleanup_policy.compact;
                 self.adopt(*adopt, now);
-                // What a crash left may not be on disk yet: where that counts, nothing is readable before it is.
+                // Records recovered after a crash may not be on disk yet. If the topic requires an fsync,
+                // this starts it, and they are not readable before it completes.
                 self.touch(slot);
             }
             Op::Configure(slot, config) => {
-                if let Some(hosted) = self.get(slot) {
+                if let Some(replica) = self.get(slot) {
                     effects.has_compacted |= config.cleanup_policy.compact;
-                    hosted.configure(config);
+                    replica.configure(config);
                     self.touch(slot);
                 }
             }
             Op::Stand(slot, standing) => {
-                if let Some(hosted) = self.get(slot) {
-                    hosted.stand(standing, now, effects);
+                if let Some(replica) = self.get(slot) {
+                    replica.apply_leader_state(standing, now, effects);
                     self.touch(slot);
                 }
             }
             Op::Fetched(slot, fetched) => {
-                if let Some(hosted) = self.get(slot) {
-                    hosted.fetched(fetched, now);
+                if let Some(replica) = self.get(slot) {
+                    replica.on_follower_fetch(fetched, now);
                     self.touch(slot);
                 }
             }
             Op::IsAlive(node, epoch) => {
-                self.slots.iter_mut().flatten().for_each(|hosted| hosted.is_alive(node, epoch));
+                self.slots.iter_mut().flatten().for_each(|replica| replica.on_broker_active(node, epoch));
             }
             Op::Follow(slot, epoch, follow, on_followed) => match self.get(slot) {
-                Some(hosted) => {
-                    hosted.follow(epoch, follow, on_followed, now, effects);
+                Some(replica) => {
+                    replica.follow(epoch, follow, on_followed, now, effects);
                     self.touch(slot);
                 }
                 None => on_followed(Followed::Refused),
             },
             Op::InSyncRefused(slot, partition_epoch) => {
-                if let Some(hosted) = self.get(slot) {
-                    hosted.in_sync_refused(partition_epoch);
+                if let Some(replica) = self.get(slot) {
+                    replica.on_isr_rejected(partition_epoch);
                     self.touch(slot);
                 }
             }
             Op::CheckInSync(lag_ms) => {
-                self.slots.iter_mut().flatten().for_each(|hosted| hosted.check_in_sync(lag_ms, now));
+                self.slots.iter_mut().flatten().for_each(|replica| replica.maybe_shrink_isr(lag_ms, now));
             }
             Op::Visit(slot, visit) => {
-                if let Some(hosted) = self.get(slot) {
-                    hosted.visit(visit, now, effects);
-                    let next = hosted.next_timeout();
-                    next.into_iter().for_each(|at| self.look_at(at));
+                if let Some(replica) = self.get(slot) {
+                    replica.visit(visit, now, effects);
+                    let next = replica.next_timeout();
+                    next.into_iter().for_each(|at| self.schedule_timeout(at));
                 }
             }
             Op::TakeOffline(slot) => {
-                if let Some(hosted) = self.get(slot) {
-                    hosted.take_offline(effects);
+                if let Some(replica) = self.get(slot) {
+                    replica.take_offline(effects);
                 }
             }
             Op::Release(slot, take) => self.release(slot, take, now, effects),
             Op::Maintain => {
-                let hosted = self.slots.iter_mut().flatten();
-                let next = hosted.filter_map(|hosted| {
-                    hosted.maintain(now, effects);
-                    hosted.next_timeout()
+                let replica = self.slots.iter_mut().flatten();
+                let next = replica.filter_map(|replica| {
+                    replica.maintain(now, effects);
+                    replica.next_timeout()
                 });
-                next.min().into_iter().for_each(|at| self.look_at(at));
+                next.min().into_iter().for_each(|at| self.schedule_timeout(at));
             }
             Op::ExpireProducers => {
-                self.slots.iter_mut().flatten().for_each(|hosted| hosted.expire_producers(now));
+                self.slots.iter_mut().flatten().for_each(|replica| replica.expire_producers(now));
             }
         }
     }
@@ -282,12 +287,12 @@ impl Shard {
     fn stage(&mut self, append: Append, now: Now, effects: &mut Effects) {
         let slot = append.slot;
         match self.get(slot) {
-            Some(hosted) => {
-                if hosted.stage(append, now, effects) && !std::mem::replace(&mut hosted.is_touched, true) {
+            Some(replica) => {
+                if replica.stage(append, now, effects) && !std::mem::replace(&mut replica.is_touched, true) {
                     self.touched.push(slot);
                 }
             }
-            None => append.appender.refuse_gone(effects),
+            None => append.appender.reject_not_leader(effects),
         }
     }
 
@@ -296,46 +301,46 @@ impl Shard {
         if self.slots.len() <= index {
             self.slots.resize_with(index + 1, || None);
         }
-        debug_assert!(self.slots[index].is_none(), "a slot is given out again only after its release");
-        self.slots[index] = Some(Hosted::new(adopt, now));
+        debug_assert!(self.slots[index].is_none(), "a slot is reused only after its release");
+        self.slots[index] = Some(HostedReplica::new(adopt, now));
     }
 
-    /// Everything staged is written and answered before the log leaves.
+    /// Writes the staged batches and completes all waiters before it hands the log back.
     fn release(&mut self, slot: Slot, take: Box<dyn FnOnce(Log) + Send>, now: Now, effects: &mut Effects) {
-        if let Some(hosted) = self.get(slot) {
-            hosted.settle(slot, now, effects);
-            let hosted = self.slots[slot.index as usize].take().expect("it was there just now");
-            take(hosted.release(effects));
+        if let Some(replica) = self.get(slot) {
+            replica.settle(slot, now, effects);
+            let replica = self.slots[slot.index as usize].take().expect("checked above");
+            take(replica.release(effects));
         }
     }
 
     fn on_timeout(&mut self, now: Now, effects: &mut Effects) {
         self.next_timeout = None;
         for index in 0..self.slots.len() {
-            let Some(hosted) = &mut self.slots[index] else { continue };
-            let slot = hosted.slot();
-            hosted.remove_deleted_files(now, effects);
-            match hosted.next_timeout() {
+            let Some(replica) = &mut self.slots[index] else { continue };
+            let slot = replica.slot();
+            replica.remove_deleted_files(now, effects);
+            match replica.next_timeout() {
                 Some(at) if at <= now.mono => self.touch(slot),
-                Some(at) => self.look_at(at),
+                Some(at) => self.schedule_timeout(at),
                 None => {}
             }
         }
     }
 
-    fn get(&mut self, slot: Slot) -> Option<&mut Hosted> {
-        self.slots.get_mut(slot.index as usize)?.as_mut().filter(|hosted| hosted.slot() == slot)
+    fn get(&mut self, slot: Slot) -> Option<&mut HostedReplica> {
+        self.slots.get_mut(slot.index as usize)?.as_mut().filter(|replica| replica.slot() == slot)
     }
 
     fn touch(&mut self, slot: Slot) {
-        if let Some(hosted) = self.get(slot)
-            && !std::mem::replace(&mut hosted.is_touched, true)
+        if let Some(replica) = self.get(slot)
+            && !std::mem::replace(&mut replica.is_touched, true)
         {
             self.touched.push(slot);
         }
     }
 
-    fn look_at(&mut self, at: MonoTime) {
+    fn schedule_timeout(&mut self, at: MonoTime) {
         self.next_timeout = Some(self.next_timeout.map_or(at, |next| next.min(at)));
     }
 }

@@ -1,4 +1,5 @@
-//! What the coordinators of this node know, for the metrics page. A partition that is still loading contributes nothing.
+//! Snapshots of this node's coordinator state, for the metrics page. A partition that is still loading
+//! contributes nothing.
 
 use std::sync::Arc;
 
@@ -7,20 +8,20 @@ use base::time::WallTime;
 use groups::list::{list, member_count};
 use protocol::messages::list_groups_request::ListGroupsRequest;
 
-use crate::apis::gather::gather;
 use crate::broker::Broker;
+use crate::gather::gather;
 
 /// A group that this node coordinates.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct GroupStatistics {
-    /// Its id.
+    /// The group id.
     pub id: String,
-    /// Its state, as ListGroups names it.
+    /// The group state, as ListGroups names it.
     pub state: String,
-    /// The number of its members.
+    /// The number of members.
     pub members: usize,
-    /// Its committed offsets, by topic and partition.
+    /// The committed offsets, by topic and partition.
     pub offsets: Vec<(String, i32, Offset)>,
 }
 
@@ -36,7 +37,7 @@ pub struct ShareProgress {
     pub partition: i32,
     /// Delivery is complete below this offset.
     pub start_offset: Offset,
-    /// The number of complete records above it.
+    /// The number of records above the start offset whose delivery is complete.
     pub complete: i64,
 }
 
@@ -48,7 +49,7 @@ impl Broker {
         let parts = gather(vec![Vec::new(); partitions.len()], |all| finish(all.concat()));
         for (partition, part) in partitions.into_iter().zip(parts) {
             let image = self.image();
-            shares.coordinators.look_at(partition, move |shard| {
+            shares.coordinators.read_partition(partition, move |shard| {
                 let Ok(shard) = shard else { return };
                 let started = shard.committed().states().filter(|(_, state)| state.start_offset >= 0);
                 let progress = started.filter_map(|(key, state)| {
@@ -60,7 +61,7 @@ impl Broker {
                         complete: state.complete_count.max(0).into(),
                     })
                 });
-                part.give(progress.collect());
+                part.complete(progress.collect());
             });
         }
     }
@@ -71,7 +72,7 @@ impl Broker {
         let parts =
             gather(vec![Vec::new(); partitions.len()], |all| finish(all.into_iter().flatten().collect()));
         for (partition, part) in partitions.into_iter().zip(parts) {
-            self.groups().look_at(partition, move |shard| {
+            self.groups().read_partition(partition, move |shard| {
                 let Ok(shard) = shard else { return };
                 let (coordinator, groups) = (shard.soft(), shard.committed());
                 let listed =
@@ -88,12 +89,13 @@ impl Broker {
                             state: group.group_state,
                         }
                     });
-                part.give(listed.collect());
+                part.complete(listed.collect());
             });
         }
     }
 
-    /// Calls `finish` with the state and the start of the latest transaction of each transactional id, on any thread.
+    /// Calls `finish` with the state and the start of the latest transaction of each transactional id, on any
+    /// thread.
     pub fn transaction_statistics(
         &self,
         finish: impl FnOnce(Vec<(&'static str, Option<WallTime>)>) + Send + 'static,
@@ -101,9 +103,9 @@ impl Broker {
         let partitions = self.transactions().partitions();
         let parts = gather(vec![Vec::new(); partitions.len()], |all| finish(all.concat()));
         for (partition, part) in partitions.into_iter().zip(parts) {
-            self.transactions().look_at(partition, move |shard| {
+            self.transactions().read_partition(partition, move |shard| {
                 let Ok(shard) = shard else { return };
-                part.give(
+                part.complete(
                     shard
                         .committed()
                         .iter()

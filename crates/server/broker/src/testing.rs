@@ -1,4 +1,4 @@
-//! A broker without a node around it, for tests.
+//! Test fixtures: a broker without a runtime, and a metadata image.
 
 use std::sync::Arc;
 use std::task::Waker;
@@ -18,7 +18,7 @@ use crate::controller::ControllerHandle;
 use crate::log_dirs::LogDirState;
 use crate::queue::Queue;
 
-/// Broker 1 with these log directories, that was told of no metadata and wakes nobody.
+/// Returns broker 1 with these log directories, an empty metadata image and no-op wakers.
 pub(crate) fn broker(dirs: &[Arc<LogDirState>]) -> Arc<Broker> {
     let paths: Vec<_> = dirs.iter().map(|dir| dir.path().display().to_string()).collect();
     let set = [
@@ -31,7 +31,7 @@ pub(crate) fn broker(dirs: &[Arc<LogDirState>]) -> Arc<Broker> {
     ];
     let set = set.into_iter().filter(|(_, value)| !value.is_empty());
     let set = set.map(|(name, value)| (name.to_owned(), value.to_owned()));
-    let config = NodeConfig::parse(set.collect()).expect("it is one of Kafka's");
+    let config = NodeConfig::parse(set.collect()).expect("the config is valid");
     let handle = Arc::new(ControllerHandle::new(Waker::noop().clone()));
     let image = Arc::new(Image::empty("cluster"));
     let groups = Arc::new(Queue::new(Waker::noop().clone()));
@@ -50,16 +50,16 @@ pub(crate) fn broker(dirs: &[Arc<LogDirState>]) -> Arc<Broker> {
     Arc::new(broker)
 }
 
-/// The metadata of a cluster of broker 1 with these topics, each with so many partitions.
+/// Returns an image with broker 1 and these topics, given as name and partition count.
 pub(crate) fn image(topics: &[(&str, i32)]) -> Image {
     let mut image = Image::empty("cluster");
     let mut replay = |record: MetadataRecord| {
         let stamp = Stamp::new(image.offset().next(), LeaderEpoch(0));
-        image.replay(stamp, &record).expect("records that fit");
+        image.replay(stamp, &record).expect("the record is valid");
     };
     replay(MetadataRecord::RegisterBroker(RegisterBrokerRecord { broker_id: 1, ..Default::default() }));
-    for (place, (name, count)) in topics.iter().enumerate() {
-        let topic_id = Uuid::from_u128(100 + place as u128);
+    for (position, (name, count)) in topics.iter().enumerate() {
+        let topic_id = Uuid::from_u128(100 + position as u128);
         replay(MetadataRecord::Topic(TopicRecord {
             name: (*name).to_owned(),
             topic_id,

@@ -1,11 +1,11 @@
-//! The transactions that this broker coordinates, and the way to those that others do.
+//! The transaction coordinators of this broker, and requests to those of other brokers.
 //!
 //! ```text
-//!  producers ─► TransactionCoordinators ─► the machine of the id's partition ─► markers ─► partitions, here and elsewhere
-//!  shards    ─► join ─► that machine, or the broker that has it
+//!  producers ─► TransactionCoordinators ─► the id's coordinator ─► markers ─► local and remote partitions
+//!  shards    ─► verification ─► the id's coordinator, local or remote
 //! ```
 
-pub(crate) mod join;
+pub(crate) mod add_partition;
 pub(crate) mod markers;
 
 use std::sync::Arc;
@@ -23,9 +23,9 @@ use wire::output::Output;
 use crate::broker::Broker;
 use crate::coordinator::{CoordinatorQueue, Event, Leading, Logged, OnEffect, OnReply};
 
-/// The queue to the coordinators of transactions.
+/// The event queue of the transaction coordinators.
 pub type TransactionQueue = CoordinatorQueue<TransactionCoordinator>;
-/// What a coordinator of transactions knows.
+/// The state of one transaction coordinator partition.
 pub type TransactionShard = Shard<TransactionCoordinator>;
 
 impl Logged for TransactionCoordinator {
@@ -40,53 +40,59 @@ impl Logged for TransactionCoordinator {
     }
 }
 
-/// The way to the transactions of this broker.
+/// The handle to this broker's transaction coordinators.
 pub type TransactionCoordinators = Leading<TransactionCoordinator>;
 
 impl TransactionCoordinators {
-    /// Has the coordinator of a transactional id decide.
-    pub(crate) fn decide(&self, image: &Image, id: &str, verb: Verb, on_reply: OnReply<Reply>) {
+    /// Submits an operation to the coordinator of a transactional id.
+    pub(crate) fn submit(&self, image: &Image, id: &str, verb: Verb, on_reply: OnReply<Reply>) {
         self.queue.submit_one(Event::Decide(Self::partition_of(image, id), verb, on_reply));
     }
 
-    /// The same for what may need a producer id that nobody has.
-    pub(crate) fn decide_with_id(
+    /// Like [`Self::submit`]. If the coordinator needs a new producer id, allocates one and submits the
+    /// operation again.
+    pub(crate) fn submit_with_producer_id(
         broker: &Arc<Broker>,
         id: &str,
         verb: impl Fn(Option<ProducerId>) -> Verb + Send + 'static,
         on_reply: OnReply<Reply>,
     ) {
-        let (asking, id_again) = (broker.clone(), id.to_owned());
+        let (shared_broker, owned_id) = (broker.clone(), id.to_owned());
         let first = verb(None);
-        let on_first: OnReply<Reply> = Box::new(move |reply| {
+        let on_first_reply: OnReply<Reply> = Box::new(move |reply| {
             if reply != Ok(Reply::WantsProducerId) {
                 return on_reply(reply);
             }
-            let again = asking.clone();
-            asking.producer_ids().take(Box::new(move |fresh| match fresh {
-                Ok(fresh) => {
-                    again.transactions().decide(&again.image(), &id_again, verb(Some(fresh)), on_reply);
+            let retry_broker = shared_broker.clone();
+            shared_broker.producer_ids().take(Box::new(move |producer_id| match producer_id {
+                Ok(producer_id) => {
+                    retry_broker.transactions().submit(
+                        &retry_broker.image(),
+                        &owned_id,
+                        verb(Some(producer_id)),
+                        on_reply,
+                    );
                 }
                 Err(code) => on_reply(Err(code)),
             }));
         });
-        broker.transactions().decide(&broker.image(), id, first, on_first);
+        broker.transactions().submit(&broker.image(), id, first, on_first_reply);
     }
 
-    /// The metadata changed: leads what is to be led, and lets go of the rest.
-    pub(crate) fn follow(broker: &Arc<Broker>, delta: &Delta) {
-        let (own, image) = (broker.transactions(), broker.image());
+    /// Applies a metadata update: elects and resigns coordinators, and broadcasts changed settings.
+    pub(crate) fn on_metadata_update(broker: &Arc<Broker>, delta: &Delta) {
+        let (coordinators, image) = (broker.transactions(), broker.image());
         let settings = settings(broker, &image);
         let make = || TransactionCoordinator::new(settings);
-        let asking = broker.clone();
+        let shared_broker = broker.clone();
         let on_effect: OnEffect<TransactionCoordinator> =
-            Arc::new(move |partition, effect, now| markers::write(&asking, partition, effect, now));
-        let mut events = own.lead(broker, &image, make, &on_effect);
+            Arc::new(move |partition, effect, now| markers::write(&shared_broker, partition, effect, now));
+        let mut events = coordinators.lead(broker, &image, make, &on_effect);
         if delta.features_changed || !delta.configs_changed.is_empty() {
             events.push(Event::TellAll(Arc::new(move || Verb::Settings(settings))));
         }
         if !events.is_empty() {
-            own.queue.submit(&mut events);
+            coordinators.queue.submit(&mut events);
         }
     }
 }

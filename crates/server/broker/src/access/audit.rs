@@ -1,6 +1,8 @@
 //! Audit events: logins, denials and administrative changes.
 //!
 //! Invariant: no event contains a binary field of a request, or the value of a sensitive or unknown config.
+//! The `ottla` test `failures_are_logged_with_their_fix_and_no_log_or_response_has_a_secret` checks this for
+//! a password config.
 
 use std::sync::Arc;
 
@@ -19,11 +21,11 @@ use super::{AccessControl, Caller};
 use crate::broker::Broker;
 use crate::call::Call;
 
-/// Of a larger request only the size is recorded.
+/// For a larger request, only the size is recorded.
 const REQUEST_MAX: usize = 1 << 20;
 
 impl AccessControl {
-    /// Whether successful logins and changes are recorded.
+    /// Returns whether successful logins and administrative changes are recorded.
     pub fn is_auditing(&self) -> bool {
         self.host.get().is_some_and(|host| host.is_auditing())
     }
@@ -54,8 +56,9 @@ impl AccessControl {
     }
 }
 
-/// An administrative request in flight. It is recorded when dropped, so also if the client does not wait for the response.
-pub(crate) struct Change {
+/// An administrative request in flight. It is recorded on drop, so it is audited even if the client
+/// disconnects before the response.
+pub(crate) struct AuditedRequest {
     broker: Arc<Broker>,
     caller: Arc<Caller>,
     header: RequestHeader,
@@ -63,7 +66,7 @@ pub(crate) struct Change {
     errors: Option<Vec<&'static str>>,
 }
 
-impl Change {
+impl AuditedRequest {
     pub(crate) fn of(call: &Call<'_>) -> Box<Self> {
         let (header, size) = (call.context.header.clone(), call.body.remaining());
         let mut request = if size > REQUEST_MAX {
@@ -71,7 +74,7 @@ impl Change {
         } else {
             to_json(&header, MessageKind::Request, call.body.clone())
         };
-        visit(&mut request, &mut make_presentable);
+        visit(&mut request, &mut redact);
         Box::new(Self {
             broker: call.broker.clone(),
             caller: call.caller().clone(),
@@ -99,7 +102,7 @@ impl Change {
     }
 }
 
-impl Drop for Change {
+impl Drop for AuditedRequest {
     fn drop(&mut self) {
         let details =
             json!({"api": self.header.api_key.name(), "request": self.request.take(), "errors": self.errors});
@@ -113,7 +116,7 @@ fn to_json(header: &RequestHeader, kind: MessageKind, mut body: Reader) -> Value
         .unwrap_or_default()
 }
 
-/// Calls `action` for every object.
+/// Calls `action` for every JSON object in `value`.
 fn visit(value: &mut Value, action: &mut impl FnMut(&mut Value)) {
     match value {
         Value::Array(items) => items.iter_mut().for_each(|item| visit(item, action)),
@@ -125,8 +128,8 @@ fn visit(value: &mut Value, action: &mut impl FnMut(&mut Value)) {
     }
 }
 
-/// Hides secrets and spells out the codes of ACLs.
-fn make_presentable(object: &mut Value) {
+/// Hides secrets and replaces numeric ACL codes with their names.
+fn redact(object: &mut Value) {
     let is_public = |name: &str| {
         [&BROKER, &TOPIC, &GROUP, &CLIENT_METRICS]
             .iter()

@@ -1,10 +1,11 @@
-//! IncrementalAlterConfigs and AlterConfigs: what only this broker can judge is judged here, the rest by the controller.
+//! IncrementalAlterConfigs and AlterConfigs. The broker validates what only it can check and forwards the
+//! remaining resources to the controller, like Kafka's `ConfigAdminManager`.
 //!
 //! ```text
-//!  resources ─► each once? keys once? values? ─► of this broker: would it follow? ─► controller ─► answers in order
-//!                     └─ refused ───────────────────────────┴─ refused, or done (loggers) ─────────►┘
+//!  resources ─► duplicates, null values ─► broker configs: valid here? ─► controller ─► results in order
+//!                     └─ rejected ─────────────────┴─ rejected, or applied (loggers) ─────►┘
 //! ```
-//! Invariant: every resource of a request is answered once, in the request's order.
+//! Invariant: the response has one result per resource, in request order. Asserted in `merge_results`.
 
 pub mod incremental;
 mod preprocess;
@@ -13,27 +14,29 @@ pub mod replace;
 use base::error_code::ErrorCode;
 use base::refusal::Refusal;
 
-/// What comes of a resource.
+/// The result for one resource.
 type Outcome = Result<(), Refusal>;
 
-/// Only resources that nothing is decided of stay: the controller's.
-fn keep_undecided<R>(resources: &mut Vec<R>, judged: &[Option<Outcome>]) {
-    let mut undecided = judged.iter().map(Option::is_none);
-    resources.retain(|_| undecided.next().unwrap_or(false));
+/// Keeps only the resources without a local result, which go to the controller.
+fn retain_forwarded<R>(resources: &mut Vec<R>, local_results: &[Option<Outcome>]) {
+    let mut is_forwarded = local_results.iter().map(Option::is_none);
+    resources.retain(|_| is_forwarded.next().unwrap_or(false));
 }
 
-/// `rows`, with the controller's answers in the places of those that it decided; `refused` says that it could not.
-fn merged<R>(
+/// Returns `rows` with the controller's results in the positions of the forwarded resources. If the
+/// controller request failed as a whole, `with_error` sets its error on each of them.
+fn merge_results<R>(
     rows: Vec<R>,
-    judged: &[Option<Outcome>],
-    answered: Result<Vec<R>, ErrorCode>,
-    refused: impl Fn(R, ErrorCode) -> R,
+    local_results: &[Option<Outcome>],
+    controller_results: Result<Vec<R>, ErrorCode>,
+    with_error: impl Fn(R, ErrorCode) -> R,
 ) -> Vec<R> {
-    let mut answered = answered.map(Vec::into_iter);
-    let fill = |(row, judged): (R, &Option<Outcome>)| match (&mut answered, judged) {
+    assert_eq!(rows.len(), local_results.len(), "each resource has one result");
+    let mut controller_results = controller_results.map(Vec::into_iter);
+    let fill = |(row, local_result): (R, &Option<Outcome>)| match (&mut controller_results, local_result) {
         (_, Some(_)) => row,
-        (Ok(answers), None) => answers.next().unwrap_or(row),
-        (Err(code), None) => refused(row, *code),
+        (Ok(results), None) => results.next().unwrap_or(row),
+        (Err(code), None) => with_error(row, *code),
     };
-    rows.into_iter().zip(judged).map(fill).collect()
+    rows.into_iter().zip(local_results).map(fill).collect()
 }

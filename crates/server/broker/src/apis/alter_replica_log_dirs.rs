@@ -1,6 +1,6 @@
-//! AlterReplicaLogDirs: replicas of this broker are moved to other log directories of it, while they are used.
+//! AlterReplicaLogDirs: moves replicas between this broker's log directories while they stay online.
 //!
-//! The answer says what was begun; DescribeLogDirs shows how far it is.
+//! The response reports which moves started; DescribeLogDirs shows their progress.
 
 use base::error_code::ErrorCode;
 use net::session::Close;
@@ -10,23 +10,23 @@ use protocol::messages::alter_replica_log_dirs_response::{
 };
 
 use crate::call::{self, Call};
-use crate::moves::Ask;
+use crate::moves::MoveRequest;
 
-/// Takes up the request.
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: AlterReplicaLogDirsRequest = call.decode()?;
-    let wanted = wanted(&request);
-    let named: Vec<(String, i32)> = wanted.iter().map(|(topic, index, _)| (topic.clone(), *index)).collect();
+    let replicas = requested_moves(&request);
+    let partitions_requested: Vec<(String, i32)> =
+        replicas.iter().map(|(topic, index, _)| (topic.clone(), *index)).collect();
     let (context, ticket, replies) = (call.context.clone(), call.ticket, call.replies.clone());
-    let answer = move |codes: Vec<ErrorCode>| {
-        replies.answer(ticket, call::reply(&context, &response(named, codes)));
+    let on_done = move |codes: Vec<ErrorCode>| {
+        replies.answer(ticket, call::reply(&context, &response(partitions_requested, codes)));
     };
-    call.broker.moves().ask(Ask { wanted, answer: Box::new(answer) });
+    call.broker.moves().submit(MoveRequest { replicas, on_done: Box::new(on_done) });
     call.broker.controller().waker().wake_by_ref();
     Ok(())
 }
 
-pub(super) fn refusal(
+pub(super) fn error_response(
     request: &AlterReplicaLogDirsRequest,
     error_code: ErrorCode,
 ) -> AlterReplicaLogDirsResponse {
@@ -42,25 +42,25 @@ pub(super) fn refusal(
     AlterReplicaLogDirsResponse { results: results.collect(), ..Default::default() }
 }
 
-/// Every partition once; of several directories for one the last counts.
-fn wanted(request: &AlterReplicaLogDirsRequest) -> Vec<(String, i32, String)> {
-    let mut wanted: Vec<(String, i32, String)> = Vec::new();
+/// Returns each partition once, with the last target directory that the request gives for it.
+fn requested_moves(request: &AlterReplicaLogDirsRequest) -> Vec<(String, i32, String)> {
+    let mut replicas: Vec<(String, i32, String)> = Vec::new();
     for dir in &request.dirs {
         for topic in &dir.topics {
             for index in &topic.partitions {
-                match wanted.iter_mut().find(|(name, known, _)| *name == topic.name && known == index) {
+                match replicas.iter_mut().find(|(name, known, _)| *name == topic.name && known == index) {
                     Some((.., path)) => path.clone_from(&dir.path),
-                    None => wanted.push((topic.name.clone(), *index, dir.path.clone())),
+                    None => replicas.push((topic.name.clone(), *index, dir.path.clone())),
                 }
             }
         }
     }
-    wanted
+    replicas
 }
 
-fn response(named: Vec<(String, i32)>, codes: Vec<ErrorCode>) -> AlterReplicaLogDirsResponse {
+fn response(partitions_requested: Vec<(String, i32)>, codes: Vec<ErrorCode>) -> AlterReplicaLogDirsResponse {
     let mut results: Vec<AlterReplicaLogDirTopicResult> = Vec::new();
-    for ((topic_name, partition_index), error_code) in named.into_iter().zip(codes) {
+    for ((topic_name, partition_index), error_code) in partitions_requested.into_iter().zip(codes) {
         let row = AlterReplicaLogDirPartitionResult { partition_index, error_code };
         match results.iter_mut().find(|topic| topic.topic_name == topic_name) {
             Some(topic) => topic.partitions.push(row),

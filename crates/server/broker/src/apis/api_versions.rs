@@ -1,7 +1,8 @@
-//! ApiVersions: which requests this listener serves, and which features.
+//! ApiVersions: the APIs, versions and features that this listener supports.
 //!
-//! Invariant: every client, however new, can read the answer: the response header is always version 0, and a version that
-//! is not known is answered as version 0.
+//! Invariant: any client can parse the response, however new it is. The response header is always version 0,
+//! and a request of an unknown version gets a version 0 response. The test
+//! `other_keys_and_versions_close_the_connection` checks that such a request reaches this handler.
 
 use base::error_code::ErrorCode;
 use net::identity::{Identity, NODE_SOFTWARE};
@@ -17,14 +18,17 @@ use crate::call::{self, Call};
 use crate::dispatch;
 use crate::replies::Reply;
 
-/// Takes up the request.
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let version = call.context.header.api_version;
-    let known = ApiKey::API_VERSIONS.api().is_some_and(|api| api.serves(version));
-    if !known {
+    let is_supported = ApiKey::API_VERSIONS.api().is_some_and(|api| api.serves(version));
+    if !is_supported {
         let response = ApiVersionsResponse {
             error_code: ErrorCode::UNSUPPORTED_VERSION,
-            api_keys: ApiKey::API_VERSIONS.api().map(|api| row(call.broker, api)).into_iter().collect(),
+            api_keys: ApiKey::API_VERSIONS
+                .api()
+                .map(|api| api_version(call.broker, api))
+                .into_iter()
+                .collect(),
             ..ApiVersionsResponse::default()
         };
         let output = call::frame_as(&call.context, 0, &response)?;
@@ -32,9 +36,9 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
         return Ok(());
     }
     let request: ApiVersionsRequest = call.decode()?;
-    let nameless = version >= 3
+    let has_invalid_software = version >= 3
         && !(is_valid(&request.client_software_name) && is_valid(&request.client_software_version));
-    if nameless {
+    if has_invalid_software {
         let response =
             ApiVersionsResponse { error_code: ErrorCode::INVALID_REQUEST, ..ApiVersionsResponse::default() };
         return call.answer(&response);
@@ -54,16 +58,19 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
 fn response(broker: &Broker, is_controller: bool, version: i16) -> ApiVersionsResponse {
     let image = broker.image();
     let supported = metadata::features::SUPPORTED.iter();
-    // Clients before version 4 stumble over a range that starts at 0 (KAFKA-17492).
+    // Clients before version 4 fail on a feature range that starts at 0 (KAFKA-17492).
     let supported = supported.filter(|feature| version >= 4 || feature.min > 0);
     let finalized = image.finalized_features();
-    // Clients would otherwise keep asking for subscriptions.
+    // Telemetry APIs are advertised only if a subscription exists; clients would otherwise keep polling.
     let is_offered = |api: &&Api| {
         ![ApiKey::GET_TELEMETRY_SUBSCRIPTIONS, ApiKey::PUSH_TELEMETRY].contains(&api.key)
             || broker.telemetry().is_enabled()
     };
     ApiVersionsResponse {
-        api_keys: dispatch::built(is_controller).filter(is_offered).map(|api| row(broker, api)).collect(),
+        api_keys: dispatch::built(is_controller)
+            .filter(is_offered)
+            .map(|api| api_version(broker, api))
+            .collect(),
         supported_features: supported
             .map(|feature| SupportedFeatureKey {
                 name: feature.name.to_owned(),
@@ -84,7 +91,7 @@ fn response(broker: &Broker, is_controller: bool, version: i16) -> ApiVersionsRe
     }
 }
 
-fn row(broker: &Broker, api: &Api) -> ApiVersion {
+fn api_version(broker: &Broker, api: &Api) -> ApiVersion {
     ApiVersion {
         api_key: api.key.0,
         min_version: api.advertised_min(),
@@ -92,12 +99,13 @@ fn row(broker: &Broker, api: &Api) -> ApiVersion {
     }
 }
 
-/// The last version that is served: one that is not stable only under `unstable.api.versions.enable`.
+/// Returns the highest supported version. An unstable one counts only with `unstable.api.versions.enable`.
 pub(crate) fn last_version(broker: &Broker, api: &Api) -> i16 {
     if api.latest > api.max && broker.config().unstable_api_versions_enable { api.latest } else { api.max }
 }
 
-/// Letters, digits, and between them also `-` and `.` (KIP-511).
+/// Returns whether `text` is a valid software name or version: letters and digits, with `-` and `.` allowed
+/// inside (KIP-511).
 fn is_valid(text: &str) -> bool {
     let outer = |byte: &u8| byte.is_ascii_alphanumeric();
     let inner = |byte: &u8| outer(byte) || matches!(byte, b'-' | b'.');

@@ -1,4 +1,5 @@
-//! ConsumerGroupHeartbeat: a member of a consumer group joins, lives, moves partitions and leaves (KIP-848).
+//! ConsumerGroupHeartbeat: a consumer group member joins, heartbeats, reconciles its assignment or leaves
+//! (KIP-848).
 
 use base::error_code::ErrorCode;
 use groups::{Reply, Verb};
@@ -9,7 +10,6 @@ use security::acl::Operation;
 
 use crate::call::Call;
 
-/// Takes up the request.
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: ConsumerGroupHeartbeatRequest = call.decode()?;
     let group = request.group_id.clone();
@@ -18,20 +18,20 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
         .group(Operation::Read, &group)
         .and_then(|()| topics.try_for_each(|topic| rights.topic(Operation::Describe, topic)))
     {
-        return call.answer(&refusal(code));
+        return call.answer(&error_response(code));
     }
     let verb = match rights.is_restricted() {
         true => Verb::RestrictedHeartbeat(request, std::sync::Arc::new(rights)),
         false => Verb::ConsumerGroupHeartbeat(request),
     };
-    call.coordinate(&group, verb, |answer| match answer {
+    call.coordinate(&group, verb, |result| match result {
         Ok(Reply::ConsumerGroupHeartbeat(response)) => Some(response),
         Ok(_) => None,
-        Err(code) => Some(refusal(code)),
+        Err(code) => Some(error_response(code)),
     });
     Ok(())
 }
 
-fn refusal(error_code: ErrorCode) -> ConsumerGroupHeartbeatResponse {
+fn error_response(error_code: ErrorCode) -> ConsumerGroupHeartbeatResponse {
     ConsumerGroupHeartbeatResponse { error_code, ..ConsumerGroupHeartbeatResponse::default() }
 }

@@ -1,4 +1,5 @@
-//! CreatePartitions: decided by the controller; the reply comes when the partitions' logs are there.
+//! CreatePartitions: forwarded to the controller. The response is sent once this broker has applied the
+//! change and created its logs.
 
 use base::error_code::ErrorCode;
 use metadata::controller::{ControllerReply, ControllerVerb};
@@ -8,23 +9,22 @@ use protocol::messages::create_partitions_response::{CreatePartitionsResponse, C
 
 use crate::call::Call;
 
-/// Takes up the request.
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: CreatePartitionsRequest = call.decode()?;
-    // Kafka's controller finds the deadline over when it takes up the request.
+    // In Kafka, such a deadline has already passed when the controller dequeues the request.
     if request.timeout_ms <= 0 && !request.topics.is_empty() {
-        return call.answer(&refusal(request, ErrorCode::REQUEST_TIMED_OUT));
+        return call.answer(&error_response(request, ErrorCode::REQUEST_TIMED_OUT));
     }
-    call.decide(ControllerVerb::CreatePartitions(request.clone()), move |answer| match answer {
+    call.decide(ControllerVerb::CreatePartitions(request.clone()), move |result| match result {
         Ok(ControllerReply::CreatePartitions(response)) => Ok(response),
         Ok(other) => Err(other),
-        Err(code) => Ok(refusal(request, code)),
+        Err(code) => Ok(error_response(request, code)),
     });
     Ok(())
 }
 
-/// The same error for every topic: the controller could not decide at all.
-fn refusal(request: CreatePartitionsRequest, code: ErrorCode) -> CreatePartitionsResponse {
+/// Returns a response with `code` for every topic, for a request that failed as a whole.
+fn error_response(request: CreatePartitionsRequest, code: ErrorCode) -> CreatePartitionsResponse {
     let results = request.topics.into_iter().map(|topic| CreatePartitionsTopicResult {
         name: topic.name,
         error_code: code,

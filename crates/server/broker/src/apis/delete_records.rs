@@ -1,7 +1,8 @@
-//! DeleteRecords: the log start moves forward, and what lies before it is gone for everybody.
+//! DeleteRecords: advances the log start offset.
 //!
-//! A partition's own shard moves it, behind all that was appended before. The files go with the next retention check. The
-//! answer waits for the replicas in sync, so that no later leader shows what is gone.
+//! The partition's shard advances it, ordered after all earlier appends. Segment files are deleted by the
+//! next retention check. The response waits until every ISR member has the new log start offset, so that no
+//! later leader exposes the deleted records.
 
 use std::collections::BTreeMap;
 
@@ -17,58 +18,58 @@ use security::acl::Operation;
 use storage::error::Error;
 use storage::log::Log;
 
-use super::gather::{Part, gather};
 use crate::broker::Broker;
 use crate::call::{self, Call};
+use crate::gather::{Part, gather};
 use crate::partition::PartitionHandle;
 use crate::shard::Op;
 
-/// Asks for the high watermark.
+/// The request offset that stands for the high watermark.
 const HIGH_WATERMARK: i64 = -1;
 
-/// Where a partition starts now, or why it does not start where it should.
-type Moved = Result<Offset, ErrorCode>;
+/// A partition's new log start offset (the response's low watermark), or its error.
+type LowWatermark = Result<Offset, ErrorCode>;
 
-/// Takes up the request.
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: DeleteRecordsRequest = call.decode()?;
-    let (wanted, rights) = (wanted(&request), call.rights());
+    let (requested, rights) = (requested_offsets(&request), call.rights());
     let (context, ticket, replies) = (call.context.clone(), call.ticket, call.replies.clone());
-    let named: Vec<_> = wanted.iter().map(|(topic, index, _)| ((*topic).to_owned(), *index)).collect();
-    let finish = move |moved: Vec<Moved>| {
-        let response = response(named, moved);
+    let keys: Vec<_> = requested.iter().map(|(topic, index, _)| ((*topic).to_owned(), *index)).collect();
+    let finish = move |results: Vec<LowWatermark>| {
+        let response = response(keys, results);
         replies.answer(ticket, call::reply(&context, &response));
     };
-    let parts = gather(wanted.iter().map(|_| Err(ErrorCode::NOT_LEADER_OR_FOLLOWER)).collect(), finish);
-    for ((topic, index, offset), part) in wanted.iter().zip(parts) {
+    let parts = gather(requested.iter().map(|_| Err(ErrorCode::NOT_LEADER_OR_FOLLOWER)).collect(), finish);
+    for ((topic, index, offset), part) in requested.iter().zip(parts) {
         match rights.topic(Operation::Delete, topic).and_then(|()| find(call.broker, topic, *index)) {
             Ok(handle) => {
-                let (offset, until) = (Offset(*offset), call.now.mono.plus_ms(request.timeout_ms.into()));
+                let (offset, deadline) = (Offset(*offset), call.now.mono.plus_ms(request.timeout_ms.into()));
                 let (shard, slot) = (handle.shard.clone(), handle.slot);
-                let visit = Box::new(move |log: &mut Log, _| move_start(log, offset, &handle, until, part));
+                let visit =
+                    Box::new(move |log: &mut Log, _| advance_log_start(log, offset, &handle, deadline, part));
                 call.gathered.push(&shard, Op::Visit(slot, visit));
             }
-            Err(code) => part.give(Err(code)),
+            Err(code) => part.complete(Err(code)),
         }
     }
     Ok(())
 }
 
-/// Every partition once; of several offsets for one the last counts.
-fn wanted(request: &DeleteRecordsRequest) -> Vec<(&str, i32, i64)> {
-    let mut wanted: Vec<(&str, i32, i64)> = Vec::new();
-    let mut places = BTreeMap::new();
+/// Returns each partition once, with the last offset that the request gives for it.
+fn requested_offsets(request: &DeleteRecordsRequest) -> Vec<(&str, i32, i64)> {
+    let mut requested: Vec<(&str, i32, i64)> = Vec::new();
+    let mut positions = BTreeMap::new();
     for topic in &request.topics {
         for partition in &topic.partitions {
             let key = (topic.name.as_str(), partition.partition_index);
-            let place = *places.entry(key).or_insert(wanted.len());
-            match wanted.get_mut(place) {
+            let position = *positions.entry(key).or_insert(requested.len());
+            match requested.get_mut(position) {
                 Some((.., offset)) => *offset = partition.offset,
-                None => wanted.push((key.0, key.1, partition.offset)),
+                None => requested.push((key.0, key.1, partition.offset)),
             }
         }
     }
-    wanted
+    requested
 }
 
 fn find(broker: &Broker, topic: &str, index: i32) -> Result<PartitionHandle, ErrorCode> {
@@ -83,55 +84,56 @@ fn find(broker: &Broker, topic: &str, index: i32) -> Result<PartitionHandle, Err
     broker.led(id, PartitionIndex(index))
 }
 
-/// On the shard's thread. An error is one of the disk.
-fn move_start(
+/// Runs on the shard's thread. Returns an error only for a disk failure.
+fn advance_log_start(
     log: &mut Log,
     offset: Offset,
     handle: &PartitionHandle,
-    until: MonoTime,
-    part: Part<Moved>,
+    deadline: MonoTime,
+    part: Part<LowWatermark>,
 ) -> Result<(), Error> {
     let policy = log.config().cleanup_policy;
     if policy.compact && !policy.delete {
-        part.give(Err(ErrorCode::POLICY_VIOLATION));
+        part.complete(Err(ErrorCode::POLICY_VIOLATION));
         return Ok(());
     }
-    let wanted = if offset.0 == HIGH_WATERMARK { log.ends().high_watermark } else { offset };
-    if wanted < Offset::ZERO {
-        part.give(Err(ErrorCode::OFFSET_OUT_OF_RANGE));
+    let requested = if offset.0 == HIGH_WATERMARK { log.ends().high_watermark } else { offset };
+    if requested < Offset::ZERO {
+        part.complete(Err(ErrorCode::OFFSET_OUT_OF_RANGE));
         return Ok(());
     }
-    match log.advance_log_start(wanted) {
+    match log.advance_log_start(requested) {
         Ok(()) => {
-            // Who waits below the new start must be told.
+            // Parked fetches below the new log start offset must get OFFSET_OUT_OF_RANGE.
             handle.shared.wake_all();
             let log_start = log.ends().log_start;
-            let then = Box::new(move |told: Result<(), _>| part.give(told.map(|()| log_start)));
-            handle.shard.submit_one(Op::AwaitLogStart(handle.slot, log_start, until, then));
+            let on_replicated =
+                Box::new(move |result: Result<(), _>| part.complete(result.map(|()| log_start)));
+            handle.shard.submit_one(Op::AwaitLogStart(handle.slot, log_start, deadline, on_replicated));
             Ok(())
         }
         Err(Error::OutOfRange { .. }) => {
-            part.give(Err(ErrorCode::OFFSET_OUT_OF_RANGE));
+            part.complete(Err(ErrorCode::OFFSET_OUT_OF_RANGE));
             Ok(())
         }
         Err(error) => {
-            part.give(Err(ErrorCode::KAFKA_STORAGE_ERROR));
+            part.complete(Err(ErrorCode::KAFKA_STORAGE_ERROR));
             Err(error)
         }
     }
 }
 
-fn response(named: Vec<(String, i32)>, moved: Vec<Moved>) -> DeleteRecordsResponse {
+fn response(keys: Vec<(String, i32)>, results: Vec<LowWatermark>) -> DeleteRecordsResponse {
     let mut topics: Vec<DeleteRecordsTopicResult> = Vec::new();
-    let mut places = BTreeMap::new();
-    for ((name, partition_index), moved) in named.into_iter().zip(moved) {
-        let (low_watermark, error_code) = match moved {
+    let mut positions = BTreeMap::new();
+    for ((name, partition_index), result) in keys.into_iter().zip(results) {
+        let (low_watermark, error_code) = match result {
             Ok(start) => (start.0, ErrorCode::NONE),
             Err(code) => (-1, code),
         };
         let row = DeleteRecordsPartitionResult { partition_index, low_watermark, error_code };
-        let place = *places.entry(name.clone()).or_insert(topics.len());
-        match topics.get_mut(place) {
+        let position = *positions.entry(name.clone()).or_insert(topics.len());
+        match topics.get_mut(position) {
             Some(topic) => topic.partitions.push(row),
             None => topics.push(DeleteRecordsTopicResult { name, partitions: vec![row] }),
         }

@@ -1,4 +1,4 @@
-//! DescribeCluster: the brokers of the cluster, as admin clients see them (KIP-700, KIP-919, KIP-1073).
+//! DescribeCluster: the brokers or controllers of the cluster (KIP-700, KIP-919, KIP-1073).
 
 use base::error_code::ErrorCode;
 use metadata::image::METADATA_VERSION;
@@ -13,22 +13,24 @@ use crate::call::Call;
 const BROKERS: i8 = 1;
 const CONTROLLERS: i8 = 2;
 
-/// Takes up the request.
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: DescribeClusterRequest = call.decode()?;
     let is_controller = call.context.connection.listener.is_controller;
     let response = match request.endpoint_type {
         BROKERS if !is_controller => brokers(call.broker, &call, &request),
         CONTROLLERS if is_controller => controllers(call.broker, &call),
-        BROKERS => refusal(
+        BROKERS => error_response(
             ErrorCode::MISMATCHED_ENDPOINT_TYPE,
             "The request was sent to an endpoint of type CONTROLLER, but we wanted an endpoint of type BROKER",
         ),
-        CONTROLLERS => refusal(
+        CONTROLLERS => error_response(
             ErrorCode::MISMATCHED_ENDPOINT_TYPE,
             "The request was sent to an endpoint of type BROKER, but we wanted an endpoint of type CONTROLLER",
         ),
-        other => refusal(ErrorCode::UNSUPPORTED_ENDPOINT_TYPE, &format!("Unsupported endpoint type {other}")),
+        other => error_response(
+            ErrorCode::UNSUPPORTED_ENDPOINT_TYPE,
+            &format!("Unsupported endpoint type {other}"),
+        ),
     };
     call.answer(&response)
 }
@@ -57,11 +59,11 @@ fn brokers(broker: &Broker, call: &Call<'_>, request: &DescribeClusterRequest) -
     response
 }
 
-/// The controllers that are registered, by the listener that the question came through.
+/// Lists the registered controllers with their endpoints for the listener that received the request.
 fn controllers(broker: &Broker, call: &Call<'_>) -> DescribeClusterResponse {
     let image = broker.image();
     if image.feature(METADATA_VERSION) < CONTROLLER_REGISTRATION {
-        return refusal(
+        return error_response(
             ErrorCode::UNSUPPORTED_VERSION,
             "Direct-to-controller communication is not supported with the current MetadataVersion.",
         );
@@ -85,7 +87,7 @@ fn controllers(broker: &Broker, call: &Call<'_>) -> DescribeClusterResponse {
     }
 }
 
-fn refusal(error_code: ErrorCode, message: &str) -> DescribeClusterResponse {
+fn error_response(error_code: ErrorCode, message: &str) -> DescribeClusterResponse {
     DescribeClusterResponse {
         error_code,
         error_message: Some(message.to_owned()),

@@ -1,4 +1,4 @@
-//! DescribeLogDirs: the directories of this broker, what lies in them and how full they are.
+//! DescribeLogDirs: this broker's log directories, their replicas and their free space.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,31 +15,30 @@ use crate::call::Call;
 use crate::log_dirs::LogDirState;
 use crate::partition::PartitionHandle;
 
-/// Takes up the request.
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: DescribeLogDirsRequest = call.decode()?;
-    let asked = asked(&request);
+    let requested = requested_partitions(&request);
     let partitions = call.broker.partitions();
     let dirs = call.broker.log_dirs();
-    let results = dirs.iter().map(|dir| describe(call.broker, dir, &partitions, asked.as_ref()));
+    let results = dirs.iter().map(|dir| describe(call.broker, dir, &partitions, requested.as_ref()));
     let response = DescribeLogDirsResponse { results: results.collect(), ..Default::default() };
     call.answer(&response)
 }
 
-/// The partitions asked for; nothing: all.
-fn asked(request: &DescribeLogDirsRequest) -> Option<BTreeSet<(&str, i32)>> {
-    let mut asked = BTreeSet::new();
+/// Returns the requested partitions, or `None` for all.
+fn requested_partitions(request: &DescribeLogDirsRequest) -> Option<BTreeSet<(&str, i32)>> {
+    let mut requested = BTreeSet::new();
     for topic in request.topics.as_ref()? {
-        asked.extend(topic.partitions.iter().map(|index| (topic.topic.as_str(), *index)));
+        requested.extend(topic.partitions.iter().map(|index| (topic.topic.as_str(), *index)));
     }
-    Some(asked)
+    Some(requested)
 }
 
 fn describe(
     broker: &Broker,
     dir: &Arc<LogDirState>,
     partitions: &[PartitionHandle],
-    asked: Option<&BTreeSet<(&str, i32)>>,
+    requested: Option<&BTreeSet<(&str, i32)>>,
 ) -> DescribeLogDirsResult {
     let facts = broker.log_dir_facts(dir.path());
     let log_dir = facts.absolute.display().to_string();
@@ -55,25 +54,27 @@ fn describe(
     let mut topics: BTreeMap<String, Vec<DescribeLogDirsPartition>> = BTreeMap::new();
     for handle in partitions {
         let shared = &handle.shared;
-        let is_asked = asked.is_none_or(|asked| asked.contains(&(shared.topic.as_ref(), shared.index.0)));
-        if is_asked && Arc::ptr_eq(&shared.log_dir(), dir) {
+        let is_requested =
+            requested.is_none_or(|requested| requested.contains(&(shared.topic.as_ref(), shared.index.0)));
+        if is_requested && Arc::ptr_eq(&shared.log_dir(), dir) {
             topics.entry(shared.topic.to_string()).or_default().push(DescribeLogDirsPartition {
                 partition_index: shared.index.0,
                 partition_size: i64::try_from(shared.reader().size_bytes()).unwrap_or(i64::MAX),
-                // A leader is never behind itself.
+                // Current replicas always report 0, also on a follower; only future replicas report a lag.
                 offset_lag: 0,
                 is_future_key: false,
             });
         }
     }
-    for moved in broker.moves().all() {
-        let shared = &moved.handle.shared;
-        let is_asked = asked.is_none_or(|asked| asked.contains(&(shared.topic.as_ref(), shared.index.0)));
-        if is_asked && Arc::ptr_eq(&moved.target, dir) {
+    for replica_move in broker.moves().all() {
+        let shared = &replica_move.handle.shared;
+        let is_requested =
+            requested.is_none_or(|requested| requested.contains(&(shared.topic.as_ref(), shared.index.0)));
+        if is_requested && Arc::ptr_eq(&replica_move.target, dir) {
             topics.entry(shared.topic.to_string()).or_default().push(DescribeLogDirsPartition {
                 partition_index: shared.index.0,
-                partition_size: i64::try_from(moved.future.size_bytes()).unwrap_or(i64::MAX),
-                offset_lag: shared.reader().ends().log_end.0 - moved.future.ends().log_end.0,
+                partition_size: i64::try_from(replica_move.future.size_bytes()).unwrap_or(i64::MAX),
+                offset_lag: shared.reader().ends().log_end.0 - replica_move.future.ends().log_end.0,
                 is_future_key: true,
             });
         }
@@ -92,7 +93,8 @@ fn describe(
     }
 }
 
-/// Until the controller knows, it still places new replicas in the directory.
+/// Returns whether the metadata lists the directory as cordoned. Until then the controller still places new
+/// replicas in it.
 fn is_cordoned_in_metadata(broker: &Broker, dir: &LogDirState) -> bool {
     let image = broker.image();
     let cordoned = image.broker(broker.node()).and_then(|own| own.cordoned_directories.as_ref());

@@ -1,4 +1,5 @@
-//! DescribeShareGroupOffsets: start offsets from the share coordinators, and lag from the partitions' leaders.
+//! DescribeShareGroupOffsets: start offsets from the share coordinators, and lag from the partitions'
+//! leaders.
 
 use std::collections::BTreeMap;
 
@@ -19,10 +20,10 @@ use protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsets
 use protocol::request::{Request, Response};
 use security::acl::{Operation, ResourceType};
 
-use super::gather::{Part, gather};
 use crate::access::Rights;
 use crate::broker::Broker;
 use crate::call::Call;
+use crate::gather::{Part, gather};
 use crate::others::Question;
 use crate::partition::TopicIdPartition;
 use crate::share::group_state::{ADMIN_TIMEOUT_MS, ShareGroup};
@@ -31,7 +32,7 @@ use crate::share::request::by_topic;
 /// The ListOffsets timestamp of the high watermark.
 const LATEST: i64 = -1;
 
-type Ends = BTreeMap<TopicIdPartition, Result<i64, ErrorCode>>;
+type HighWatermarks = BTreeMap<TopicIdPartition, Result<i64, ErrorCode>>;
 
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: DescribeShareGroupOffsetsRequest = call.decode()?;
@@ -45,20 +46,20 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
             .collect(),
         respond,
     );
-    for (asked, part) in request.groups.into_iter().zip(parts) {
-        let (group, rights) = match ShareGroup::authorize(&call, &asked.group_id, Operation::Describe) {
+    for (requested, part) in request.groups.into_iter().zip(parts) {
+        let (group, rights) = match ShareGroup::authorize(&call, &requested.group_id, Operation::Describe) {
             Ok(group) => (group, call.rights()),
             Err(refusal) => {
-                part.give(error(&asked.group_id, refusal));
+                part.complete(error(&requested.group_id, refusal));
                 continue;
             }
         };
-        match asked.topics {
+        match requested.topics {
             Some(topics) => describe(group.clone(), named_topics(&group.broker, &rights, topics), part),
-            None => call.broker.groups().look(&call.broker.image(), &asked.group_id, move |shard| {
+            None => call.broker.groups().read(&call.broker.image(), &requested.group_id, move |shard| {
                 let partitions = match shard {
                     Ok(shard) => initialized_partitions(shard.committed(), &group.id),
-                    Err(code) => return part.give(error(&group.id, Refusal::of(code))),
+                    Err(code) => return part.complete(error(&group.id, Refusal::of(code))),
                 };
                 let image = group.broker.image();
                 let topics =
@@ -82,7 +83,7 @@ fn error(id: &str, Refusal { code, message }: Refusal) -> Group {
     Group { group_id: id.to_owned(), topics: Vec::new(), error_code: code, error_message: message }
 }
 
-/// A partition without offsets.
+/// Returns a partition result without offsets.
 fn row(partition_index: i32, result: Result<(), ErrorCode>) -> Partition {
     let (error_code, error_message) = told(result.map_err(Refusal::of));
     Partition { partition_index, start_offset: -1, leader_epoch: 0, lag: -1, error_code, error_message }
@@ -146,7 +147,7 @@ fn describe(group: ShareGroup, mut topics: Vec<Topic>, part: Part<Group>) {
                             }
                         }
                     }
-                    part.give(Group {
+                    part.complete(Group {
                         group_id: group.id.to_string(),
                         topics,
                         error_code: ErrorCode::NONE,
@@ -158,11 +159,11 @@ fn describe(group: ShareGroup, mut topics: Vec<Topic>, part: Part<Group>) {
     );
 }
 
-/// Reads the high watermarks here, or with one ListOffsets for each other leader. `partitions` are sorted.
+/// Reads the high watermarks locally, or with one ListOffsets per remote leader. `partitions` must be sorted.
 fn high_watermarks(
     broker: &Broker,
     partitions: Vec<TopicIdPartition>,
-    then: impl FnOnce(Ends) + Send + 'static,
+    then: impl FnOnce(HighWatermarks) + Send + 'static,
 ) {
     let image = broker.image();
     let mut by_leader: BTreeMap<NodeId, Vec<TopicIdPartition>> = BTreeMap::new();
@@ -176,7 +177,7 @@ fn high_watermarks(
         partitions
             .iter()
             .map(|partition| (*partition, Err(ErrorCode::LEADER_NOT_AVAILABLE)))
-            .collect::<Ends>()
+            .collect::<HighWatermarks>()
     };
     let parts = gather(by_leader.values().map(unavailable).collect(), |ends| {
         then(ends.into_iter().flatten().collect())
@@ -186,7 +187,7 @@ fn high_watermarks(
             let end = |(topic, index): TopicIdPartition| {
                 broker.led(topic, index).map(|handle| handle.shared.reader().ends().high_watermark.0)
             };
-            part.give(partitions.into_iter().map(|partition| (partition, end(partition))).collect());
+            part.complete(partitions.into_iter().map(|partition| (partition, end(partition))).collect());
             continue;
         }
         let wanted = partitions.iter().map(|(topic, index)| {
@@ -219,7 +220,7 @@ fn high_watermarks(
                     )
                 })
             });
-            part.give(ends.collect());
+            part.complete(ends.collect());
         });
         broker.others().submit_one(Question { node, request, on_answer });
     }

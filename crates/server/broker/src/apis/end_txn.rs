@@ -1,7 +1,7 @@
-//! EndTxn: a transaction is committed or aborted.
+//! EndTxn: commits or aborts a transaction.
 //!
-//! The answer comes when that is written down; partitions are told afterwards. From version 5 on it brings the epoch of the next
-//! transaction along (KIP-890).
+//! The response is sent once the decision is committed to the transaction log; the markers are written
+//! afterwards. From version 5 on, it carries the producer epoch for the next transaction (KIP-890).
 
 use base::error_code::ErrorCode;
 use base::ids::{ProducerEpoch, ProducerId};
@@ -12,14 +12,13 @@ use protocol::messages::end_txn_response::EndTxnResponse;
 use security::acl::Operation;
 use transactions::{EPOCH_A_TRANSACTION, TransactionalId, Verb};
 
-use super::init_producer_id::producer_in;
+use super::init_producer_id::producer_of_reply;
 use crate::call::Call;
 use crate::transactions::TransactionCoordinators;
 
-/// The first version whose every transaction has an epoch of its own.
+/// The first version that bumps the producer epoch with every transaction.
 const EPOCHS_FROM: i16 = 5;
 
-/// Takes up the request.
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: EndTxnRequest = call.decode()?;
     if let Err(code) = call.rights().transactional_id(Operation::Write, &request.transactional_id) {
@@ -34,9 +33,9 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let version = if call.context.header.api_version >= EPOCHS_FROM { EPOCH_A_TRANSACTION } else { 0 };
     let committed = request.committed;
     let verb = move |fresh| Verb::EndTxn { id: id.clone(), producer, committed, version, fresh };
-    let told = call.told();
-    let on_reply = call.answer_later(move |reply| respond(producer_in(reply).map_err(told)));
-    TransactionCoordinators::decide_with_id(call.broker, &request.transactional_id, verb, on_reply);
+    let downgrade = call.told();
+    let on_reply = call.answer_later(move |reply| respond(producer_of_reply(reply).map_err(downgrade)));
+    TransactionCoordinators::submit_with_producer_id(call.broker, &request.transactional_id, verb, on_reply);
     Ok(())
 }
 

@@ -1,6 +1,8 @@
-//! FindCoordinator: the broker that leads the partition to which a group or a transactional id belongs.
+//! FindCoordinator: returns the leader of the internal topic partition that owns a group, transactional id or
+//! share partition.
 //!
-//! Whoever asks first has the topic made that remembers them, and is told to come back.
+//! The first request triggers creation of the internal topic and gets COORDINATOR_NOT_AVAILABLE, which
+//! clients retry.
 
 use std::collections::BTreeSet;
 
@@ -20,30 +22,29 @@ use crate::groups::GroupCoordinators;
 use crate::share::Shares;
 use crate::transactions::TransactionCoordinators;
 
-/// The first version that asks for several keys (KIP-699).
+/// The first version that batches several keys (KIP-699).
 const KEYS_FROM: i16 = 4;
 /// The first version with the keys of share partitions.
 const SHARE_FROM: i16 = 6;
-/// What keys are.
+/// The `key_type` values.
 const GROUP: i8 = 0;
 const TRANSACTION: i8 = 1;
 const SHARE: i8 = 2;
 
-/// A broker, or why there is none, in words.
-type Found = Result<BrokerEndpoint, (ErrorCode, String)>;
+/// The coordinator, or an error code and message.
+type FindResult = Result<BrokerEndpoint, (ErrorCode, String)>;
 
-/// Takes up the request.
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: FindCoordinatorRequest = call.decode()?;
     let rights = call.rights();
-    let find = |key: &str| -> Found {
+    let find = |key: &str| -> FindResult {
         let allowed = match request.key_type {
             GROUP => rights.group(Operation::Describe, key),
             TRANSACTION => rights.transactional_id(Operation::Describe, key),
             _ => rights.cluster(Operation::ClusterAction),
         };
         allowed.map_err(|code| (code, code.message().to_owned()))?;
-        let refused = ErrorCode::INVALID_REQUEST;
+        let invalid = ErrorCode::INVALID_REQUEST;
         match request.key_type {
             GROUP => find(&call, OFFSETS_TOPIC, |image| GroupCoordinators::partition_of(image, key))
                 .map_err(|code| (code, code.message().to_owned())),
@@ -56,11 +57,11 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
                     .parse()
                     .ok()
                     .filter(|_| call.context.header.api_version >= SHARE_FROM)
-                    .ok_or((refused, String::new()))?;
+                    .ok_or((invalid, String::new()))?;
                 find(&call, ::share::STATE_TOPIC, |image| Shares::state_partition(image, &key))
                     .map_err(|code| (code, code.message().to_owned()))
             }
-            _ => Err((refused, refused.message().to_owned())),
+            _ => Err((invalid, invalid.message().to_owned())),
         }
     };
     if call.context.header.api_version >= KEYS_FROM {
@@ -70,7 +71,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     }
     let Coordinator { node_id, host, port, error_code, error_message, .. } =
         row(&request.key, find(&request.key));
-    // Kafka has these words even for what is no error.
+    // Kafka sends this message even on success.
     let error_message = if error_code.is_none() { Some("NONE".to_owned()) } else { error_message };
     call.answer(&FindCoordinatorResponse {
         node_id,
@@ -98,7 +99,7 @@ fn find(
     found.ok_or(ErrorCode::COORDINATOR_NOT_AVAILABLE)
 }
 
-fn row(key: &str, found: Found) -> Coordinator {
+fn row(key: &str, found: FindResult) -> Coordinator {
     let key = key.to_owned();
     match found {
         Ok(BrokerEndpoint { id, host, port, .. }) => Coordinator {

@@ -1,4 +1,4 @@
-//! LeaveGroup: members leave a classic group, or are taken out of it.
+//! LeaveGroup: members leave a classic group, or an admin client removes them.
 
 use base::error_code::ErrorCode;
 use groups::{Reply, Verb};
@@ -9,21 +9,20 @@ use security::acl::Operation;
 
 use crate::call::Call;
 
-/// Takes up the request.
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: LeaveGroupRequest = call.decode()?;
     let group = request.group_id.clone();
     if let Err(code) = call.rights().group(Operation::Read, &group) {
-        return call.answer(&refusal(code));
+        return call.answer(&error_response(code));
     }
-    call.coordinate(&group, Verb::LeaveGroup(request), |answer| match answer {
+    call.coordinate(&group, Verb::LeaveGroup(request), |result| match result {
         Ok(Reply::LeaveGroup(response)) => Some(response),
         Ok(_) => None,
-        Err(code) => Some(refusal(code)),
+        Err(code) => Some(error_response(code)),
     });
     Ok(())
 }
 
-fn refusal(error_code: ErrorCode) -> LeaveGroupResponse {
+fn error_response(error_code: ErrorCode) -> LeaveGroupResponse {
     LeaveGroupResponse { error_code, ..LeaveGroupResponse::default() }
 }

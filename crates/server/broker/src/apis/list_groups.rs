@@ -7,18 +7,17 @@ use protocol::messages::list_groups_request::ListGroupsRequest;
 use protocol::messages::list_groups_response::{ListGroupsResponse, ListedGroup};
 use security::acl::{Operation, ResourceType};
 
-use super::gather::gather;
 use crate::call::{self, Call};
+use crate::gather::gather;
 
-/// Takes up the request.
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: ListGroupsRequest = call.decode()?;
     let partitions = call.broker.groups().partitions();
     let (context, ticket, replies) = (call.context.clone(), call.ticket, call.replies.clone());
-    // A partition that left meanwhile has no groups here.
-    let otherwise = partitions.iter().map(|_| Err(ErrorCode::NOT_COORDINATOR)).collect();
+    // A partition that this broker has resigned meanwhile contributes no groups.
+    let fallback = partitions.iter().map(|_| Err(ErrorCode::NOT_COORDINATOR)).collect();
     let rights = call.rights();
-    let parts = gather(otherwise, move |lists: Vec<Result<Vec<ListedGroup>, ErrorCode>>| {
+    let parts = gather(fallback, move |lists: Vec<Result<Vec<ListedGroup>, ErrorCode>>| {
         let mut response = ListGroupsResponse::default();
         for list in lists {
             match list {
@@ -37,8 +36,8 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     });
     for (partition, part) in partitions.into_iter().zip(parts) {
         let request = request.clone();
-        call.broker.groups().look_at(partition, move |shard| {
-            part.give(shard.map(|shard| list(shard.soft(), shard.committed(), &request)));
+        call.broker.groups().read_partition(partition, move |shard| {
+            part.complete(shard.map(|shard| list(shard.soft(), shard.committed(), &request)));
         });
     }
     Ok(())

@@ -1,53 +1,28 @@
-//! ListOffsets: the offset of a time, or one of the named places of a log.
+//! ListOffsets: looks up an offset by timestamp, or a special offset such as earliest or latest.
 //!
-//! Invariants: no answer is above what the asker's isolation lets it read; a client is told no end that is below one it was told
-//! before, whoever led then (KIP-207).
+//! The lookup itself is in `crate::offset_lookup`. A search that reaches into tiered storage completes
+//! asynchronously.
 
 use std::collections::HashSet;
 
 use base::error_code::ErrorCode;
-use base::ids::{LeaderEpoch, Offset, PartitionIndex};
+use base::ids::Offset;
 use net::session::Close;
-use protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest};
+use protocol::messages::list_offsets_request::ListOffsetsRequest;
 use protocol::messages::list_offsets_response::{
     ListOffsetsPartitionResponse, ListOffsetsResponse, ListOffsetsTopicResponse,
 };
 use security::acl::Operation;
-use storage::Ends;
 use storage::read::TimestampOffset;
 
-use super::gather::gather;
-use crate::broker::Broker;
 use crate::call::Call;
-use crate::partition::{DEBUGGER, PartitionHandle};
+use crate::gather::gather;
+use crate::offset_lookup::{LookupResult, OffsetQuery};
 use crate::remote::RemoteSearch;
 
-/// A time that is none: a named place of the log, and the version that brought it.
-struct Place {
-    timestamp: i64,
-    from_version: i16,
-}
-
-/// The first version whose answer tells the leader epoch.
+/// The first version whose response has the leader epoch.
 const LEADER_EPOCH_FROM: i16 = 4;
 
-pub(crate) const LATEST: i64 = -1;
-pub(crate) const EARLIEST: i64 = -2;
-const MAX_TIMESTAMP: i64 = -3;
-pub(crate) const EARLIEST_LOCAL: i64 = -4;
-const LATEST_TIERED: i64 = -5;
-const EARLIEST_PENDING_UPLOAD: i64 = -6;
-
-static PLACES: [Place; 6] = [
-    Place { timestamp: LATEST, from_version: 1 },
-    Place { timestamp: EARLIEST, from_version: 1 },
-    Place { timestamp: MAX_TIMESTAMP, from_version: 7 },
-    Place { timestamp: EARLIEST_LOCAL, from_version: 8 },
-    Place { timestamp: LATEST_TIERED, from_version: 9 },
-    Place { timestamp: EARLIEST_PENDING_UPLOAD, from_version: 11 },
-];
-
-/// Takes up the request.
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: ListOffsetsRequest = call.decode()?;
     let version = call.context.header.api_version;
@@ -70,7 +45,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
             let duplicate = duplicates.contains(&(topic.name.as_str(), partition.partition_index));
             let query = allowed.and_then(|()| match duplicate {
                 true => Err(ErrorCode::INVALID_REQUEST),
-                false => Query::new(call.broker, version, &request, &topic.name, partition),
+                false => OffsetQuery::new(call.broker, version, &request, &topic.name, partition),
             });
             let found = match query {
                 Ok(query) if query.is_remote() => {
@@ -83,17 +58,17 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
         }
         topics.push(ListOffsetsTopicResponse { name: topic.name.clone(), partitions });
     }
-    let mut whole = ListOffsetsResponse { topics, ..ListOffsetsResponse::default() };
+    let mut full_response = ListOffsetsResponse { topics, ..ListOffsetsResponse::default() };
     if searches.is_empty() {
-        return call.answer(&whole);
+        return call.answer(&full_response);
     }
-    let (places, queries): (Vec<(usize, usize)>, Vec<Query>) = searches.into_iter().unzip();
-    let finish = call.answer_later(move |found: Vec<Found>| {
-        for ((topic, partition), found) in places.into_iter().zip(found) {
-            let row = &mut whole.topics[topic].partitions[partition];
+    let (positions, queries): (Vec<(usize, usize)>, Vec<OffsetQuery>) = searches.into_iter().unzip();
+    let finish = call.answer_later(move |found: Vec<LookupResult>| {
+        for ((topic, partition), found) in positions.into_iter().zip(found) {
+            let row = &mut full_response.topics[topic].partitions[partition];
             *row = response(version, row.partition_index, found);
         }
-        whole
+        full_response
     });
     let timeout_ms = Some(request.timeout_ms.into())
         .filter(|ms| *ms > 0)
@@ -110,141 +85,10 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
             query.handle.shared.clone(),
             search,
             call.now.mono.plus_ms(timeout_ms),
-            move |found| part.give(found.and_then(|found| query.visible(found))),
+            move |found| part.complete(found.and_then(|found| query.visible(found))),
         );
     }
     Ok(())
-}
-
-/// Nothing when no record is meant.
-type Found = Result<Option<TimestampOffset>, ErrorCode>;
-
-/// What is asked of one partition.
-struct Query {
-    handle: PartitionHandle,
-    timestamp: i64,
-    is_consumer: bool,
-    ends: Ends,
-    /// The offset below which the client may read.
-    readable: Offset,
-}
-
-/// What a partition returns without a search in tiered storage.
-pub(crate) fn look_up(
-    broker: &Broker,
-    version: i16,
-    request: &ListOffsetsRequest,
-    topic: &str,
-    partition: &ListOffsetsPartition,
-) -> Found {
-    Query::new(broker, version, request, topic, partition)?.local()
-}
-
-impl Query {
-    fn new(
-        broker: &Broker,
-        version: i16,
-        request: &ListOffsetsRequest,
-        topic: &str,
-        partition: &ListOffsetsPartition,
-    ) -> Result<Self, ErrorCode> {
-        let timestamp = partition.timestamp;
-        let named = PLACES.iter().find(|place| place.timestamp == timestamp);
-        if timestamp < 0 && named.is_none_or(|place| version < place.from_version) {
-            return Err(ErrorCode::UNSUPPORTED_VERSION);
-        }
-        let id = broker.image().topic_by_name(topic).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?.id;
-        let index = PartitionIndex(partition.partition_index);
-        let handle = match broker.led(id, index) {
-            Err(code) if request.replica_id == DEBUGGER.0 => broker.hosted(id, index).ok_or(code),
-            found => found,
-        }?;
-        handle.check_leader_epoch(LeaderEpoch(partition.current_leader_epoch))?;
-        let ends = handle.shared.reader().ends();
-        let readable = match (request.replica_id, request.isolation_level) {
-            (-1, 1) => ends.last_stable,
-            (-1, _) => ends.high_watermark,
-            _ => ends.log_end,
-        };
-        Ok(Self { handle, timestamp, is_consumer: request.replica_id == -1, ends, readable })
-    }
-
-    fn is_search(&self) -> bool {
-        self.timestamp >= 0 || self.timestamp == MAX_TIMESTAMP
-    }
-
-    fn is_remote(&self) -> bool {
-        self.is_search() && self.ends.log_start < self.ends.local_log_start
-    }
-
-    /// A new leader learns from its followers what its predecessor had committed.
-    fn lags(&self) -> bool {
-        let shared = &self.handle.shared;
-        self.is_consumer
-            && self.ends.high_watermark
-                < shared.reader().start_of_epoch(shared.leader_epoch()).unwrap_or(self.ends.log_end)
-    }
-
-    fn local(&self) -> Found {
-        let (handle, ends, reader) = (&self.handle, self.ends, self.handle.shared.reader());
-        let place = |offset: Offset| TimestampOffset {
-            timestamp: -1,
-            offset,
-            leader_epoch: epoch_at(handle, offset),
-        };
-        let found = match self.timestamp {
-            LATEST if self.lags() => return Err(ErrorCode::OFFSET_NOT_AVAILABLE),
-            LATEST => Some(TimestampOffset {
-                timestamp: -1,
-                offset: self.readable,
-                leader_epoch: handle.shared.leader_epoch(),
-            }),
-            EARLIEST => Some(place(ends.log_start)),
-            EARLIEST_LOCAL => Some(place(ends.local_log_start)),
-            LATEST_TIERED => {
-                self.uploaded_end()?.filter(|end| *end > ends.log_start).map(|end| place(end.plus(-1)))
-            }
-            EARLIEST_PENDING_UPLOAD => self.uploaded_end()?.map(place),
-            MAX_TIMESTAMP => storage(handle, reader.offset_of_max_timestamp())?,
-            timestamp => storage(handle, reader.offset_for_timestamp(timestamp))?,
-        };
-        // Local retention may have deleted the first match meanwhile.
-        if self.is_search() && handle.shared.is_remote(ends.log_start) {
-            return Err(ErrorCode::OFFSET_NOT_AVAILABLE);
-        }
-        self.visible(found)
-    }
-
-    /// The first offset that is not in the store; `None` for a partition that is not tiered.
-    fn uploaded_end(&self) -> Result<Option<Offset>, ErrorCode> {
-        let (shared, reader) = (&self.handle.shared, self.handle.shared.reader());
-        let Some(tiers) = shared.tiers.get().filter(|_| reader.tiering().is_some()) else { return Ok(None) };
-        match tiers.remote_log(shared.replica()) {
-            Some(remote) => Ok(Some(remote.covered_end(&reader.history(), self.ends.local_log_start))),
-            None => Err(ErrorCode::OFFSET_NOT_AVAILABLE),
-        }
-    }
-
-    fn visible(&self, found: Option<TimestampOffset>) -> Found {
-        let is_readable = |found: &TimestampOffset| !self.is_search() || found.offset < self.readable;
-        match found {
-            Some(found) if !is_readable(&found) && self.lags() => Err(ErrorCode::OFFSET_NOT_AVAILABLE),
-            found => Ok(found.filter(is_readable)),
-        }
-    }
-}
-
-fn epoch_at(handle: &PartitionHandle, offset: Offset) -> LeaderEpoch {
-    let reader = handle.shared.reader();
-    match reader.latest_epoch() {
-        // What is written first will have the leader's epoch.
-        None => handle.shared.leader_epoch(),
-        Some(_) => reader.epoch_of(offset).unwrap_or(LeaderEpoch::NONE),
-    }
-}
-
-fn storage<T>(handle: &PartitionHandle, result: Result<T, storage::error::Error>) -> Result<T, ErrorCode> {
-    result.map_err(|error| handle.shared.read_failed(&error))
 }
 
 fn response(

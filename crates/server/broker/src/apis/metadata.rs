@@ -1,4 +1,4 @@
-//! Metadata: brokers, topics, and who leads which partition; missing topics may be created.
+//! Metadata: brokers, topics and partition leaders. May auto-create missing topics.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -20,10 +20,11 @@ use crate::call::Call;
 use crate::context::RequestContext;
 use crate::replies::Expire;
 
-/// What a client may do to a topic when nothing is forbidden: bits of read, write, create, delete, alter, describe,
-/// describe configs, alter configs.
+/// The `authorized_operations` bits of a topic when everything is allowed: read, write, create, delete,
+/// alter, describe, describe configs and alter configs.
 pub const TOPIC_OPERATIONS: i32 = operations(&[3, 4, 5, 6, 7, 8, 10, 11]);
-/// The same for the cluster: create, alter, describe, cluster action, describe configs, alter configs, idempotent write.
+/// The `authorized_operations` bits of the cluster when everything is allowed: create, alter, describe,
+/// cluster action, describe configs, alter configs and idempotent write.
 pub const CLUSTER_OPERATIONS: i32 = operations(&[5, 7, 8, 9, 10, 11, 12]);
 
 const fn operations(bits: &[u32]) -> i32 {
@@ -36,12 +37,11 @@ const fn operations(bits: &[u32]) -> i32 {
     set
 }
 
-/// Takes up the request.
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: MetadataRequest = call.decode()?;
     let version = call.context.header.api_version;
     if (10..12).contains(&version) && request.topics.iter().flatten().any(uses_id) {
-        return call.answer(&without_ids(&request));
+        return call.answer(&topic_ids_unsupported(&request));
     }
     let rights = call.rights();
     let response = describe(call.broker, &call.context, &rights, &request, call.now);
@@ -50,21 +50,21 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
         .iter()
         .flat_map(|topic| &topic.partitions)
         .map(|partition| NodeId(partition.leader_id));
-    let Some(until) = call.broker.failover().doubted_until(leaders, call.now) else {
+    let Some(until) = call.broker.failover().suspected_until(leaders, call.now) else {
         return call.answer(&response);
     };
     let (broker, context, now) = (call.broker.clone(), call.context.clone(), call.now);
     let respond = call.answer_later(move |()| describe(&broker, &context, &rights, &request, now));
-    let held: Arc<dyn Expire> = Arc::new(Held(Mutex::new(Some(respond))));
-    call.broker.failover().hold(&held);
-    call.tickets.expire_at(call.ticket, until, held);
+    let delayed: Arc<dyn Expire> = Arc::new(DelayedResponse(Mutex::new(Some(respond))));
+    call.broker.failover().hold(&delayed);
+    call.tickets.expire_at(call.ticket, until, delayed);
     Ok(())
 }
 
 /// A response that waits for a failover; see [`crate::failover`].
-struct Held<F>(Mutex<Option<F>>);
+struct DelayedResponse<F>(Mutex<Option<F>>);
 
-impl<F: FnOnce(()) + Send> Expire for Held<F> {
+impl<F: FnOnce(()) + Send> Expire for DelayedResponse<F> {
     fn expire(&self) {
         let respond = self.0.lock().unwrap_or_else(PoisonError::into_inner).take();
         respond.into_iter().for_each(|respond| respond(()));
@@ -84,9 +84,9 @@ fn describe(
     if !missing.is_empty() {
         broker.create_missing_topics(missing);
     }
-    let seeks_leaders = request.topics.as_ref().is_some_and(|topics| !topics.is_empty());
+    let names_topics = request.topics.as_ref().is_some_and(|topics| !topics.is_empty());
     let endpoints = broker.endpoints(&context.connection).filter(|endpoint| {
-        !endpoint.is_fenced || (seeks_leaders && broker.failover().is_still_listed(endpoint.id, now))
+        !endpoint.is_fenced || (names_topics && broker.failover().is_still_listed(endpoint.id, now))
     });
     let brokers = endpoints.map(|endpoint| MetadataResponseBroker {
         node_id: endpoint.id.0,
@@ -111,8 +111,8 @@ fn uses_id(topic: &MetadataRequestTopic) -> bool {
     topic.name.is_none() || topic.topic_id != TopicId::ZERO.0
 }
 
-/// Versions 10 and 11 have the field for ids but must not use it: nothing of such a request is answered.
-fn without_ids(request: &MetadataRequest) -> MetadataResponse {
+/// Versions 10 and 11 have a topic id field but must not use it: every topic gets INVALID_REQUEST.
+fn topic_ids_unsupported(request: &MetadataRequest) -> MetadataResponse {
     let refused = |topic: &MetadataRequestTopic| MetadataResponseTopic {
         error_code: ErrorCode::INVALID_REQUEST,
         name: Some(topic.name.clone().unwrap_or_default()),
@@ -141,19 +141,19 @@ fn topics(
         topic_authorized_operations: operations(&topic.name),
         ..response(image, topic, version)
     };
-    let Some(named) = request.topics.as_ref().filter(|topics| version > 0 || !topics.is_empty()) else {
+    let Some(requested) = request.topics.as_ref().filter(|topics| version > 0 || !topics.is_empty()) else {
         return image
             .topics()
             .filter(|topic| rights.may_describe(ResourceType::Topic, &topic.name))
             .map(describe)
             .collect();
     };
-    // Once one is asked for by its id, names do not count: Java's clients leave them empty.
-    let by_id = named.iter().any(|topic| topic.topic_id != TopicId::ZERO.0);
-    let named = named.iter().filter(|topic| !by_id || topic.topic_id != TopicId::ZERO.0);
+    // If any topic is requested by id, names are ignored: the Java client leaves them empty.
+    let by_id = requested.iter().any(|topic| topic.topic_id != TopicId::ZERO.0);
+    let requested = requested.iter().filter(|topic| !by_id || topic.topic_id != TopicId::ZERO.0);
     let mut seen = BTreeSet::new();
     let mut responses = Vec::new();
-    for topic in named {
+    for topic in requested {
         let name = topic.name.as_ref().filter(|_| !by_id);
         if !seen.insert((name, topic.topic_id)) {
             continue;
@@ -185,7 +185,8 @@ fn topics(
                 ..MetadataResponseTopic::default()
             },
             (None, Some(name)) => {
-                let error_code = absent(broker, rights, name, request.allow_auto_topic_creation, missing);
+                let error_code =
+                    auto_create_or_error(broker, rights, name, request.allow_auto_topic_creation, missing);
                 MetadataResponseTopic {
                     error_code,
                     name: Some(name.clone()),
@@ -199,26 +200,27 @@ fn topics(
     responses
 }
 
-/// What is said of a topic that is not there; it is created meanwhile if the client and the broker agree.
-fn absent(
+/// Returns the error for a topic that does not exist, and adds it to `missing` if both the request and the
+/// broker allow auto-creation.
+fn auto_create_or_error(
     broker: &Broker,
     rights: &Rights,
     name: &str,
     allowed: bool,
     missing: &mut BTreeSet<String>,
 ) -> ErrorCode {
-    let why = why_absent(name);
-    if why == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION && allowed && broker.config().auto_create_topics_enable {
+    let code = missing_topic_error(name);
+    if code == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION && allowed && broker.config().auto_create_topics_enable {
         if let Err(code) = rights.cluster_or_topic(Operation::Create, name) {
             return code;
         }
         missing.insert(name.to_owned());
     }
-    why
+    code
 }
 
-/// There is no topic of this name, or there cannot be one.
-pub(super) fn why_absent(name: &str) -> ErrorCode {
+/// Returns UNKNOWN_TOPIC_OR_PARTITION for a valid topic name, and INVALID_TOPIC_EXCEPTION otherwise.
+pub(super) fn missing_topic_error(name: &str) -> ErrorCode {
     match metadata::controller::names::validate(name) {
         Ok(()) => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
         Err(_) => ErrorCode::INVALID_TOPIC_EXCEPTION,
@@ -238,7 +240,7 @@ fn response(image: &Image, topic: &Topic, version: i16) -> MetadataResponseTopic
     }
 }
 
-/// A partition as a version of Metadata shows it.
+/// Describes a partition for the given Metadata version.
 pub(super) fn partition_response(
     image: &Image,
     index: i32,

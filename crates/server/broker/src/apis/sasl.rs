@@ -1,4 +1,5 @@
-//! SaslHandshake and SaslAuthenticate. A failed login gets its response after a delay, and then the connection closes.
+//! SaslHandshake and SaslAuthenticate. A failed login gets its response after a delay, and then the
+//! connection closes.
 
 use std::sync::Arc;
 
@@ -10,7 +11,7 @@ use protocol::messages::sasl_handshake_request::SaslHandshakeRequest;
 use protocol::messages::sasl_handshake_response::SaslHandshakeResponse;
 use wire::output::Output;
 
-use crate::access::login::Step;
+use crate::access::login::SaslStep;
 use crate::call::{Call, frame};
 use crate::replies::{Expire, Replies, Reply, Ticket};
 
@@ -66,7 +67,7 @@ pub(crate) fn authenticate(mut call: Call<'_>) -> Result<(), Close> {
             "SaslAuthenticate request received after successful authentication".to_owned(),
         ));
     };
-    let Step { response, login, lifetime_ms } = match login.step(&message, call.broker, call.now) {
+    let SaslStep { response, login, lifetime_ms } = match login.step(&message, call.broker, call.now) {
         Ok(step) => step,
         Err(cause) => {
             let response =
@@ -102,7 +103,7 @@ fn reject(call: Call<'_>, mechanism: &str, cause: &str, response: Option<Output>
     call.tickets.expire_at(call.ticket, call.now.mono.plus_ms(delay_ms.into()), Arc::new(rejection));
 }
 
-/// The tickets are those of the response and of the close.
+/// A delayed authentication failure. One ticket is for the response, and the next for closing the connection.
 struct Rejection {
     replies: Arc<Replies>,
     tickets: [Ticket; 2],

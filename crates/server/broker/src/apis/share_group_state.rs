@@ -1,11 +1,12 @@
-//! The five APIs by which brokers initialize, read, write, delete and summarize the state of share partitions.
+//! The five APIs by which brokers initialize, read, write, delete and summarize the state of share
+//! partitions.
 
 use base::error_code::ErrorCode;
 use base::refusal::Refusal;
 use net::session::Close;
 
-use super::gather::gather;
 use crate::call::{Call, reply_any};
+use crate::gather::gather;
 use crate::share::{Shares, state_rpc};
 
 pub(crate) fn handle(call: Call<'_>) -> Result<(), Close> {
@@ -22,11 +23,11 @@ pub(crate) fn handle(call: Call<'_>) -> Result<(), Close> {
     let (Some(shares), image) = (call.broker.shares(), call.broker.image()) else { return Ok(()) };
     for ((key, operation), part) in operations.into_iter().zip(parts) {
         let partition = key.topic_partition();
-        shares.run_here(
+        shares.run_locally(
             Shares::state_partition(&image, &key),
             key,
             operation,
-            Box::new(move |outcome| part.give((partition, outcome))),
+            Box::new(move |outcome| part.complete((partition, outcome))),
         );
     }
     Ok(())

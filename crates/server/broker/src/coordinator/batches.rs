@@ -1,4 +1,5 @@
-//! Decisions as batches: as many in one as fit, none in two.
+//! Packs the records of write operations into batches. A batch may hold several operations; no operation is
+//! split across batches.
 
 use std::iter::Peekable;
 use std::vec::IntoIter;
@@ -16,38 +17,39 @@ use wire::output::Output;
 use super::{Logged, RecordOf};
 use crate::shard::origin_of;
 
-/// A batch takes no further decision beyond this size. One decision alone may be as large as the topic lets a batch be.
+/// No further operation is added to a batch of this size. A single operation may be as large as
+/// `max.message.bytes`.
 const BATCH_BYTES: usize = 64 << 10;
 
-/// A guess at the size of a record, so that buffers seldom grow.
+/// The estimated size of a record, for preallocating buffers.
 const RECORD_BYTES: usize = 128;
 
-/// The records of one decision, which are all seen or none.
-pub(super) struct Staged<M: Logged> {
-    /// The offset of the first.
+/// The records of one write operation, which are appended atomically.
+pub(super) struct StagedWrite<M: Logged> {
+    /// The offset of the first record.
     pub(super) base: Offset,
     pub(super) records: Vec<RecordOf<M>>,
     pub(super) in_transaction: InTransaction,
 }
 
-/// A batch with the place that it must get, and the checks that it must pass.
-pub(super) struct Written {
+/// An encoded batch, the base offset that it must get, and its append origin, which selects the validation.
+pub(super) struct EncodedBatch {
     pub(super) base: Offset,
     pub(super) batch: Bytes,
     pub(super) origin: Origin,
 }
 
-/// The batches of decisions that follow one another, each with its first offset.
+/// An iterator that encodes consecutive operations as batches.
 pub(super) struct Batches<M: Logged> {
-    staged: Peekable<IntoIter<Staged<M>>>,
+    staged: Peekable<IntoIter<StagedWrite<M>>>,
     compression: Compression,
     now: WallTime,
-    /// The record that is being written.
+    /// The scratch buffer for one record.
     record: Output,
 }
 
 impl<M: Logged> Batches<M> {
-    pub(super) fn new(staged: Vec<Staged<M>>, compression: Compression, now: WallTime) -> Self {
+    pub(super) fn new(staged: Vec<StagedWrite<M>>, compression: Compression, now: WallTime) -> Self {
         Self {
             staged: staged.into_iter().peekable(),
             compression,
@@ -56,10 +58,11 @@ impl<M: Logged> Batches<M> {
         }
     }
 
-    fn put(&mut self, staged: &Staged<M>, builder: &mut BatchBuilder) {
+    fn put(&mut self, staged: &StagedWrite<M>, builder: &mut BatchBuilder) {
         for record in &staged.records {
             self.record.clear();
-            let value = M::encode(record, &mut self.record).expect("a machine writes versions that exist");
+            let value =
+                M::encode(record, &mut self.record).expect("a coordinator writes only valid record versions");
             let bytes = self.record.memory();
             let key = &bytes[..value.unwrap_or(bytes.len())];
             builder.append(self.now.0, Some(key), value.map(|begin| &bytes[begin..]), &[]);
@@ -68,14 +71,14 @@ impl<M: Logged> Batches<M> {
 }
 
 impl<M: Logged> Iterator for Batches<M> {
-    type Item = Written;
+    type Item = EncodedBatch;
 
-    fn next(&mut self) -> Option<Written> {
+    fn next(&mut self) -> Option<EncodedBatch> {
         let first = self.staged.next()?;
         let (base, origin) = (first.base, Origin::Coordinator);
         if let InTransaction::End(marker) = first.in_transaction {
             let batch = marker_batch(&marker, self.now);
-            return Some(Written { base, batch, origin: origin_of(&marker) });
+            return Some(EncodedBatch { base, batch, origin: origin_of(&marker) });
         }
         let capacity = first.records.len() * RECORD_BYTES;
         let mut builder = BatchBuilder::with_capacity(self.compression, capacity);
@@ -91,11 +94,11 @@ impl<M: Logged> Iterator for Batches<M> {
             self.put(&next, &mut builder);
             end = next.base.plus(next.records.len() as i64);
         }
-        Some(Written { base, batch: builder.finish(), origin })
+        Some(EncodedBatch { base, batch: builder.finish(), origin })
     }
 }
 
-/// The batch that ends a producer's transaction in a log.
+/// Returns the control batch with a transaction's commit or abort marker.
 pub(crate) fn marker_batch(marker: &Marker, now: WallTime) -> Bytes {
     let value = EndTxnMarker { coordinator_epoch: marker.coordinator_epoch };
     end_txn_batch(now.0, marker.producer.id, marker.producer.epoch, marker.committed, value)

@@ -1,9 +1,11 @@
-//! Where this node's replicas lie, told to the controller (AssignReplicasToDirs, KIP-858).
+//! Reports the log directory of each replica to the controller (AssignReplicasToDirs, KIP-858), like Kafka's
+//! `AssignmentsManager`.
 //!
 //! ```text
-//!  a log is made, found or moved ─► compare with the metadata ─► wanted ─► one request under way ─► published: nothing left
+//!  a log is created, found or moved ─► differs from the metadata ─► pending ─► in flight ─► done, or retried
 //! ```
-//! Invariant: what is wanted is told until the controller has answered it; what came meanwhile goes into the next request.
+//! At most one request is in flight. Its assignments are retried until the controller responds without a
+//! top-level error; a newer assignment of the same replica replaces the retried one.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -20,26 +22,26 @@ use crate::broker::Broker;
 use crate::controller::Answer;
 use crate::partition::TopicIdPartition;
 
-/// Replicas in one request at most, as in Apache Kafka.
+/// The maximum number of replicas per request, as in Apache Kafka.
 const REQUEST_MAX: usize = 2000;
 
-/// The pause after a request that was not carried out.
+/// The backoff after a failed request.
 pub(crate) const RETRY_MS: i64 = 500;
 
-/// What the controller is still to be told.
+/// The directory assignments that remain to be reported.
 pub(super) struct Assignments {
     broker: Arc<Broker>,
-    state: Arc<Mutex<State>>,
+    state: Arc<Mutex<AssignmentState>>,
 }
 
 #[derive(Default)]
-struct State {
-    wanted: BTreeMap<TopicIdPartition, DirectoryId>,
-    /// What the request under way says; empty when there is none.
-    told: BTreeMap<TopicIdPartition, DirectoryId>,
-    /// The last request was not carried out.
-    refused: bool,
-    /// Not before this.
+struct AssignmentState {
+    pending: BTreeMap<TopicIdPartition, DirectoryId>,
+    /// The assignments of the request in flight; empty if there is none.
+    in_flight: BTreeMap<TopicIdPartition, DirectoryId>,
+    /// The last request failed.
+    has_failed: bool,
+    /// The earliest time for the next request.
     next: MonoTime,
 }
 
@@ -51,52 +53,50 @@ impl Assignments {
     /// Sets the directory to report for a replica; `None` if there is nothing to report.
     pub(super) fn set(&self, replica: TopicIdPartition, directory: Option<DirectoryId>) {
         match directory {
-            Some(directory) => self.state().wanted.insert(replica, directory),
-            None => self.state().wanted.remove(&replica),
+            Some(directory) => self.state().pending.insert(replica, directory),
+            None => self.state().pending.remove(&replica),
         };
     }
 
-    /// When a request is due.
+    /// Returns when the next request is due.
     pub(super) fn next_timeout(&self) -> Option<MonoTime> {
         let state = self.state();
         let is_registered = self.broker.producer_ids().epoch() != BrokerEpoch::default();
-        (is_registered && !state.wanted.is_empty() && state.told.is_empty()).then_some(state.next)
+        (is_registered && !state.pending.is_empty() && state.in_flight.is_empty()).then_some(state.next)
     }
 
-    /// Tells the controller, once this broker is registered and unless a request is under way.
+    /// Sends the pending assignments, if this broker is registered and no request is in flight.
     pub(super) fn submit(&self, now: Now) {
         let is_registered = self.broker.producer_ids().epoch() != BrokerEpoch::default();
         let request = {
             let mut state = self.state();
-            if std::mem::take(&mut state.refused) {
+            if std::mem::take(&mut state.has_failed) {
                 state.next = now.mono.plus_ms(RETRY_MS);
             }
             if now.mono < state.next {
                 return;
             }
-            if !is_registered || state.wanted.is_empty() || !state.told.is_empty() {
+            if !is_registered || state.pending.is_empty() || !state.in_flight.is_empty() {
                 return;
             }
-            let rest = state.wanted.keys().nth(REQUEST_MAX).copied();
-            let rest = rest.map(|rest| state.wanted.split_off(&rest)).unwrap_or_default();
-            state.told = std::mem::replace(&mut state.wanted, rest);
-            request(&self.broker, &state.told)
+            let rest = state.pending.keys().nth(REQUEST_MAX).copied();
+            let rest = rest.map(|rest| state.pending.split_off(&rest)).unwrap_or_default();
+            state.in_flight = std::mem::replace(&mut state.pending, rest);
+            request(&self.broker, &state.in_flight)
         };
         let state = self.state.clone();
-        let on_reply = Box::new(move |answer: Answer| {
+        let on_reply = Box::new(move |result: Answer| {
             let mut state = state.lock().unwrap_or_else(PoisonError::into_inner);
-            let told = std::mem::take(&mut state.told);
-            match answer {
+            let in_flight = std::mem::take(&mut state.in_flight);
+            match result {
                 Ok(ControllerReply::AssignReplicasToDirs(response))
                     if response.error_code == ErrorCode::NONE => {}
                 other => {
-                    tracing::warn!(
-                        ?other,
-                        "the controller was not told where replicas lie; it is told again"
-                    );
-                    state.refused = true;
-                    told.into_iter()
-                        .for_each(|(replica, dir)| _ = state.wanted.entry(replica).or_insert(dir));
+                    tracing::warn!(?other, "AssignReplicasToDirs failed; retrying");
+                    state.has_failed = true;
+                    in_flight
+                        .into_iter()
+                        .for_each(|(replica, dir)| _ = state.pending.entry(replica).or_insert(dir));
                 }
             }
         });
@@ -104,12 +104,12 @@ impl Assignments {
         self.broker.controller().submit(ControllerRequest::internal(verb), on_reply);
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, AssignmentState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// What says of each replica where it lies, in the current epoch of `broker`.
+/// Builds an AssignReplicasToDirs request with the current broker epoch.
 pub(crate) fn request(
     broker: &Broker,
     replicas: &BTreeMap<TopicIdPartition, DirectoryId>,

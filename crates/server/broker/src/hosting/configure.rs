@@ -1,6 +1,7 @@
-//! What the configs and the metadata mean for a hosted partition: how its log is kept, and who leads it.
+//! Derives a hosted partition's log config and its leader and ISR state from the configs and the metadata.
 //!
-//! Invariant: this process leads nothing before the metadata knows it.
+//! This node is a follower of every partition until the metadata has the registration of its incarnation.
+//! Checked by the simulator test `clusters_keep_their_promises`.
 
 use std::sync::Arc;
 
@@ -9,15 +10,15 @@ use metadata::delta::Delta;
 use metadata::image::{Image, Partition, Topic};
 use storage::remote::Tiering;
 
-use super::{Governed, Hosting};
-use crate::configs::texts;
+use super::{Hosting, PartitionConfig};
+use crate::dynamic_configs::to_properties;
 use crate::partition::{PartitionShared, Role, Standing};
 use crate::shard::Op;
 use crate::topic_config::log_config;
 
 impl Hosting {
-    /// Configs of this broker, or of all brokers, were set: they count from now on, for topics too.
-    pub(super) fn follow_broker_configs(&self, image: &Image, delta: &Delta) {
+    /// Applies dynamic broker configs, and reconfigures all topics if their defaults changed.
+    pub(super) fn apply_broker_configs(&self, image: &Image, delta: &Delta) {
         let of_topics = |layers: Arc<Layers>, config: Arc<BrokerConfig>| {
             (layers.topic_config(&Properties::new()), config.producer_id_expiration_ms)
         };
@@ -30,10 +31,10 @@ impl Hosting {
     }
 
     pub(super) fn configure(&self, image: &Image, topic: &Topic) {
-        let config = self.governed(image, topic);
+        let config = self.partition_config(image, topic);
         for (index, partition) in &topic.partitions {
             if let Some(handle) = self.broker.hosted(topic.id, *index) {
-                let standing = self.standing(&handle.shared, partition, config.min_in_sync);
+                let standing = self.publish_leader_state(&handle.shared, partition, config.min_in_sync);
                 match (handle.shared.reader().set_tiering(config.tiering), config.tiering) {
                     (None, Some(_)) => self.begin_tiering(topic),
                     (Some(_), None) => handle
@@ -49,44 +50,46 @@ impl Hosting {
 
     pub(super) fn begin_tiering(&self, topic: &Topic) {
         match self.broker.tiered_storage() {
-            Some(tiers) => tiers.hurry(),
+            Some(tiers) => tiers.trigger_round(),
             None => {
                 tracing::error!(topic = %topic.name, "the topic is tiered, but remote.log.storage.system.enable is false: its remote records cannot be read, and its local ones are kept")
             }
         }
     }
 
-    /// What this node is to a partition from now on: who asks hears it at once, its shard before anything that comes after.
-    pub(super) fn standing(
+    /// Publishes a partition's new role and leader epoch to request handlers. Returns the state, which the
+    /// caller must submit to the shard.
+    pub(super) fn publish_leader_state(
         &self,
         shared: &PartitionShared,
         partition: &Partition,
         min_in_sync: i32,
     ) -> Standing {
-        let standing = self.standing_of(partition, min_in_sync);
+        let standing = self.leader_state_of(partition, min_in_sync);
         shared.set_standing(&standing);
         standing
     }
 
-    pub(super) fn standing_of(&self, partition: &Partition, min_in_sync: i32) -> Standing {
+    pub(super) fn leader_state_of(&self, partition: &Partition, min_in_sync: i32) -> Standing {
         let standing = Standing::of(partition, self.broker.node(), min_in_sync);
-        let role = if self.is_member { standing.role } else { Role::Follower };
+        let role = if self.is_registered { standing.role } else { Role::Follower };
         Standing { role, ..standing }
     }
 
-    pub(super) fn governed(&self, image: &Image, topic: &Topic) -> Governed {
-        let overrides = texts(&image.topic_config(&topic.name));
+    pub(super) fn partition_config(&self, image: &Image, topic: &Topic) -> PartitionConfig {
+        let overrides = to_properties(&image.topic_config(&topic.name));
         let config = self.broker.layers().topic_config(&overrides).or_else(|error| {
-            // The controller checks before it writes; another version's controller may know values that this does not.
+            // The controller validates configs, but one of another version may accept values that this node
+            // does not.
             tracing::error!(topic = %topic.name, %error, "the topic's configs are not understood; defaults apply");
-            // A log that took itself for untiered would forget its remote records.
+            // A log that falls back to untiered would lose track of its remote records.
             let tiered = overrides.iter().filter(|(name, _)| *name == "remote.storage.enable").map(|(name, value)| (name.clone(), value.clone()));
             self.broker.layers().topic_config(&tiered.collect()).or_else(|_| self.broker.layers().topic_config(&Properties::new()))
         });
         let mut config = config.expect("the node's own configs were checked");
-        // The controller refuses this for a topic, but the brokers' default can change under it.
+        // The controller rejects compaction on a tiered topic, but the broker default can change afterwards.
         config.cleanup_policy.compact &= !config.remote_storage_enable;
         let log = Arc::new(log_config(&config, &self.broker.config()));
-        Governed { log, min_in_sync: config.min_insync_replicas, tiering: Tiering::of(&config) }
+        PartitionConfig { log, min_in_sync: config.min_insync_replicas, tiering: Tiering::of(&config) }
     }
 }

@@ -1,10 +1,11 @@
-//! The remote segments as `__remote_log_metadata` lists them, in Kafka's records.
+//! The in-memory state of `__remote_log_metadata`: the remote segments, replayed from Kafka's record format.
 //!
 //! ```text
 //!  CopyStarted ─► CopyFinished ─► DeleteStarted ─► DeleteFinished
 //!       └─────────────────────────────▲
 //! ```
-//! Invariant: a segment's state only advances, so repeated and late records change nothing.
+//! Invariant: a segment's state only advances (see `Catalog::apply`), so duplicate and late updates change
+//! nothing.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,17 +24,17 @@ use crate::partition::TopicIdPartition;
 
 /// The state of a remote segment, with Kafka's numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum State {
+pub(super) enum SegmentState {
     CopyStarted = 0,
     CopyFinished = 1,
     DeleteStarted = 2,
     DeleteFinished = 3,
 }
 
-/// What was read of the metadata topic.
+/// The state replayed from the metadata topic.
 #[derive(Default)]
 pub(super) struct Catalog {
-    /// Its id and partition count.
+    /// The metadata topic's id and partition count.
     shape: Option<(TopicId, usize)>,
     progress: BTreeMap<PartitionIndex, Progress>,
     partitions: BTreeMap<TopicIdPartition, Segments>,
@@ -42,17 +43,17 @@ pub(super) struct Catalog {
 #[derive(Clone, Copy, Default)]
 struct Progress {
     next: Offset,
-    /// It was read to its end once.
+    /// The partition has been read to its end at least once.
     is_loaded: bool,
 }
 
 #[derive(Default)]
 struct Segments {
-    by_id: BTreeMap<Uuid, (Arc<RemoteSegment>, State)>,
+    by_id: BTreeMap<Uuid, (Arc<RemoteSegment>, SegmentState)>,
     uploaded: Arc<RemoteLog>,
 }
 
-/// The partition of the metadata topic that lists a partition's segments, as Kafka computes it.
+/// Returns the partition of the metadata topic that lists a partition's segments, with Kafka's hash.
 pub(super) fn metadata_partition((topic, index): TopicIdPartition, count: usize) -> PartitionIndex {
     let of_long = |long: u64| (long ^ (long >> 32)) as i32;
     let id = topic.0.as_u128();
@@ -62,16 +63,16 @@ pub(super) fn metadata_partition((topic, index): TopicIdPartition, count: usize)
     PartitionIndex((wire::murmur2::murmur2(&hash.to_be_bytes()) & i32::MAX) % count.max(1) as i32)
 }
 
-/// The record that puts a segment into a state.
+/// Returns the record that moves a segment to `state`.
 pub(super) fn record(
     segment: &RemoteSegment,
-    state: State,
+    state: SegmentState,
     broker: NodeId,
     now: WallTime,
 ) -> RemoteLogRecord {
     let (name, id, partition) =
         (segment.partition.topic.to_string(), segment.partition.topic_id.0, segment.partition.index.0);
-    if state != State::CopyStarted {
+    if state != SegmentState::CopyStarted {
         let topic_id_partition = updated::TopicIdPartitionEntry { name, id, partition, ..Default::default() };
         return RemoteLogRecord::RemoteLogSegmentMetadataUpdate(
             updated::RemoteLogSegmentMetadataUpdateRecord {
@@ -113,9 +114,13 @@ pub(super) fn record(
 }
 
 fn segment_of(record: &added::RemoteLogSegmentMetadataRecord) -> Option<RemoteSegment> {
-    let added::RemoteLogSegmentIdEntry { topic_id_partition: named, id, .. } = &record.remote_log_segment_id;
-    let partition =
-        RemotePartition::new(named.name.as_str().into(), TopicId(named.id), PartitionIndex(named.partition));
+    let added::RemoteLogSegmentIdEntry { topic_id_partition: partition_key, id, .. } =
+        &record.remote_log_segment_id;
+    let partition = RemotePartition::new(
+        partition_key.name.as_str().into(),
+        TopicId(partition_key.id),
+        PartitionIndex(partition_key.partition),
+    );
     let end = record
         .end_offset
         .checked_add(1)
@@ -134,7 +139,7 @@ fn segment_of(record: &added::RemoteLogSegmentMetadataRecord) -> Option<RemoteSe
 }
 
 impl Catalog {
-    /// Forgets everything if the metadata topic was recreated or has grown.
+    /// Clears the catalog if the metadata topic was recreated or has more partitions.
     pub(super) fn set_shape(&mut self, shape: (TopicId, usize)) {
         if self.shape != Some(shape) {
             *self = Self { shape: Some(shape), ..Self::default() };
@@ -145,7 +150,7 @@ impl Catalog {
         self.shape == Some(shape)
     }
 
-    /// The next offset to read of a partition of the metadata topic.
+    /// Returns the next offset to read in a partition of the metadata topic.
     pub(super) fn next_offset(&self, index: PartitionIndex) -> Offset {
         self.progress.get(&index).map_or(Offset::ZERO, |progress| progress.next)
     }
@@ -158,7 +163,7 @@ impl Catalog {
         self.progress.entry(index).or_default().is_loaded = true;
     }
 
-    /// Forgets what one partition of the metadata topic said.
+    /// Drops the state replayed from one partition of the metadata topic.
     pub(super) fn reset(&mut self, index: PartitionIndex) {
         let count = self.shape.map_or(1, |(_, count)| count);
         self.progress.remove(&index);
@@ -166,46 +171,51 @@ impl Catalog {
     }
 
     pub(super) fn apply(&mut self, record: &RemoteLogRecord) {
-        let (named, id, state) = match record {
+        let (partition_key, id, state) = match record {
             RemoteLogRecord::RemoteLogSegmentMetadata(record) => {
                 let Some(segment) = segment_of(record) else { return };
-                let (named, id) = ((segment.partition.topic_id, segment.partition.index), segment.id);
+                let (partition_key, id) = ((segment.partition.topic_id, segment.partition.index), segment.id);
                 self.partitions
-                    .entry(named)
+                    .entry(partition_key)
                     .or_default()
                     .by_id
                     .entry(id)
-                    .or_insert((Arc::new(segment), State::CopyStarted));
-                (named, id, record.remote_log_segment_state)
+                    .or_insert((Arc::new(segment), SegmentState::CopyStarted));
+                (partition_key, id, record.remote_log_segment_state)
             }
             RemoteLogRecord::RemoteLogSegmentMetadataUpdate(record) => {
-                let updated::RemoteLogSegmentIdEntry { topic_id_partition: named, id, .. } =
+                let updated::RemoteLogSegmentIdEntry { topic_id_partition: partition_key, id, .. } =
                     &record.remote_log_segment_id;
-                ((TopicId(named.id), PartitionIndex(named.partition)), *id, record.remote_log_segment_state)
+                (
+                    (TopicId(partition_key.id), PartitionIndex(partition_key.partition)),
+                    *id,
+                    record.remote_log_segment_state,
+                )
             }
             // Kafka writes neither snapshots nor partition deletions to the topic.
             _ => return,
         };
-        let Some(segments) = self.partitions.get_mut(&named) else { return };
+        let Some(segments) = self.partitions.get_mut(&partition_key) else { return };
         let Some((segment, known)) = segments.by_id.get_mut(&id) else { return };
-        let later = [State::CopyFinished, State::DeleteStarted, State::DeleteFinished]
+        let later = [SegmentState::CopyFinished, SegmentState::DeleteStarted, SegmentState::DeleteFinished]
             .into_iter()
             .find(|later| *later as i8 == state && later > known);
         let Some(later) = later else { return };
         *known = later;
         match later {
-            State::CopyFinished => Arc::make_mut(&mut segments.uploaded).insert(segment.clone()),
+            SegmentState::CopyFinished => Arc::make_mut(&mut segments.uploaded).insert(segment.clone()),
             _ => Arc::make_mut(&mut segments.uploaded).remove(segment),
         }
-        if later == State::DeleteFinished {
+        if later == SegmentState::DeleteFinished {
             segments.by_id.remove(&id);
         }
         if segments.by_id.is_empty() {
-            self.partitions.remove(&named);
+            self.partitions.remove(&partition_key);
         }
     }
 
-    /// `None` until the partition's part of the metadata topic was read to its end.
+    /// Returns a partition's uploaded segments, or `None` until its metadata partition has been read to the
+    /// end.
     pub(super) fn uploaded(&self, partition: TopicIdPartition) -> Option<Arc<RemoteLog>> {
         let progress = self.progress.get(&metadata_partition(partition, self.shape?.1))?;
         progress.is_loaded.then(|| {
@@ -213,20 +223,20 @@ impl Catalog {
         })
     }
 
-    pub(super) fn state_of(&self, segment: &RemoteSegment) -> Option<State> {
+    pub(super) fn state_of(&self, segment: &RemoteSegment) -> Option<SegmentState> {
         let segments = self.partitions.get(&(segment.partition.topic_id, segment.partition.index))?;
         segments.by_id.get(&segment.id).map(|(_, state)| *state)
     }
 
-    /// A partition's segments in every state.
+    /// Returns a partition's segments in every state.
     pub(super) fn segments(
         &self,
         partition: TopicIdPartition,
-    ) -> impl Iterator<Item = &(Arc<RemoteSegment>, State)> {
+    ) -> impl Iterator<Item = &(Arc<RemoteSegment>, SegmentState)> {
         self.partitions.get(&partition).into_iter().flat_map(|segments| segments.by_id.values())
     }
 
-    /// The partitions with segments that one partition of the metadata topic lists.
+    /// Returns the partitions whose segments one partition of the metadata topic lists.
     pub(super) fn partitions(&self, index: PartitionIndex) -> Vec<TopicIdPartition> {
         let count = self.shape.map_or(1, |(_, count)| count);
         self.partitions
@@ -261,7 +271,7 @@ mod tests {
         (segment.broker, segment.created) = (NodeId(2), WallTime(2000));
         segment.epochs = [EpochStart { epoch: LeaderEpoch(5), start: Offset(10) }].into_iter().collect();
         let mut output = Output::with_capacity(128);
-        record(&segment, State::CopyStarted, NodeId(2), WallTime(0)).encode(0, &mut output).unwrap();
+        record(&segment, SegmentState::CopyStarted, NodeId(2), WallTime(0)).encode(0, &mut output).unwrap();
         let hex: String = output.to_bytes().unwrap().iter().map(|byte| format!("{byte:02x}")).collect();
         assert_eq!(
             hex,

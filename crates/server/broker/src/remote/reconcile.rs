@@ -1,7 +1,9 @@
-//! The leader compares the store with the catalog. This restores a topic, repairs a metadata topic that lost records, and deletes objects
-//! without an owner.
+//! The leader compares the remote store with the catalog. This restores a topic, repairs a metadata topic
+//! that lost records, and deletes orphaned objects.
 //!
-//! Invariant: a complete segment that the catalog does not know is deleted only below the log start. It may be the only copy.
+//! Invariant: a complete segment that is not in the catalog is deleted only below the log start offset,
+//! because it may be the only copy. Checked by the `ottla` test
+//! `a_deleted_metadata_topic_is_rebuilt_from_the_store_and_orphans_are_swept`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,21 +16,21 @@ use storage::remote::{
     Manifest, ObjectKind, ObjectName, RemoteLog, RemoteSegment, RemoteStart, StoreError, StoredObject,
 };
 
-use super::catalog::State;
+use super::catalog::SegmentState;
 use super::{Context, Failure, Replica, lock};
 use crate::shard::{Appender, Op, ShardOps};
-use crate::transactions::markers::write_here;
+use crate::transactions::markers::write_marker_locally;
 
-/// Manifests that are downloaded at the same time.
+/// The number of manifests that are downloaded concurrently.
 const BATCH: usize = 32;
-/// The pause before a hole that could not be filled is looked at again.
+/// The backoff before retrying a hole that could not be filled.
 const HOLE_RETRY_MS: i64 = 60_000;
 
 /// The objects of a segment that the catalog does not know.
 #[derive(Default)]
-struct Unknown {
+struct UnknownSegment {
     objects: BTreeMap<ObjectKind, StoredObject>,
-    /// What its manifest says.
+    /// The segment that its manifest describes; `None` if an object is missing.
     segment: Option<Arc<RemoteSegment>>,
 }
 
@@ -39,7 +41,8 @@ impl Context {
         let has_hole =
             self.remote_log(replica.shared()).is_ok_and(|remote| first_hole(replica, &remote).is_some());
         let mut schedule = lock(&self.limits.reconcile_at);
-        // Leaders change often, and a listing costs money: the first sweep is at a random time within the grace period.
+        // Leaders change often, and a listing costs money: the first sweep is at a random time within the
+        // grace period.
         let (sweep_at, hole_at) = *schedule.entry(replica.shared().replica()).or_insert_with(|| {
             (now.plus_ms((self.broker.fresh_id().as_u128() % grace_ms as u128) as i64), now)
         });
@@ -74,7 +77,7 @@ impl Context {
             .collect();
         if !missing.is_empty() {
             tracing::warn!(partition = %replica.shared().name(), segments = missing.len(), "adding segments from the store that __remote_log_metadata does not list");
-            self.record(&missing, &[State::CopyStarted, State::CopyFinished]).await?;
+            self.record(&missing, &[SegmentState::CopyStarted, SegmentState::CopyFinished]).await?;
         }
         // After a crash the checkpointed log start may be below what retention has deleted.
         let first = self
@@ -103,18 +106,19 @@ impl Context {
         }
     }
 
-    async fn list_unknown(&self, replica: &Replica) -> Result<Vec<Unknown>, Failure> {
+    async fn list_unknown(&self, replica: &Replica) -> Result<Vec<UnknownSegment>, Failure> {
         let (partition, prefix) = (replica.shared().replica(), &self.tiers.settings.key_prefix);
-        // A segment that is deleted during the listing is known before it, and one that is uploaded is known after it.
+        // A segment that is deleted during the listing is known before it, and one that is uploaded is known
+        // after it.
         let mut known = BTreeSet::new();
-        let mut note_known =
+        let mut add_known =
             || known.extend(lock(&self.tiers.catalog).segments(partition).map(|(segment, _)| segment.id));
         self.catch_up_on(partition).await?;
-        note_known();
+        add_known();
         let objects = self.tiers.store.list(&replica.partition().folder(prefix)).await?;
         self.catch_up_on(partition).await?;
-        note_known();
-        let mut unknown: BTreeMap<Uuid, Unknown> = BTreeMap::new();
+        add_known();
+        let mut unknown: BTreeMap<Uuid, UnknownSegment> = BTreeMap::new();
         for object in objects {
             if let Some(name) =
                 ObjectName::parse(prefix, &object.key).filter(|name| !known.contains(&name.id))
@@ -122,7 +126,7 @@ impl Context {
                 unknown.entry(name.id).or_default().objects.insert(name.kind, object);
             }
         }
-        let mut unknown: Vec<Unknown> = unknown.into_values().collect();
+        let mut unknown: Vec<UnknownSegment> = unknown.into_values().collect();
         for batch in unknown.chunks_mut(BATCH) {
             try_join_all(batch.iter_mut().map(|unknown| self.read_manifest(unknown)).collect::<Vec<_>>())
                 .await?;
@@ -130,7 +134,7 @@ impl Context {
         Ok(unknown)
     }
 
-    async fn read_manifest(&self, unknown: &mut Unknown) -> Result<(), StoreError> {
+    async fn read_manifest(&self, unknown: &mut UnknownSegment) -> Result<(), StoreError> {
         let [Some(log), Some(_), Some(StoredObject { key, .. })] =
             ObjectKind::ALL.map(|kind| unknown.objects.get(&kind))
         else {
@@ -146,14 +150,20 @@ impl Context {
         Ok(())
     }
 
-    async fn sweep(&self, replica: &Replica, unknown: &[Unknown], log_start: Offset) -> Result<(), Failure> {
+    async fn sweep(
+        &self,
+        replica: &Replica,
+        unknown: &[UnknownSegment],
+        log_start: Offset,
+    ) -> Result<(), Failure> {
         let before = self.now().wall.0.saturating_sub(self.tiers.settings.orphan_grace_ms);
-        let is_orphan = |Unknown { objects, segment }: &&Unknown| {
+        let is_orphan = |UnknownSegment { objects, segment }: &&UnknownSegment| {
             segment.as_ref().is_none_or(|segment| segment.end <= log_start)
                 && objects.values().all(|object| object.modified.0 < before)
         };
         let orphans: Vec<_> = unknown.iter().filter(is_orphan).collect();
-        // A deposed leader does not know its successor's uploads, and the store's clock may make them look old.
+        // A deposed leader does not know its successor's uploads, and the store's clock may make them look
+        // old.
         if orphans.is_empty() || !self.has_current_metadata().await {
             return Ok(());
         }
@@ -171,13 +181,14 @@ impl Context {
         Ok(())
     }
 
-    /// Makes an empty log continue after its objects, and aborts the transactions that are open there: their outcome is lost.
+    /// Restarts an empty log after its remote segments, and aborts the transactions that are open there,
+    /// because their outcome is lost.
     async fn restore(&self, replica: &Replica) -> Result<(), Failure> {
         let ends = replica.shared().reader().ends();
         if ends.log_start == ends.log_end {
             let complete: Vec<_> =
                 self.list_unknown(replica).await?.into_iter().filter_map(|unknown| unknown.segment).collect();
-            self.record(&complete, &[State::CopyStarted, State::CopyFinished]).await?;
+            self.record(&complete, &[SegmentState::CopyStarted, SegmentState::CopyFinished]).await?;
             let remote = self.remote_log(replica.shared())?;
             let Some(newest) = remote.newest() else { return Ok(()) };
             let mut start = RemoteStart::after(&self.download_indexes(newest).await?, newest.start);
@@ -214,7 +225,7 @@ impl Context {
         replica.check_leads(&self.broker)?;
         for marker in open {
             tracing::warn!(partition = %replica.shared().name(), producer = %marker.producer.id, "aborting a transaction whose end was not uploaded");
-            write_here(
+            write_marker_locally(
                 &self.broker,
                 topic,
                 replica.shared().index.0,
@@ -224,7 +235,7 @@ impl Context {
                 &mut ops,
             );
         }
-        // A sole replica raises its high watermark only when its shard has something to do for it.
+        // A sole replica advances its high watermark only when its shard runs an operation for it.
         ops.push(
             &replica.handle.shard,
             Op::AwaitCommit(replica.handle.slot, Appender::Broker(Box::new(drop))),
@@ -234,7 +245,7 @@ impl Context {
     }
 }
 
-/// The first offset below the local start that no uploaded segment has.
+/// Returns the first offset below the local log start offset that no uploaded segment has.
 fn first_hole(replica: &Replica, remote: &RemoteLog) -> Option<Offset> {
     let (history, ends) = (replica.shared().reader().history(), replica.shared().reader().ends());
     Some(remote.covered_end(&history, ends.log_start)).filter(|end| *end < ends.local_log_start)

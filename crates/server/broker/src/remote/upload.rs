@@ -1,6 +1,8 @@
-//! The leader uploads closed segments in order: it records `CopyStarted`, stores the objects, and records `CopyFinished`.
+//! The leader uploads closed segments in order: it records `CopyStarted`, stores the objects, and records
+//! `CopyFinished`.
 //!
-//! Invariant: `CopyFinished` is written only if this broker led in one epoch from before the first byte was read until after the last.
+//! `CopyFinished` is written only if this broker was the leader in one epoch from before the first byte was
+//! read until after the last: `check_leads` runs before each part and before that record.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -8,14 +10,14 @@ use std::sync::atomic::Ordering::Relaxed;
 use bytes::Bytes;
 use storage::remote::{LocalSegment, ObjectKind, RemoteSegment, SegmentUpload};
 
-use super::catalog::State;
+use super::catalog::SegmentState;
 use super::{Context, Failure, Kind, Replica, lock};
 
 /// An upload that is retried under one segment id.
 struct Attempt {
     segment: Arc<RemoteSegment>,
-    /// The indexes and the manifest as they were first sent. A put that failed may be applied after the retry, so both must write the
-    /// same bytes.
+    /// The indexes and the manifest as they were first sent. A put that failed may be applied after the
+    /// retry, so both must write the same bytes.
     descriptions: Option<(Bytes, Bytes)>,
 }
 
@@ -26,7 +28,7 @@ impl Context {
         let (mut attempt, mut failures) = (None, 0);
         loop {
             let uploaded = self.upload_next(replica, &mut attempt).await;
-            self.tiers.note(replica.shared(), Kind::Upload, &uploaded);
+            self.tiers.record_outcome(replica.shared(), Kind::Upload, &uploaded);
             match uploaded {
                 Ok(true) => failures = 0,
                 Ok(false) | Err(Failure::Obsolete) => return,
@@ -67,7 +69,7 @@ impl Context {
         let reader = replica.shared().reader();
         let current = match attempt.take().filter(|Attempt { segment, .. }| {
             segment.start == local.start
-                && self.state_of(segment).is_none_or(|state| state == State::CopyStarted)
+                && self.state_of(segment).is_none_or(|state| state == SegmentState::CopyStarted)
         }) {
             Some(earlier) => earlier,
             None => {
@@ -84,20 +86,20 @@ impl Context {
         let current = attempt.insert(current);
         let segments = [current.segment.clone()];
         if self.state_of(&segments[0]).is_none() {
-            self.record(&segments, &[State::CopyStarted]).await?;
+            self.record(&segments, &[SegmentState::CopyStarted]).await?;
         }
         self.store_objects(replica, current).await?;
         replica.check_leads(&self.broker)?;
-        self.record(&segments, &[State::CopyFinished]).await?;
+        self.record(&segments, &[SegmentState::CopyFinished]).await?;
         *attempt = None;
-        if self.state_of(&segments[0]) != Some(State::CopyFinished) {
+        if self.state_of(&segments[0]) != Some(SegmentState::CopyFinished) {
             return Err(Failure::Obsolete);
         }
         tracing::debug!(partition = %replica.shared().name(), start = %local.start, end = %local.end, "uploaded a segment");
         self.apply_retention(replica).await.or(Ok(())).map(|()| true)
     }
 
-    fn state_of(&self, segment: &RemoteSegment) -> Option<State> {
+    fn state_of(&self, segment: &RemoteSegment) -> Option<SegmentState> {
         lock(&self.tiers.catalog).state_of(segment)
     }
 
@@ -136,7 +138,7 @@ impl Context {
         replica: &Replica,
         source: &mut SegmentUpload,
     ) -> Result<Option<Bytes>, Failure> {
-        // Downloads go first.
+        // Yield, so that downloads go first.
         self.clock.sleep_ms(0).await;
         replica.check_leads(&self.broker)?;
         let part = source.next_part(self.tiers.settings.part_size).map_err(|error| {
@@ -150,7 +152,7 @@ impl Context {
     }
 }
 
-/// A segment that is gone was deleted by retention.
+/// Maps a local read error. A missing segment was deleted by retention, which is not a failure.
 fn local_failure(replica: &Replica, error: storage::Error) -> Failure {
     replica.shared().observe_read(&error);
     if error.is_gone() { Failure::Obsolete } else { error.into() }

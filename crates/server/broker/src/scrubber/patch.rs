@@ -1,7 +1,9 @@
-//! One attempt to repair a corrupt batch: each other replica is asked for it in turn.
+//! One attempt to repair a corrupt batch, by fetching it from each other replica in turn.
 //!
-//! Invariant: a replica resigns only if an in-sync replica has shown an intact copy that cannot be patched in, or if
-//! the batch is not committed, so that no other replica needs to have it.
+//! The replica leaves the ISR to re-fetch only if an in-sync replica has an intact copy that cannot be
+//! patched in, or if the batch is above the high watermark, so that no other replica needs to have it.
+//! Checked by the `ottla` tests `a_leader_with_extensive_damage_resigns_and_fetches_again` and
+//! `corruption_without_an_intact_copy_is_reported_and_writes_go_on`.
 
 use std::sync::Arc;
 
@@ -14,7 +16,7 @@ use storage::scrub::Patched;
 
 use crate::broker::Broker;
 use crate::others::Question;
-use crate::partition::{DEBUGGER, PartitionHandle};
+use crate::partition::{DEBUGGING_REPLICA_ID, PartitionHandle};
 use crate::repair::Repair;
 use crate::shard::Op;
 
@@ -25,12 +27,12 @@ struct Attempt {
     broker: Arc<Broker>,
     handle: PartitionHandle,
     offset: Offset,
-    /// The replicas still to ask, and whether each is in sync.
+    /// The replicas still to try, and whether each is in the ISR.
     sources: Vec<(NodeId, bool)>,
     can_refetch: bool,
 }
 
-/// Has the shard confirm the corruption at `offset`, then begins an attempt.
+/// Confirms the corruption at `offset` on the shard, and then starts an attempt.
 pub(super) fn begin(broker: &Arc<Broker>, handle: &PartitionHandle, offset: Offset) {
     let image = broker.image();
     let Some(partition) = image.partition(handle.shared.topic_id, handle.shared.index) else { return };
@@ -62,11 +64,11 @@ impl Attempt {
         if shared.advance_repair(Repair::Intact, Repair::Corrupt(offset)) {
             tracing::error!(partition = %shared.name(), %offset, position = found.position, reason = found.reason, "corrupt batch found");
         }
-        self.ask_next();
+        self.fetch_from_next();
         Ok(())
     }
 
-    fn ask_next(mut self) {
+    fn fetch_from_next(mut self) {
         let Some((node, is_in_sync)) = self.sources.pop() else {
             let (shared, offset) = (&self.handle.shared, self.offset);
             if self.can_refetch && shared.advance_repair(Repair::Corrupt(offset), Repair::Resigning(offset)) {
@@ -78,7 +80,7 @@ impl Attempt {
         let on_answer =
             Box::new(move |response: Result<Response, _>| match response.ok().and_then(records) {
                 Some(copy) => self.on_shard(move |this, log| this.patch(log, &copy, node, is_in_sync)),
-                None => self.ask_next(),
+                None => self.fetch_from_next(),
             });
         broker.others().submit_one(Question { node, request, on_answer });
     }
@@ -98,7 +100,7 @@ impl Attempt {
             }
             other => {
                 self.can_refetch |= is_in_sync && other == Patched::DoesNotFit;
-                self.ask_next();
+                self.fetch_from_next();
             }
         }
         Ok(())
@@ -113,7 +115,7 @@ impl Attempt {
             ..FetchPartition::default()
         };
         FetchRequest {
-            replica_state: ReplicaState { replica_id: DEBUGGER.0, replica_epoch: -1 },
+            replica_state: ReplicaState { replica_id: DEBUGGING_REPLICA_ID.0, replica_epoch: -1 },
             max_bytes: FETCH_BYTES,
             topics: vec![FetchTopic {
                 topic: shared.topic.to_string(),

@@ -1,11 +1,12 @@
-//! Batches of transactions wait here until the transaction's coordinator has said that their partition takes part (KIP-890).
+//! Holds transactional batches until the transaction coordinator confirms that their partition is in the
+//! transaction (KIP-890).
 //!
 //! ```text
-//!  batch ─► the producer's transaction is open here ─────────────────────► staged
-//!      └──► it is not: ask ─► … later batches of the producer wait behind … ─► told: staged, or refused
+//!  batch ─► the producer has an open transaction here ───────────────────────────► staged
+//!      └──► it has none: verify ─► its later batches queue behind it ─► result: staged or rejected
 //! ```
-//! Invariant: batches of one producer are staged in the order in which they came, and none after the marker that ended their
-//! transaction.
+//! Invariant: a producer's batches are staged in arrival order, and none after the marker that ended its
+//! transaction. Checked by the simulator test `transactions_keep_their_promises`.
 
 use std::collections::{HashMap, VecDeque};
 
@@ -18,46 +19,47 @@ use storage::append::AppendRefusal;
 use super::{Append, Effects, Shard};
 use crate::partition::Slot;
 
-/// What a coordinator says of a producer's partition.
+/// The result of a verification.
 pub type Verdict = Result<(), AppendRefusal>;
 
-/// A question to a transaction's coordinator, whose answer comes back as [`super::Op::Verified`].
+/// A pending check with the transaction coordinator, whose result comes back as [`super::Op::Verified`].
 pub struct Verification {
-    /// Who wrote the batch.
+    /// The batch's producer id and epoch.
     pub producer: Producer,
-    /// The sequence of its first record.
+    /// The sequence number of the batch's first record.
     pub base_sequence: Sequence,
-    /// Every transaction has an epoch of its own: the first batch that a partition sees of one begins at 0.
+    /// Transaction version 2 is in use, so a producer without state in this partition must start at sequence
+    /// 0.
     pub begins_at_zero: bool,
-    /// Asks.
+    /// Sends the request to the coordinator.
     pub ask: Box<dyn FnOnce() + Send>,
 }
 
-/// Those who wait, by partition and producer.
+/// The batches that await verification, by partition and producer id.
 #[derive(Default)]
-pub(super) struct Verifications(HashMap<(Slot, ProducerId), Waiting>);
+pub(super) struct Verifications(HashMap<(Slot, ProducerId), PendingVerification>);
 
-struct Waiting {
-    /// The coordinator was asked for this one.
-    asked: Producer,
-    /// A marker came after the question: what the coordinator says of the transaction is over.
+struct PendingVerification {
+    /// The producer epoch that is being verified.
+    verifying: Producer,
+    /// A marker arrived after the request was sent, so its result may describe a transaction that has ended.
     has_ended: bool,
     batches: VecDeque<(Append, Verification)>,
 }
 
 impl Verifications {
-    /// A marker is about to be staged.
-    pub(super) fn ended(&mut self, slot: Slot, marker: &Marker) {
+    /// Records that a marker is about to be staged.
+    pub(super) fn on_marker(&mut self, slot: Slot, marker: &Marker) {
         let waiting = self.0.get_mut(&(slot, marker.producer.id));
-        if let Some(waiting) = waiting.filter(|waiting| waiting.asked == marker.producer) {
-            // One whose epoch is new is that of the next transaction already.
+        if let Some(waiting) = waiting.filter(|waiting| waiting.verifying == marker.producer) {
+            // A marker with a bumped epoch ends the previous transaction, not the one that is being verified.
             waiting.has_ended |= !marker.is_epoch_new;
         }
     }
 }
 
 impl Shard {
-    /// A batch that is part of a transaction.
+    /// Stages a transactional batch, or queues it until it is verified.
     pub(super) fn append_in_transaction(
         &mut self,
         append: Append,
@@ -70,22 +72,27 @@ impl Shard {
             return waiting.batches.push_back((append, verification));
         }
         match self.get(slot) {
-            None => append.appender.refuse_gone(effects),
-            Some(hosted) if hosted.is_in_transaction(producer) => self.stage(append, now, effects),
-            Some(_) => self.ask(append, verification, effects),
+            None => append.appender.reject_not_leader(effects),
+            Some(replica) if replica.is_in_transaction(producer) => self.stage(append, now, effects),
+            Some(_) => self.start_verification(append, verification, effects),
         }
     }
 
-    fn ask(&mut self, append: Append, mut verification: Verification, effects: &mut Effects) {
-        let (slot, asked) = (append.slot, verification.producer);
+    fn start_verification(&mut self, append: Append, mut verification: Verification, effects: &mut Effects) {
+        let (slot, verifying) = (append.slot, verification.producer);
         let ask = std::mem::replace(&mut verification.ask, Box::new(|| {}));
         effects.wakes.push(super::Woken::Then(ask));
-        let waiting = Waiting { asked, has_ended: false, batches: VecDeque::from([(append, verification)]) };
-        self.verifications.0.insert((slot, asked.id), waiting);
+        let waiting = PendingVerification {
+            verifying,
+            has_ended: false,
+            batches: VecDeque::from([(append, verification)]),
+        };
+        let previous = self.verifications.0.insert((slot, verifying.id), waiting);
+        assert!(previous.is_none(), "a producer has at most one verification in flight per partition");
     }
 
-    /// The coordinator has answered: those who wait go on, in their order.
-    pub(super) fn verified(
+    /// Handles the coordinator's result: stages or rejects the queued batches in order.
+    pub(super) fn on_verified(
         &mut self,
         slot: Slot,
         producer: Producer,
@@ -102,10 +109,10 @@ impl Shard {
             waiting.batches.pop_front_if(|(_, verification)| verification.producer == producer)
         {
             match &verdict {
-                Ok(()) if self.begins_late(slot, &verification) => {
+                Ok(()) if self.has_sequence_gap(slot, &verification) => {
                     let refusal = AppendRefusal::of(ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER);
                     let log_start =
-                        self.get(slot).map_or(base::ids::Offset::NONE, |hosted| hosted.log_start());
+                        self.get(slot).map_or(base::ids::Offset::NONE, |replica| replica.log_start());
                     let refusal = AppendRefusal { tells_log_start_offset: true, ..refusal };
                     append.appender.refuse_at(log_start, refusal, effects);
                 }
@@ -113,15 +120,16 @@ impl Shard {
                 Err(refusal) => append.appender.refuse(refusal.clone(), effects),
             }
         }
-        // Another epoch has a transaction of its own.
+        // Batches of another producer epoch need their own verification.
         for (append, verification) in waiting.batches {
             self.append_in_transaction(append, verification, now, effects);
         }
     }
 
-    /// Whether the partition has not seen what the producer wrote before this batch.
-    fn begins_late(&mut self, slot: Slot, verification: &Verification) -> bool {
-        let is_known = self.get(slot).is_some_and(|hosted| hosted.knows(verification.producer.id));
+    /// Returns whether the batch should start at sequence 0 but does not, so that earlier batches are
+    /// missing.
+    fn has_sequence_gap(&mut self, slot: Slot, verification: &Verification) -> bool {
+        let is_known = self.get(slot).is_some_and(|replica| replica.has_producer(verification.producer.id));
         verification.begins_at_zero && verification.base_sequence != Sequence(0) && !is_known
     }
 }

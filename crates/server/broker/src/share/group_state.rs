@@ -1,4 +1,5 @@
-//! The steps that involve both a share group's coordinator and the share coordinators: initializing and deleting state.
+//! The steps that involve both a share group's coordinator and the share coordinators: initializing and
+//! deleting state.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,12 +14,13 @@ use groups::share::{Initialization, Partitions, ShareReply, ShareVerb};
 use groups::{Client, Reply, Verb};
 
 use super::{OnOutcome, Shares};
-use crate::apis::gather::gather;
 use crate::broker::Broker;
 use crate::call::Call;
+use crate::gather::gather;
 use crate::partition::TopicIdPartition;
 
-/// How long an administrative request waits for the share coordinators. It is below the clients' request timeout.
+/// How long an administrative request waits for the share coordinators. It is below the clients' request
+/// timeout.
 pub(crate) const ADMIN_TIMEOUT_MS: i32 = 15_000;
 
 pub(crate) type Outcomes = BTreeMap<TopicIdPartition, Outcome>;
@@ -50,7 +52,7 @@ impl ShareGroup {
     }
 
     /// Sends a request to the group coordinator.
-    pub(crate) fn decide(
+    pub(crate) fn submit(
         &self,
         client: Client,
         verb: ShareVerb,
@@ -61,7 +63,7 @@ impl ShareGroup {
             Ok(_) => then(Err(Refusal::of(ErrorCode::UNKNOWN_SERVER_ERROR))),
             Err(code) => then(Err(Refusal::of(code))),
         });
-        self.broker.groups().decide(
+        self.broker.groups().submit(
             &self.broker.surroundings(),
             &self.id,
             client,
@@ -85,7 +87,7 @@ impl ShareGroup {
             then(outcomes.into_iter().collect())
         });
         let calls = partitions.into_iter().zip(parts).map(|(partition, part)| {
-            let on_outcome: OnOutcome = Box::new(move |outcome| part.give((partition, outcome)));
+            let on_outcome: OnOutcome = Box::new(move |outcome| part.complete((partition, outcome)));
             (Key::new(self.id.clone(), partition), operation(partition), on_outcome)
         });
         if let Some(shares) = self.broker.shares() {
@@ -93,7 +95,8 @@ impl ShareGroup {
         }
     }
 
-    /// Initializes state at the given start offsets, and records that in the group. Other partitions start where their first fetch says.
+    /// Initializes state at the given start offsets, and records that in the group. The start offsets of
+    /// other partitions are set by their first fetch.
     pub(crate) fn initialize(
         &self,
         initialization: Initialization,
@@ -113,7 +116,8 @@ impl ShareGroup {
             if added.is_empty() {
                 return group.initialized(initialization, outcomes, then);
             }
-            // A write never moves the start offset back. A late duplicate of an initialization with an offset would.
+            // A write never moves the start offset back. A late duplicate of an initialization with an offset
+            // would.
             let from_start =
                 |_| Operation::Write(::share::state::State::new(state_epoch, -1, 0, 0, Vec::new()));
             group.clone().run(added, from_start, timeout_ms, move |written| {
@@ -133,19 +137,20 @@ impl ShareGroup {
         let is_fenced = outcomes.values().any(|outcome| {
             outcome.as_ref().is_err_and(|refusal| refusal.code == ErrorCode::FENCED_STATE_EPOCH)
         });
-        self.decide(Client::default(), ShareVerb::Initialized { done, is_fenced }, |reply| {
+        self.submit(Client::default(), ShareVerb::Initialized { done, is_fenced }, |reply| {
             then(reply.map(|_| outcomes))
         });
     }
 
-    /// Deletes the state of these topics, or of all. The result has each topic that had state, with its first error.
+    /// Deletes the state of these topics, or of all. The result has each topic that had state, with its first
+    /// error.
     pub(crate) fn delete_state(
         &self,
         topics: Option<Vec<TopicId>>,
         then: impl FnOnce(Result<BTreeMap<TopicId, Option<Refusal>>, Refusal>) + Send + 'static,
     ) {
         let group = self.clone();
-        self.decide(Client::default(), ShareVerb::BeginDelete(topics), move |reply| {
+        self.submit(Client::default(), ShareVerb::BeginDelete(topics), move |reply| {
             let partitions = match reply {
                 Ok(reply) => reply.delete,
                 Err(refusal) => return then(Err(refusal)),
@@ -162,7 +167,7 @@ impl ShareGroup {
                     }
                     let deleted =
                         topics.iter().filter(|(_, error)| error.is_none()).map(|(topic, _)| *topic).collect();
-                    group.decide(Client::default(), ShareVerb::Deleted(deleted), |reply| {
+                    group.submit(Client::default(), ShareVerb::Deleted(deleted), |reply| {
                         then(reply.map(|_| topics))
                     });
                 },

@@ -46,7 +46,8 @@ impl StateCall {
     }
 }
 
-/// An unknown partition may be newer than the coordinator's metadata.
+/// UNKNOWN_TOPIC_OR_PARTITION is retriable, because the partition may be newer than the coordinator's
+/// metadata.
 pub(super) fn is_retriable(code: ErrorCode) -> bool {
     matches!(
         code,
@@ -116,7 +117,7 @@ impl StateClient {
                 node if node == broker.node() => {
                     let (key, operation, queue) =
                         (call.key.clone(), call.operation.clone(), shares.worker.clone());
-                    shares.run_here(
+                    shares.run_locally(
                         partition,
                         key,
                         operation,

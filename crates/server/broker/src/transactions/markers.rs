@@ -1,8 +1,9 @@
-//! Partitions are told how a transaction ended, here and by other brokers.
+//! Writes a transaction's commit or abort markers to its partitions, like Kafka's
+//! `TransactionMarkerChannelManager`.
 //!
 //! ```text
-//!  WriteMarkers ─┬─► partitions that are led here ─► shards; those with offsets of groups ─► their coordinators
-//!                └─► one WriteTxnMarkers for each other broker           … all have answered ─► MarkersWritten
+//!  WriteMarkers ─┬─► local leaders ─► shards (__consumer_offsets: through the group coordinator)
+//!                └─► one WriteTxnMarkers per remote leader          … all completed ─► MarkersWritten
 //! ```
 
 use std::collections::BTreeMap;
@@ -21,56 +22,59 @@ use protocol::request::{Request, Response};
 use replication::acks::Acks;
 use transactions::{EPOCH_A_TRANSACTION, Ending, TopicPartition, Verb, WriteMarkers};
 
-use crate::apis::gather::{Part, gather};
 use crate::broker::Broker;
 use crate::coordinator::{Event, marker_batch};
+use crate::gather::{Part, gather};
 use crate::others::Question;
 use crate::shard::{Append, Appender, MarkerPart, OnWritten, Op, ShardOps};
 
-/// Tells everybody who does not know yet, and then the coordinator of `coordinator` who does.
+/// Writes markers to the partitions that still lack one, and then reports the successful ones to the
+/// coordinator of partition `coordinator`.
 pub(super) fn write(
     broker: &Arc<Broker>,
     coordinator: PartitionIndex,
     WriteMarkers { id, ending }: WriteMarkers,
     now: Now,
 ) {
-    let asked: Vec<TopicPartition> = ending.untold.iter().cloned().collect();
-    let (marker, told) = (marker_of(&ending), broker.clone());
-    let (partitions, producer) = (asked.clone(), ending.producer);
-    // One that is dropped was not told.
-    let otherwise = asked.iter().map(|_| ErrorCode::NOT_LEADER_OR_FOLLOWER).collect();
-    let parts = gather(otherwise, move |codes: Vec<ErrorCode>| {
+    let remaining: Vec<TopicPartition> = ending.untold.iter().cloned().collect();
+    let (marker, owner) = (marker_of(&ending), broker.clone());
+    let (partitions, producer) = (remaining.clone(), ending.producer);
+    // A dropped part counts as not written.
+    let fallback = remaining.iter().map(|_| ErrorCode::NOT_LEADER_OR_FOLLOWER).collect();
+    let parts = gather(fallback, move |codes: Vec<ErrorCode>| {
         let fenced = codes.iter().any(|code| is_fenced(*code));
-        let told_now = partitions.into_iter().zip(codes).filter(|(_, code)| is_done(*code));
-        let done = told_now.map(|(partition, _)| partition).collect();
+        let written = partitions.into_iter().zip(codes).filter(|(_, code)| is_done(*code));
+        let done = written.map(|(partition, _)| partition).collect();
         let verb = Verb::MarkersWritten { id, producer, done, fenced };
-        told.transactions().queue.submit_one(Event::Decide(coordinator, verb, Box::new(|_| {})));
+        owner.transactions().queue.submit_one(Event::Decide(coordinator, verb, Box::new(|_| {})));
     });
     let image = broker.image();
-    let mut elsewhere: BTreeMap<NodeId, Vec<(TopicPartition, Part<ErrorCode>)>> = BTreeMap::new();
+    let mut by_leader: BTreeMap<NodeId, Vec<(TopicPartition, Part<ErrorCode>)>> = BTreeMap::new();
     let mut ops = ShardOps::default();
-    for (partition, part) in asked.into_iter().zip(parts) {
+    for (partition, part) in remaining.into_iter().zip(parts) {
         let topic = image.topic_by_name(&partition.0);
         let found = topic.and_then(|topic| Some((topic, topic.partition(PartitionIndex(partition.1))?)));
         match found {
-            // It was deleted: nobody will ever read of it.
-            None => part.give(ErrorCode::NONE),
+            // The partition was deleted and needs no marker.
+            None => part.complete(ErrorCode::NONE),
             Some((topic, found)) if found.leader == broker.node() => {
-                let on_written = Box::new(|code| part.give(code));
-                write_here(broker, topic, partition.1, marker, now, on_written, &mut ops);
+                let on_written = Box::new(|code| part.complete(code));
+                write_marker_locally(broker, topic, partition.1, marker, now, on_written, &mut ops);
             }
-            Some((_, found)) if found.leader == NodeId::NONE => part.give(ErrorCode::LEADER_NOT_AVAILABLE),
-            Some((_, found)) => elsewhere.entry(found.leader).or_default().push((partition, part)),
+            Some((_, found)) if found.leader == NodeId::NONE => {
+                part.complete(ErrorCode::LEADER_NOT_AVAILABLE)
+            }
+            Some((_, found)) => by_leader.entry(found.leader).or_default().push((partition, part)),
         }
     }
     ops.submit();
-    for (node, partitions) in elsewhere {
-        ask(broker, node, &ending, partitions);
+    for (node, partitions) in by_leader {
+        send_markers(broker, node, &ending, partitions);
     }
 }
 
-/// Writes a marker into a partition that this broker should lead.
-pub(crate) fn write_here(
+/// Appends a marker to a partition that this broker is expected to lead.
+pub(crate) fn write_marker_locally(
     broker: &Broker,
     topic: &Topic,
     index: i32,
@@ -102,7 +106,12 @@ fn marker_of(ending: &Ending) -> Marker {
     }
 }
 
-fn ask(broker: &Broker, node: NodeId, ending: &Ending, partitions: Vec<(TopicPartition, Part<ErrorCode>)>) {
+fn send_markers(
+    broker: &Broker,
+    node: NodeId,
+    ending: &Ending,
+    partitions: Vec<(TopicPartition, Part<ErrorCode>)>,
+) {
     let mut topics: Vec<WritableTxnMarkerTopic> = Vec::new();
     for ((topic, index), _) in &partitions {
         match topics.last_mut().filter(|last| *last.name == **topic) {
@@ -120,25 +129,26 @@ fn ask(broker: &Broker, node: NodeId, ending: &Ending, partitions: Vec<(TopicPar
         transaction_version: ending.version as i8,
     };
     let request = Request::WriteTxnMarkers(WriteTxnMarkersRequest { markers: vec![marker] });
-    let on_answer = Box::new(move |answer: Result<Response, _>| {
-        let Ok(Response::WriteTxnMarkers(response)) = answer else { return };
+    let on_answer = Box::new(move |result: Result<Response, _>| {
+        let Ok(Response::WriteTxnMarkers(response)) = result else { return };
         let topics = response.markers.iter().flat_map(|marker| &marker.topics);
         let codes: BTreeMap<(&str, i32), ErrorCode> = topics
             .flat_map(|topic| {
                 let partitions = topic.partitions.iter();
-                partitions.map(|told| ((topic.name.as_str(), told.partition_index), told.error_code))
+                partitions.map(|one| ((topic.name.as_str(), one.partition_index), one.error_code))
             })
             .collect();
         for ((topic, index), part) in partitions {
             if let Some(code) = codes.get(&(&*topic, index)) {
-                part.give(*code);
+                part.complete(*code);
             }
         }
     });
     broker.others().submit_one(Question { node, request, on_answer });
 }
 
-/// Nothing more is to be said to the partition. Old logs cannot hold markers, and need none.
+/// Returns whether the partition needs no retry. Logs in an old message format cannot hold markers, and need
+/// none.
 fn is_done(code: ErrorCode) -> bool {
     matches!(code, ErrorCode::NONE | ErrorCode::UNSUPPORTED_FOR_MESSAGE_FORMAT)
 }

@@ -1,7 +1,8 @@
 //! Reads and writes `__remote_log_metadata`, on this broker or on the partition's leader.
 //!
-//! Invariant: a read ends at an offset that ListOffsets returned, which is never below one that an earlier leader committed (KIP-207).
-//! So the catalog then has every segment for which this broker has ever deleted a local one.
+//! A catch-up reads to the offset that ListOffsets returned, which is never below one that an earlier leader
+//! committed (KIP-207). The catalog then has every remote segment whose local copy this broker has ever
+//! deleted.
 
 use std::sync::Arc;
 
@@ -21,9 +22,9 @@ use wire::compress::{Compression, Decompressors};
 use wire::output::Output;
 use wire::record::Records;
 
-use super::catalog::{self, State, metadata_partition};
+use super::catalog::{self, SegmentState, metadata_partition};
 use super::{Context, Failure, lock};
-use crate::apis::list_offsets::{self, EARLIEST, LATEST};
+use crate::offset_lookup::{self, EARLIEST, LATEST};
 use crate::others::{self, Question};
 use crate::partition::TopicIdPartition;
 
@@ -32,9 +33,9 @@ const READ_BYTES: i32 = 1 << 20;
 const BATCH_BYTES: usize = 256 << 10;
 const DECOMPRESSED_MAX: usize = 64 << 20;
 
-/// A partition as the metadata has it.
+/// A partition with its leader and leader epoch.
 #[derive(Clone, Copy)]
-pub(super) struct Led<'a> {
+pub(super) struct PartitionLeader<'a> {
     pub(super) topic: &'a str,
     pub(super) index: PartitionIndex,
     pub(super) leader: NodeId,
@@ -42,7 +43,7 @@ pub(super) struct Led<'a> {
 }
 
 impl Context {
-    /// The id and the partition count of the metadata topic. Has it created if it is missing.
+    /// Returns the id and partition count of the metadata topic. Starts its creation if it is missing.
     pub(super) fn metadata_shape(&self) -> Result<(TopicId, usize), Failure> {
         let Some(shape) =
             self.broker.image().topic_by_name(METADATA_TOPIC).map(|topic| (topic.id, topic.partitions.len()))
@@ -58,7 +59,7 @@ impl Context {
         Ok(shape)
     }
 
-    /// Reads what is committed about a partition.
+    /// Reads the metadata partition that lists `partition`'s segments to its end.
     pub(super) async fn catch_up_on(&self, partition: TopicIdPartition) -> Result<(), Failure> {
         self.catch_up(metadata_partition(partition, self.metadata_shape()?.1)).await
     }
@@ -68,8 +69,8 @@ impl Context {
         let readers = lock(&self.limits.metadata_reads).entry(index).or_default().clone();
         let _permit = readers.acquire(1).await;
         let shape = self.metadata_shape()?;
-        let led = self.metadata_leader(shape.0, index)?;
-        let end = self.list_offset(led, LATEST).await?;
+        let source = self.metadata_leader(shape.0, index)?;
+        let end = self.list_offset(source, LATEST).await?;
         let mut next = lock(&self.tiers.catalog).next_offset(index);
         if next > end {
             tracing::warn!(partition = %index, "{METADATA_TOPIC} was truncated; reading it again");
@@ -77,10 +78,10 @@ impl Context {
             next = Offset::ZERO;
         }
         if next == Offset::ZERO && next < end {
-            next = self.list_offset(led, EARLIEST).await?;
+            next = self.list_offset(source, EARLIEST).await?;
         }
         while next < end {
-            let fetched = self.fetch(led, shape.0, next).await;
+            let fetched = self.fetch(source, shape.0, next).await;
             let mut catalog = lock(&self.tiers.catalog);
             if matches!(&fetched, Err(code) if *code == ErrorCode::OFFSET_OUT_OF_RANGE) {
                 catalog.reset(index);
@@ -96,11 +97,11 @@ impl Context {
         catalog.has_shape(shape).then(|| catalog.set_loaded(index)).ok_or(Failure::Obsolete)
     }
 
-    /// Puts segments of one partition through `states`, and reads the result back.
+    /// Writes records that move segments of one partition through `states`, and then replays them.
     pub(super) async fn record(
         &self,
         segments: &[Arc<RemoteSegment>],
-        states: &[State],
+        states: &[SegmentState],
     ) -> Result<(), Failure> {
         let Some(first) = segments.first() else { return Ok(()) };
         let (id, count) = self.metadata_shape()?;
@@ -143,7 +144,7 @@ impl Context {
     }
 
     /// Sends a request to another broker.
-    pub(super) async fn ask(&self, node: NodeId, request: Request) -> Result<Response, ErrorCode> {
+    pub(super) async fn send_request(&self, node: NodeId, request: Request) -> Result<Response, ErrorCode> {
         let (sender, receiver) = oneshot::channel();
         self.broker.others().submit_one(Question {
             node,
@@ -153,21 +154,26 @@ impl Context {
         receiver.await.ok().and_then(Result::ok).ok_or(ErrorCode::NETWORK_EXCEPTION)
     }
 
-    /// Asks a partition's leader for one of the offsets that ListOffsets names.
-    pub(super) async fn list_offset(&self, led: Led<'_>, timestamp: i64) -> Result<Offset, ErrorCode> {
+    /// Gets one of ListOffsets' special offsets from a partition's leader.
+    pub(super) async fn list_offset(
+        &self,
+        source: PartitionLeader<'_>,
+        timestamp: i64,
+    ) -> Result<Offset, ErrorCode> {
         let partition = ListOffsetsPartition {
-            partition_index: led.index.0,
-            current_leader_epoch: led.epoch.0,
+            partition_index: source.index.0,
+            current_leader_epoch: source.epoch.0,
             timestamp,
         };
         let topics =
-            vec![ListOffsetsTopic { name: led.topic.to_owned(), partitions: vec![partition.clone()] }];
+            vec![ListOffsetsTopic { name: source.topic.to_owned(), partitions: vec![partition.clone()] }];
         let request = ListOffsetsRequest { replica_id: -1, topics, ..Default::default() };
-        if led.leader == self.broker.node() {
-            let found = list_offsets::look_up(&self.broker, i16::MAX, &request, led.topic, &partition)?;
+        if source.leader == self.broker.node() {
+            let found = offset_lookup::lookup(&self.broker, i16::MAX, &request, source.topic, &partition)?;
             return found.map(|found| found.offset).ok_or(ErrorCode::OFFSET_NOT_AVAILABLE);
         }
-        let Response::ListOffsets(response) = self.ask(led.leader, Request::ListOffsets(request)).await?
+        let Response::ListOffsets(response) =
+            self.send_request(source.leader, Request::ListOffsets(request)).await?
         else {
             return Err(ErrorCode::UNKNOWN_SERVER_ERROR);
         };
@@ -181,20 +187,34 @@ impl Context {
             .and((found.offset >= 0).then_some(Offset(found.offset)).ok_or(ErrorCode::OFFSET_NOT_AVAILABLE))
     }
 
-    fn metadata_leader(&self, id: TopicId, index: PartitionIndex) -> Result<Led<'static>, ErrorCode> {
+    fn metadata_leader(
+        &self,
+        id: TopicId,
+        index: PartitionIndex,
+    ) -> Result<PartitionLeader<'static>, ErrorCode> {
         let image = self.broker.image();
         let partition = image
             .partition(id, index)
             .filter(|partition| partition.leader != NodeId::NONE)
             .ok_or(ErrorCode::LEADER_NOT_AVAILABLE)?;
-        Ok(Led { topic: METADATA_TOPIC, index, leader: partition.leader, epoch: partition.leader_epoch })
+        Ok(PartitionLeader {
+            topic: METADATA_TOPIC,
+            index,
+            leader: partition.leader,
+            epoch: partition.leader_epoch,
+        })
     }
 
-    async fn fetch(&self, led: Led<'_>, id: TopicId, from: Offset) -> Result<Bytes, ErrorCode> {
-        let records = if led.leader == self.broker.node() {
+    async fn fetch(
+        &self,
+        source: PartitionLeader<'_>,
+        id: TopicId,
+        from: Offset,
+    ) -> Result<Bytes, ErrorCode> {
+        let records = if source.leader == self.broker.node() {
             // A long load must not keep other tasks waiting.
             self.clock.sleep_ms(0).await;
-            let shared = self.broker.led(id, led.index)?.shared;
+            let shared = self.broker.led(id, source.index)?.shared;
             match shared.reader().read(from, shared.reader().ends().high_watermark, READ_BYTES as usize, true)
             {
                 Ok(read) => read.records,
@@ -205,14 +225,17 @@ impl Context {
             }
         } else {
             let partition = FetchPartition {
-                partition: led.index.0,
-                current_leader_epoch: led.epoch.0,
+                partition: source.index.0,
+                current_leader_epoch: source.epoch.0,
                 fetch_offset: from.0,
                 partition_max_bytes: READ_BYTES,
                 ..Default::default()
             };
-            let topics =
-                vec![FetchTopic { topic: led.topic.to_owned(), topic_id: id.0, partitions: vec![partition] }];
+            let topics = vec![FetchTopic {
+                topic: source.topic.to_owned(),
+                topic_id: id.0,
+                partitions: vec![partition],
+            }];
             let request = FetchRequest {
                 max_wait_ms: 0,
                 min_bytes: 0,
@@ -220,7 +243,8 @@ impl Context {
                 topics,
                 ..Default::default()
             };
-            let Response::Fetch(response) = self.ask(led.leader, Request::Fetch(request)).await? else {
+            let Response::Fetch(response) = self.send_request(source.leader, Request::Fetch(request)).await?
+            else {
                 return Err(ErrorCode::UNKNOWN_SERVER_ERROR);
             };
             check(response.error_code)?;
@@ -241,7 +265,7 @@ pub(super) fn check(code: ErrorCode) -> Result<(), ErrorCode> {
     if code == ErrorCode::NONE { Ok(()) } else { Err(code) }
 }
 
-/// The records from `next` on, which it advances.
+/// Decodes the records from offset `next` on, and advances `next`.
 fn decode(mut bytes: Bytes, next: &mut Offset) -> Result<Vec<RemoteLogRecord>, Failure> {
     let (from, mut decoded, mut decompressors) = (*next, Vec::new(), Decompressors::new());
     while let Ok(batch) = Batch::parse(&bytes) {

@@ -1,19 +1,22 @@
 //! Keeps a replica's entry in the [`storage::inventory`] current.
 //!
-//! Invariant: the entry never claims more than the log holds, and covers every record before that record is acknowledged.
+//! Invariant: the entry never claims more than the log holds, and covers every record before that record is
+//! acknowledged. A sole replica is exempt: its entry stays empty. Checked by the `ottla` test
+//! `a_leader_with_a_shortened_segment_is_not_elected`.
 
 use base::ids::Offset;
 use base::time::{MonoTime, Now};
 use storage::Error;
 use storage::inventory::Extent;
 
-use super::Hosted;
+use super::HostedReplica;
 use crate::partition::{PartitionShared, Role};
 
-/// A high watermark that moves without an append is recorded at the next multiple of this, for all partitions together.
+/// A high watermark that moves without an append is recorded at the next multiple of this, for all partitions
+/// together.
 const HIGH_WATERMARK_DELAY_NS: u64 = 250_000_000;
 
-/// What was recorded last.
+/// The last entry that was written.
 pub(super) struct RecordedExtent {
     extent: Extent,
     /// The number of segments when the closed bytes were summed; 0 forces a new sum.
@@ -29,15 +32,15 @@ impl RecordedExtent {
     }
 }
 
-impl Hosted {
-    /// The highest offset known to be committed, also by a previous process.
+impl HostedReplica {
+    /// Returns the highest known high watermark, including that of a previous process.
     pub(super) fn known_high_watermark(&self) -> Offset {
         let ends = self.log.ends();
         self.recorded.extent.high_watermark.max(ends.high_watermark).min(ends.log_end)
     }
 
     pub(super) fn record_extent(&mut self, now: Now) -> Result<(), Error> {
-        // A sole replica has no better copy to defer to, so its appends are spared the write.
+        // A sole replica has no better copy to defer to, so its appends skip this write.
         if matches!(&self.standing.role, Role::Leader { replicas, .. } if replicas.is_empty()) {
             self.recorded.segments = 0;
             return self.write_extent(Extent::EMPTY);
@@ -57,7 +60,7 @@ impl Hosted {
     }
 
     /// Runs an operation that may delete segments or truncate to `log_end`, with the entry lowered meanwhile.
-    pub(super) fn shrinking<T>(
+    pub(super) fn with_lowered_extent<T>(
         &mut self,
         log_end: Offset,
         now: Now,

@@ -1,15 +1,17 @@
-//! One partition in its shard: its log, and those that wait for an end to move.
+//! One replica in its shard: its log, and the appends that wait for acknowledgement. It has the role of
+//! Kafka's `Partition`.
 //!
 //! ```text
-//!  stage ─► stage ─► settle: write ─► high watermark ─► answers up to the deciding end ─► sync, if one is due
+//!  stage ─► stage ─► settle: write ─► advance the high watermark ─► acknowledge ─► start an fsync if due
 //!                                          ▲                                                │
 //!                                          └───────────────── synced ◄──────────────────────┘
 //! ```
-//! Invariant: both queues of those who wait are sorted by the offset waited for.
+//! Invariants, both asserted: the leader epoch never decreases, and each queue of pending appends is sorted
+//! by the offset that it waits for.
 
-mod extent;
-mod following;
-mod leading;
+mod follower;
+mod inventory;
+mod leader;
 fn is_restoring(shared: &PartitionShared) -> bool {
     shared.reader().tiering().is_some_and(|tiering| tiering.is_restoring)
 }
@@ -40,54 +42,56 @@ use crate::in_sync::InSync;
 use crate::log_dirs::LogDirState;
 use crate::partition::{PartitionShared, Role, Slot, Standing};
 use crate::repair::LOG_END;
-use extent::RecordedExtent;
+use inventory::RecordedExtent;
 
-pub use following::{Follow, Followed, OnFollowed};
+pub use follower::{Follow, Followed, OnFollowed};
 
-/// A partition that its shard owns.
-pub(super) struct Hosted {
+/// A replica that its shard owns.
+pub(super) struct HostedReplica {
     slot: Slot,
     log: Log,
     shared: Arc<PartitionShared>,
     standing: Standing,
     durability: Durability,
     staged: bool,
-    /// Its shard has it in the list of those to settle.
+    /// The replica is in its shard's list of partitions to settle.
     pub(super) is_touched: bool,
     syncing: bool,
-    /// Those whom the leader's own log can answer, and those who wait for its followers.
-    waiting: [VecDeque<Waiting>; 2],
-    /// Those who wait until the logs of all in sync begin at an offset, and for how long.
-    trimmed: Vec<(Offset, MonoTime, OnLogStart)>,
-    /// How far the followers are, while this node leads.
+    /// The pending appends: first those that need only the leader's log, then those with acks=all.
+    waiting: [VecDeque<PendingAppend>; 2],
+    /// DeleteRecords requests that wait for the ISR's log start offsets, with their deadlines.
+    log_start_waiters: Vec<(Offset, MonoTime, OnLogStart)>,
+    /// The followers' fetch positions, while this node leads.
     followers: Followers,
-    leads_since: MonoTime,
-    /// Who is to be in sync beside this node, as the controller was asked and has not said yet.
-    asked: Option<Vec<NodeId>>,
-    /// Who was in an ISR that the controller refused, since the last news of a follower.
-    refused: Vec<NodeId>,
+    leader_since: MonoTime,
+    /// The ISR (without this node) that was proposed to the controller and is neither in the metadata nor
+    /// rejected yet.
+    proposed_isr: Option<Vec<NodeId>>,
+    /// The members of proposed ISRs that the controller rejected. Cleared by the next follower fetch or ISR
+    /// check.
+    rejected_members: Vec<NodeId>,
     in_sync: Arc<InSync>,
-    /// What came of the last fetch from the leader, and who is to hear of it.
+    /// The result of applying the last fetch response, and the replica fetcher's callback for it.
     followed: Option<(Followed, OnFollowed)>,
     recorded: RecordedExtent,
-    /// The log's directory, as in `shared`.
+    /// The log's directory, cached from `shared`.
     dir: Arc<LogDirState>,
-    /// Its writes may use the disk's reserve.
+    /// The topic is internal, so its writes may use the disk's reserve.
     is_internal: bool,
     is_restoring: bool,
-    /// The last offset at which a follower made no progress.
+    /// The last offset that a follower fetched twice, which was reported to the scrubber.
     suspected: Offset,
 }
 
-/// An appender that is answered when its end reaches `needed`.
-struct Waiting {
+/// An append that is acknowledged when the offset that its `acks` level selects reaches `needed`.
+struct PendingAppend {
     needed: Offset,
     acks: Acks,
     appended: Appended,
     appender: Appender,
 }
 
-impl Hosted {
+impl HostedReplica {
     pub(super) fn new(adopt: Adopt, now: Now) -> Self {
         let durability = durability_of(&adopt.config);
         adopt.shared.set_durability(durability);
@@ -106,16 +110,16 @@ impl Hosted {
             is_touched: false,
             syncing: false,
             waiting: Default::default(),
-            trimmed: Vec::new(),
+            log_start_waiters: Vec::new(),
             followers: Followers::new(Offset::ZERO),
-            leads_since: now.mono,
-            asked: None,
-            refused: Vec::new(),
+            leader_since: now.mono,
+            proposed_isr: None,
+            rejected_members: Vec::new(),
             in_sync: adopt.in_sync,
             followed: None,
         };
-        hosted.begin_to_lead(now);
-        hosted.raise_high_watermark();
+        hosted.become_leader(now);
+        hosted.advance_high_watermark();
         hosted
     }
 
@@ -123,14 +127,14 @@ impl Hosted {
         self.slot
     }
 
-    /// Whether the producer has a transaction open here.
+    /// Returns whether the producer has an open transaction here in its current epoch.
     pub(super) fn is_in_transaction(&self, producer: Producer) -> bool {
         let entry = self.log.producers().entry(producer.id);
         entry.is_some_and(|entry| entry.epoch() == producer.epoch && entry.transaction_start().is_some())
     }
 
-    /// Whether the log remembers anything that the producer wrote.
-    pub(super) fn knows(&self, producer: ProducerId) -> bool {
+    /// Returns whether the log has state for this producer id.
+    pub(super) fn has_producer(&self, producer: ProducerId) -> bool {
         self.log.producers().entry(producer).is_some()
     }
 
@@ -138,11 +142,11 @@ impl Hosted {
         self.ends().log_start
     }
 
-    /// Stages a batch; false when it is refused.
+    /// Validates a batch and stages it for the next write. Returns false if it is rejected.
     pub(super) fn stage(&mut self, append: Append, now: Now, effects: &mut Effects) -> bool {
         let Append { batch, acks, appender, .. } = append;
         if !self.standing.leads() {
-            appender.refuse_gone(effects);
+            appender.reject_not_leader(effects);
             return false;
         }
         if self.is_restoring && !matches!(appender, Appender::Marker(_)) {
@@ -152,7 +156,7 @@ impl Hosted {
             );
             return false;
         }
-        if acks == Acks::All && !self.has_enough_in_sync() {
+        if acks == Acks::All && !self.meets_min_isr() {
             appender.refuse(AppendRefusal::of(ErrorCode::NOT_ENOUGH_REPLICAS), effects);
             return false;
         }
@@ -164,7 +168,7 @@ impl Hosted {
             return false;
         }
         if let Appender::Producer(part) = &appender
-            && let Some(code) = part.earlier_refusal(self.log.producers(), now)
+            && let Some(code) = part.earlier_rejection(self.log.producers(), now)
         {
             appender.refuse(AppendRefusal::of(code), effects);
             return false;
@@ -176,7 +180,7 @@ impl Hosted {
         match staged {
             Ok(appended) => {
                 let needed = appended.last_offset.next();
-                self.wait(Waiting { needed, acks, appended, appender });
+                self.wait(PendingAppend { needed, acks, appended, appender });
                 self.staged = true;
                 true
             }
@@ -187,7 +191,7 @@ impl Hosted {
         }
     }
 
-    /// `appender` is answered when the high watermark has reached the log's present end.
+    /// Notifies `appender` when the high watermark reaches the current log end offset.
     pub(super) fn await_commit(&mut self, appender: Appender) {
         let needed = self.log.staged_end();
         let appended = Appended {
@@ -197,23 +201,24 @@ impl Hosted {
             log_start_offset: self.ends().log_start,
             duplicate: false,
         };
-        self.wait(Waiting { needed, acks: Acks::All, appended, appender });
+        self.wait(PendingAppend { needed, acks: Acks::All, appended, appender });
     }
 
-    fn wait(&mut self, mut waiting: Waiting) {
+    fn wait(&mut self, mut waiting: PendingAppend) {
         let queue = &mut self.waiting[usize::from(waiting.acks == Acks::All)];
-        // A batch that was there before is answered after those that came since.
+        // A duplicate batch has old offsets. It waits behind the newer appends, which keeps the queue sorted.
         waiting.needed = queue.back().map_or(waiting.needed, |last| last.needed.max(waiting.needed));
         queue.push_back(waiting);
     }
 
-    /// Whether what is written now can be committed.
-    fn has_enough_in_sync(&self) -> bool {
+    /// Returns whether this node leads and the ISR meets `min.insync.replicas`.
+    fn meets_min_isr(&self) -> bool {
         let Role::Leader { in_sync, .. } = &self.standing.role else { return false };
         in_sync.len() + 1 >= self.standing.min_in_sync
     }
 
-    /// Writes what is staged, moves the ends, answers, and starts a sync if one is due.
+    /// Writes the staged batches, advances the high watermark, completes waiters, and starts an fsync if one
+    /// is due.
     pub(super) fn settle(&mut self, slot: Slot, now: Now, effects: &mut Effects) {
         if std::mem::take(&mut self.staged) {
             let before = self.ends().log_end;
@@ -227,14 +232,14 @@ impl Hosted {
             return self.fail(&Error::Offline(self.log.dir().to_path_buf()), effects);
         }
         let committed = self.log.ends().high_watermark;
-        self.raise_high_watermark();
+        self.advance_high_watermark();
         if let Err(error) = self.record_extent(now) {
             return self.fail(&error, effects);
         }
         self.track_stall(committed, now);
-        self.answer(effects);
-        self.tell_trimmed(now);
-        self.tell_follower();
+        self.acknowledge(effects);
+        self.complete_log_start_waiters(now);
+        self.notify_fetcher();
         if !self.syncing {
             let job = if self.wants_sync(now) { self.log.sync_job() } else { self.log.background_sync_job() };
             if let Some(job) = job {
@@ -245,8 +250,8 @@ impl Hosted {
         effects.write_backs.extend(self.log.write_back());
     }
 
-    /// A sync ended: [`Hosted::settle`] follows.
-    pub(super) fn synced(&mut self, _slot: Slot, synced: Synced, now: Now, effects: &mut Effects) {
+    /// Handles a completed fsync. The shard calls [`HostedReplica::settle`] afterwards.
+    pub(super) fn on_synced(&mut self, _slot: Slot, synced: Synced, now: Now, effects: &mut Effects) {
         self.syncing = false;
         if let Err(error) = self.log.synced(synced, now) {
             self.fail(&error, effects);
@@ -260,60 +265,65 @@ impl Hosted {
         self.log.update_config(config);
     }
 
-    /// Who waits for what a later leader may not have is told to ask again elsewhere.
-    pub(super) fn stand(&mut self, standing: Standing, now: Now, effects: &mut Effects) {
-        assert!(self.standing.epoch <= standing.epoch, "epochs only grow");
+    /// Applies a new leader and ISR state. If this node is not the leader, pending appends fail with
+    /// NOT_LEADER_OR_FOLLOWER, because the new leader may lack their records.
+    pub(super) fn apply_leader_state(&mut self, standing: Standing, now: Now, effects: &mut Effects) {
+        assert!(self.standing.epoch <= standing.epoch, "the leader epoch never decreases");
         if standing.partition_epoch > self.standing.partition_epoch {
-            self.asked = None;
+            self.proposed_isr = None;
         }
-        let begins = standing.epoch > self.standing.epoch || !self.standing.leads();
+        let is_new_epoch = standing.epoch > self.standing.epoch || !self.standing.leads();
         self.standing = standing;
         if !self.standing.leads() {
-            self.give_up_waiting(effects);
-        } else if begins {
-            self.begin_to_lead(now);
+            self.fail_waiters(effects);
+        } else if is_new_epoch {
+            self.become_leader(now);
         } else {
-            self.let_join();
+            self.maybe_expand_isr();
         }
         self.shared.wake_all();
     }
 
-    /// The epoch begins here: what followers had in an earlier one says nothing.
-    fn begin_to_lead(&mut self, now: Now) {
+    /// Starts a leader epoch. Follower positions are reset, because followers may have truncated since an
+    /// earlier epoch.
+    fn become_leader(&mut self, now: Now) {
         let Role::Leader { replicas, .. } = &self.standing.role else { return };
         if !replicas.is_empty() {
             self.log.begin_epoch(self.standing.epoch);
         }
         self.followers = Followers::new(self.log.staged_end());
-        self.leads_since = now.mono;
+        self.leader_since = now.mono;
     }
 
-    fn give_up_waiting(&mut self, effects: &mut Effects) {
+    fn fail_waiters(&mut self, effects: &mut Effects) {
         let all = self.waiting.iter_mut().flat_map(|queue| queue.drain(..));
-        all.for_each(|waiting| waiting.appender.refuse_gone(effects));
-        self.trimmed.drain(..).for_each(|(.., then)| then(Err(ErrorCode::NOT_LEADER_OR_FOLLOWER)));
+        all.for_each(|waiting| waiting.appender.reject_not_leader(effects));
+        self.log_start_waiters
+            .drain(..)
+            .for_each(|(.., callback)| callback(Err(ErrorCode::NOT_LEADER_OR_FOLLOWER)));
     }
 
     pub(super) fn visit(&mut self, visit: Visit, now: Now, effects: &mut Effects) {
-        if let Err(error) = self.shrinking(LOG_END, now, |this| visit(&mut this.log, now)) {
+        if let Err(error) = self.with_lowered_extent(LOG_END, now, |this| visit(&mut this.log, now)) {
             self.fail(&error, effects);
         }
         self.dir = self.shared.log_dir();
     }
 
-    /// The log's directory failed: nothing of it is read or written any more, and whoever waits is told.
+    /// Takes the log offline after its directory failed. Waiters get KAFKA_STORAGE_ERROR.
     pub(super) fn take_offline(&mut self, effects: &mut Effects) {
         self.log.take_offline();
         self.fail(&Error::Offline(self.log.dir().to_path_buf()), effects);
     }
 
-    /// Retention.
+    /// Applies retention.
     pub(super) fn maintain(&mut self, now: Now, effects: &mut Effects) {
         if self.log.is_offline() {
             return;
         }
         let start_before = self.ends().log_start;
-        let mut result = self.shrinking(LOG_END, now, |this| this.log.delete_old_segments(now).map(drop));
+        let mut result =
+            self.with_lowered_extent(LOG_END, now, |this| this.log.delete_old_segments(now).map(drop));
         if result.is_ok() && self.dir.is_full() {
             // Space matters more now than `file.delete.delay.ms`.
             result = self.log.remove_deleted_files(Now { mono: MonoTime(u64::MAX), ..now });
@@ -331,7 +341,7 @@ impl Hosted {
         self.log.expire_producers(now);
     }
 
-    /// Removes files that were deleted long enough ago.
+    /// Removes deleted segments' files once `file.delete.delay.ms` has passed.
     pub(super) fn remove_deleted_files(&mut self, now: Now, effects: &mut Effects) {
         if self.log.next_removal_at().is_some_and(|at| at <= now.mono)
             && !self.log.is_offline()
@@ -341,24 +351,25 @@ impl Hosted {
         }
     }
 
-    /// When `flush.ms` asks for a sync, a file is to be removed, or somebody has waited long enough.
+    /// Returns the earliest of: the `flush.ms` deadline, a file removal, a DeleteRecords timeout and an
+    /// inventory write.
     pub(super) fn next_timeout(&self) -> Option<MonoTime> {
-        // The end of the sync under way is looked at anyway.
+        // The completion of an fsync in flight triggers a run anyway.
         let flush_at = self.log.next_flush_at().filter(|_| !self.syncing);
         let is_online = !self.log.is_offline() && !self.shared.is_offline();
-        let given_up_at = self.trimmed.iter().map(|(_, until, _)| *until);
+        let deadlines = self.log_start_waiters.iter().map(|(_, deadline, _)| *deadline);
         flush_at
             .into_iter()
             .chain(self.log.next_removal_at())
-            .chain(given_up_at)
+            .chain(deadlines)
             .chain(self.recorded.due)
             .min()
             .filter(|_| is_online)
     }
 
-    /// Gives the log away. Whoever still waits is told to ask again elsewhere.
+    /// Hands the log back. Waiters fail with NOT_LEADER_OR_FOLLOWER.
     pub(super) fn release(mut self, effects: &mut Effects) -> Log {
-        self.give_up_waiting(effects);
+        self.fail_waiters(effects);
         if let Some((_, on_followed)) = self.followed.take() {
             on_followed(Followed::Refused);
         }
@@ -372,20 +383,24 @@ impl Hosted {
 
     fn wants_sync(&self, now: Now) -> bool {
         let ends = self.ends();
-        let promised = self.durability == Durability::Synced && ends.durable_end < ends.log_end;
-        promised || self.log.flush_due(now)
+        let must_fsync = self.durability == Durability::Synced && ends.durable_end < ends.log_end;
+        must_fsync || self.log.flush_due(now)
     }
 
-    fn raise_high_watermark(&mut self) {
+    fn advance_high_watermark(&mut self) {
         let ends = self.ends();
         let own = leader_end(self.durability, ends.log_end, ends.durable_end);
-        if let Some(committed) = self.committed(own).filter(|committed| *committed > ends.high_watermark) {
+        if let Some(committed) =
+            self.high_watermark_candidate(own).filter(|committed| *committed > ends.high_watermark)
+        {
+            assert!(committed <= own, "the high watermark covers only what the leader has stored");
             self.log.set_high_watermark(committed);
             self.shared.advanced(ends.high_watermark, committed);
         }
     }
 
-    /// Notes since when the high watermark, which was at `before`, has been waiting.
+    /// Records since when the high watermark has been stuck below the log end offset. `before` is its
+    /// previous value.
     fn track_stall(&self, before: Offset, now: Now) {
         let ends = self.log.ends();
         let since = self.shared.waiting_since().filter(|_| ends.high_watermark == before).unwrap_or(now.mono);
@@ -394,7 +409,7 @@ impl Hosted {
         );
     }
 
-    fn answer(&mut self, effects: &mut Effects) {
+    fn acknowledge(&mut self, effects: &mut Effects) {
         let ends = self.ends();
         let ends = ReplicaEnds {
             log_end: ends.log_end,
@@ -404,14 +419,14 @@ impl Hosted {
         for queue in &mut self.waiting {
             debug_assert!(
                 queue.iter().is_sorted_by_key(|waiting| waiting.needed),
-                "the first is answered first"
+                "pending appends are sorted by offset"
             );
             while let Some(first) = queue.front() {
                 let end = answering_end(first.acks, self.durability, ends);
                 if end.is_some_and(|end| end < first.needed) {
                     break;
                 }
-                let Waiting { appended, appender, .. } = queue.pop_front().expect("there is a first");
+                let PendingAppend { appended, appender, .. } = queue.pop_front().expect("checked above");
                 appender.accept(appended, effects);
             }
         }
@@ -429,7 +444,9 @@ impl Hosted {
         if let Some((_, on_followed)) = self.followed.take() {
             on_followed(Followed::Refused);
         }
-        self.trimmed.drain(..).for_each(|(.., then)| then(Err(ErrorCode::KAFKA_STORAGE_ERROR)));
+        self.log_start_waiters
+            .drain(..)
+            .for_each(|(.., callback)| callback(Err(ErrorCode::KAFKA_STORAGE_ERROR)));
     }
 }
 

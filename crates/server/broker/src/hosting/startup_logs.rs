@@ -1,6 +1,7 @@
-//! Logs that were found at the start: the first publication says whose each is.
+//! Matches the logs found at startup to the topics in the first metadata update.
 //!
-//! Invariant: after it each of them is hosted or set aside.
+//! Invariant: after that update, each of them is hosted or has been renamed as stray or deleted. Asserted in
+//! [`Hosting::publish`].
 
 use std::collections::BTreeSet;
 
@@ -13,19 +14,20 @@ use storage::log::Log;
 use super::{Hosting, NewPartition};
 
 impl Hosting {
-    /// Takes a log that was found at the start. The first publication says whose it is.
+    /// Adds a log that was found at startup. The first metadata update decides which topic it belongs to.
     pub fn found(&mut self, log: Box<Log>) {
         self.found.entry(log.topic_partition().clone()).or_default().push(log);
     }
 
-    /// Whether logs that were found wait to be claimed. Until then only the checkpoints know where they begin, and must not
-    /// be replaced.
+    /// Returns whether any log found at startup is still unclaimed. If so, the checkpoint files must not be
+    /// rewritten, because that would drop its log start offset.
     pub fn has_unclaimed(&self) -> bool {
         !self.found.is_empty()
     }
 
-    /// Deletes the logs found at the start that were reassigned or deleted while the broker was down. `deleted_topics` reads the
-    /// metadata log: a topic that is merely unknown may belong to a controller that lost its data, and stays as a stray.
+    /// Deletes the logs found at startup that were reassigned or deleted while the broker was down.
+    /// `deleted_topics` reads the metadata log: a topic that is merely unknown may belong to a controller
+    /// that lost its data, and is kept as a stray.
     pub fn delete_obsolete(
         &mut self,
         image: &Image,
@@ -35,7 +37,7 @@ impl Hosting {
         let deleted = std::cell::LazyCell::new(deleted_topics);
         for (name, mut logs) in std::mem::take(&mut self.found) {
             let is_obsolete = |id: TopicId| match image.partition(id, name.partition) {
-                Some(partition) => !self.is_here(partition) && partition.leader != NodeId::NONE,
+                Some(partition) => !self.is_assigned_here(partition) && partition.leader != NodeId::NONE,
                 None => deleted.contains(&id),
             };
             let was_hosted = self.repairs.was_hosted(&name);
@@ -44,7 +46,7 @@ impl Hosting {
             for log in obsolete {
                 tracing::info!(partition = %name, "deleting a replica that was deleted or reassigned meanwhile");
                 self.repairs.remove(&name);
-                self.set_aside(&name, &log.reader(), DirKind::Deleted, now);
+                self.rename_log_dir(&name, &log.reader(), DirKind::Deleted, now);
             }
             if !logs.is_empty() {
                 self.found.insert(name, logs);
@@ -52,17 +54,22 @@ impl Hosting {
         }
     }
 
-    /// A log found at the start, if it is of this very topic and not of an earlier one of the same name.
+    /// Claims the log found at startup for this partition. A log with another topic id is renamed as a stray.
     ///
-    /// Two are there when a crash came while a replica was moved to another directory: the moved one has all that the other
-    /// has, and whatever was appended later stands in one of them alone.
-    pub(super) fn take_found(&mut self, name: &TopicPartition, topic: &Topic, now: Now) -> Option<Log> {
+    /// A crash during a move between directories can leave two logs. The longer one wins, because later
+    /// appends went to only one of them; on a tie, the one in the assigned directory.
+    pub(super) fn claim_startup_log(
+        &mut self,
+        name: &TopicPartition,
+        topic: &Topic,
+        now: Now,
+    ) -> Option<Log> {
         let found = self.found.remove(name)?;
         let of_topic = |log: &Log| log.topic_id().is_none_or(|id| id == topic.id);
         let (mut own, strays): (Vec<_>, Vec<_>) = found.into_iter().partition(|log| of_topic(log));
         for stray in strays {
-            tracing::warn!(partition = %name, "a log of an earlier topic of this name is set aside");
-            self.set_aside(name, &stray.reader(), DirKind::Stray, now);
+            tracing::warn!(partition = %name, "renaming a stray log that has another topic id");
+            self.rename_log_dir(name, &stray.reader(), DirKind::Stray, now);
         }
         let assigned =
             topic.partition(name.partition).and_then(|partition| partition.directory(self.broker.node()));
@@ -71,29 +78,29 @@ impl Hosting {
         own.sort_by_key(|log| (log.ends().log_end, is_assigned(log)));
         let newest = own.pop();
         for older in own {
-            tracing::warn!(partition = %name, dir = %older.dir().display(), "set aside: the replica was moved");
-            self.set_aside(name, &older.reader(), DirKind::Deleted, now);
+            tracing::warn!(partition = %name, dir = %older.dir().display(), "deleting the old copy of a moved replica");
+            self.rename_log_dir(name, &older.reader(), DirKind::Deleted, now);
         }
         newest.map(|log| *log)
     }
 
-    pub(super) fn adopt_found(&mut self, mut log: Log, new: NewPartition<'_>) {
+    pub(super) fn adopt_existing(&mut self, mut log: Log, new: NewPartition<'_>) {
         log.update_config(new.config.log.clone());
         if let Err(error) = log.assign_topic_id(new.topic.id) {
-            // It is offline from here on, and says so to whoever writes.
-            tracing::error!(partition = %log.topic_partition(), %error, "its topic's id cannot be noted");
+            // The log is offline from now on, and appends to it fail.
+            tracing::error!(partition = %log.topic_partition(), %error, "cannot write the topic id to partition.metadata");
             self.dirs[new.dir].state.observe(&error);
         }
         self.adopt(log, new);
     }
 
-    /// Logs that were found and belong to nothing: after the first publication none is left.
-    pub(super) fn set_strays_aside(&mut self, now: Now) {
+    /// Renames all unclaimed logs as strays.
+    pub(super) fn rename_strays(&mut self, now: Now) {
         for (name, logs) in std::mem::take(&mut self.found) {
             self.repairs.remove(&name);
             for log in logs {
-                tracing::warn!(partition = %name, "a log of no topic of this cluster is set aside");
-                self.set_aside(&name, &log.reader(), DirKind::Stray, now);
+                tracing::warn!(partition = %name, "renaming a stray log that is not assigned to this broker");
+                self.rename_log_dir(&name, &log.reader(), DirKind::Stray, now);
             }
         }
     }

@@ -1,4 +1,5 @@
-//! Detects segment files that were removed under a running broker, whose open descriptors would hide the loss.
+//! Detects segment files that were removed under a running broker, whose open descriptors would hide the
+//! loss.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -15,13 +16,13 @@ use crate::partition::TopicIdPartition;
 const CONFIRM_MS: i64 = 3_000;
 
 #[derive(Default)]
-pub(super) struct Removals {
+pub(super) struct MissingSegments {
     next_check: MonoTime,
-    /// What the previous check did not find.
+    /// The files that were missing at the previous check.
     missing: BTreeMap<TopicIdPartition, PathBuf>,
 }
 
-impl Removals {
+impl MissingSegments {
     pub(super) fn check(&mut self, broker: &Broker, now: Now) {
         if now.mono < self.next_check {
             return;

@@ -1,4 +1,5 @@
-//! A partition takes part in a transaction because it is written to, or is found to do so already (KIP-890).
+//! Adds a partition to a transaction, or verifies that it is in it, before a transactional write (KIP-890).
+//! It has the role of Kafka's `AddPartitionsToTxnManager`.
 
 use std::sync::Arc;
 
@@ -16,22 +17,22 @@ use crate::broker::Broker;
 use crate::others::Question;
 use crate::shard::OnWritten;
 
-/// A write that is part of a transaction.
+/// A request to add or verify one partition of a transaction.
 #[derive(Clone, Debug)]
-pub(crate) struct Join {
+pub(crate) struct AddPartitionRequest {
     /// The transactional id.
     pub(crate) id: Arc<str>,
-    /// Who writes.
+    /// The producer id and epoch.
     pub(crate) producer: Producer,
-    /// Where.
+    /// The partition that is written to.
     pub(crate) partition: TopicPartition,
-    /// Whether the partition takes part from now on; otherwise its client must have said so before.
+    /// Whether to add the partition. Otherwise it is only verified that the client has added it.
     pub(crate) adds: bool,
 }
 
-impl Join {
-    /// Asks the transaction's coordinator, wherever it is.
-    pub(crate) fn ask(self, broker: &Broker, on_answer: OnWritten) {
+impl AddPartitionRequest {
+    /// Sends the request to the transaction's coordinator, local or remote.
+    pub(crate) fn send(self, broker: &Broker, on_answer: OnWritten) {
         if self.id.is_empty() {
             return on_answer(ErrorCode::INVALID_REQUEST);
         }
@@ -45,7 +46,7 @@ impl Join {
         }
         if coordinator != broker.node() {
             let request = Request::AddPartitionsToTxn(self.request());
-            let on_answer = Box::new(|answer: Result<Response, _>| on_answer(code_in(answer.ok())));
+            let on_answer = Box::new(|response: Result<Response, _>| on_answer(error_code_of(response.ok())));
             return broker.others().submit_one(Question { node: coordinator, request, on_answer });
         }
         let Self { id, producer, partition, adds } = self;
@@ -67,7 +68,7 @@ impl Join {
                 Err(code) => code,
             });
         });
-        broker.transactions().decide(&image, &id, verb, on_reply);
+        broker.transactions().submit(&image, &id, verb, on_reply);
     }
 
     fn request(&self) -> AddPartitionsToTxnRequest {
@@ -83,9 +84,9 @@ impl Join {
     }
 }
 
-/// What another broker says of the one partition that it was asked about.
-fn code_in(answer: Option<Response>) -> ErrorCode {
-    let Some(Response::AddPartitionsToTxn(response)) = answer else { return ErrorCode::NETWORK_EXCEPTION };
+/// Returns the error code for the single partition of an AddPartitionsToTxn request.
+fn error_code_of(response: Option<Response>) -> ErrorCode {
+    let Some(Response::AddPartitionsToTxn(response)) = response else { return ErrorCode::NETWORK_EXCEPTION };
     if !response.error_code.is_none() {
         return response.error_code;
     }
