@@ -1,6 +1,7 @@
-//! Runs a topology without a cluster: records go in and come out in one thread, and time stands in the test's hand.
+//! Runs a topology without a cluster, synchronously and with a mock wall clock.
 //!
-//! The whole topology is one task, as in the test driver of Kafka Streams, so that results are the same record by record.
+//! The whole topology is one task, as in Kafka Streams' `TopologyTestDriver`, so results match it record by
+//! record.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::fmt;
@@ -19,9 +20,10 @@ use crate::task::{Input, Task, TaskId};
 use crate::topology::{Globals, Topics, Topology, matches};
 use crate::window::ms;
 
-/// What a test can give as a key or a value: text, numbers, references to anything that has a format, `()` for none.
+/// A test input key or value: a string, a number, a reference to a type with a default serde, or `()` for
+/// null.
 pub trait TestData {
-    /// The bytes; none for a null.
+    /// Returns the serialized form, or `None` for null.
     fn to_bytes(&self, topic: &str) -> Option<Bytes>;
 }
 
@@ -71,15 +73,15 @@ impl<T: TestData> TestData for Option<T> {
 pub struct TestRecord<K, V> {
     /// The key.
     pub key: Option<K>,
-    /// The value; none is a tombstone.
+    /// The value; `None` is a tombstone.
     pub value: Option<V>,
-    /// Its time.
+    /// The timestamp, in milliseconds since the epoch.
     pub timestamp: i64,
-    /// Annotations.
+    /// The record headers.
     pub headers: Vec<RecordHeader>,
 }
 
-/// A topology on the bench.
+/// Tests a topology without a cluster, like Kafka Streams' `TopologyTestDriver`.
 ///
 /// ```
 /// use streams::{StreamsBuilder, TestDriver};
@@ -94,7 +96,7 @@ pub struct TestRecord<K, V> {
 pub struct TestDriver {
     task: Task,
     global: Task,
-    /// Topics of a source's pattern share its queue.
+    /// All topics that match a source's pattern share one queue.
     patterns: Vec<(regex_lite::Regex, Arc<str>)>,
     output: BTreeMap<Arc<str>, VecDeque<Record>>,
     offsets: HashMap<Arc<str>, i64>,
@@ -108,14 +110,14 @@ impl fmt::Debug for TestDriver {
     }
 }
 
-/// The application id, by which internal topics are named.
+/// The application id, which prefixes internal topic names.
 const APPLICATION_ID: &str = "test";
 
 impl TestDriver {
-    /// The clock stands at the epoch.
+    /// Creates a driver whose wall clock starts at the epoch.
     ///
     /// # Errors
-    /// [`Error::Topology`] when the nodes cannot be made, and what processors fail with when they begin.
+    /// [`Error::Topology`] if the nodes cannot be instantiated, or the error of a processor's `init`.
     pub fn new(topology: &Topology) -> Result<Self> {
         let mut globals = Globals::new();
         let (mut own, mut global) = (Vec::new(), Vec::new());
@@ -161,13 +163,13 @@ impl TestDriver {
         Ok(driver)
     }
 
-    /// Decides what becomes of records that fail.
+    /// Sets the handler for records that fail.
     pub fn on_error(mut self, handler: impl Fn(&Failed<'_>) -> OnError + Send + Sync + 'static) -> Self {
         self.task.state.errors.handler = Some(Arc::new(handler));
         self
     }
 
-    /// Writes records that fail there.
+    /// Sets the dead-letter topic for records that fail.
     pub fn dead_letter_topic(mut self, topic: &str) -> Self {
         let handler = self.task.state.errors.handler.clone();
         self.task.state.errors = Errors { handler, dead_letter_topic: Some(topic.into()) };
@@ -181,15 +183,15 @@ impl TestDriver {
             || self.patterns.iter().any(|(pattern, _)| matches(pattern, topic))
     }
 
-    /// Gives a record to the topology, with the clock's time, and lets it do all that follows.
+    /// Pipes a record into the topology with the current wall-clock time, and processes it to completion.
     ///
     /// # Errors
-    /// A topic that nobody reads, and what the topology fails with.
+    /// Fails if the topology does not read the topic, or if processing fails.
     pub fn pipe(&mut self, topic: &str, key: impl TestData, value: impl TestData) -> Result<()> {
         self.pipe_at(self.now, topic, key, value)
     }
 
-    /// The same with this time.
+    /// Like [`TestDriver::pipe`], with an explicit timestamp.
     ///
     /// # Errors
     /// As [`TestDriver::pipe`].
@@ -205,7 +207,7 @@ impl TestDriver {
         self.pipe_record(record)
     }
 
-    /// Gives a record in bytes.
+    /// Pipes an already serialized record into the topology.
     ///
     /// # Errors
     /// As [`TestDriver::pipe`].
@@ -217,7 +219,7 @@ impl TestDriver {
         self.settle()
     }
 
-    /// Whether anybody reads the record.
+    /// Returns whether the topology reads the record's topic.
     fn take(&mut self, record: Record) -> Result<bool> {
         let offset = self.offsets.entry(record.topic.clone()).or_default();
         let mut input = Input {
@@ -244,7 +246,7 @@ impl TestDriver {
         Ok(true)
     }
 
-    /// Goes on until nothing is left to do: what the topology writes to topics that it reads comes back.
+    /// Processes until idle, feeding output back in for topics that the topology also reads.
     fn settle(&mut self) -> Result<()> {
         loop {
             self.task.state.stores.iter_mut().for_each(|store| store.flush(&mut self.task.state.outbox));
@@ -258,33 +260,33 @@ impl TestDriver {
         }
     }
 
-    /// Lets time pass on the clock.
+    /// Advances the mock wall clock, and runs the punctuations that become due.
     ///
     /// # Errors
-    /// What the topology fails with.
+    /// Fails if processing fails.
     pub fn advance_wall_clock_time(&mut self, time: Duration) -> Result<()> {
         self.now += ms(time);
         self.task.advance_clock(self.now)?;
         self.settle()
     }
 
-    /// The records that were written to a topic since the last call, as they are.
+    /// Returns the serialized records written to a topic since the last read.
     pub fn read_records(&mut self, topic: &str) -> Vec<Record> {
         self.output.remove(topic).unwrap_or_default().into()
     }
 
-    /// The same with types.
+    /// Like [`TestDriver::read_records`], but deserializes with the default serdes.
     ///
     /// # Errors
-    /// Bytes that are not of the format.
+    /// Fails if a key or value cannot be deserialized.
     pub fn read<K: DefaultSerde, V: DefaultSerde>(&mut self, topic: &str) -> Result<Vec<TestRecord<K, V>>> {
         self.read_with(topic, &K::default_serde(), &V::default_serde())
     }
 
-    /// The same in these formats.
+    /// Like [`TestDriver::read`], with explicit serdes.
     ///
     /// # Errors
-    /// Bytes that are not of the format.
+    /// Fails if a key or value cannot be deserialized.
     pub fn read_with<K, V>(
         &mut self,
         topic: &str,
@@ -303,10 +305,10 @@ impl TestDriver {
         self.read_records(topic).into_iter().map(read).collect()
     }
 
-    /// Keys and values alone.
+    /// Like [`TestDriver::read`], but returns only keys and values.
     ///
     /// # Errors
-    /// A record without a key or a value, and bytes that are not of the format.
+    /// Fails if a key or value is null or cannot be deserialized.
     pub fn read_pairs<K: DefaultSerde, V: DefaultSerde>(&mut self, topic: &str) -> Result<Vec<(K, V)>> {
         let pair = |record: TestRecord<K, V>| {
             let pair = record.key.zip(record.value);
@@ -315,15 +317,15 @@ impl TestDriver {
         self.read(topic)?.into_iter().map(pair).collect()
     }
 
-    /// The topics that were written to and not read yet, changelogs included.
+    /// Returns the topics that have unread output, including changelogs.
     pub fn produced_topics(&self) -> impl Iterator<Item = &str> {
         self.output.keys().map(|topic| &**topic)
     }
 
-    /// The value of a key in the store of this name.
+    /// Returns the value of a key in the named state store.
     ///
     /// # Errors
-    /// A store that is not there, and bytes that are not of the format.
+    /// Fails if the store does not exist or the value cannot be deserialized.
     pub fn get<K: DefaultSerde, V: DefaultSerde>(&mut self, store: &str, key: &K) -> Result<Option<V>> {
         let topic = format!("{APPLICATION_ID}-{store}-changelog");
         let failed = |error| Error::store(store, error);
@@ -343,7 +345,7 @@ impl TestDriver {
         V::default_serde().deserialize(&topic, &value).map(Some).map_err(failed)
     }
 
-    /// How many records the node of this name has dropped.
+    /// Returns the number of records that the named node has dropped.
     pub fn dropped_records(&self, node: &str) -> u64 {
         let named = self.task.plan.names.iter().zip(&self.task.state.dropped);
         named.filter(|(name, _)| &***name == node).map(|(_, dropped)| dropped).sum()

@@ -1,7 +1,7 @@
-//! The typed language of topologies: streams, tables, and what leads from one to the other.
+//! The Streams DSL: streams, tables and their operators.
 //!
-//! Each call adds a node to a [`graph`]; the topology is written from it when all is said, because a later step may ask an
-//! earlier one for more: a join wants the table that it reads to have a store.
+//! Each operator adds a node to a [`graph`]. The topology is built from the complete graph, because a later
+//! operator can change an earlier one: a join forces the table that it reads to be materialized.
 
 pub(crate) mod aggregate;
 pub(crate) mod asynchronous;

@@ -1,46 +1,46 @@
-//! What can go wrong, by where it is noticed: while a topology is built, while a record is processed, at the cluster.
+//! The errors of building a topology, processing records and accessing the cluster.
 
 use std::fmt;
 
-/// Whatever an application's own code fails with.
+/// The error type of user code, such as processors and serdes.
 pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
-/// The result of nearly everything here.
+/// The crate's result type.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
-/// Why a topology cannot be built or cannot go on.
+/// An error in building or running a topology.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The topology contradicts itself; the text names the node.
+    /// The topology is invalid; the message names the node.
     #[error("Invalid topology: {0}")]
     Topology(String),
-    /// A setting makes no sense.
+    /// A configuration is invalid.
     #[error("{0}")]
     Config(String),
-    /// A node failed on a record, and the handler said that this is the end.
+    /// A node failed on a record, and the error handler did not skip it.
     #[error("{} failed at {record} in task {task}: {source}", .node)]
     Processing {
-        /// The node of the topology.
+        /// The name of the node.
         node: String,
-        /// Its task.
+        /// The task id.
         task: String,
-        /// The record that was read from the cluster.
+        /// The position of the input record.
         record: RecordPlace,
-        /// What the node failed with.
+        /// The cause.
         source: BoxError,
     },
     /// A state store cannot be read or written.
     #[error("state store {store}: {source}")]
     Store {
-        /// Its name.
+        /// The name of the store.
         store: String,
-        /// What is wrong.
+        /// The cause.
         source: BoxError,
     },
-    /// The application's own code panicked.
+    /// User code panicked.
     #[error("a thread panicked: {0}")]
     Panic(String),
-    /// The cluster refused, or did not answer.
+    /// A request to the cluster failed or timed out.
     #[error(transparent)]
     Client(#[from] client::Error),
 }
@@ -56,14 +56,14 @@ impl Error {
     }
 }
 
-/// Where a record stands that was read.
+/// The topic, partition and offset of an input record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecordPlace {
-    /// Its topic; empty for a punctuation, which has no record.
+    /// The topic; empty in a punctuation, which has no input record.
     pub topic: String,
-    /// Its partition.
+    /// The partition.
     pub partition: i32,
-    /// Its offset.
+    /// The offset.
     pub offset: i64,
 }
 

@@ -1,4 +1,5 @@
-//! What becomes of records that cannot be read, processed or written: one handler decides, and a dead-letter topic may keep them.
+//! Handling of deserialization, processing and production errors: one error handler, and an optional
+//! dead-letter topic.
 
 use std::fmt;
 use std::sync::Arc;
@@ -8,50 +9,50 @@ use client::{Record, RecordHeader};
 
 use crate::error::{BoxError, RecordPlace};
 
-/// What a handler decides.
+/// The error handler's decision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OnError {
     /// The application stops; the record is read again at the next start.
     Fail,
-    /// The record is dropped and counted, and the next one follows.
+    /// The record is dropped and counted, and processing continues.
     Continue,
 }
 
-/// Where a record failed.
+/// The stage at which a record failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stage {
-    /// Its bytes are not what the source expects.
+    /// The source could not deserialize the record.
     Deserialization,
-    /// The application's own code, or a node of the DSL.
+    /// User code or a DSL operator failed.
     Processing,
-    /// It cannot be written.
+    /// A result could not be serialized or produced.
     Production,
 }
 
-/// A record that failed, and why.
+/// A failed record and its error, as passed to the error handler.
 #[derive(Debug)]
 pub struct Failed<'a> {
-    /// Where.
+    /// The stage that failed.
     pub stage: Stage,
-    /// The node of the topology.
+    /// The name of the node.
     pub node: &'a str,
-    /// Its task.
+    /// The task id.
     pub task: &'a str,
     /// The record that was read. For a result that the broker rejected, this and the next fields describe the result.
     pub record: &'a RecordPlace,
-    /// Its key.
+    /// The serialized key.
     pub key: Option<&'a Bytes>,
-    /// Its value.
+    /// The serialized value.
     pub value: Option<&'a Bytes>,
-    /// Its headers.
+    /// The record headers.
     pub headers: &'a [RecordHeader],
-    /// What went wrong.
+    /// The cause.
     pub error: &'a (dyn std::error::Error + Send + Sync),
 }
 
 type Handler = Arc<dyn Fn(&Failed<'_>) -> OnError + Send + Sync>;
 
-/// The handler, and the topic for what it drops.
+/// The error handler and the dead-letter topic.
 #[derive(Clone, Default)]
 pub(crate) struct Errors {
     pub(crate) handler: Option<Handler>,
@@ -59,7 +60,7 @@ pub(crate) struct Errors {
 }
 
 impl Errors {
-    /// Without a handler every error is the end, as in Kafka Streams.
+    /// Calls the handler. Without one every error is fatal, as in Kafka Streams.
     pub(crate) fn decide(&self, failed: &Failed<'_>) -> OnError {
         self.handler.as_ref().map_or(OnError::Fail, |handler| handler(failed))
     }
@@ -71,7 +72,7 @@ impl fmt::Debug for Errors {
     }
 }
 
-/// The record as it was read, with Kafka's headers that say what happened to it (KIP-1034).
+/// Returns the original record with Kafka's dead-letter headers (KIP-1034).
 pub(crate) fn dead_letter(topic: &Arc<str>, failed: &Failed<'_>) -> Record {
     let mut record = Record::new(topic.clone());
     record.key = failed.key.cloned();

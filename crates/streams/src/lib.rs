@@ -20,11 +20,12 @@
 //! ```
 //!
 //! ```text
-//! dsl ──► topology (a value: sub-topologies, stores, topics) ──► task (records in, records out: no clock, no thread, no broker)
-//!                                                                 ▲
-//!                                                               driver (tests), runtime (a cluster)
+//! dsl ──► topology (sub-topologies, stores, topics) ──► task (no clock, threads or network)
+//!                                                         ▲
+//!                                                       driver (tests), runtime (a cluster)
 //! ```
-//! Invariant: what a task computes depends on its records and the times that it is given, on nothing else.
+//! Invariant: a task is deterministic. Its output depends only on its input records and the times passed to
+//! it.
 
 mod driver;
 mod dsl;

@@ -1,11 +1,10 @@
-//! MurmurHash3 in its 128-bit form for 64-bit machines, with the seed that Kafka Streams uses: foreign-key joins tell versions of a
-//! value apart by it.
+//! MurmurHash3 (x64, 128 bits) with Kafka Streams' seed. Foreign-key joins use it to detect stale responses.
 
 const SEED: u64 = 104_729;
 const C1: u64 = 0x87c3_7b91_1142_53d5;
 const C2: u64 = 0x4cf5_ad43_2745_937f;
 
-/// Both halves, big-endian, as they stand in messages.
+/// Returns both halves of the hash, big-endian, as in subscription messages.
 pub(crate) fn hash128(data: &[u8]) -> [u8; 16] {
     let (mut h1, mut h2) = (SEED, SEED);
     let mut blocks = data.chunks_exact(16);

@@ -1,9 +1,9 @@
-//! A running node of a topology, and what flows between nodes.
+//! Processor nodes at run time, and the records that pass between them.
 //!
-//! Keys and values go down by reference, depth first, as in Kafka Streams: a record has left the last sink before the next one
-//! enters. Their types are those of the edge, which the typed DSL guarantees; in between they are `dyn Any`.
+//! Records are forwarded by reference, depth first, as in Kafka Streams: one record passes through the whole
+//! sub-topology before the next enters. Keys and values are `dyn Any`; the typed DSL guarantees their types.
 //!
-//! Invariant: a node is never entered twice at a time, for a topology has no circles.
+//! Invariant: a node is never re-entered, because a topology is acyclic.
 
 use std::any::Any;
 
@@ -13,13 +13,13 @@ use crate::error::{BoxError, Error, RecordPlace};
 use crate::errors::{Failed, OnError, Stage, dead_letter};
 use crate::task::{Plan, State};
 
-/// A record on an edge. On the edges of tables it is a change: `old` is what the key had before.
+/// A record passed between nodes. For a table it is a change, and `old` is the key's previous value.
 #[derive(Clone, Copy)]
 pub(crate) struct Flow<'a> {
     pub(crate) key: Option<&'a dyn Any>,
     pub(crate) value: Option<&'a dyn Any>,
     pub(crate) old: Option<&'a dyn Any>,
-    /// Whether the change is the newest one of its key; only versioned tables know others.
+    /// False only for an out-of-order update of a versioned table.
     pub(crate) is_latest: bool,
     pub(crate) timestamp: i64,
     pub(crate) headers: &'a [RecordHeader],
@@ -53,7 +53,7 @@ impl<'a> Flow<'a> {
         Flow { key: erase(key), ..self }
     }
 
-    /// Another value, and none before it.
+    /// Returns the record with another value and no old value.
     pub(crate) fn with_value<'b, V: 'static>(self, value: Option<&'b V>) -> Flow<'b>
     where
         'a: 'b,
@@ -73,16 +73,16 @@ impl<'a> Flow<'a> {
     }
 }
 
-/// A node at work.
+/// A task's instance of a processor node.
 pub(crate) trait Node: Send {
-    /// Before the first record, when the stores are restored.
+    /// Called after the stores are restored and before the first record.
     fn start(&mut self, _context: &mut Context<'_>) -> Result<(), BoxError> {
         Ok(())
     }
 
     fn process(&mut self, context: &mut Context<'_>, flow: &Flow<'_>) -> Result<(), BoxError>;
 
-    /// One of its schedules is due.
+    /// Called when a scheduled punctuation is due.
     fn punctuate(
         &mut self,
         _context: &mut Context<'_>,
@@ -92,12 +92,13 @@ pub(crate) trait Node: Send {
         Ok(())
     }
 
-    /// Passes on what has come of earlier records, or all that will: offsets are committed behind them.
+    /// Forwards the pending results that are ready. Before a commit `all` is set, and it waits for all of
+    /// them.
     fn settle(&mut self, _context: &mut Context<'_>, _all: bool) -> Result<(), BoxError> {
         Ok(())
     }
 
-    /// After the last record.
+    /// Called when the task is closed.
     fn close(&mut self) {}
 }
 
@@ -109,7 +110,7 @@ impl<F: FnMut(&mut Context<'_>, &Flow<'_>) -> Result<(), BoxError> + Send> Node 
     }
 }
 
-/// A node that is nothing but a function.
+/// Wraps a function as a node.
 pub(crate) fn step<F>(f: F) -> Box<dyn Node>
 where
     F: FnMut(&mut Context<'_>, &Flow<'_>) -> Result<(), BoxError> + Send + 'static,
@@ -117,7 +118,7 @@ where
     Box::new(Step(f))
 }
 
-/// What a node sees of its task.
+/// A node's access to its task.
 pub(crate) struct Context<'a> {
     pub(crate) plan: &'a Plan,
     pub(crate) nodes: &'a mut [Option<Box<dyn Node>>],
@@ -126,18 +127,18 @@ pub(crate) struct Context<'a> {
 }
 
 impl Context<'_> {
-    /// The same for a shorter while.
+    /// Reborrows the context for a shorter lifetime.
     pub(crate) fn reborrow(&mut self) -> Context<'_> {
         Context { plan: self.plan, nodes: &mut *self.nodes, state: &mut *self.state, node: self.node }
     }
 
-    /// Gives the record to each node below this one, in the order in which they were added.
+    /// Forwards the record to all children, in the order in which they were added.
     pub(crate) fn forward(&mut self, flow: &Flow<'_>) -> Result<(), BoxError> {
         let plan = self.plan;
         plan.children[self.node].iter().try_for_each(|child| self.give(*child, flow))
     }
 
-    /// Gives it to the node of this name alone.
+    /// Forwards the record to the named child only.
     pub(crate) fn forward_to(&mut self, name: &str, flow: &Flow<'_>) -> Result<(), BoxError> {
         let plan = self.plan;
         let child = plan.children[self.node].iter().find(|child| &*plan.names[**child] == name);
@@ -145,7 +146,7 @@ impl Context<'_> {
         self.give(*child.ok_or_else(unknown)?, flow)
     }
 
-    /// Gives it to the n-th node below.
+    /// Forwards the record to the n-th child only.
     pub(crate) fn forward_to_nth(&mut self, child: usize, flow: &Flow<'_>) -> Result<(), BoxError> {
         let plan = self.plan;
         self.give(plan.children[self.node][child], flow)
@@ -155,7 +156,7 @@ impl Context<'_> {
         self.enter(child, flow, |node, context| node.process(context, flow))
     }
 
-    /// Runs one node; what it fails with is its own, unless it came from further below.
+    /// Runs one node. An error is attributed to it unless a downstream node raised it.
     pub(crate) fn enter(
         &mut self,
         index: usize,
@@ -176,7 +177,8 @@ impl Context<'_> {
         self.decide(stage, error, flow.headers)
     }
 
-    /// Asks the handler what is to become of a record that failed here. An [`Error`] was decided before, or is beyond decision.
+    /// Passes a failure to the error handler. An [`Error`] bypasses it: it was already handled, or is always
+    /// fatal.
     pub(crate) fn decide(
         &mut self,
         stage: Stage,
@@ -226,7 +228,7 @@ impl Context<'_> {
         self.drop_record(reason);
     }
 
-    /// Counts a record that goes no further, under the name of this node, and says so: the first time, and then ever more rarely.
+    /// Counts a dropped record for this node, and logs a warning at decreasing frequency.
     pub(crate) fn drop_record(&mut self, reason: &str) {
         let dropped = &mut self.state.dropped[self.node];
         *dropped += 1;

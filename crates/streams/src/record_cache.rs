@@ -7,12 +7,12 @@ use std::collections::{BTreeMap, HashMap};
 use bytes::Bytes;
 use client::Record;
 
-/// What an entry costs besides its key and value.
+/// The memory overhead of an entry, in addition to its key and value.
 const ENTRY_OVERHEAD: usize = 256;
 
 #[derive(Default)]
 pub(crate) struct RecordCache {
-    /// The number of the last update of each topic and key.
+    /// The sequence number of the last update of each topic and key.
     updates: HashMap<(std::sync::Arc<str>, Option<Bytes>), u64>,
     records: BTreeMap<u64, Record>,
     next: u64,

@@ -1,12 +1,13 @@
-//! An application at work: threads that run tasks, the group that shares them out, and the handle that its owner keeps.
+//! The runtime of an application: stream threads, group membership, and the [`Streams`] handle.
 //!
 //! ```text
-//! Streams ──► worker (a thread each) ──► group (who runs what) ──► restore (state from changelogs) ──► tasks
+//! Streams ──► worker (one per thread) ──► group (task assignment) ──► restore (changelogs) ──► tasks
 //!    │              └──► consumer, producer, commits
-//!    └──────► globals (one reader for the tables that everybody has whole)
+//!    └──────► globals (one consumer for all global tables)
 //! ```
-//! Invariant: the offsets of a task's input are committed only when everything that it caused is acknowledged, changelogs included.
-//! After a crash records may be processed again, but none is missed; with exactly once, each counts once.
+//! Invariant: input offsets are committed only after all resulting output and changelog records are
+//! acknowledged. After a crash, records may be reprocessed but none is lost; with exactly-once, each takes
+//! effect once.
 
 mod assignor;
 mod gate;
@@ -48,22 +49,22 @@ use settings::Guarantee;
 pub use settings::{DefaultStore, OutputOrder, StreamsOptions};
 use worker::Worker;
 
-/// What an application is doing.
+/// The lifecycle state of an application instance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StreamsState {
-    /// Tasks are being shared out, or their state is being restored.
+    /// Tasks are being assigned, or their state is being restored.
     Rebalancing,
     /// Records are processed.
     Running,
-    /// It was asked to stop, and commits.
+    /// Shutdown was requested, and the final commit is in progress.
     PendingShutdown,
     /// It has stopped.
     NotRunning,
-    /// It has stopped because something failed; [`Streams::wait`] says what.
+    /// It has stopped after a failure; [`Streams::wait`] returns the error.
     Error,
 }
 
-/// What the threads of an application share.
+/// State shared by the threads of an instance.
 pub(crate) struct Shared {
     pub(crate) options: StreamsOptions,
     pub(crate) topology: Topology,
@@ -73,11 +74,11 @@ pub(crate) struct Shared {
     pub(crate) process: Process,
     /// The topics that tasks read.
     pub(crate) sources: Vec<String>,
-    /// Where the instances answer questions.
+    /// The `application.server` addresses of all instances.
     pub(crate) servers: std::sync::Mutex<BTreeSet<String>>,
     pub(crate) stop: watch::Sender<bool>,
     failed: AtomicBool,
-    /// Until somebody has heard of it.
+    /// The first fatal error, until it is returned to the caller.
     failure: std::sync::Mutex<Option<Error>>,
 }
 
@@ -86,7 +87,7 @@ impl Shared {
         &self.options.application_id
     }
 
-    /// Ends the application with this error; the first one counts.
+    /// Stops the application. Only the first error is kept.
     pub(crate) fn fail(&self, error: Error) {
         tracing::error!(application = self.application_id(), %error, "the application stops");
         if !self.failed.swap(true, Ordering::Relaxed) {
@@ -96,7 +97,7 @@ impl Shared {
     }
 }
 
-/// A running application. When the handle is dropped it stops as well, but nobody waits for its last commit.
+/// A running application. Dropping the handle stops it without waiting for the final commit.
 ///
 /// ```no_run
 /// use streams::{Streams, StreamsBuilder};
@@ -125,7 +126,8 @@ impl fmt::Debug for Streams {
 }
 
 impl Streams {
-    /// Options with Kafka's defaults; `start` begins. The id names the application's group and the topics that it makes.
+    /// Returns options with Kafka Streams' defaults; call `start` on them. The application id is the group id
+    /// and the prefix of internal topics.
     pub fn builder(application_id: &str, bootstrap_servers: &str) -> StreamsOptions {
         StreamsOptions::new(application_id, bootstrap_servers)
     }
@@ -195,7 +197,7 @@ impl Streams {
         &self.instance.shared
     }
 
-    /// What it is doing.
+    /// Returns the current state.
     pub fn state(&self) -> StreamsState {
         let failed = self.shared().failed.load(Ordering::Relaxed);
         let over = *self.ended.borrow() == self.threads.len();
@@ -208,10 +210,10 @@ impl Streams {
         }
     }
 
-    /// Waits until the application has stopped by itself, because something failed.
+    /// Waits until the application has stopped, which it does by itself only after a failure.
     ///
     /// # Errors
-    /// What failed.
+    /// The error that stopped the application.
     pub async fn wait(&self) -> Result<()> {
         let mut ended = self.ended.clone();
         let threads = self.threads.len();
@@ -220,21 +222,21 @@ impl Streams {
         failed.map_or(Ok(()), Err)
     }
 
-    /// Stops: what was processed is committed, and the tasks go to other instances.
+    /// Shuts down gracefully: commits the processed records and releases the tasks to other instances.
     ///
     /// # Errors
-    /// What has failed before, or fails in the last commit.
+    /// An earlier fatal error, or a failure of the final commit.
     pub async fn close(self) -> Result<()> {
         self.shared().stop.send_replace(true);
         self.wait().await
     }
 
-    /// Where this instance answers questions over HTTP, if it does.
+    /// Returns this instance's address for interactive queries over HTTP, if configured.
     pub fn server(&self) -> Option<&str> {
         self.shared().options.server.as_deref()
     }
 
-    /// What the application has done so far, by Kafka's names.
+    /// Returns the current metrics, under Kafka Streams' names.
     pub fn metrics(&self) -> Vec<Metric> {
         self.shared().metrics.all()
     }

@@ -1,8 +1,8 @@
-//! Between values and bytes. A type's [`DefaultSerde`] is used wherever nothing else is said, so that most topologies never
-//! mention one.
+//! Serializers and deserializers. A type's [`DefaultSerde`] applies unless another is specified, so most
+//! topologies never name one.
 //!
-//! The bytes are those of Kafka's own serdes: text is UTF-8, numbers are big-endian, a windowed key is the key with its window
-//! behind it.
+//! The formats match Kafka's serdes: strings are UTF-8, numbers are big-endian, and a windowed key is the key
+//! followed by its window.
 
 use std::sync::Arc;
 
@@ -13,21 +13,21 @@ use serde::de::DeserializeOwned;
 use crate::error::BoxError;
 use crate::window::{Window, Windowed};
 
-/// Turns values of one type into bytes and back.
+/// Serializes and deserializes values of one type.
 pub trait Serde<T>: Send + Sync {
-    /// The bytes of a value that goes to this topic.
+    /// Serializes a value for this topic.
     ///
     /// # Errors
-    /// Whatever the format cannot say.
+    /// Fails if the format cannot represent the value.
     fn serialize(&self, topic: &str, data: &T) -> Result<Bytes, BoxError>;
 
-    /// The value of bytes that come from this topic.
+    /// Deserializes a value read from this topic.
     ///
     /// # Errors
-    /// Bytes that are not of the format.
+    /// Fails if the bytes are malformed.
     fn deserialize(&self, topic: &str, bytes: &Bytes) -> Result<T, BoxError>;
 
-    /// What a null stands for; nothing unless the type has a word for it, as `Option` has.
+    /// Returns the value that represents null, if the type has one, as `Option` does.
     fn null(&self) -> Option<T> {
         None
     }
@@ -37,7 +37,8 @@ pub trait Serde<T>: Send + Sync {
         false
     }
 
-    /// The part of a key's bytes that chooses the partition: of a windowed key, what stands before its window.
+    /// Returns the part of a serialized key that determines its partition. For a windowed key, this excludes
+    /// the window.
     fn partitioned_by<'a>(&self, key: &'a [u8]) -> &'a [u8] {
         key
     }
@@ -55,13 +56,14 @@ pub trait Serde<T>: Send + Sync {
 /// A serde that is shared by the nodes of a topology.
 pub type SerdeRef<T> = Arc<dyn Serde<T>>;
 
-/// Types that bring their format with them. [`json_serde!`](crate::json_serde) gives one to any type that serde knows.
+/// A type with a default serde. [`json_serde!`](crate::json_serde) implements it for any type that supports
+/// serde.
 pub trait DefaultSerde: Sized + 'static {
-    /// The format.
+    /// Returns the default serde.
     fn default_serde() -> SerdeRef<Self>;
 }
 
-/// The bytes of a value that may be absent.
+/// Serializes an optional value.
 pub(crate) fn to_bytes<T>(
     serde: &dyn Serde<T>,
     topic: &str,
@@ -73,7 +75,7 @@ pub(crate) fn to_bytes<T>(
     }
 }
 
-/// The value of bytes that may be null.
+/// Deserializes nullable bytes.
 pub(crate) fn from_bytes<T>(
     serde: &dyn Serde<T>,
     topic: &str,
@@ -82,11 +84,11 @@ pub(crate) fn from_bytes<T>(
     bytes.map_or_else(|| Ok(serde.null()), |bytes| serde.deserialize(topic, bytes).map(Some))
 }
 
-/// Kafka's own formats of text, numbers and bytes.
+/// The serde for strings, numbers and bytes, compatible with Kafka's built-in serdes.
 #[derive(Clone, Copy, Debug)]
 pub struct Plain;
 
-/// JSON.
+/// The JSON serde.
 #[derive(Clone, Copy, Debug)]
 pub struct Json;
 
@@ -119,7 +121,7 @@ impl<T: Serialize + DeserializeOwned> Serde<T> for formats::SchemaSerde {
     }
 }
 
-/// Makes JSON the default format of types that have serde's two derives.
+/// Makes JSON the default serde of types that implement `Serialize` and `Deserialize`.
 ///
 /// ```
 /// #[derive(Clone, serde::Serialize, serde::Deserialize)]
@@ -181,7 +183,7 @@ plain! {
     (): |()| Bytes::new(), |_| Ok(());
 }
 
-/// Makes nulls visible: an application that wants to see them declares its values `Option<V>`.
+/// The serde of `Option<V>`, which exposes nulls to the application as `None`.
 struct Nullable<T>(SerdeRef<T>);
 
 impl<T> Serde<Option<T>> for Nullable<T> {
@@ -258,19 +260,19 @@ impl<K> Serde<Windowed<K>> for SessionWindowed<K> {
     }
 }
 
-/// Without a size nobody can tell the end of a time window: it is as far away as can be.
+/// The default serde does not know the window size, so deserialized windows have an unbounded end.
 impl<K: DefaultSerde> DefaultSerde for Windowed<K> {
     fn default_serde() -> SerdeRef<Self> {
         Arc::new(TimeWindowed { keys: K::default_serde(), size: i64::MAX })
     }
 }
 
-/// The format of keys of tumbling, hopping and sliding windows, for those who read them.
+/// Returns the serde for keys of tumbling, hopping and sliding windows of this size.
 pub fn time_windowed_serde<K: DefaultSerde>(size: std::time::Duration) -> SerdeRef<Windowed<K>> {
     Arc::new(TimeWindowed { keys: K::default_serde(), size: crate::window::ms(size) })
 }
 
-/// The format of keys of session windows, for those who read them.
+/// Returns the serde for keys of session windows.
 pub fn session_windowed_serde<K: DefaultSerde>() -> SerdeRef<Windowed<K>> {
     Arc::new(SessionWindowed(K::default_serde()))
 }

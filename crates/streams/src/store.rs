@@ -1,11 +1,11 @@
-//! State stores: what a task remembers, in bytes, with a changelog topic that remembers it for the next one.
+//! State stores: a task's serialized local state, backed by changelog topics.
 //!
 //! ```text
 //! node ──► key_value, window, session, versioned, buffer ──► engine (memory, disk)
 //!                            └──► outbox: a record for the changelog topic, in Kafka's layout
 //! ```
-//! Invariant: whatever is put into a store that is logged stands in the outbox as well, and restoring the changelog's records gives
-//! the same store again.
+//! Invariant: every write to a logged store is also added to the outbox, and replaying the changelog
+//! reproduces the store.
 
 pub(crate) mod buffer;
 mod changes;
@@ -31,7 +31,7 @@ use session::SessionStore;
 use versioned::VersionedStore;
 use window::WindowStore;
 
-/// What a store is for, and how long it keeps things.
+/// The store type and its retention.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Layout {
     KeyValue,
@@ -42,16 +42,16 @@ pub(crate) enum Layout {
     Waiting { grace: i64 },
 }
 
-/// Where a store keeps its bytes.
+/// The storage engine of a store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
     Memory,
     Disk,
-    /// What the application's settings say.
+    /// The application's default store type.
     Default,
 }
 
-/// A store as the topology knows it.
+/// A store's definition in the topology.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct StoreSpec {
     pub(crate) name: String,
@@ -60,7 +60,7 @@ pub(crate) struct StoreSpec {
     pub(crate) logged: bool,
 }
 
-/// How a step of the DSL keeps its state: the store's name, by which it can be queried, where it lies, for how long.
+/// Options for a DSL operator's state store: its name for interactive queries, its storage and its retention.
 ///
 /// A name alone is enough: `table.materialized("totals")`.
 #[derive(Clone, Debug)]
@@ -79,36 +79,37 @@ impl Default for Materialized {
 }
 
 impl Materialized {
-    /// A store of this name.
+    /// Creates options for a store with this name.
     pub fn named(name: impl Into<String>) -> Self {
         Self { name: Some(name.into()), ..Self::default() }
     }
 
-    /// Keeps it in memory, whatever the application's settings say.
+    /// Uses an in-memory store, overriding the application's default.
     pub fn in_memory(mut self) -> Self {
         self.kind = Kind::Memory;
         self
     }
 
-    /// Keeps it on disk, whatever the application's settings say.
+    /// Uses a persistent store, overriding the application's default.
     pub fn on_disk(mut self) -> Self {
         self.kind = Kind::Disk;
         self
     }
 
-    /// Without a changelog topic: the state is gone when its task moves.
+    /// Disables the changelog. The state is lost when its task migrates.
     pub fn without_logging(mut self) -> Self {
         self.logged = false;
         self
     }
 
-    /// Keeps windows for so long, at least for their size and grace.
+    /// Sets the retention period of a windowed store. It must cover the window size plus the grace period.
     pub fn retention(mut self, retention: Duration) -> Self {
         self.retention = Some(ms(retention));
         self
     }
 
-    /// Keeps every version of a value for so long, so that joins see the one that was valid at the time of the record.
+    /// Makes the store versioned, with this history retention. Joins then see the value as of each record's
+    /// timestamp.
     pub fn versioned(mut self, history: Duration) -> Self {
         self.history = Some(ms(history));
         self
@@ -127,12 +128,12 @@ impl From<String> for Materialized {
     }
 }
 
-/// The way to the changelog.
+/// A store's changelog writer.
 #[derive(Clone, Debug)]
 pub(crate) struct Log {
     /// The store's name.
     pub(crate) store: Arc<str>,
-    /// The changelog topic; serdes are told its name even when nothing is logged.
+    /// The changelog topic. Serdes receive this name even if logging is disabled.
     pub(crate) topic: Arc<str>,
     pub(crate) partition: i32,
     pub(crate) enabled: bool,
@@ -143,7 +144,7 @@ impl Log {
         self.write_with(outbox, key, value, Some(timestamp), Vec::new());
     }
 
-    /// Without a timestamp the producer gives one, as Kafka does for what a buffer holds.
+    /// Adds a changelog record. Without a timestamp the producer assigns one, as for Kafka Streams' buffers.
     pub(crate) fn write_with(
         &self,
         outbox: &mut Vec<Record>,
@@ -232,7 +233,7 @@ impl StateStore {
         }
     }
 
-    /// Takes a record of the changelog.
+    /// Applies a changelog record.
     pub(crate) fn restore(&mut self, record: &Restored) -> Result<()> {
         let Some(key) = &record.key else { return Ok(()) };
         let restored = match self {
@@ -246,14 +247,14 @@ impl StateStore {
         restored.map_err(|source| Error::store(&self.log().store, source))
     }
 
-    /// Writes to the changelog what waits for a commit.
+    /// Writes the changelog records that are deferred until a commit.
     pub(crate) fn flush(&mut self, outbox: &mut Vec<Record>) {
         if let Self::Suppress(store) = self {
             store.flush(outbox);
         }
     }
 
-    /// Makes durable what lies on disk, with the offset of the changelog up to which it is true.
+    /// Persists an on-disk store, with the changelog offset that it reflects.
     pub(crate) fn commit(&mut self, offset: i64) -> Result<()> {
         let noted = match self {
             Self::Window(store) => store.note(),
@@ -265,19 +266,19 @@ impl StateStore {
         committed.map_err(|source| Error::store(&self.log().store, source))
     }
 
-    /// The changelog's offset that was committed last; restoring begins there.
+    /// Returns the checkpointed changelog offset, from which restoration resumes.
     pub(crate) fn committed(&mut self) -> Option<i64> {
         self.engine().and_then(|engine| engine.committed())
     }
 
-    /// Forgets everything: the changelog no longer has what comes behind the committed offset.
+    /// Deletes all entries. Used when the checkpointed offset is no longer in the changelog.
     pub(crate) fn clear(&mut self) -> Result<()> {
         let cleared = self.engine().map_or(Ok(()), |engine| engine.delete_range(&[], None));
         cleared.map_err(|source| Error::store(&self.log().store, source))
     }
 }
 
-/// A record of a changelog on its way back into a store.
+/// A changelog record to restore.
 #[derive(Clone, Debug)]
 pub(crate) struct Restored {
     pub(crate) key: Option<Bytes>,
@@ -293,13 +294,13 @@ pub(crate) fn stamped(timestamp: i64, value: &[u8]) -> Bytes {
     bytes.into()
 }
 
-/// Takes the timestamp off again.
+/// Splits a stored value into the value and its timestamp.
 pub(crate) fn unstamped(bytes: &Bytes) -> Result<(Bytes, i64), BoxError> {
     let (timestamp, _) = bytes.split_first_chunk().ok_or("a stored value without a timestamp")?;
     Ok((bytes.slice(8..), i64::from_be_bytes(*timestamp)))
 }
 
-/// The number at this place of a key that the store wrote itself, counted from its end.
+/// Reads the `i64` that starts `from_end` bytes before the end of a store key.
 pub(crate) fn number_from_end(key: &[u8], from_end: usize) -> Result<i64, BoxError> {
     let bytes = key.len().checked_sub(from_end).and_then(|at| key[at..].first_chunk());
     Ok(i64::from_be_bytes(*bytes.ok_or("a key that is too short for its window")?))

@@ -1,9 +1,11 @@
-//! A task: one partition of one sub-topology, with its stores. It is a plain value: records and times go in, records come out.
+//! A stream task: one partition of one sub-topology, with its stores. The caller supplies records and time,
+//! and sends the output.
 //!
 //! ```text
-//! add ──► queue per input partition ──► the one with the oldest head ──► source ──► nodes ──► outbox
+//! add ──► queue per input partition ──► lowest head timestamp ──► source ──► nodes ──► outbox
 //! ```
-//! Invariant: all that a record causes stands in the outbox before the next one is taken, changelog records included.
+//! Invariant: a record's output and changelog records are in the outbox before the next record is processed,
+//! unless an operator buffers them.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
@@ -19,7 +21,7 @@ use crate::errors::Errors;
 use crate::node::{Context, Flow, Node};
 use crate::store::StateStore;
 
-/// Which partition of which sub-topology.
+/// Identifies a task by its sub-topology and partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct TaskId {
     /// The sub-topology, as `describe` numbers it.
@@ -35,7 +37,7 @@ impl fmt::Display for TaskId {
     }
 }
 
-/// A record on its way into a task.
+/// A serialized input record.
 #[derive(Clone, Debug)]
 pub(crate) struct Input {
     pub(crate) topic: Arc<str>,
@@ -49,13 +51,14 @@ pub(crate) struct Input {
 
 /// Reads the records of a topic into the topology.
 pub(crate) trait Source: Send + Sync {
-    /// The record's time; negative for one that is to be skipped. `partition_time` is the newest that was seen in the partition.
+    /// Extracts the record's timestamp; a negative result skips the record. `partition_time` is the highest
+    /// timestamp seen in the partition.
     fn timestamp(&self, input: &Input, partition_time: i64, now: i64) -> Result<i64, BoxError>;
 
     fn read(&self, context: &mut Context<'_>, input: &Input, timestamp: i64) -> Result<(), BoxError>;
 }
 
-/// What does not change while a task runs. Nodes are numbered as they were added.
+/// The immutable structure of a task. Nodes are indexed in insertion order.
 pub(crate) struct Plan {
     pub(crate) names: Vec<Arc<str>>,
     pub(crate) children: Vec<Vec<usize>>,
@@ -80,12 +83,12 @@ impl Current {
     }
 }
 
-/// What moves a punctuation.
+/// The notion of time that drives a punctuation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PunctuationType {
-    /// The time of the records: without them it stands still.
+    /// Stream time, which advances only when records are processed.
     StreamTime,
-    /// The clock.
+    /// Wall-clock time, which advances independently of records.
     WallClockTime,
 }
 
@@ -101,36 +104,36 @@ pub(crate) struct Schedule {
 /// How many partitions a topic has, for partitioners.
 pub(crate) type PartitionCount = Arc<dyn Fn(&str) -> Result<i32> + Send + Sync>;
 
-/// What changes while a task runs, nodes apart.
+/// The mutable state of a task, except for its nodes.
 pub(crate) struct State {
     pub(crate) task_id: Arc<str>,
     pub(crate) stores: Vec<StateStore>,
     pub(crate) outbox: Vec<Record>,
     pub(crate) record: Current,
-    /// The newest time of a record; -1 before the first.
+    /// The highest record timestamp so far; -1 before the first record.
     pub(crate) stream_time: i64,
-    /// The clock's time, as the last caller gave it.
+    /// The wall-clock time last passed by the caller.
     pub(crate) now: i64,
     pub(crate) schedules: Vec<Schedule>,
     pub(crate) next_schedule: usize,
-    /// Records that went no further, by node.
+    /// Dropped-record counts, by node.
     pub(crate) dropped: Vec<u64>,
     pub(crate) errors: Errors,
     pub(crate) partition_count: PartitionCount,
     /// The producer's `max.request.size`.
     pub(crate) max_record_size: usize,
-    /// How long windows that closed may wait until they are looked for again.
+    /// The interval between scans for unmatched records of outer joins.
     pub(crate) emit_interval: i64,
     /// Records dropped from closed windows since the last report.
     pub(crate) late: u64,
-    /// Up to which time final results were given, by store; it is committed with the offsets.
+    /// The time up to which final results were emitted, by store. It is committed with the offsets.
     pub(crate) closed: BTreeMap<Arc<str>, i64>,
-    /// What joins of two streams know of time, by their names.
+    /// The time tracking of each stream-stream join, by name.
     pub(crate) joins: BTreeMap<Arc<str>, JoinTimes>,
     pub(crate) commit_requested: bool,
     /// The size of the record cache in front of each stream of a table's changes.
     pub(crate) output_cache_bytes: usize,
-    /// Where steps wait for something, and who is told when it came. Without it they wait on the spot.
+    /// The runtime for async operators, and the notification of a completed future. If `None`, they block.
     pub(crate) elsewhere: Option<(tokio::runtime::Handle, Arc<tokio::sync::Notify>)>,
 }
 
@@ -168,7 +171,7 @@ struct Queue {
     /// The next record, with its time.
     head: Option<(i64, Input)>,
     partition_time: i64,
-    /// Behind the last record that was processed or skipped.
+    /// The offset after the last processed or skipped record.
     consumed: Option<i64>,
 }
 
@@ -184,7 +187,7 @@ pub(crate) struct Task {
     pub(crate) nodes: Vec<Option<Box<dyn Node>>>,
     pub(crate) state: State,
     queues: Vec<Queue>,
-    /// Those with a head, in Kafka's order.
+    /// The non-empty queues, in Kafka Streams' order.
     ready: Ready,
 }
 
@@ -209,7 +212,7 @@ impl Task {
         Self { plan, nodes, state, queues, ready: Ready::default() }
     }
 
-    /// Lets the nodes begin; the stores are restored by now.
+    /// Initializes the nodes. The stores must be restored.
     pub(crate) fn start(&mut self, now: i64) -> Result<()> {
         self.state.now = now;
         let flow = nothing(now);
@@ -222,10 +225,11 @@ impl Task {
         Ok(())
     }
 
-    /// Lets steps that wait pass on what is ready, or all that is under way.
+    /// Forwards the completed results of async operators. With `all`, waits for every in-flight record.
     pub(crate) fn settle(&mut self, all: bool) -> Result<()> {
         let flow = nothing(self.state.now);
-        // Nodes stand in the order of the topology: what one passes on is waited for further down.
+        // Nodes are in topological order, so results forwarded here are drained by later nodes in the same
+        // pass.
         for index in 0..self.nodes.len() {
             if self.nodes[index].is_some() {
                 let settled =
@@ -245,7 +249,7 @@ impl Task {
         self.queues.iter().any(|queue| &*queue.topic == topic && queue.partition == partition)
     }
 
-    /// Puts a record behind those that wait.
+    /// Appends a record to its partition's queue.
     pub(crate) fn add(&mut self, input: Input) -> Result<()> {
         let place = self
             .queues
@@ -261,7 +265,7 @@ impl Task {
         Ok(())
     }
 
-    /// Makes the next record that has a time the head of its queue.
+    /// Makes the next record with a valid timestamp the head of its queue.
     fn lift(&mut self, place: usize) -> Result<()> {
         while let Some(input) = self.queues[place].waiting.pop_front() {
             let queue = &self.queues[place];
@@ -298,12 +302,12 @@ impl Task {
         Ok(())
     }
 
-    /// Whether a record waits.
+    /// Returns whether any record is buffered.
     pub(crate) fn has_records(&self) -> bool {
         self.queues.iter().any(|queue| queue.head.is_some())
     }
 
-    /// Processes the oldest of the records at the head of the queues; false when there is none.
+    /// Processes the head record with the lowest timestamp. Returns `false` if there is none.
     pub(crate) fn process(&mut self, now: i64) -> Result<bool> {
         self.state.now = now;
         let Some(place) = self.ready.pop() else { return Ok(false) };
@@ -321,13 +325,13 @@ impl Task {
         Ok(true)
     }
 
-    /// Runs what the clock has made due.
+    /// Runs the wall-clock punctuations that are due.
     pub(crate) fn advance_clock(&mut self, now: i64) -> Result<()> {
         self.state.now = now;
         self.punctuate(PunctuationType::WallClockTime, now)
     }
 
-    /// Calls each schedule that is due once, however many of its intervals have passed, oldest first.
+    /// Runs each due punctuation once, earliest first. Missed intervals are skipped.
     fn punctuate(&mut self, kind: PunctuationType, time: i64) -> Result<()> {
         loop {
             let of_kind = |schedule: &&mut Schedule| schedule.kind == kind && schedule.at <= time;
@@ -348,7 +352,7 @@ impl Task {
         }
     }
 
-    /// Where each input partition goes on, and the newest time of its records; nothing for those that gave no record yet.
+    /// Returns the next offset and partition time of each input partition that has an offset to commit.
     pub(crate) fn consumed(&self) -> impl Iterator<Item = (&Arc<str>, i32, i64, i64)> {
         let told = |queue: &Queue| Some((queue.consumed?, queue.partition_time));
         self.queues.iter().filter_map(move |queue| {
@@ -356,7 +360,7 @@ impl Task {
         })
     }
 
-    /// What was known of the time when the partition was read last.
+    /// Restores the partition time that was committed with the offset.
     pub(crate) fn resume(&mut self, topic: &str, partition: i32, time: i64) {
         let mut queues = self.queues.iter_mut();
         if let Some(queue) = queues.find(|queue| queue.partition == partition && &*queue.topic == topic) {
@@ -386,12 +390,12 @@ impl Task {
         Some(Next { timestamp, input, offset: self.queues[input].head.as_ref()?.1.offset })
     }
 
-    /// How many records wait, of each input.
+    /// Returns the number of buffered records per input.
     pub(crate) fn waiting(&self) -> impl Iterator<Item = (&Arc<str>, i32, usize)> {
         self.queues.iter().map(|queue| (&queue.topic, queue.partition, queue.waiting.len()))
     }
 
-    /// Errors that no node decided about are those of the task itself.
+    /// Converts an error that no node handled into a fatal task error.
     fn fatal(&self, error: BoxError) -> Error {
         match error.downcast::<Error>() {
             Ok(error) => *error,
@@ -400,7 +404,7 @@ impl Task {
     }
 }
 
-/// Nodes hear of their end, whatever it is.
+/// Closes the nodes, whether the task ends cleanly or not.
 impl Drop for Task {
     fn drop(&mut self) {
         self.nodes.iter_mut().flatten().for_each(|node| node.close());
@@ -422,8 +426,8 @@ fn nothing(timestamp: i64) -> Flow<'static> {
     Flow { key: None, value: None, old: None, is_latest: true, timestamp, headers: &[] }
 }
 
-/// Queues by the time of their heads. Equal times leave in the order of Kafka's binary heap, so that results are the same record
-/// by record.
+/// A min-heap of queues by head timestamp. Ties break as in Kafka Streams' binary heap, so results match
+/// record by record.
 #[derive(Default)]
 struct Ready(Vec<(i64, usize)>);
 

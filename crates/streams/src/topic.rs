@@ -1,4 +1,4 @@
-//! Where typed records enter and leave a topology.
+//! Source and sink nodes, which deserialize and serialize records.
 
 use std::sync::Arc;
 
@@ -30,7 +30,7 @@ impl<K, V> TopicSource<K, V> {
 
 impl<K: 'static, V: 'static> Source for TopicSource<K, V> {
     fn timestamp(&self, input: &Input, partition_time: i64, now: i64) -> Result<i64, BoxError> {
-        // What cannot be read is dealt with when its turn comes.
+        // A deserialization error is reported later, when the record is processed.
         let decoded = self.times.reads_data().then(|| self.decode(input).ok()).flatten();
         let (key, value) = decoded.unwrap_or((None, None));
         let (key, value) = (key.as_ref(), value.as_ref());

@@ -1,9 +1,9 @@
-//! A topology: sources, processors and sinks by name, the stores that they use, and the sub-topologies that follow from both.
+//! A topology: named sources, processors and sinks, their state stores, and the resulting sub-topologies.
 //!
-//! It is a value that can be looked at ([`Topology::describe`]), tested without a cluster ([`crate::TestDriver`]) and run
-//! ([`crate::Streams`]). [`crate::StreamsBuilder`] makes one.
+//! [`crate::StreamsBuilder`] builds one. It can be described ([`Topology::describe`]), tested without a
+//! cluster ([`crate::TestDriver`]) and run ([`crate::Streams`]).
 //!
-//! Invariant: nodes stand in the order in which they were added, parents before children.
+//! Invariant: nodes are stored in insertion order, parents before children.
 
 mod describe;
 mod java_order;
@@ -21,18 +21,18 @@ use crate::store::{StateStore, StoreSpec};
 use crate::task::{Plan, Source, State, Task, TaskId};
 pub(crate) use partitioning::Subtopology;
 
-/// Makes a node for a task.
+/// Instantiates a node for a task.
 pub(crate) type Make = Arc<dyn Fn(&Setup<'_>) -> Result<Box<dyn Node>> + Send + Sync>;
 
-/// Stores that every task can read and none writes.
+/// The global stores, which tasks can read but not write.
 pub(crate) type Globals = BTreeMap<String, Arc<RwLock<StateStore>>>;
 
-/// Where a source begins when its group has no offset.
+/// Where a source starts when the group has no committed offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OffsetReset {
-    /// With the first record.
+    /// At the log start offset.
     Earliest,
-    /// With what is written from then on.
+    /// At the end of the log.
     Latest,
 }
 
@@ -51,7 +51,7 @@ pub(crate) enum Kind {
         global: bool,
     },
     Processor(Make),
-    /// Without a topic it chooses one for each record.
+    /// A sink. If `topic` is `None`, the topic is chosen per record.
     Sink {
         topic: Option<String>,
         make: Make,
@@ -73,19 +73,19 @@ struct Stored {
     global: bool,
 }
 
-/// What the whole of an application computes.
+/// An application's graph of sources, processors, sinks and state stores.
 #[derive(Clone, Default)]
 pub struct Topology {
     pub(crate) nodes: Vec<NodeSpec>,
     names: HashMap<Arc<str>, usize>,
     stores: BTreeMap<String, Stored>,
-    /// Topics of the application's own, with the number of partitions where it was said.
+    /// The repartition topics, with their explicit partition count, if any.
     internal_topics: BTreeMap<String, Option<i32>>,
-    /// Stores whose changelog is a topic that the application reads.
+    /// Stores that use a source topic as their changelog.
     source_changelogs: BTreeMap<String, String>,
-    /// Sources whose topics must have equal numbers of partitions.
+    /// Groups of sources whose topics must be co-partitioned.
     copartitioned: Vec<BTreeSet<String>>,
-    /// For each node another one of its sub-topology, nearer to the one that stands for all.
+    /// Each node's parent in the union-find structure of sub-topologies.
     united: Vec<usize>,
 }
 
@@ -165,7 +165,7 @@ impl Topology {
         self.add(name, parents, Kind::Processor(make)).map(drop)
     }
 
-    /// `topic` is nothing for a sink that chooses one for each record.
+    /// Adds a sink. `topic` is `None` if the topic is chosen per record.
     pub(crate) fn add_sink(
         &mut self,
         name: &str,
@@ -204,7 +204,7 @@ impl Topology {
         Ok(())
     }
 
-    /// Lets a node use a store. All who use one belong to one sub-topology.
+    /// Connects a node to a store. Nodes that share a store belong to the same sub-topology.
     pub(crate) fn connect(&mut self, node: &str, store: &str) -> Result<()> {
         let Some(index) = self.names.get(node).copied() else {
             return Err(Error::Topology(format!("Processor {node} is not added yet.")));
@@ -226,7 +226,7 @@ impl Topology {
         Ok(())
     }
 
-    /// The store needs no changelog of its own: it holds what stands in the topic.
+    /// Uses a source topic as the store's changelog.
     pub(crate) fn reuse_source_topic(&mut self, store: &str, topic: &str) {
         self.source_changelogs.insert(store.to_owned(), topic.to_owned());
     }
@@ -254,7 +254,7 @@ impl Topology {
         self.nodes.iter().enumerate().any(|(index, spec)| global(spec) && self.root(index) == root)
     }
 
-    /// The topic's name in the cluster: the application's own ones begin with its id.
+    /// Returns the topic's name in the cluster. Internal topics are prefixed with the application id.
     pub(crate) fn topic_name(&self, application_id: &str, topic: &str) -> String {
         if self.internal_topics.contains_key(topic) {
             format!("{application_id}-{topic}")
@@ -280,7 +280,8 @@ impl Topology {
         self.store(store).is_some_and(|spec| spec.logged) && !self.source_changelogs.contains_key(store)
     }
 
-    /// These nodes at work, with the stores that `open` gives them. `inputs` are the partitions that a source reads.
+    /// Instantiates these nodes as a task, with stores from `open`. `inputs` gives the partitions of each
+    /// source.
     pub(crate) fn task(
         &self,
         id: TaskId,
@@ -334,7 +335,7 @@ pub(crate) fn matches(pattern: &Regex, topic: &str) -> bool {
     pattern.find(topic).is_some_and(|found| found.range() == (0..topic.len()))
 }
 
-/// What a node is made with.
+/// The context for instantiating a node.
 #[derive(Clone, Copy)]
 pub(crate) struct Setup<'a> {
     topology: &'a Topology,
@@ -344,7 +345,7 @@ pub(crate) struct Setup<'a> {
     node: &'a str,
 }
 
-/// The way to a store.
+/// A reference to a task's own store or to a global store.
 #[derive(Clone)]
 pub(crate) enum StoreRef {
     Own(usize),
@@ -352,7 +353,7 @@ pub(crate) enum StoreRef {
 }
 
 impl Setup<'_> {
-    /// The store's place in the task.
+    /// Returns the store's index in the task.
     pub(crate) fn store(&self, name: &str) -> Result<usize> {
         self.stores.iter().position(|store| store == name).ok_or_else(|| {
             let node = self.node;
@@ -379,7 +380,7 @@ impl Setup<'_> {
         self.topology.stores.keys().any(|name| self.is_versioned(name))
     }
 
-    /// What serdes are told when they write into the store.
+    /// Returns the store's changelog topic name, which is passed to serdes.
     pub(crate) fn changelog(&self, store: &str) -> Arc<str> {
         self.topology.changelog_name(self.application_id, store).into()
     }

@@ -1,6 +1,6 @@
-//! Windows: which of them a record belongs to, and how long they wait for late ones.
+//! Window definitions for aggregations and joins.
 //!
-//! Every kind wants its grace said: records that are later than that are dropped, and counted.
+//! The grace period is zero unless set. Records that arrive after it are dropped and counted.
 
 use std::time::Duration;
 
@@ -8,9 +8,9 @@ use std::time::Duration;
 /// and session windows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Window {
-    /// The first moment.
+    /// The start timestamp, inclusive.
     pub start: i64,
-    /// The last one, or the one after it.
+    /// The end timestamp; inclusive or exclusive depending on the window type.
     pub end: i64,
 }
 
@@ -36,24 +36,24 @@ pub struct TimeWindows {
 }
 
 impl TimeWindows {
-    /// Tumbling windows that take no late records.
+    /// Creates tumbling windows with no grace period.
     pub fn of_size(size: Duration) -> Self {
         Self { size: ms(size).max(1), advance: ms(size).max(1), grace: 0 }
     }
 
-    /// Hopping windows: one begins every `advance`, which is at most the size.
+    /// Makes the windows hopping: one starts every `advance`, which is capped at the size.
     pub fn advance_by(mut self, advance: Duration) -> Self {
         self.advance = ms(advance).clamp(1, self.size);
         self
     }
 
-    /// Takes records that are late by so much.
+    /// Sets the grace period, during which out-of-order records are still accepted.
     pub fn grace(mut self, grace: Duration) -> Self {
         self.grace = ms(grace);
         self
     }
 
-    /// The windows that a moment is in, oldest first.
+    /// Returns the windows that contain a timestamp, oldest first.
     pub fn windows_for(&self, timestamp: i64) -> impl Iterator<Item = Window> + use<> {
         let Self { size, advance, .. } = *self;
         let mut start = (timestamp.saturating_sub(size) + advance).max(0) / advance * advance;
@@ -65,7 +65,7 @@ impl TimeWindows {
     }
 }
 
-/// A window for each set of records that lie no further apart than the time difference; both ends are inclusive.
+/// Sliding windows: one per distinct set of records within the time difference. Both bounds are inclusive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SlidingWindows {
     pub(crate) difference: i64,
@@ -73,19 +73,19 @@ pub struct SlidingWindows {
 }
 
 impl SlidingWindows {
-    /// Windows of this time difference that take no late records.
+    /// Creates sliding windows with this maximum time difference and no grace period.
     pub fn of_time_difference(difference: Duration) -> Self {
         Self { difference: ms(difference), grace: 0 }
     }
 
-    /// Takes records that are late by so much.
+    /// Sets the grace period, during which out-of-order records are still accepted.
     pub fn grace(mut self, grace: Duration) -> Self {
         self.grace = ms(grace);
         self
     }
 }
 
-/// A window for each burst of records: it ends when nothing came for the length of the gap.
+/// Session windows: a session ends when its key has no records for the inactivity gap.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SessionWindows {
     pub(crate) gap: i64,
@@ -93,19 +93,19 @@ pub struct SessionWindows {
 }
 
 impl SessionWindows {
-    /// Sessions that end after a gap of this length and take no late records.
+    /// Creates session windows with this inactivity gap and no grace period.
     pub fn of_inactivity_gap(gap: Duration) -> Self {
         Self { gap: ms(gap).max(1), grace: 0 }
     }
 
-    /// Takes records that are late by so much.
+    /// Sets the grace period, during which out-of-order records are still accepted.
     pub fn grace(mut self, grace: Duration) -> Self {
         self.grace = ms(grace);
         self
     }
 }
 
-/// How far apart two records may lie that are joined.
+/// The maximum time difference between records in a stream-stream join.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct JoinWindows {
     pub(crate) before: i64,
@@ -115,31 +115,31 @@ pub struct JoinWindows {
 }
 
 impl JoinWindows {
-    /// The other record may be older or newer by so much; none is late.
+    /// Creates a symmetric join window with no grace period.
     pub fn of_time_difference(difference: Duration) -> Self {
         Self { before: ms(difference), after: ms(difference), grace: 0, eager: false }
     }
 
-    /// The right record may be older than the left one by at most so much.
+    /// Sets how much older than the left record the right record may be.
     pub fn before(mut self, before: Duration) -> Self {
         self.before = ms(before);
         self
     }
 
-    /// The right record may be newer than the left one by at most so much.
+    /// Sets how much newer than the left record the right record may be.
     pub fn after(mut self, after: Duration) -> Self {
         self.after = ms(after);
         self
     }
 
-    /// Takes records that are late by so much.
+    /// Sets the grace period, during which out-of-order records are still accepted.
     pub fn grace(mut self, grace: Duration) -> Self {
         self.grace = ms(grace);
         self
     }
 
-    /// Left and outer joins give a record that has no partner yet at once, alone, and again with each partner that comes later. So
-    /// did Kafka Streams before windows had to say their grace, and so does SQL without GRACE PERIOD.
+    /// Makes left and outer joins emit an unmatched record immediately, and again for each later match. This
+    /// is the behaviour of Kafka Streams' deprecated `JoinWindows.of`, and of SQL without GRACE PERIOD.
     pub fn eager(mut self) -> Self {
         self.eager = true;
         self
@@ -150,13 +150,13 @@ impl JoinWindows {
     }
 }
 
-/// When a windowed aggregation speaks.
+/// When a windowed aggregation emits results.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub enum EmitStrategy {
-    /// After each record.
+    /// On every update of a window.
     #[default]
     OnWindowUpdate,
-    /// Once, when no record can change the window any more.
+    /// Once, when the window closes: after its end plus the grace period.
     OnWindowClose,
 }
 

@@ -1,11 +1,12 @@
-//! How many records an application takes in a second of processor time. `testdata/Speed.java` is the same in Kafka Streams, and
-//! `tests/speed/streams.py` runs both. `cargo build --release -p streams --bench speed` builds it as `target/release/deps/speed-…`.
+//! Measures records processed per CPU-second. `testdata/Speed.java` is the Kafka Streams equivalent, and
+//! `tests/speed/streams.py` runs both. `cargo build --release -p streams --bench speed` builds it as
+//! `target/release/deps/speed-…`.
 //!
 //! ```text
 //! speed SERVERS fill               writes the inputs, once
 //! speed SERVERS WHAT STATE_DIR     words, windows, join, q3, q4, q5 or q8
-//! speed SERVERS restore STATE_DIR  reads the million keys of `windows` again, into files of its own
-//! speed SERVERS written TOPIC FROM stream|table   the end of a topic, and what stands in it from an offset on: keys, and a sum over all
+//! speed SERVERS restore STATE_DIR  restores the million keys of `windows` into a new state directory
+//! speed SERVERS written TOPIC FROM stream|table   prints the end offset, key count and checksum of a topic
 //! ```
 
 mod nexmark;
@@ -24,7 +25,7 @@ const USERS: u64 = 100_000;
 const LINES: u64 = 200_000;
 const WORDS_IN_LINE: u64 = 5;
 
-/// What is measured, with the records that stand in its inputs.
+/// Returns the benchmark's topology and its number of input records.
 fn topology(name: &str) -> Result<(Topology, u64), Box<dyn Error>> {
     let builder = StreamsBuilder::new();
     let records = match name {
@@ -51,7 +52,7 @@ fn topology(name: &str) -> Result<(Topology, u64), Box<dyn Error>> {
     Ok((builder.build()?, records))
 }
 
-/// Numbers that look like chance and are always the same.
+/// Returns a deterministic pseudo-random number.
 fn mix(number: u64) -> u64 {
     let mixed = (number ^ (number >> 31)).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     mixed ^ (mixed >> 29)
@@ -105,7 +106,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
         let processed = metrics.iter().find(|metric| metric.name == "process-total");
         processed.map_or(0, |metric| metric.value.unsigned_abs())
     };
-    // Records make others on internal topics. It is over when nothing has come for a second; what counts is when the last one did.
+    // Internal topics add records, so the total is unknown. Stop after one idle second, and measure up to the
+    // last record.
     let mut last = (0, Instant::now(), before);
     loop {
         tokio::time::sleep(Duration::from_millis(20)).await;

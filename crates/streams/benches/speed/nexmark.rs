@@ -1,4 +1,4 @@
-//! Four queries of Nexmark, the benchmark of auctions: persons who sell and bid, the auctions, and the bids.
+//! Four queries of the Nexmark auction benchmark, over persons, auctions and bids.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -33,7 +33,7 @@ struct Bid {
     time: i64,
 }
 
-/// A bid that counts, with the category of its auction.
+/// A valid bid, with the category of its auction.
 #[derive(Clone, Serialize, Deserialize)]
 struct Price {
     category: u64,
@@ -63,16 +63,16 @@ const EVENTS: u64 = 5_000_000;
 const GROUP: u64 = 50;
 const PERSONS: u64 = EVENTS / GROUP;
 const AUCTIONS: u64 = 3 * PERSONS;
-/// Only the first events have their bids: with all of them, little else would be measured.
+/// Only the first events include bids, which would otherwise dominate the measurement.
 const WITH_BIDS: u64 = 500_000;
 const BIDS: u64 = WITH_BIDS / GROUP * (GROUP - 4);
 const EVENTS_IN_MS: u64 = 10;
 
-/// Adds a query; gives how many records stand in its inputs.
+/// Adds a query and returns its number of input records.
 pub(crate) fn query(builder: &StreamsBuilder, name: &str) -> Option<u64> {
     let seconds = Duration::from_secs;
     Some(match name {
-        // Who sells in one category in three states.
+        // Sellers in one category and three states.
         "q3" => {
             let auctions =
                 builder.table::<String, Auction>("auctions").filter(|_, auction| auction.category == 10);
@@ -132,7 +132,7 @@ pub(crate) fn query(builder: &StreamsBuilder, name: &str) -> Option<u64> {
                 .to("q5");
             BIDS
         }
-        // New persons who open an auction within ten seconds.
+        // Persons that open an auction within ten seconds of registering.
         "q8" => {
             let persons = builder.stream::<String, Person>("persons");
             let auctions = builder.stream::<String, Auction>("auctions");
@@ -150,7 +150,7 @@ pub(crate) fn query(builder: &StreamsBuilder, name: &str) -> Option<u64> {
     })
 }
 
-/// All events, in their order, the last of them now.
+/// Returns all events in order; the last one has the current time.
 pub(crate) fn events() -> impl Iterator<Item = Record> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64;
     let begin = now - EVENTS / EVENTS_IN_MS;

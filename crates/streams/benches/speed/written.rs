@@ -1,4 +1,4 @@
-//! What an application has written, in short: equal for equal results.
+//! A checksum of an application's output, for comparing results.
 
 use std::collections::HashMap;
 use std::error::Error;
@@ -8,7 +8,8 @@ use std::time::Duration;
 use base::ids::Offset;
 use client::{AutoOffsetReset, Consumer, TopicPartition};
 
-/// Reads a topic of one partition from an offset on. Of a table the last value of each key counts, of a stream every record.
+/// Reads a single-partition topic from an offset. Checksums the last value per key of a table, or every
+/// record of a stream.
 pub(crate) async fn written(
     servers: &str,
     topic: &str,

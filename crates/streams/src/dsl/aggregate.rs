@@ -1,4 +1,4 @@
-//! Streams by key, and what is made of all values of a key: counts, sums, any aggregate.
+//! Grouped streams and their non-windowed aggregations: count, reduce and aggregate.
 
 use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -16,21 +16,21 @@ use crate::store::Materialized;
 use crate::store::versioned::Put;
 use crate::topology::Make;
 
-/// How values become an aggregate. Without an initial one the first value is the aggregate.
+/// An initializer and an aggregator. Without an initial value, the first value becomes the aggregate.
 pub(crate) struct Fold<K, V, A> {
     pub(crate) initial: Arc<dyn Fn() -> Option<A> + Send + Sync>,
     add: Add<K, V, A>,
 }
 
-/// Adds a value to the aggregate of its key, if there is one.
+/// Adds a value to its key's aggregate, which may not exist yet.
 pub(crate) type AddValue<K, V, A> = Arc<dyn Fn(&K, &V, Option<A>) -> A + Send + Sync>;
 
-/// Changes the aggregate of a key that has one.
+/// Updates an existing aggregate with a value.
 pub(crate) type ChangeValue<K, V, A> = Arc<dyn Fn(&K, &V, A) -> A + Send + Sync>;
 
 enum Add<K, V, A> {
     Value(AddValue<K, V, A>),
-    /// It does not look at the value. In windows it takes records without one, as Kafka's count does.
+    /// Ignores the value. In windowed aggregations it accepts null values, as Kafka Streams' count does.
     Record(fn(A) -> A),
 }
 
@@ -58,12 +58,12 @@ impl<K: 'static, V: 'static, A: 'static> Fold<K, V, A> {
         Self { initial: Arc::new(move || Some(initial())), add: Add::Value(Arc::new(add)) }
     }
 
-    /// Whether it can take a record: one without a value has nothing to add.
+    /// Returns whether the aggregator accepts the value. Only a count accepts null.
     pub(crate) fn takes(&self, value: Option<&V>) -> bool {
         value.is_some() || matches!(self.add, Add::Record(_))
     }
 
-    /// The aggregate with a record that it takes.
+    /// Returns the updated aggregate. The value must be accepted by `takes`.
     pub(crate) fn add(&self, key: &K, value: Option<&V>, aggregate: Option<A>) -> A {
         match &self.add {
             Add::Value(add) => add(key, value.expect("a record that is taken has a value"), aggregate),
@@ -90,15 +90,15 @@ impl<K: 'static, V: Clone + 'static> Fold<K, V, V> {
     }
 }
 
-/// A stream whose records are gathered by key. What it can do ends in a table.
+/// A stream grouped by key. Aggregating it produces a [`KTable`].
 pub struct KGroupedStream<K, V> {
     pub(crate) place: Place,
     pub(crate) keys: SerdeRef<K>,
     pub(crate) values: SerdeRef<V>,
     pub(crate) repartition_required: bool,
-    /// The name that was given to the grouping, and so to its repartition topic.
+    /// The grouping's explicit name, which also names its repartition topic.
     pub(crate) given: Option<String>,
-    /// Aggregations of one grouping with a name share its topic.
+    /// Aggregations of one named grouping share its repartition topic.
     repartitioned: Arc<Mutex<Option<usize>>>,
 }
 
@@ -122,7 +122,7 @@ impl<K, V> fmt::Debug for KGroupedStream<K, V> {
 }
 
 impl<K: DefaultSerde, V: DefaultSerde> KStream<K, V> {
-    /// Gathers the records of equal keys.
+    /// Groups the records by their current key.
     pub fn group_by_key(&self) -> KGroupedStream<K, V> {
         let place = self.place.at(self.place.node, self.place.name.clone());
         KGroupedStream {
@@ -135,7 +135,7 @@ impl<K: DefaultSerde, V: DefaultSerde> KStream<K, V> {
         }
     }
 
-    /// Turns the stream into a table: each record is the newest value of its key.
+    /// Converts the stream to a table: each record is an update of its key.
     pub fn to_table(&self) -> KTable<K, V> {
         let next = &self.place.next;
         let materialized = next.materialized.clone().unwrap_or_default();
@@ -159,7 +159,7 @@ impl<K: DefaultSerde, V: DefaultSerde> KStream<K, V> {
 }
 
 impl<K: 'static, V: DefaultSerde> KStream<K, V> {
-    /// Gathers the records by a key that the function makes of them.
+    /// Groups the records by a new key, which causes a repartition.
     pub fn group_by<K2: DefaultSerde>(
         &self,
         select: impl Fn(Option<&K>, &V) -> K2 + Send + Sync + 'static,
@@ -177,14 +177,14 @@ impl<K: 'static, V: DefaultSerde> KStream<K, V> {
 }
 
 impl<K, V> KGroupedStream<K, V> {
-    /// Names the next step; otherwise it gets a generated name.
+    /// Sets the processor name of the next operator. By default the name is generated.
     pub fn named(&self, name: impl Into<String>) -> Self {
         let mut named = self.clone();
         named.place.next.name = Some(name.into());
         named
     }
 
-    /// Says how the next step keeps its state; a name alone makes it a store that can be queried.
+    /// Configures the next operator's state store. A named store can be queried.
     pub fn materialized(&self, materialized: impl Into<Materialized>) -> Self {
         let mut next = self.clone();
         next.place.next.materialized = Some(materialized.into());
@@ -193,20 +193,20 @@ impl<K, V> KGroupedStream<K, V> {
 }
 
 impl<K: DefaultSerde, V: DefaultSerde> KGroupedStream<K, V> {
-    /// How many records each key has.
+    /// Counts the records per key.
     pub fn count(&self) -> KTable<K, i64> {
         self.burn_number_of_count();
         self.fold("KSTREAM-AGGREGATE-", Fold::count())
     }
 
-    /// Kafka takes a number for a store that it does not make when a count is given a store without a name.
+    /// Skips a name index, as Kafka Streams does when `count` is materialized without a store name.
     pub(crate) fn burn_number_of_count(&self) {
         if self.place.next.materialized.as_ref().is_some_and(|materialized| materialized.name.is_none()) {
             self.place.graph.lock().generate("");
         }
     }
 
-    /// One value a key, made of all its values: the function gets what they came to so far, and the next one.
+    /// Combines the values of each key. The reducer receives the current aggregate and the next value.
     pub fn reduce(&self, reduce: impl Fn(V, &V) -> V + Send + Sync + 'static) -> KTable<K, V>
     where
         V: Clone,
@@ -214,7 +214,7 @@ impl<K: DefaultSerde, V: DefaultSerde> KGroupedStream<K, V> {
         self.fold("KSTREAM-REDUCE-", Fold::reduce(reduce))
     }
 
-    /// The same with a result of another type, which begins with `initial`.
+    /// Aggregates the values of each key, starting from `initial`. The result may have another type.
     pub fn aggregate<A: DefaultSerde>(
         &self,
         initial: impl Fn() -> A + Send + Sync + 'static,
@@ -238,7 +238,7 @@ impl<K: DefaultSerde, V: DefaultSerde> KGroupedStream<K, V> {
         KTable::new(place, table, self.keys.clone(), A::default_serde())
     }
 
-    /// Puts an aggregation below the stream, behind a repartition topic if the keys were changed.
+    /// Adds an aggregation node, after a repartition topic if the key was changed upstream.
     pub(crate) fn add(&self, graph: &mut Graph, store: &str, node: GraphNode) -> Place {
         let name = node.name.clone();
         let (parent, source) = self.gathered(graph, store);
@@ -248,7 +248,8 @@ impl<K: DefaultSerde, V: DefaultSerde> KGroupedStream<K, V> {
         place
     }
 
-    /// The node below which records of equal keys are together, and the source of its repartition topic.
+    /// Returns the node whose output is partitioned by key, and the source node of its repartition topic, if
+    /// any.
     pub(crate) fn gathered(&self, graph: &mut Graph, store: &str) -> (usize, Option<String>) {
         if !self.repartition_required {
             return (self.place.node, None);

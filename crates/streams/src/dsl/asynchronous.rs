@@ -1,11 +1,12 @@
-//! A step that waits for something outside. Other records are under way meanwhile, and all leave in the order in which they came.
+//! An asynchronous `map_values`. Several records are in flight at once, and results are forwarded in input
+//! order.
 //!
 //! ```text
 //! record ──► future, on the runtime ──┐
-//! record ──► future ──────────────────┼─► the oldest that is done leaves first
+//! record ──► future ──────────────────┼─► forwarded in input order
 //! record ──► future ──────────────────┘
 //! ```
-//! Invariant: when offsets are committed nothing is under way.
+//! Invariant: no record is in flight when offsets are committed.
 
 use std::collections::VecDeque;
 use std::future::Future;
@@ -23,8 +24,9 @@ use crate::task::Current;
 use crate::topology::Make;
 
 impl<K: Clone + Send + 'static, V: Clone + 'static> KStream<K, V> {
-    /// Each value turned into another one by a function that waits, for the answer of another service for example. As many as `most` of
-    /// a partition wait at the same time, and go on in the order of their records. An error is the handler's, as everywhere.
+    /// Maps each value with an async function, such as a call to another service. Up to `most` records per
+    /// partition are in flight at once, and results keep the input order. Errors go to the application's
+    /// error handler.
     ///
     /// ```
     /// use streams::{StreamsBuilder, TestDriver};
@@ -66,18 +68,18 @@ struct Waiting<K, V, R, M> {
     types: PhantomData<fn(V)>,
 }
 
-/// A record whose value is being made.
+/// An in-flight record.
 struct UnderWay<K, R> {
     key: Option<K>,
     timestamp: i64,
     headers: Vec<RecordHeader>,
     record: Current,
-    /// Nothing where there was no value.
+    /// `None` for a tombstone.
     value: Option<Receiver<Result<R, BoxError>>>,
     future: Option<tokio::task::AbortHandle>,
 }
 
-/// Nobody waits any more: the task is gone.
+/// Aborts the future when its task is closed.
 impl<K, R> Drop for UnderWay<K, R> {
     fn drop(&mut self) {
         if let Some(future) = &self.future {
@@ -93,7 +95,8 @@ where
     F: Future<Output = Result<R, BoxError>> + Send + 'static,
     M: Fn(V) -> F,
 {
-    /// Passes on the oldest record when its value is there, or waits for it. False when it has to wait longer, or there is none.
+    /// Forwards the oldest record once its future completes, blocking if `wait` is set. Returns `false` if no
+    /// record was ready.
     fn pass_on_one(&mut self, context: &mut Context<'_>, wait: bool) -> Result<bool, BoxError> {
         let Some(oldest) = self.under_way.front() else { return Ok(false) };
         let ended = || Err(because("the future ended without a result: it panicked"));
@@ -107,7 +110,7 @@ where
             },
         };
         let Some(mut done) = self.under_way.pop_front() else { return Ok(false) };
-        // Whatever comes of it is due to this record, not to the one that came last.
+        // Attribute downstream errors and metadata to this record, not to the latest input.
         std::mem::swap(&mut context.state.record, &mut done.record);
         let flow = Flow {
             key: erase(done.key.as_ref()),
@@ -133,7 +136,7 @@ where
         let (tell, told) = channel();
         let future = (self.map)(value);
         let Some((runtime, news)) = context.state.elsewhere.clone() else {
-            // In a test it is done before anything else happens.
+            // Under the test driver the future runs to completion synchronously.
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
             let run =
                 std::thread::spawn(move || drop(runtime.map(|runtime| tell.send(runtime.block_on(future)))));

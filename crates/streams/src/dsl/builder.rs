@@ -1,4 +1,4 @@
-//! Where a topology begins: streams and tables of topics.
+//! The DSL's entry point: creates streams and tables from topics.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -62,19 +62,19 @@ impl fmt::Debug for SourceTopics {
     }
 }
 
-/// All topics whose whole names match a regular expression.
+/// A regular expression that subscribes to all topics whose entire name matches.
 #[derive(Clone, Debug)]
 pub struct TopicPattern(Regex);
 
 impl TopicPattern {
     /// # Errors
-    /// [`Error::Topology`] for what is no regular expression.
+    /// [`Error::Topology`] if the pattern is not a valid regular expression.
     pub fn new(pattern: &str) -> Result<Self> {
         Regex::new(pattern).map(Self).map_err(|error| Error::Topology(error.to_string()))
     }
 }
 
-/// Makes a [`Topology`] out of streams and tables.
+/// Builds a [`Topology`] with the DSL.
 #[derive(Clone)]
 pub struct StreamsBuilder {
     pub(crate) graph: Shared,
@@ -96,17 +96,17 @@ const SOURCE: &str = "KSTREAM-SOURCE-";
 const TABLE_SOURCE: &str = "KTABLE-SOURCE-";
 
 impl StreamsBuilder {
-    /// Without any stream.
+    /// Creates an empty builder.
     pub fn new() -> Self {
         Self { graph: Shared::new() }
     }
 
-    /// The records of a topic, or of several.
+    /// Creates a stream from one or more topics.
     pub fn stream<K: DefaultSerde, V: DefaultSerde>(&self, topics: impl Into<SourceTopics>) -> KStream<K, V> {
         self.stream_with(topics, Consumed::default())
     }
 
-    /// The same, read as `consumed` says.
+    /// Like [`stream`](Self::stream), with explicit [`Consumed`] options.
     pub fn stream_with<K: 'static, V: 'static>(
         &self,
         topics: impl Into<SourceTopics>,
@@ -145,12 +145,12 @@ impl StreamsBuilder {
         }
     }
 
-    /// The newest record of each key of a topic. A record without a value deletes its key.
+    /// Creates a table from a topic: the latest value per key. A tombstone deletes its key.
     pub fn table<K: DefaultSerde, V: DefaultSerde>(&self, topic: &str) -> KTable<K, V> {
         self.table_with(topic, Consumed::default(), Materialized::default())
     }
 
-    /// The same, read as `consumed` says, and kept as `materialized` says.
+    /// Like [`table`](Self::table), with explicit [`Consumed`] and [`Materialized`] options.
     pub fn table_with<K: DefaultSerde, V: DefaultSerde>(
         &self,
         topic: &str,
@@ -190,12 +190,12 @@ impl StreamsBuilder {
         KTable::new(self.place(node, name, source_name), table, keys, values)
     }
 
-    /// A table of a topic that every instance has whole: streams are joined with it by whatever their records name.
+    /// Creates a global table, which is fully replicated to every instance. Streams can join it on any key.
     pub fn global_table<K: DefaultSerde, V: DefaultSerde>(&self, topic: &str) -> GlobalKTable<K, V> {
         self.global_table_with(topic, Consumed::default(), Materialized::default())
     }
 
-    /// The same, read as `consumed` says, and kept as `materialized` says.
+    /// Like [`global_table`](Self::global_table), with explicit [`Consumed`] and [`Materialized`] options.
     pub fn global_table_with<K: DefaultSerde, V: DefaultSerde>(
         &self,
         topic: &str,
@@ -231,7 +231,7 @@ impl StreamsBuilder {
         GlobalKTable::new(store, keys, values)
     }
 
-    /// A store for processors of the application's own; they name it when they are added.
+    /// Adds a state store for custom processors, which connect to it by name.
     pub fn add_state_store(&self, store: StoreBuilder) {
         let spec = store.spec();
         let name = spec.name.clone();
@@ -239,16 +239,17 @@ impl StreamsBuilder {
         self.graph.lock().add_source(GraphNode::new(&name, write));
     }
 
-    /// The topology that was said so far.
+    /// Builds the topology defined so far.
     ///
     /// # Errors
-    /// [`Error::Topology`] when it contradicts itself; the text names the node.
+    /// [`Error::Topology`] if the topology is invalid; the message names the node.
     pub fn build(&self) -> Result<Topology> {
         self.graph.lock().build(false)
     }
 
-    /// The same with Kafka's optimizations: tables are restored from the topics that they are read from, and a stream that is joined
-    /// with itself is kept once. It changes which topics there are, so an application has to decide before its first start.
+    /// Builds the topology with Kafka Streams' optimizations: source topics are reused as changelogs, and a
+    /// self-join uses a single store. This changes the set of internal topics, so choose it before the
+    /// application's first start.
     ///
     /// # Errors
     /// As [`StreamsBuilder::build`].

@@ -1,4 +1,4 @@
-//! One aggregate of several streams: each adds its own values.
+//! Cogrouping: one aggregate over several grouped streams, each with its own aggregator.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -17,7 +17,7 @@ use crate::window::{EmitStrategy, TimeWindows, Windowed};
 
 type Initial<A> = Arc<dyn Fn() -> A + Send + Sync>;
 
-/// One of the streams, without the type of its values.
+/// One cogrouped stream, with its value type erased.
 trait Member<K, A>: Send + Sync {
     fn gathered(&self, graph: &mut Graph, store: &str) -> (usize, BTreeSet<String>);
     fn make(&self, table: &Aggregate<K, A>, initial: &Initial<A>) -> Make;
@@ -51,7 +51,7 @@ impl<K: DefaultSerde + Clone, V: DefaultSerde, A: DefaultSerde> Member<K, A> for
     }
 }
 
-/// Several streams by the same key, on their way to one aggregate.
+/// Several grouped streams with the same key type that feed one aggregate.
 pub struct CogroupedKStream<K, A> {
     graph: Shared,
     keys: SerdeRef<K>,
@@ -77,7 +77,7 @@ impl<K, A> fmt::Debug for CogroupedKStream<K, A> {
 }
 
 impl<K: DefaultSerde + Clone, V: DefaultSerde> KGroupedStream<K, V> {
-    /// Begins an aggregate of several streams; the function adds the values of this one.
+    /// Starts a cogroup, with the aggregator for this stream's values.
     pub fn cogroup<A: DefaultSerde>(
         &self,
         add: impl Fn(&K, &V, A) -> A + Send + Sync + 'static,
@@ -88,7 +88,7 @@ impl<K: DefaultSerde + Clone, V: DefaultSerde> KGroupedStream<K, V> {
 }
 
 impl<K: DefaultSerde + Clone, A: DefaultSerde> CogroupedKStream<K, A> {
-    /// Takes another stream in; the function adds its values.
+    /// Adds another grouped stream, with the aggregator for its values.
     pub fn cogroup<V: DefaultSerde>(
         mut self,
         grouped: &KGroupedStream<K, V>,
@@ -98,19 +98,19 @@ impl<K: DefaultSerde + Clone, A: DefaultSerde> CogroupedKStream<K, A> {
         self
     }
 
-    /// Names the next step; otherwise it gets a generated name.
+    /// Sets the processor name of the next operator. By default the name is generated.
     pub fn named(mut self, name: impl Into<String>) -> Self {
         self.next.name = Some(name.into());
         self
     }
 
-    /// Says how the next step keeps its state; a name alone makes it a store that can be queried.
+    /// Configures the next operator's state store. A named store can be queried.
     pub fn materialized(mut self, materialized: impl Into<Materialized>) -> Self {
         self.next.materialized = Some(materialized.into());
         self
     }
 
-    /// The aggregate of each key, which begins with `initial`.
+    /// Aggregates the streams per key, starting from `initial`.
     pub fn aggregate(&self, initial: impl Fn() -> A + Send + Sync + 'static) -> KTable<K, A> {
         let initial: Initial<A> = Arc::new(initial);
         let materialized = self.next.materialized.clone().unwrap_or_default();
@@ -127,12 +127,12 @@ impl<K: DefaultSerde + Clone, A: DefaultSerde> CogroupedKStream<K, A> {
         KTable::new(place, table.clone(), self.keys.clone(), A::default_serde())
     }
 
-    /// Aggregates not all records of a key together but those of a window.
+    /// Windows the cogroup, so that it is aggregated per key and window.
     pub fn windowed_by(&self, windows: TimeWindows) -> TimeWindowedCogroupedKStream<K, A> {
         TimeWindowedCogroupedKStream { streams: self.clone(), windows }
     }
 
-    /// Puts the node of each stream below it, and one below them all.
+    /// Adds an aggregation node per stream, and a node that merges them.
     fn merge(&self, store: &str, node: impl Fn(&dyn Member<K, A>, &str) -> GraphNode) -> Place {
         let mut graph = self.graph.lock();
         let mut sources = BTreeSet::new();
@@ -158,7 +158,7 @@ impl<K: DefaultSerde + Clone, A: DefaultSerde> CogroupedKStream<K, A> {
 
 const AGGREGATE: &str = "COGROUPKSTREAM-AGGREGATE-";
 
-/// Several streams by the same key, in windows.
+/// A cogroup in tumbling or hopping windows.
 #[derive(Clone)]
 pub struct TimeWindowedCogroupedKStream<K, A> {
     streams: CogroupedKStream<K, A>,
@@ -172,7 +172,7 @@ impl<K, A> fmt::Debug for TimeWindowedCogroupedKStream<K, A> {
 }
 
 impl<K: DefaultSerde + Clone, A: DefaultSerde> TimeWindowedCogroupedKStream<K, A> {
-    /// The aggregate of each key and window, which begins with `initial`.
+    /// Aggregates the streams per key and window, starting from `initial`.
     pub fn aggregate(&self, initial: impl Fn() -> A + Send + Sync + 'static) -> KTable<Windowed<K>, A> {
         let initial: Initial<A> = Arc::new(initial);
         let TimeWindows { size, grace, .. } = self.windows;

@@ -1,12 +1,12 @@
-//! Joins of two tables where the rows of one name keys of the other.
+//! Foreign-key table-table joins.
 //!
 //! ```text
-//! left row ──► subscription (foreign key → primary key, hash of the row) ──► right side's store of subscribers
-//! right row ─► each of its subscribers ──► response (primary key → right value, hash) ──► left side ──► result
+//! left row ──► subscription (foreign key → primary key, hash of the row) ──► subscription store (right)
+//! right row ─► each subscriber ──► response (primary key → right value, hash) ──► left side ──► result
 //! ```
-//! Both ways lead over topics, since equal foreign keys and equal primary keys lie in different partitions.
+//! Both directions use internal topics, because the two tables are partitioned by different keys.
 //!
-//! Invariant: a response counts only while the left row is the one that asked; its hash says so.
+//! Invariant: a response is discarded as stale unless its hash matches the current left row.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -30,11 +30,11 @@ type Hash = Option<[u8; 16]>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Instruction {
-    /// The row names another key now.
+    /// The row's foreign key changed.
     Unsubscribe = 0,
-    /// The row is gone, and with it the result.
+    /// The row was deleted, and its result must be deleted too.
     UnsubscribeAndTell = 1,
-    /// There is a result also without a right row.
+    /// Respond even if there is no right row.
     SubscribeAndTell = 2,
     Subscribe = 3,
 }
@@ -46,7 +46,7 @@ impl Instruction {
     }
 }
 
-/// What a left row asks of the right side.
+/// The subscription message from a left row to the right side.
 ///
 /// ```text
 /// version 1, highest bit: no hash | instruction | hash | primary key | partition of the left row i32
@@ -55,12 +55,12 @@ impl Instruction {
 struct Subscription {
     hash: Hash,
     instruction: Instruction,
-    /// The left row's own key.
+    /// The left row's primary key.
     key: Bytes,
     partition: Option<i32>,
 }
 
-/// What the right side answers.
+/// The right side's subscription response.
 ///
 /// ```text
 /// version 0, highest bit: no hash | hash | value
@@ -132,7 +132,8 @@ impl<V> Serde<Response<V>> for ResponseSerde<V> {
     }
 }
 
-/// `length of the foreign key i32 | foreign key | primary key`: the subscribers of a key stand together.
+/// Returns the key prefix of a foreign key's subscriptions. Store keys are
+/// `length of the foreign key i32 | foreign key | primary key`.
 fn subscribers_of(foreign_key: &[u8]) -> Vec<u8> {
     let mut prefix = Vec::with_capacity(4 + foreign_key.len());
     prefix.put_i32(foreign_key.len() as i32);
@@ -144,7 +145,7 @@ type ForeignKey<K, V, F> = Arc<dyn Fn(&K, &V) -> Option<F> + Send + Sync>;
 type Join<V, R, J> = Arc<dyn Fn(&V, Option<&R>) -> Option<J> + Send + Sync>;
 
 impl<K: DefaultSerde, V: DefaultSerde> KTable<K, V> {
-    /// Each row with the row of the other table whose key it names; none without one.
+    /// Foreign-key inner join: joins each row with the row of `other` that its foreign key refers to.
     pub fn join_on<F: DefaultSerde, R: DefaultSerde + Clone, J: DefaultSerde>(
         &self,
         other: &KTable<F, R>,
@@ -155,7 +156,7 @@ impl<K: DefaultSerde, V: DefaultSerde> KTable<K, V> {
         self.join_foreign(other, Arc::new(foreign_key), Arc::new(join), false)
     }
 
-    /// Each row, with the row of the other table whose key it names if there is one.
+    /// Foreign-key left join: like [`join_on`](Self::join_on), but keeps rows without a match.
     pub fn left_join_on<F: DefaultSerde, R: DefaultSerde + Clone, J: DefaultSerde>(
         &self,
         other: &KTable<F, R>,
@@ -252,7 +253,7 @@ impl<K: DefaultSerde, V: DefaultSerde> KTable<K, V> {
         KTable::new(place, table, self.keys.clone(), J::default_serde())
     }
 
-    /// Tells the right side which of its rows are wanted.
+    /// Builds the node that sends subscriptions to the right side.
     fn subscribe<F: 'static>(
         &self,
         foreign_keys: &SerdeRef<F>,
@@ -325,7 +326,7 @@ impl<K: DefaultSerde, V: DefaultSerde> KTable<K, V> {
     }
 }
 
-/// The subscribers of each right row, with what they asked.
+/// The subscription store: the left rows that subscribe to each right row.
 struct Subscribers<K, F> {
     store: StoreSpec,
     foreign_keys: SerdeRef<F>,
@@ -334,7 +335,7 @@ struct Subscribers<K, F> {
 }
 
 impl<K: 'static, F: 'static> Subscribers<K, F> {
-    /// Keeps subscriptions up to date.
+    /// Builds the node that updates the subscription store.
     fn receive(&self) -> Make {
         let (name, foreign_keys, topic) =
             (self.store.name.clone(), self.foreign_keys.clone(), self.topic.clone());
@@ -365,7 +366,7 @@ impl<K: 'static, F: 'static> Subscribers<K, F> {
         })
     }
 
-    /// Tells all subscribers of a right row that it changed.
+    /// Builds the node that sends a response to every subscriber of a changed right row.
     fn fan_out<R: Clone + 'static>(&self) -> (Make, Role) {
         let (name, topic) = (self.store.name.clone(), self.topic.clone());
         let (foreign_keys, keys) = (self.foreign_keys.clone(), self.keys.clone());
@@ -403,7 +404,7 @@ impl<K: 'static, F: 'static> Subscribers<K, F> {
     }
 }
 
-/// Answers a new subscription with the right row as it is.
+/// Builds the node that responds to a new subscription with the current right row.
 fn answer_at_once<K: 'static, F: 'static, R: 'static>(
     rows: OpenView<F, R>,
     keys: SerdeRef<K>,
@@ -432,7 +433,7 @@ fn answer_at_once<K: 'static, F: 'static, R: 'static>(
     })
 }
 
-/// Joins the answer with the left row that asked.
+/// Builds the node that joins a response with its left row.
 fn resolve_with<K: 'static, V: 'static, R: 'static, J: 'static>(
     rows: OpenView<K, V>,
     values: SerdeRef<V>,

@@ -1,4 +1,4 @@
-//! Tables that every instance has whole.
+//! Global tables, which are fully replicated to every instance.
 
 use std::fmt;
 use std::sync::Arc;
@@ -12,8 +12,8 @@ use crate::serdes::SerdeRef;
 use crate::store::{Kind, Layout, StoreSpec};
 use crate::topology::Make;
 
-/// A table that every instance has whole. Streams are joined with it by any key that their records name, and its topic may have any
-/// number of partitions.
+/// A table that is fully replicated to every instance. A stream can join it on any key derived from its
+/// records, and need not be co-partitioned with it.
 pub struct GlobalKTable<K, V> {
     spec: TableSpec<K, V>,
 }
@@ -36,14 +36,14 @@ impl<K, V> GlobalKTable<K, V> {
         Self { spec: TableSpec { store, keys, values } }
     }
 
-    /// The name by which it can be queried.
+    /// Returns the store name for interactive queries.
     pub fn store_name(&self) -> &str {
         &self.spec.store.name
     }
 }
 
 impl<K: 'static, V: 'static> KStream<K, V> {
-    /// Each record with the row of the key that `select` makes of it; none without a row.
+    /// Inner join with a global table, on the key that `select` derives from each record.
     pub fn join_global<G: 'static, R: 'static, J: 'static>(
         &self,
         table: &GlobalKTable<G, R>,
@@ -53,7 +53,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         self.join_globally(table, select, false, Arc::new(move |value, row| Some(join(value, row?))))
     }
 
-    /// Each record, with the row of the key that `select` makes of it if there is one.
+    /// Left join with a global table, on the key that `select` derives from each record.
     pub fn left_join_global<G: 'static, R: 'static, J: 'static>(
         &self,
         table: &GlobalKTable<G, R>,

@@ -1,7 +1,7 @@
-//! The steps of the DSL in the order in which they were said, and how a topology is written from them.
+//! The logical graph of DSL operators in call order, and its translation into a topology.
 //!
-//! Names, numbers and the order of writing are Kafka's: a topology that was written for Kafka Streams gets the same names here, and
-//! so the same topics.
+//! Generated names, indexes and node order match Kafka Streams, so a ported topology uses the same internal
+//! topics.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, BinaryHeap};
@@ -11,15 +11,15 @@ use crate::error::{Error, Result};
 use crate::store::{Materialized, StoreSpec};
 use crate::topology::{Make, Topology};
 
-/// What a node learns when it is written.
+/// Build-time information that a node receives when it is added to the topology.
 #[derive(Debug)]
 pub(crate) struct Placement {
     pub(crate) parents: Vec<String>,
-    /// A repartition topic whose readers have no use for null keys does not get them.
+    /// Null keys are filtered before a repartition topic if no downstream node accepts them.
     pub(crate) drops_null_keys: bool,
-    /// A join of a stream with itself needs one store.
+    /// A self-join needs only one store.
     pub(crate) is_self_join: bool,
-    /// A table may be restored from the topic that it is read from.
+    /// A table may use its source topic as its changelog.
     pub(crate) reuses_source_topics: bool,
 }
 
@@ -27,27 +27,27 @@ pub(crate) type Write = Arc<dyn Fn(&mut Topology, &Placement) -> Result<()> + Se
 
 type Check = Arc<dyn Fn(&Topology) -> Result<()> + Send + Sync>;
 
-/// Tells a node that the table above it, by its name, knows versions.
+/// Notifies a node that the named parent table is versioned.
 pub(crate) type Versioned = Arc<dyn Fn(&str) + Send + Sync>;
 
 #[derive(Clone, Default)]
 pub(crate) enum Role {
     #[default]
     Other,
-    /// A source of streams: two of the same topics become one.
+    /// A stream source. Sources of the same topics are merged.
     StreamSource {
         topics: Vec<String>,
     },
     Repartition,
-    /// It behaves differently below versioned tables.
+    /// Behaves differently downstream of a versioned table.
     Versioned(Versioned),
-    /// It cannot stand below versioned tables.
+    /// Not allowed downstream of a versioned table.
     Suppress,
-    /// A join of two streams, with the name of its second window.
+    /// A stream-stream join, with the name of the other side's window node.
     StreamJoin {
         other: String,
     },
-    /// The window of one side.
+    /// The window node of one side of a join.
     Window,
 }
 
@@ -61,11 +61,11 @@ pub(crate) struct GraphNode {
     priority: usize,
     written: bool,
     is_self_join: bool,
-    /// Whether its table keeps versions; nothing when that depends on those above.
+    /// Whether the output table is versioned; `None` inherits from the parents.
     pub(crate) is_versioned: Option<bool>,
-    /// How long its windows wait for late records.
+    /// The grace period of the node's windows.
     pub(crate) grace: Option<i64>,
-    /// A join that passes null keys on.
+    /// Whether the node is a join that accepts null keys.
     pub(crate) takes_null_keys: bool,
 }
 
@@ -86,7 +86,7 @@ impl GraphNode {
         }
     }
 
-    /// A processor with stores of its own, which are known when it is written, and stores of others.
+    /// Creates a processor node. `own` stores are resolved at build time; `others` belong to other nodes.
     pub(crate) fn processor(name: &str, make: Make, own: OwnStores, others: Vec<String>) -> Self {
         let node = name.to_owned();
         Self::new(
@@ -99,7 +99,7 @@ impl GraphNode {
         )
     }
 
-    /// Looks at the topology after the node was written.
+    /// Adds a check that runs after the node is added to the topology.
     pub(crate) fn checked(mut self, check: Check) -> Self {
         let write = self.write;
         self.write = Arc::new(move |topology, placement| {
@@ -125,18 +125,18 @@ pub(crate) fn stores(specs: Vec<StoreSpec>) -> OwnStores {
     Arc::new(move || specs.clone())
 }
 
-/// The node above all sources.
+/// The virtual parent of all sources.
 const ROOT: usize = 0;
 
 #[derive(Clone)]
 pub(crate) struct Graph {
     nodes: Vec<GraphNode>,
-    /// Every name takes a number, also one that the application gave: so later names do not depend on that.
+    /// The next name index. Explicit names consume one too, so naming a node does not shift later names.
     numbers: usize,
     priorities: usize,
     copartitioned: Vec<BTreeSet<String>>,
     internal_topics: Vec<String>,
-    /// What was said wrong; building fails with the first one.
+    /// Invalid DSL calls. `build` fails with the first.
     problems: Vec<String>,
 }
 
@@ -154,7 +154,7 @@ impl Graph {
         }
     }
 
-    /// `KSTREAM-FILTER-0000000003`.
+    /// Generates a name such as `KSTREAM-FILTER-0000000003`.
     pub(crate) fn generate(&mut self, prefix: &str) -> String {
         self.numbers += 1;
         format!("{prefix}{:010}", self.numbers - 1)
@@ -184,7 +184,7 @@ impl Graph {
         self.nodes.len() - 1
     }
 
-    /// Puts a node below others, and at the end of the order of writing.
+    /// Links a node to its parents and puts it last in build order.
     pub(crate) fn link(&mut self, parents: &[usize], child: usize) {
         for parent in parents {
             if !self.nodes[*parent].children.contains(&child) {
@@ -218,7 +218,7 @@ impl Graph {
         self.problems.push(text);
     }
 
-    /// How long the windows above a node wait for late records.
+    /// Returns the grace period of the windows upstream of a node.
     pub(crate) fn window_grace(&self, node: usize, below: &str) -> Result<i64, String> {
         let one = &self.nodes[node];
         if let Some(grace) = one.grace {
@@ -234,7 +234,7 @@ impl Graph {
         graces.collect::<Result<Vec<_>, _>>().map(|graces| graces.into_iter().max().unwrap_or_default())
     }
 
-    /// Writes the topology.
+    /// Builds the topology.
     pub(crate) fn build(&self, optimized: bool) -> Result<Topology> {
         if let Some(problem) = self.problems.first() {
             return Err(Error::Topology(problem.clone()));
@@ -280,7 +280,7 @@ impl Graph {
         below.any(|child| self.nodes[*child].takes_null_keys || self.has_null_keys_below(*child))
     }
 
-    /// A topic has one source, however often it is asked for.
+    /// Merges duplicate source nodes, so that each topic has one.
     fn merge_sources(&mut self) -> Result<()> {
         let mut kept: Vec<(Vec<String>, usize)> = Vec::new();
         for index in self.nodes[ROOT].children.clone() {
@@ -292,7 +292,7 @@ impl Graph {
                     let main = *main;
                     self.nodes[ROOT].children.retain(|child| *child != index);
                     for child in std::mem::take(&mut self.nodes[index].children) {
-                        // The source that stays stands behind the other parents, as in Kafka.
+                        // The surviving source goes last among the parents, as in Kafka Streams.
                         self.nodes[child].parents.retain(|parent| *parent != index);
                         if !self.nodes[main].children.contains(&child) {
                             self.nodes[main].children.push(child);
@@ -311,7 +311,7 @@ impl Graph {
         Ok(())
     }
 
-    /// A stream that is joined with itself keeps its window once.
+    /// Marks self-joins, which use a single window store.
     fn find_self_joins(&mut self) {
         for index in 0..self.nodes.len() {
             let Role::StreamJoin { other } = &self.nodes[index].role else { continue };
@@ -354,7 +354,7 @@ impl Graph {
     }
 }
 
-/// The graph that a builder and all its streams and tables write into.
+/// The graph shared by a builder and all its streams and tables.
 #[derive(Clone)]
 pub(crate) struct Shared(Arc<Mutex<Graph>>);
 
@@ -368,14 +368,14 @@ impl Shared {
     }
 }
 
-/// What was said about the next step before it was taken.
+/// Options set for the next operator by `named` and `materialized`.
 #[derive(Clone, Default)]
 pub(crate) struct Next {
     pub(crate) name: Option<String>,
     pub(crate) materialized: Option<Materialized>,
 }
 
-/// A place in the graph where streams and tables go on.
+/// The graph node to which a stream or table attaches its next operator.
 #[derive(Clone)]
 pub(crate) struct Place {
     pub(crate) graph: Shared,
@@ -391,7 +391,7 @@ impl Place {
         Self { graph: self.graph.clone(), node, name, sources: self.sources.clone(), next: Next::default() }
     }
 
-    /// A processor without stores below this place.
+    /// Adds a stateless processor as a child of this node.
     pub(crate) fn step(&self, prefix: &str, make: Make) -> Self {
         let mut graph = self.graph.lock();
         let name = graph.name(self.next.name.as_deref(), prefix);
@@ -400,7 +400,7 @@ impl Place {
         self.at(node, name)
     }
 
-    /// Says that the topics of both must have equal numbers of partitions; gives the sources of both.
+    /// Requires the source topics of both to be co-partitioned. Returns the union of their sources.
     pub(crate) fn copartition(&self, other: &Place) -> BTreeSet<String> {
         let all: BTreeSet<String> = self.sources.union(&other.sources).cloned().collect();
         self.graph.lock().copartition(all.clone());

@@ -1,4 +1,4 @@
-//! How topics are read and written, where the defaults do not do.
+//! Options for reading and writing topics: `Consumed`, `Produced` and timestamp extractors.
 
 use std::fmt;
 use std::sync::Arc;
@@ -7,34 +7,34 @@ use crate::error::BoxError;
 use crate::serdes::{DefaultSerde, SerdeRef};
 use crate::topology::OffsetReset;
 
-/// A record whose time is asked for.
+/// The input of a timestamp extractor.
 #[derive(Debug)]
 pub struct Untimed<'a, K, V> {
-    /// Its key.
+    /// The record key.
     pub key: Option<&'a K>,
-    /// Its value.
+    /// The record value.
     pub value: Option<&'a V>,
-    /// The timestamp that it came with; negative when it has none.
+    /// The record's embedded timestamp; negative if it has none.
     pub timestamp: i64,
-    /// The newest time that was seen in its partition; -1 before the first.
+    /// The highest timestamp seen in the partition; -1 before the first record.
     pub partition_time: i64,
-    /// The clock's time.
+    /// The current wall-clock time.
     pub now: i64,
 }
 
 type Extract<K, V> = Arc<dyn Fn(&Untimed<'_, K, V>) -> i64 + Send + Sync>;
 
-/// Where records take their time from.
+/// Determines the timestamp of each input record.
 pub enum TimestampExtractor<K, V> {
-    /// From the record itself; one without a valid time is an error.
+    /// Uses the embedded timestamp, and fails if it is invalid.
     FailOnInvalid,
-    /// From the record itself; one without a valid time is dropped and counted.
+    /// Uses the embedded timestamp, and drops and counts the record if it is invalid.
     LogAndSkip,
-    /// From the record itself, or else from the newest one before it in its partition.
+    /// Uses the embedded timestamp, or the partition time if it is invalid.
     UsePartitionTime,
-    /// From the clock.
+    /// Uses the wall-clock time.
     WallClock,
-    /// From what the application says; a record with a negative time is dropped and counted.
+    /// Calls a function. A record with a negative result is dropped and counted.
     Custom(Extract<K, V>),
 }
 
@@ -80,13 +80,13 @@ impl<K, V> TimestampExtractor<K, V> {
         })
     }
 
-    /// Whether it looks at key and value.
+    /// Returns whether the extractor needs the deserialized key and value.
     pub(crate) fn reads_data(&self) -> bool {
         matches!(self, Self::Custom(_))
     }
 }
 
-/// How a topic is read.
+/// Options for reading a topic.
 pub struct Consumed<K, V> {
     pub(crate) keys: SerdeRef<K>,
     pub(crate) values: SerdeRef<V>,
@@ -110,29 +110,29 @@ impl<K: DefaultSerde, V: DefaultSerde> Default for Consumed<K, V> {
 }
 
 impl<K, V> Consumed<K, V> {
-    /// In these formats.
+    /// Creates options with these key and value serdes.
     pub fn with(keys: SerdeRef<K>, values: SerdeRef<V>) -> Self {
         Self { keys, values, times: TimestampExtractor::FailOnInvalid, reset: None, name: None }
     }
 
-    /// With times from there.
+    /// Sets the timestamp extractor.
     pub fn timestamps(mut self, times: TimestampExtractor<K, V>) -> Self {
         self.times = times;
         self
     }
 
-    /// With times that the application finds in the records.
+    /// Sets a function as the timestamp extractor.
     pub fn timestamps_by(self, extract: impl Fn(&Untimed<'_, K, V>) -> i64 + Send + Sync + 'static) -> Self {
         self.timestamps(TimestampExtractor::Custom(Arc::new(extract)))
     }
 
-    /// Beginning there when the application has never read the topic.
+    /// Sets where to start reading when there is no committed offset.
     pub fn offset_reset(mut self, reset: OffsetReset) -> Self {
         self.reset = Some(reset);
         self
     }
 
-    /// The name of the source.
+    /// Sets the name of the source node.
     pub fn named(mut self, name: impl Into<String>) -> Self {
         self.name = Some(name.into());
         self
@@ -150,10 +150,10 @@ impl<K, V> fmt::Debug for Consumed<K, V> {
     }
 }
 
-/// Nothing leaves the choice to the producer.
+/// Chooses a record's partition; `None` leaves the choice to the producer.
 pub(crate) type Partitioner<K, V> = Arc<dyn Fn(Option<&K>, Option<&V>, i32) -> Option<i32> + Send + Sync>;
 
-/// How a topic is written.
+/// Options for writing a topic.
 pub struct Produced<K, V> {
     pub(crate) keys: SerdeRef<K>,
     pub(crate) values: SerdeRef<V>,
@@ -176,12 +176,12 @@ impl<K: DefaultSerde, V: DefaultSerde> Default for Produced<K, V> {
 }
 
 impl<K, V> Produced<K, V> {
-    /// In these formats.
+    /// Creates options with these key and value serdes.
     pub fn with(keys: SerdeRef<K>, values: SerdeRef<V>) -> Self {
         Self { keys, values, partitioner: None, name: None }
     }
 
-    /// To the partition that the application chooses, given the record and the number of partitions.
+    /// Sets a custom partitioner, which receives the key, the value and the number of partitions.
     pub fn partitioned_by(
         self,
         partitioner: impl Fn(Option<&K>, Option<&V>, i32) -> i32 + Send + Sync + 'static,
@@ -197,7 +197,7 @@ impl<K, V> Produced<K, V> {
         self
     }
 
-    /// The name of the sink.
+    /// Sets the name of the sink node.
     pub fn named(mut self, name: impl Into<String>) -> Self {
         self.name = Some(name.into());
         self

@@ -1,4 +1,4 @@
-//! Processors of the application's own: with state, schedules and any number of results for a record.
+//! The Processor API: custom processors with state stores and punctuation.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -26,11 +26,11 @@ use crate::window::ms;
 pub struct Record<'a, K, V> {
     /// The key.
     pub key: Option<&'a K>,
-    /// The value; none is a tombstone.
+    /// The value; `None` is a tombstone.
     pub value: Option<&'a V>,
-    /// Its time, in milliseconds since the epoch.
+    /// The timestamp, in milliseconds since the epoch.
     pub timestamp: i64,
-    /// Annotations; they travel along.
+    /// The record headers.
     pub headers: &'a [RecordHeader],
 }
 
@@ -43,34 +43,35 @@ impl<K, V> Clone for Record<'_, K, V> {
 impl<K, V> Copy for Record<'_, K, V> {}
 
 impl<'a, K, V> Record<'a, K, V> {
-    /// A record without headers.
+    /// Creates a record without headers.
     pub fn new(key: &'a K, value: &'a V, timestamp: i64) -> Self {
         Self { key: Some(key), value: Some(value), timestamp, headers: &[] }
     }
 
-    /// The same with another key.
+    /// Returns the record with another key.
     pub fn with_key<K2>(self, key: &'a K2) -> Record<'a, K2, V> {
         let Self { value, timestamp, headers, .. } = self;
         Record { key: Some(key), value, timestamp, headers }
     }
 
-    /// The same with another value.
+    /// Returns the record with another value.
     pub fn with_value<V2>(self, value: &'a V2) -> Record<'a, K, V2> {
         let Self { key, timestamp, headers, .. } = self;
         Record { key, value: Some(value), timestamp, headers }
     }
 
-    /// The same at another time.
+    /// Returns the record with another timestamp.
     pub fn with_timestamp(self, timestamp: i64) -> Self {
         Self { timestamp, ..self }
     }
 }
 
-/// A schedule, as [`ProcessorContext::schedule`] numbered it.
+/// Identifies a punctuation registered with [`ProcessorContext::schedule`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ScheduleId(usize);
 
-/// A step of the application's own: records of `K` and `V` go in, records of `K2` and `V2` come out. There is one for each task.
+/// A custom processor from records of `K` and `V` to records of `K2` and `V2`. Each task has its own
+/// instance.
 ///
 /// ```
 /// use streams::{BoxError, Processor, ProcessorContext, Record};
@@ -99,30 +100,30 @@ pub struct ScheduleId(usize);
 /// builder.stream::<String, String>("orders").process(|| Distinct, &["seen"]).to("first-orders");
 /// # builder.build().unwrap();
 /// ```
-#[expect(unused_variables, reason = "the names are for those who implement it")]
+#[expect(unused_variables, reason = "the parameter names document the trait for implementors")]
 pub trait Processor<K, V, K2, V2>: Send + 'static {
-    /// Before the first record, when the stores are restored: the place for schedules.
+    /// Called after the stores are restored and before the first record. Schedule punctuations here.
     ///
     /// # Errors
-    /// Whatever ends the application.
+    /// An error stops the application.
     fn init(&mut self, context: &mut ProcessorContext<'_, K2, V2>) -> Result<(), BoxError> {
         Ok(())
     }
 
-    /// Takes a record.
+    /// Processes a record.
     ///
     /// # Errors
-    /// What it fails with is given to the application's error handler.
+    /// An error goes to the application's error handler.
     fn process(
         &mut self,
         record: Record<'_, K, V>,
         context: &mut ProcessorContext<'_, K2, V2>,
     ) -> Result<(), BoxError>;
 
-    /// One of its schedules is due.
+    /// Called when a scheduled punctuation is due.
     ///
     /// # Errors
-    /// As for a record.
+    /// An error is handled like one from [`process`](Self::process).
     fn punctuate(
         &mut self,
         schedule: ScheduleId,
@@ -132,18 +133,18 @@ pub trait Processor<K, V, K2, V2>: Send + 'static {
         Ok(())
     }
 
-    /// After the last record.
+    /// Called when the task is closed.
     fn close(&mut self) {}
 }
 
-/// The stores that a processor named, with their places in the task and their topics.
+/// A processor's connected stores by name, each with its index in the task and its changelog topic.
 type Stores = BTreeMap<String, (usize, Arc<str>)>;
 
-/// What a processor can do besides computing.
+/// A processor's access to forwarding, state stores, punctuation and record metadata.
 pub struct ProcessorContext<'a, K, V> {
     context: Context<'a>,
     stores: &'a Stores,
-    /// The key that results keep, whatever the processor says.
+    /// For `process_values`: the input key, which replaces the key of every forwarded record.
     fixed_key: Option<Flow<'a>>,
     results: PhantomData<fn(K, V)>,
 }
@@ -157,19 +158,19 @@ impl<K, V> fmt::Debug for ProcessorContext<'_, K, V> {
 }
 
 impl<'a, K: 'static, V: 'static> ProcessorContext<'a, K, V> {
-    /// Gives a record to every step below.
+    /// Forwards a record to all child nodes.
     ///
     /// # Errors
-    /// What ends the application; pass it on.
+    /// A fatal downstream error, which the processor should propagate.
     pub fn forward(&mut self, record: Record<'_, K, V>) -> Result<(), BoxError> {
         let flow = self.flow(record);
         self.context.forward(&flow)
     }
 
-    /// Gives a record to the step of this name alone.
+    /// Forwards a record to the named child node only.
     ///
     /// # Errors
-    /// A name that is not below, and what ends the application.
+    /// An unknown child name, or a fatal downstream error.
     pub fn forward_to(&mut self, child: &str, record: Record<'_, K, V>) -> Result<(), BoxError> {
         let flow = self.flow(record);
         self.context.forward_to(child, &flow)
@@ -184,13 +185,13 @@ impl<'a, K: 'static, V: 'static> ProcessorContext<'a, K, V> {
         Flow { key, value: erase(value), old: None, is_latest: true, timestamp, headers }
     }
 
-    /// Calls [`Processor::punctuate`] again and again: by the time of the records, or by the clock.
+    /// Schedules periodic calls of [`Processor::punctuate`], by stream time or wall-clock time.
     pub fn schedule(&mut self, interval: Duration, kind: PunctuationType) -> ScheduleId {
         let interval = ms(interval).max(1);
         let state = &mut *self.context.state;
         let id = state.next_schedule;
         state.next_schedule += 1;
-        // Stream time is reckoned from the epoch, so that all tasks punctuate alike.
+        // Stream-time punctuations are aligned to the epoch, so that all tasks use the same times.
         let at = match kind {
             PunctuationType::StreamTime => 0,
             PunctuationType::WallClockTime => state.now + interval,
@@ -199,32 +200,32 @@ impl<'a, K: 'static, V: 'static> ProcessorContext<'a, K, V> {
         ScheduleId(id)
     }
 
-    /// Ends a schedule.
+    /// Cancels a scheduled punctuation.
     pub fn cancel(&mut self, schedule: ScheduleId) {
         self.context.state.schedules.retain(|one| one.id != schedule.0);
     }
 
-    /// Asks for a commit soon.
+    /// Requests a commit as soon as possible.
     pub fn commit(&mut self) {
         self.context.state.commit_requested = true;
     }
 
-    /// The newest time of a record in this task; -1 before the first.
+    /// Returns the task's stream time: the highest record timestamp so far, or -1 before the first record.
     pub fn stream_time(&self) -> i64 {
         self.context.state.stream_time
     }
 
-    /// The clock's time.
+    /// Returns the wall-clock time.
     pub fn wall_clock_time(&self) -> i64 {
         self.context.state.now
     }
 
-    /// The task: `0_3`.
+    /// Returns the task id, such as `0_3`.
     pub fn task_id(&self) -> &str {
         &self.context.state.task_id
     }
 
-    /// Where the record stands that is being processed: topic, partition and offset. Nothing in a punctuation.
+    /// Returns the topic, partition and offset of the current input record, or `None` in a punctuation.
     pub fn record_metadata(&self) -> Option<(&str, i32, i64)> {
         let record = &self.context.state.record;
         (record.partition >= 0).then_some((&record.topic, record.partition, record.offset))
@@ -238,10 +239,10 @@ impl<'a, K: 'static, V: 'static> ProcessorContext<'a, K, V> {
         })
     }
 
-    /// A store of the last values of keys.
+    /// Returns the named key-value store.
     ///
     /// # Errors
-    /// A store that was not named when the processor was added.
+    /// Fails if the store is not connected to this processor.
     pub fn key_value_store<SK: DefaultSerde, SV: DefaultSerde>(
         &mut self,
         name: &str,
@@ -250,10 +251,10 @@ impl<'a, K: 'static, V: 'static> ProcessorContext<'a, K, V> {
         Ok(KeyValueStore { context: self.context.reborrow(), store, topic, types: PhantomData })
     }
 
-    /// A store of values in windows.
+    /// Returns the named window store.
     ///
     /// # Errors
-    /// A store that was not named when the processor was added.
+    /// Fails if the store is not connected to this processor.
     pub fn window_store<SK: DefaultSerde, SV: DefaultSerde>(
         &mut self,
         name: &str,
@@ -263,7 +264,7 @@ impl<'a, K: 'static, V: 'static> ProcessorContext<'a, K, V> {
     }
 }
 
-/// The last value of each key.
+/// A processor's handle to a key-value state store.
 pub struct KeyValueStore<'a, K, V> {
     context: Context<'a>,
     store: usize,
@@ -282,20 +283,20 @@ impl<K: DefaultSerde, V: DefaultSerde> KeyValueStore<'_, K, V> {
         K::default_serde().serialize(&self.topic, key)
     }
 
-    /// The value of a key.
+    /// Returns the value of a key.
     ///
     /// # Errors
-    /// What is wrong with the store, or with the bytes in it.
+    /// Fails on a storage or serde error.
     pub fn get(&mut self, key: &K) -> Result<Option<V>, BoxError> {
         let key = self.key(key)?;
         let found = self.context.state.stores[self.store].key_value().get(&key)?;
         found.map(|(value, _)| V::default_serde().deserialize(&self.topic, &value)).transpose()
     }
 
-    /// Sets or, without a value, deletes a key.
+    /// Sets the value of a key; `None` deletes the key.
     ///
     /// # Errors
-    /// What is wrong with the store.
+    /// Fails on a storage or serde error.
     pub fn put(&mut self, key: &K, value: Option<&V>) -> Result<(), BoxError> {
         let value = to_bytes(&*V::default_serde(), &self.topic, value)?;
         let (key, state) = (self.key(key)?, &mut *self.context.state);
@@ -303,10 +304,10 @@ impl<K: DefaultSerde, V: DefaultSerde> KeyValueStore<'_, K, V> {
         state.stores[self.store].key_value().put(&mut state.outbox, &key, value, timestamp)
     }
 
-    /// All keys with their values, in the order of the keys' bytes.
+    /// Returns all entries, ordered by serialized key.
     ///
     /// # Errors
-    /// What is wrong with the store, or with the bytes in it.
+    /// Fails on a storage or serde error.
     pub fn all(&mut self) -> Result<Vec<(K, V)>, BoxError> {
         let found = self.context.state.stores[self.store].key_value().range(&[], None)?;
         let read = |(key, value): (Bytes, Bytes)| {
@@ -317,7 +318,7 @@ impl<K: DefaultSerde, V: DefaultSerde> KeyValueStore<'_, K, V> {
     }
 }
 
-/// Values of keys in windows, each by its start.
+/// A processor's handle to a window store, indexed by key and window start.
 pub struct WindowStore<'a, K, V> {
     context: Context<'a>,
     store: usize,
@@ -332,10 +333,10 @@ impl<K, V> fmt::Debug for WindowStore<'_, K, V> {
 }
 
 impl<K: DefaultSerde, V: DefaultSerde> WindowStore<'_, K, V> {
-    /// The values of the windows that start in this span of time, oldest first.
+    /// Returns the key's windows that start in this range, oldest first.
     ///
     /// # Errors
-    /// What is wrong with the store, or with the bytes in it.
+    /// Fails on a storage or serde error.
     pub fn fetch(&mut self, key: &K, starts: RangeInclusive<i64>) -> Result<Vec<(i64, V)>, BoxError> {
         let key = K::default_serde().serialize(&self.topic, key)?;
         let found = self.context.state.stores[self.store].window().fetch(&key, starts, Order::Ascending)?;
@@ -346,10 +347,10 @@ impl<K: DefaultSerde, V: DefaultSerde> WindowStore<'_, K, V> {
         found.into_iter().map(read).collect()
     }
 
-    /// Sets or, without a value, deletes the window of a key.
+    /// Sets the value of a key's window; `None` deletes it.
     ///
     /// # Errors
-    /// What is wrong with the store.
+    /// Fails on a storage or serde error.
     pub fn put(&mut self, key: &K, start: i64, value: Option<&V>) -> Result<(), BoxError> {
         let key = K::default_serde().serialize(&self.topic, key)?;
         let value = to_bytes(&*V::default_serde(), &self.topic, value)?;
@@ -360,7 +361,7 @@ impl<K: DefaultSerde, V: DefaultSerde> WindowStore<'_, K, V> {
     }
 }
 
-/// A store for processors of the application's own. What it holds is said when it is used.
+/// Defines a state store for custom processors. Key and value types are chosen when the store is accessed.
 #[derive(Clone, Debug)]
 pub struct StoreBuilder(StoreSpec);
 
@@ -369,29 +370,29 @@ impl StoreBuilder {
         Self(StoreSpec { name: name.to_owned(), layout, kind: Kind::Default, logged: true })
     }
 
-    /// The last value of each key.
+    /// Defines a key-value store.
     pub fn key_value(name: &str) -> Self {
         Self::new(name, Layout::KeyValue)
     }
 
-    /// Values of keys in windows, which are kept for so long.
+    /// Defines a window store with this retention period.
     pub fn window(name: &str, retention: Duration) -> Self {
         Self::new(name, Layout::Window { retention: ms(retention), duplicates: false, by_time: false })
     }
 
-    /// Keeps it in memory, whatever the application's settings say.
+    /// Uses an in-memory store, overriding the application's default.
     pub fn in_memory(mut self) -> Self {
         self.0.kind = Kind::Memory;
         self
     }
 
-    /// Keeps it on disk, whatever the application's settings say.
+    /// Uses a persistent store, overriding the application's default.
     pub fn on_disk(mut self) -> Self {
         self.0.kind = Kind::Disk;
         self
     }
 
-    /// Without a changelog topic: the state is gone when its task moves.
+    /// Disables the changelog. The state is lost when its task migrates.
     pub fn without_logging(mut self) -> Self {
         self.0.logged = false;
         self
@@ -403,7 +404,7 @@ impl StoreBuilder {
 }
 
 impl<K: 'static, V: 'static> KStream<K, V> {
-    /// Adds a processor; `make` makes one for each task. It can use the stores of these names.
+    /// Adds a custom processor, connected to the named stores. `make` creates one instance per task.
     pub fn process<P, K2: 'static, V2: 'static>(
         &self,
         make: impl Fn() -> P + Send + Sync + 'static,
@@ -416,8 +417,8 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         KStream::new(place, true, None, None)
     }
 
-    /// Adds a processor that leaves the keys alone: what it forwards keeps the key that came, so that nothing has to be repartitioned
-    /// behind it.
+    /// Adds a fixed-key processor: forwarded records keep the input key, so no repartition is needed
+    /// downstream.
     pub fn process_values<P, V2: 'static>(
         &self,
         make: impl Fn() -> P + Send + Sync + 'static,
@@ -449,7 +450,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
             Ok(Box::new(Running { processor: make(), stores, keeps_key, types: PhantomData }))
         });
         let mut graph = self.place.graph.lock();
-        // A name that was given takes no number here, unlike everywhere else.
+        // Unlike in other operators, an explicit name does not consume a name index here.
         let name = self.place.next.name.clone().unwrap_or_else(|| graph.generate(prefix));
         let node = GraphNode::processor(&name, make, no_stores(), names);
         let node = graph.add_below(&[self.place.node], node);
@@ -458,7 +459,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     }
 }
 
-/// A processor at work.
+/// A task's instance of a custom processor.
 struct Running<P, K, V, K2, V2> {
     processor: P,
     stores: Stores,

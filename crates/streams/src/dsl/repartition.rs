@@ -1,4 +1,5 @@
-//! A detour over a topic of the application's own, which brings records of equal keys into one partition.
+//! Repartitioning: routes a stream through an internal topic, so that records with equal keys share a
+//! partition.
 
 use std::sync::Arc;
 
@@ -12,7 +13,7 @@ use crate::topology::{Make, Topics};
 
 const SUFFIX: &str = "-repartition";
 
-/// How a stream is repartitioned on purpose.
+/// Options for an explicit repartition.
 #[derive(Clone, Debug, Default)]
 pub struct Repartitioned {
     name: Option<String>,
@@ -20,19 +21,19 @@ pub struct Repartitioned {
 }
 
 impl Repartitioned {
-    /// Through the topic `<application id>-<name>-repartition`.
+    /// Names the topic `<application id>-<name>-repartition`.
     pub fn named(name: impl Into<String>) -> Self {
         Self { name: Some(name.into()), partitions: None }
     }
 
-    /// With so many partitions; otherwise as many as the topics above have.
+    /// Sets the number of partitions. By default it is derived from the upstream topics.
     pub fn partitions(mut self, partitions: i32) -> Self {
         self.partitions = Some(partitions);
         self
     }
 }
 
-/// A node that writes to a repartition topic and reads it again. The name is that of its source.
+/// Creates a node that writes to a repartition topic and reads it back. The node has its source's name.
 pub(crate) fn through_topic<K: 'static, V: 'static>(
     graph: &mut Graph,
     prefix: &str,
@@ -78,7 +79,7 @@ pub(crate) fn through_topic<K: 'static, V: 'static>(
     GraphNode::new(&name, Arc::new(write)).with_role(Role::Repartition)
 }
 
-/// `KSTREAM-MAP-0000000001` is a name that nobody gave.
+/// Returns whether a name is generated, like `KSTREAM-MAP-0000000001`.
 fn is_generated(name: &str) -> bool {
     let number = name.len().checked_sub(11).and_then(|at| name.get(at..));
     name.starts_with("KSTREAM")
@@ -88,7 +89,7 @@ fn is_generated(name: &str) -> bool {
 }
 
 impl<K: DefaultSerde, V: DefaultSerde> KStream<K, V> {
-    /// Sends the stream through a topic of the application's own.
+    /// Repartitions the stream through an internal topic.
     pub fn repartition(&self, repartitioned: Repartitioned) -> Self {
         let mut graph = self.place.graph.lock();
         let given = repartitioned.name.as_ref().or(self.place.next.name.as_ref());
@@ -103,7 +104,7 @@ impl<K: DefaultSerde, V: DefaultSerde> KStream<K, V> {
         Self::new(place, false, Some(keys), Some(values))
     }
 
-    /// For a join: through a topic if the keys were changed since they were read. Joins of the same stream share the topic.
+    /// Repartitions the stream for a join if its key was changed. Joins of the same stream share the topic.
     pub(crate) fn repartitioned_for_join(&self, given: Option<String>) -> Self {
         if !self.repartition_required {
             return self.clone();

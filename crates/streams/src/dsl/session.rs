@@ -1,7 +1,7 @@
-//! Aggregates of keys in sessions: bursts of records with a gap of silence around them.
+//! Aggregations in session windows.
 //!
-//! Invariant: two sessions of a key lie further apart than the gap. A record between two makes one of them: their rows are deleted,
-//! and the merged one is said.
+//! Invariant: a key's sessions are more than the inactivity gap apart. A record that bridges sessions merges
+//! them: tombstones are emitted for the old sessions, and then the merged session.
 
 use std::fmt;
 use std::sync::Arc;
@@ -28,7 +28,7 @@ impl<K, V> IntoWindowed<K, V> for SessionWindows {
     }
 }
 
-/// A stream by key, in sessions.
+/// A grouped stream in session windows.
 pub struct SessionWindowedKStream<K, V> {
     stream: KGroupedStream<K, V>,
     windows: SessionWindows,
@@ -41,36 +41,36 @@ impl<K, V> fmt::Debug for SessionWindowedKStream<K, V> {
     }
 }
 
-/// Makes one aggregate of those of two sessions.
+/// Merges the aggregates of two sessions.
 pub(crate) type Merge<K, A> = Arc<dyn Fn(&K, Option<A>, A) -> A + Send + Sync>;
 
 impl<K: DefaultSerde + Clone, V: DefaultSerde> SessionWindowedKStream<K, V> {
-    /// Says when results come: after each record, or once when a session is closed.
+    /// Sets when results are emitted: on each update, or once when the session closes.
     pub fn emit_strategy(mut self, emit: EmitStrategy) -> Self {
         self.emit = emit;
         self
     }
 
-    /// Names the next step; otherwise it gets a generated name.
+    /// Sets the processor name of the next operator. By default the name is generated.
     pub fn named(mut self, name: impl Into<String>) -> Self {
         self.stream.place.next.name = Some(name.into());
         self
     }
 
-    /// Says how the next step keeps its state; a name alone makes it a store that can be queried.
+    /// Configures the next operator's state store. A named store can be queried.
     pub fn materialized(mut self, materialized: impl Into<Materialized>) -> Self {
         self.stream.place.next.materialized = Some(materialized.into());
         self
     }
 
-    /// How many records each session has.
+    /// Counts the records per key and session.
     pub fn count(&self) -> KTable<Windowed<K>, i64> {
         self.stream.burn_number_of_count();
         let merge = |_: &K, one: Option<i64>, other| one.unwrap_or_default() + other;
         self.fold("KSTREAM-AGGREGATE-", Fold::count(), Arc::new(merge))
     }
 
-    /// One value a session, made of all its values.
+    /// Combines the values per key and session.
     pub fn reduce(&self, reduce: impl Fn(V, &V) -> V + Send + Sync + 'static) -> KTable<Windowed<K>, V>
     where
         V: Clone,
@@ -86,7 +86,8 @@ impl<K: DefaultSerde + Clone, V: DefaultSerde> SessionWindowedKStream<K, V> {
         self.fold("KSTREAM-REDUCE-", Fold::reduce(move |one, other| reduce(one, other)), Arc::new(merge))
     }
 
-    /// The same with a result of another type, which begins with `initial`; `merge` makes one of the results of two sessions.
+    /// Aggregates the values per key and session, starting from `initial`. `merge` combines the aggregates of
+    /// two sessions.
     pub fn aggregate<A: DefaultSerde>(
         &self,
         initial: impl Fn() -> A + Send + Sync + 'static,
@@ -168,7 +169,7 @@ pub(crate) fn session_view<K: 'static, A: 'static>(spec: WindowSpec<K, A>) -> Vi
     }
 }
 
-/// A store of sessions, with types.
+/// A typed view of a session store.
 struct TypedSessions<K, A> {
     store: usize,
     topic: Arc<str>,
@@ -279,7 +280,7 @@ impl<K: Clone + 'static, V: 'static, A: 'static> Aggregator<K, V, A> {
         Ok(())
     }
 
-    /// Kafka gives these records no headers.
+    /// Forwards without headers, as Kafka Streams does.
     fn forward(
         &self,
         context: &mut Context<'_>,

@@ -1,11 +1,12 @@
-//! Aggregates of keys in sliding windows: one for each set of records that lie no further apart than the time difference.
+//! Aggregations in sliding windows: one window per distinct set of records within the time difference.
 //!
 //! ```text
 //! records of a key      a        b   c
-//! windows of 10 ms      └ ends with a ┘      each record ends a window, its left one,
-//!                        └ begins behind a ┘  and opens one right behind itself, if others follow there
+//! windows of 10 ms      └ ends with a ┘      each record ends its left window,
+//!                        └ starts after a ┘   and its right window starts 1 ms later, if not empty
 //! ```
-//! Invariant: a window is stored by its start, and exists if a record ends it or a record stands right before it.
+//! Invariant: a window is stored by its start. It exists only if it ends at a record or starts just after
+//! one.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -33,7 +34,7 @@ impl<K, V> IntoWindowed<K, V> for SlidingWindows {
     }
 }
 
-/// A stream by key, in sliding windows.
+/// A grouped stream in sliding windows.
 pub struct SlidingWindowedKStream<K, V> {
     stream: KGroupedStream<K, V>,
     windows: SlidingWindows,
@@ -47,30 +48,30 @@ impl<K, V> fmt::Debug for SlidingWindowedKStream<K, V> {
 }
 
 impl<K: DefaultSerde + Clone, V: DefaultSerde> SlidingWindowedKStream<K, V> {
-    /// Says when results come: after each record, or once when a window is closed.
+    /// Sets when results are emitted: on each update, or once when the window closes.
     pub fn emit_strategy(mut self, emit: EmitStrategy) -> Self {
         self.emit = emit;
         self
     }
 
-    /// Names the next step; otherwise it gets a generated name.
+    /// Sets the processor name of the next operator. By default the name is generated.
     pub fn named(mut self, name: impl Into<String>) -> Self {
         self.stream.place.next.name = Some(name.into());
         self
     }
 
-    /// Says how the next step keeps its state; a name alone makes it a store that can be queried.
+    /// Configures the next operator's state store. A named store can be queried.
     pub fn materialized(mut self, materialized: impl Into<Materialized>) -> Self {
         self.stream.place.next.materialized = Some(materialized.into());
         self
     }
 
-    /// How many records each key has in each window.
+    /// Counts the records per key and window.
     pub fn count(&self) -> KTable<Windowed<K>, i64> {
         self.fold("KSTREAM-AGGREGATE-", Fold::count())
     }
 
-    /// One value a key and window, made of all its values there.
+    /// Combines the values per key and window.
     pub fn reduce(&self, reduce: impl Fn(V, &V) -> V + Send + Sync + 'static) -> KTable<Windowed<K>, V>
     where
         V: Clone,
@@ -78,7 +79,7 @@ impl<K: DefaultSerde + Clone, V: DefaultSerde> SlidingWindowedKStream<K, V> {
         self.fold("KSTREAM-REDUCE-", Fold::reduce(reduce))
     }
 
-    /// The same with a result of another type, which begins with `initial`.
+    /// Aggregates the values per key and window, starting from `initial`.
     pub fn aggregate<A: DefaultSerde>(
         &self,
         initial: impl Fn() -> A + Send + Sync + 'static,
@@ -121,7 +122,7 @@ struct Aggregator<K, V, A> {
     stream_time: i64,
 }
 
-/// A record with what is needed to put it into windows.
+/// The input record, with the data needed to update its windows.
 struct Arrival<'a, K, V> {
     flow: &'a Flow<'a>,
     key: &'a K,
@@ -145,7 +146,7 @@ impl<K: Clone + 'static, V: 'static, A: 'static> Aggregator<K, V, A> {
         }
         let arrival = Arrival { flow, key, bytes: self.store.key(key)?, value, close_time };
         if time < difference {
-            // Kafka looks for closed windows only behind records that are not that early.
+            // Kafka Streams does not emit final results after an early record.
             return self.process_early(context, &arrival);
         }
         if let Some(closing) = &self.closing {
@@ -156,8 +157,8 @@ impl<K: Clone + 'static, V: 'static, A: 'static> Aggregator<K, V, A> {
         self.process_in_windows(context, &arrival)
     }
 
-    /// Goes through the windows around the record from the newest to the oldest: those that hold it are updated, and the two that
-    /// it begins and ends are made if they are not there.
+    /// Scans the windows near the record from newest to oldest. Updates those that contain it, and creates
+    /// its left and right windows if they are missing.
     fn process_in_windows(
         &self,
         context: &mut Context<'_>,
@@ -183,7 +184,7 @@ impl<K: Clone + 'static, V: 'static, A: 'static> Aggregator<K, V, A> {
                 has_left = true;
                 self.update(context, arrival, start, Some(aggregate), newest)?;
                 if newest >= time {
-                    // Another record had this very time: all its windows are there.
+                    // An earlier record had the same timestamp, so its windows already exist.
                     return Ok(());
                 }
                 previous = Some(newest);
@@ -212,7 +213,8 @@ impl<K: Clone + 'static, V: 'static, A: 'static> Aggregator<K, V, A> {
         }
     }
 
-    /// Before the first whole window there is one that begins with the epoch and holds everything so far.
+    /// Handles an early record, whose left window would start before the epoch. Such records share one window
+    /// that starts at 0.
     fn process_early(&self, context: &mut Context<'_>, arrival: &Arrival<'_, K, V>) -> Result<(), BoxError> {
         let time = arrival.flow.timestamp;
         let windows = self.store.fetch(context, &arrival.bytes, 0..=time + 1, Order::Ascending)?;
@@ -262,7 +264,7 @@ impl<K: Clone + 'static, V: 'static, A: 'static> Aggregator<K, V, A> {
         }
     }
 
-    /// The window right behind the record holds what followed it.
+    /// Creates the record's right window, which aggregates the records after it.
     fn open_right(
         &self,
         context: &mut Context<'_>,
@@ -275,7 +277,7 @@ impl<K: Clone + 'static, V: 'static, A: 'static> Aggregator<K, V, A> {
         self.forward(context, arrival, start, aggregate, None, newest)
     }
 
-    /// Adds the record to a window, whose value and newest time so far are given.
+    /// Adds the record to a window, given the window's current aggregate and highest timestamp.
     fn update(
         &self,
         context: &mut Context<'_>,

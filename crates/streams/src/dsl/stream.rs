@@ -1,4 +1,4 @@
-//! Streams: records one after the other, and the steps that need no memory.
+//! `KStream` and its stateless operators.
 
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -12,18 +12,18 @@ use crate::store::Materialized;
 use crate::topic::{TopicName, TopicSink};
 use crate::topology::Make;
 
-/// A stream of records. Every step gives another one, and a stream can be used more than once.
+/// A record stream. Each operator returns a new stream, and a stream can feed several operators.
 ///
 /// Keys may be absent, so functions get them as `Option<&K>`. They are never called for a tombstone (a null value).
 /// Tombstones pass [`filter`](Self::filter), [`map_values`](Self::map_values) and [`peek`](Self::peek) unchanged. A step that needs the
 /// value for a new key or new records drops, logs and counts them. To process tombstones, read the topic with values of type `Option<V>`.
 pub struct KStream<K, V> {
     pub(crate) place: Place,
-    /// The keys were changed: what needs equal keys together sends them through a topic first.
+    /// Whether the key was changed, so that key-based operators must repartition first.
     pub(crate) repartition_required: bool,
     pub(crate) keys: Option<SerdeRef<K>>,
     pub(crate) values: Option<SerdeRef<V>>,
-    /// The repartition topic that joins of this very stream share.
+    /// The repartition topic shared by all joins of this stream.
     pub(crate) repartitioned: Arc<Mutex<Option<usize>>>,
 }
 
@@ -55,7 +55,7 @@ impl<K, V> KStream<K, V> {
         Self { place, repartition_required, keys, values, repartitioned: Arc::default() }
     }
 
-    /// Names the next step; otherwise it gets a generated name.
+    /// Sets the processor name of the next operator. By default the name is generated.
     pub fn named(&self, name: impl Into<String>) -> Self {
         let mut named = self.clone();
         named.place.next.name = Some(name.into());
@@ -67,7 +67,7 @@ impl<K, V> KStream<K, V> {
         Self::new(self.place.clone(), self.repartition_required, Some(keys), self.values.clone())
     }
 
-    /// Says how the next step keeps its state; a name alone makes it a store that can be queried.
+    /// Configures the next operator's state store. A named store can be queried.
     pub fn materialized(&self, materialized: impl Into<Materialized>) -> Self {
         let mut next = self.clone();
         next.place.next.materialized = Some(materialized.into());
@@ -90,7 +90,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         self.values.clone().unwrap_or_else(V::default_serde)
     }
 
-    /// The records that the function is true for.
+    /// Keeps the records that match the predicate.
     pub fn filter(&self, keep: impl Fn(Option<&K>, &V) -> bool + Send + Sync + 'static) -> Self {
         let keep = Arc::new(keep);
         let make: Make = Arc::new(move |_| {
@@ -104,17 +104,18 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         Self::new(place, self.repartition_required, self.keys.clone(), self.values.clone())
     }
 
-    /// The records that the function is false for.
+    /// Drops the records that match the predicate.
     pub fn filter_not(&self, drop: impl Fn(Option<&K>, &V) -> bool + Send + Sync + 'static) -> Self {
         self.filter(move |key, value| !drop(key, value))
     }
 
-    /// Each value turned into another one.
+    /// Maps each value to a new value, keeping the key.
     pub fn map_values<R: 'static>(&self, map: impl Fn(&V) -> R + Send + Sync + 'static) -> KStream<K, R> {
         self.try_map_values(move |value| Ok(map(value)))
     }
 
-    /// The same by a function that may fail: the application's error handler decides what becomes of such a record.
+    /// Like [`map_values`](Self::map_values), with a fallible function. Errors go to the application's error
+    /// handler.
     pub fn try_map_values<R: 'static>(
         &self,
         map: impl Fn(&V) -> Result<R, BoxError> + Send + Sync + 'static,
@@ -131,7 +132,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         KStream::new(place, self.repartition_required, self.keys.clone(), None)
     }
 
-    /// Each value turned into any number of others, in their order.
+    /// Maps each value to zero or more values, keeping the key.
     pub fn flat_map_values<R: 'static, I: IntoIterator<Item = R>>(
         &self,
         map: impl Fn(&V) -> I + Send + Sync + 'static,
@@ -151,7 +152,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         KStream::new(place, self.repartition_required, self.keys.clone(), None)
     }
 
-    /// Each record turned into another one, with another key.
+    /// Maps each record to a new key and value, and marks the stream for repartitioning.
     pub fn map<K2: 'static, V2: 'static>(
         &self,
         map: impl Fn(Option<&K>, &V) -> (K2, V2) + Send + Sync + 'static,
@@ -159,7 +160,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         self.try_map(move |key, value| Ok(map(key, value)))
     }
 
-    /// The same by a function that may fail.
+    /// Like [`map`](Self::map), with a fallible function.
     pub fn try_map<K2: 'static, V2: 'static>(
         &self,
         map: impl Fn(Option<&K>, &V) -> Result<(K2, V2), BoxError> + Send + Sync + 'static,
@@ -179,7 +180,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         KStream::new(self.place.step("KSTREAM-MAP-", make), true, None, None)
     }
 
-    /// Each record turned into any number of others, with other keys.
+    /// Maps each record to zero or more records, and marks the stream for repartitioning.
     pub fn flat_map<K2: 'static, V2: 'static, I: IntoIterator<Item = (K2, V2)>>(
         &self,
         map: impl Fn(Option<&K>, &V) -> I + Send + Sync + 'static,
@@ -200,7 +201,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         KStream::new(self.place.step("KSTREAM-FLATMAP-", make), true, None, None)
     }
 
-    /// Each record under another key.
+    /// Sets a new key for each record, and marks the stream for repartitioning.
     pub fn select_key<K2: 'static>(
         &self,
         select: impl Fn(Option<&K>, &V) -> K2 + Send + Sync + 'static,
@@ -224,7 +225,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         Self::new(place, self.repartition_required, self.keys.clone(), self.values.clone())
     }
 
-    /// Calls the function for each record; the stream ends here.
+    /// Calls the function for each record. This is a terminal operator.
     pub fn for_each(&self, act: impl Fn(Option<&K>, &V) + Send + Sync + 'static) {
         self.try_for_each(move |key, value| {
             act(key, value);
@@ -232,7 +233,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         });
     }
 
-    /// The same by a function that may fail.
+    /// Like [`for_each`](Self::for_each), with a fallible function.
     pub fn try_for_each(&self, act: impl Fn(Option<&K>, &V) -> Result<(), BoxError> + Send + Sync + 'static) {
         let act = Arc::new(act);
         let make: Make = Arc::new(move |_| {
@@ -242,7 +243,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         self.place.step("KSTREAM-FOREACH-", make);
     }
 
-    /// The records of both streams; those of one stay in order.
+    /// Merges two streams. Order is preserved within each input stream.
     pub fn merge(&self, other: &Self) -> Self {
         let mut graph = self.place.graph.lock();
         let name = graph.name(self.place.next.name.as_deref(), "KSTREAM-MERGE-");
@@ -255,7 +256,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         Self::new(place, repartition, self.keys.clone(), self.values.clone())
     }
 
-    /// Sends each record one of several ways.
+    /// Splits the stream into branches.
     pub fn split(&self) -> Split<K, V> {
         let branches: Predicates<K, V> = Arc::default();
         let shared = branches.clone();
@@ -287,13 +288,13 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         self.to_with(topic, Produced::with(self.key_serde(), self.value_serde()));
     }
 
-    /// The same as `produced` says.
+    /// Like [`to`](Self::to), with explicit [`Produced`] options.
     pub fn to_with(&self, topic: &str, produced: Produced<K, V>) {
         let name: Arc<str> = topic.into();
         self.sink(Some(topic.to_owned()), Arc::new(move |_, _| name.clone()), produced);
     }
 
-    /// Writes each record to the topic that the function names. The topics have to be there.
+    /// Writes each record to the topic that the function returns. The topics must exist.
     pub fn to_topics(&self, topic: impl Fn(Option<&K>, Option<&V>) -> String + Send + Sync + 'static)
     where
         K: DefaultSerde,
@@ -317,7 +318,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     }
 }
 
-/// Gives records a key that the function makes of them.
+/// Builds the node that sets each record's key with `select`.
 pub(crate) fn rekey<K: 'static, V: 'static, K2: 'static>(
     select: impl Fn(Option<&K>, &V) -> K2 + Send + Sync + 'static,
 ) -> Make {
@@ -338,11 +339,12 @@ pub(crate) fn pass_through() -> Make {
     Arc::new(|_| Ok(step(|context, flow| context.forward(flow))))
 }
 
-/// Nothing takes every record.
+/// A branch predicate; `None` matches every record.
 type Predicate<K, V> = Option<Arc<dyn Fn(Option<&K>, &V) -> bool + Send + Sync>>;
 type Predicates<K, V> = Arc<Mutex<Vec<Predicate<K, V>>>>;
 
-/// A stream on its way to be split: a record goes to the first branch that takes it, and nowhere when none does.
+/// A stream being split into branches. A record goes to the first matching branch, and is dropped if none
+/// matches.
 ///
 /// ```
 /// # let builder = streams::StreamsBuilder::new();
@@ -353,7 +355,7 @@ type Predicates<K, V> = Arc<Mutex<Vec<Predicate<K, V>>>>;
 /// let rest = split.default_branch();
 /// ```
 pub struct Split<K, V> {
-    /// Its place is the node that splits.
+    /// The stream at the branching node.
     stream: KStream<K, V>,
     branches: Predicates<K, V>,
 }
@@ -365,7 +367,7 @@ impl<K, V> fmt::Debug for Split<K, V> {
 }
 
 impl<K: 'static, V: 'static> Split<K, V> {
-    /// The records that the function is true for and that no earlier branch took.
+    /// Adds a branch for the records that match the predicate and no earlier branch.
     pub fn branch(
         &mut self,
         takes: impl Fn(Option<&K>, &V) -> bool + Send + Sync + 'static,
@@ -374,7 +376,7 @@ impl<K: 'static, V: 'static> Split<K, V> {
         self.stream_of(&number.to_string())
     }
 
-    /// The same under a name, which goes behind that of the splitting node.
+    /// Like [`branch`](Self::branch), with a name that is appended to the split node's name.
     pub fn branch_named(
         &mut self,
         name: &str,
@@ -384,7 +386,7 @@ impl<K: 'static, V: 'static> Split<K, V> {
         self.stream_of(name)
     }
 
-    /// What no branch took.
+    /// Returns the records that match no branch.
     pub fn default_branch(mut self) -> KStream<K, V> {
         self.add(None);
         self.stream_of("0")

@@ -1,10 +1,10 @@
-//! Joins of two streams: records of equal keys that lie near each other in time.
+//! Windowed stream-stream joins.
 //!
-//! Each side keeps its records in a store of windows, and looks into that of the other one. What found no partner waits in a third
-//! store until none can come any more.
+//! Each side stores its records in a window store and probes the other side's. In left and outer joins,
+//! unmatched records wait in a third store until their join window closes.
 //!
 //! ```text
-//! left ──► window ──► this ──┐          this looks into the right window, other into the left one
+//! left ──► window ──► this ──┐          `this` probes the right store, `other` the left
 //! right ─► window ──► other ─┴► merge
 //! ```
 
@@ -28,7 +28,7 @@ use crate::window::JoinWindows;
 type Join<L, R, J> = Arc<dyn Fn(Option<&L>, Option<&R>) -> J + Send + Sync>;
 
 impl<K: DefaultSerde, V: DefaultSerde> KStream<K, V> {
-    /// Each pair of records with equal keys whose times lie within the windows.
+    /// Windowed inner join: emits a result for each pair of records with equal keys within the join window.
     pub fn join<R: DefaultSerde, J: 'static>(
         &self,
         other: &KStream<K, R>,
@@ -42,7 +42,7 @@ impl<K: DefaultSerde, V: DefaultSerde> KStream<K, V> {
         self.join_as((false, false), other, windows, Arc::new(join))
     }
 
-    /// The same, and each record of this stream that found none, once none can come any more.
+    /// Windowed left join: also emits each unmatched record of this stream when its window closes.
     pub fn left_join<R: DefaultSerde, J: 'static>(
         &self,
         other: &KStream<K, R>,
@@ -55,7 +55,7 @@ impl<K: DefaultSerde, V: DefaultSerde> KStream<K, V> {
         self.join_as((true, false), other, windows, Arc::new(join))
     }
 
-    /// The same, and each record of either stream that found none, once none can come any more.
+    /// Windowed outer join: also emits each unmatched record of either stream when its window closes.
     pub fn outer_join<R: DefaultSerde, J: 'static>(
         &self,
         other: &KStream<K, R>,
@@ -65,7 +65,7 @@ impl<K: DefaultSerde, V: DefaultSerde> KStream<K, V> {
         self.join_as((true, true), other, windows, Arc::new(join))
     }
 
-    /// `keeps` says of which sides the records come alone, too.
+    /// `keeps` selects the sides (left, right) whose unmatched records are emitted.
     fn join_as<R: DefaultSerde, J: 'static>(
         &self,
         keeps: (bool, bool),
@@ -177,12 +177,12 @@ fn window_store(name: &str, materialized: &Materialized, windows: JoinWindows) -
     }
 }
 
-/// The nodes of a join below its two windows.
+/// The nodes of a join downstream of its two window nodes.
 struct Written {
     name: String,
     windows: [String; 2],
     sides: [String; 2],
-    /// Those that the sides look into.
+    /// The window stores that the two sides probe.
     stores: [StoreSpec; 2],
     waiting: Option<StoreSpec>,
     make: [Make; 3],
@@ -205,7 +205,7 @@ impl Written {
     }
 }
 
-/// Keeps the records of a side. They are joined first, and stored then.
+/// Builds the node that stores one side's records. A record is joined before it is stored.
 fn remember<K: 'static, V: 'static>(spec: &WindowSpec<K, V>) -> Make {
     let spec = spec.clone();
     Arc::new(move |setup| {
@@ -219,13 +219,13 @@ fn remember<K: 'static, V: 'static>(spec: &WindowSpec<K, V>) -> Make {
     })
 }
 
-/// What both sides of a join know of time; it stands in the state of their task.
+/// Time tracking shared by both sides of a join, kept in the task's state.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct JoinTimes {
     stream_time: i64,
-    /// The oldest record that waits for a partner, or a little less.
+    /// A lower bound on the timestamp of the oldest unmatched record.
     oldest: i64,
-    /// The clock's time from which it is worth looking again.
+    /// The wall-clock time of the next scan for expired unmatched records.
     next: i64,
 }
 
@@ -235,7 +235,7 @@ impl Default for JoinTimes {
     }
 }
 
-/// The store of records that found no partner yet.
+/// The outer-join store, which holds records that are still unmatched.
 struct Waiting<K, L, R> {
     store: StoreSpec,
     keys: SerdeRef<K>,
@@ -278,9 +278,9 @@ impl<K: 'static, T: 'static, O: 'static, J: 'static, L: 'static, R: 'static> Sid
 struct Joiner<K, T, O, J, L, R> {
     side: Arc<Side<K, T, O, J, L, R>>,
     other: TypedWindows<K, O>,
-    /// The store of those who wait, with the name that serdes are told.
+    /// The index of the outer-join store, and the topic name passed to serdes.
     waiting: Option<(usize, Arc<str>)>,
-    /// How much older and newer a partner may be.
+    /// How much older (`before`) and newer (`after`) a matching record may be.
     before: i64,
     after: i64,
 }
@@ -320,7 +320,7 @@ impl<K: 'static, T: 'static, O: 'static, J: 'static, L: 'static, R: 'static> Joi
         let (from, to) = (time.saturating_sub(self.before).max(0), time.saturating_add(self.after).max(0));
         let partners = self.other.fetch(context, &bytes, from..=to, Order::Ascending)?;
         let found = !partners.is_empty();
-        // Its partners may have expired.
+        // Count it as late: its matches may have expired.
         context.state.late += u64::from(!found && to.saturating_add(self.side.windows.grace) < stream_time);
         for (start, other, _) in partners {
             self.no_longer_waits(context, &bytes, start, time)?;
@@ -368,7 +368,7 @@ impl<K: 'static, T: 'static, O: 'static, J: 'static, L: 'static, R: 'static> Joi
         push(store, &mut context.state.outbox, &place(time, self.side.is_left, key), &bytes, time)
     }
 
-    /// Gives those alone for whom no partner can come any more.
+    /// Emits the unmatched records whose join window has closed.
     fn give_up_waiting(&self, context: &mut Context<'_>, flow: &Flow<'_>) -> Result<(), BoxError> {
         let Some((index, topic)) = &self.waiting else { return Ok(()) };
         let (now, interval) = (context.state.now, context.state.emit_interval);
@@ -444,7 +444,7 @@ fn parts(place: &Bytes) -> (i64, bool, Bytes) {
     (time, place.get(8) == Some(&1), place.slice(9.min(place.len())..))
 }
 
-/// Several records of a key may have the same time: they are a list, as Kafka's `ListSerde` writes it.
+/// Appends to the list of records with the same key and timestamp, in the format of Kafka's `ListSerde`.
 ///
 /// ```text
 /// 1 | count i32 | length i32, 1 left or 0 right, value | …
@@ -487,7 +487,7 @@ fn list(bytes: &Bytes) -> Result<Vec<Bytes>, BoxError> {
     Ok(values)
 }
 
-/// A stream joined with itself: each record finds itself as well.
+/// Builds a self-join, in which each record also matches itself.
 fn self_join<K: 'static, V: 'static, R: 'static, J: 'static>(
     spec: &WindowSpec<K, V>,
     windows: JoinWindows,

@@ -1,4 +1,4 @@
-//! Joins of a stream with a table: each record of the stream with the row of its key. Changes of the table say nothing by themselves.
+//! Stream-table joins. Each stream record looks up its key in the table; table updates produce no output.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,11 +14,11 @@ use crate::store::{Kind, Layout, StoreSpec};
 use crate::topology::Make;
 use crate::window::ms;
 
-/// Joins a value with a row; nothing where there is no result.
+/// Joins a value with a table row. Returns `None` if there is no result.
 pub(crate) type JoinRow<V, R, J> = Arc<dyn Fn(&V, Option<&R>) -> Option<J> + Send + Sync>;
 
 impl<K: DefaultSerde, V: DefaultSerde> KStream<K, V> {
-    /// Each record whose key the table has, with its row. A versioned table gives the row of the record's time.
+    /// Inner join with a table. A versioned table is read as of the record's timestamp.
     pub fn join_table<R: DefaultSerde, J: 'static>(
         &self,
         table: &KTable<K, R>,
@@ -27,7 +27,7 @@ impl<K: DefaultSerde, V: DefaultSerde> KStream<K, V> {
         self.join_rows(table, None, false, Arc::new(move |value, row| Some(join(value, row?))))
     }
 
-    /// Each record, with the row of its key if there is one.
+    /// Left join with a table: also emits records whose key is not in the table.
     pub fn left_join_table<R: DefaultSerde, J: 'static>(
         &self,
         table: &KTable<K, R>,
@@ -36,7 +36,8 @@ impl<K: DefaultSerde, V: DefaultSerde> KStream<K, V> {
         self.join_rows(table, None, true, Arc::new(move |value, row| Some(join(value, row))))
     }
 
-    /// As [`join_table`](Self::join_table) with a versioned table; records wait for the grace, so that late rows can come.
+    /// Like [`join_table`](Self::join_table) for a versioned table, but buffers records for the grace period
+    /// so that out-of-order table updates can arrive.
     pub fn join_table_with_grace<R: DefaultSerde, J: 'static>(
         &self,
         table: &KTable<K, R>,
@@ -46,7 +47,8 @@ impl<K: DefaultSerde, V: DefaultSerde> KStream<K, V> {
         self.join_rows(table, Some(grace), false, Arc::new(move |value, row| Some(join(value, row?))))
     }
 
-    /// As [`left_join_table`](Self::left_join_table) with a versioned table; records wait for the grace, so that late rows can come.
+    /// Like [`left_join_table`](Self::left_join_table) for a versioned table, but buffers records for the
+    /// grace period so that out-of-order table updates can arrive.
     pub fn left_join_table_with_grace<R: DefaultSerde, J: 'static>(
         &self,
         table: &KTable<K, R>,
@@ -128,7 +130,7 @@ struct RowJoiner<K, V, R, J> {
 }
 
 impl<K: 'static, V: 'static, R: 'static, J: 'static> RowJoiner<K, V, R, J> {
-    /// Whether the record can be joined; otherwise it is dropped here.
+    /// Returns whether the record can be joined, and counts it as dropped if not.
     fn takes(&self, context: &mut Context<'_>, flow: &Flow<'_>) -> bool {
         let takes = flow.value.is_some() && (flow.key.is_some() || self.is_left);
         if !takes {
@@ -164,7 +166,7 @@ fn delayed<K: 'static, V: 'static, R: 'static, J: 'static>(
         if !joiner.takes(context, flow) {
             return Ok(());
         }
-        // A record without a key has no row to wait for.
+        // A record without a key cannot match, so it is not buffered.
         let (Some(key), Some(value)) = (flow.key::<K>(), flow.value::<V>()) else {
             return joiner.join(context, flow);
         };

@@ -1,4 +1,4 @@
-//! Changes of a table that are held back, so that only the last one of a while is seen.
+//! The `suppress` operator: buffers a table's updates and emits only the latest per key.
 
 use std::marker::PhantomData;
 use std::sync::Arc;
@@ -14,14 +14,14 @@ use crate::store::{Kind, Layout, StoreSpec};
 use crate::topology::Make;
 use crate::window::{Windowed, ms};
 
-/// What happens when more changes wait than may.
+/// What to do when the buffer exceeds its limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum WhenFull {
     EmitEarly,
     ShutDown,
 }
 
-/// How many changes may wait.
+/// The limits of a suppression buffer.
 #[derive(Clone, Copy, Debug)]
 pub struct BufferConfig {
     records_max: usize,
@@ -31,51 +31,51 @@ pub struct BufferConfig {
 }
 
 impl BufferConfig {
-    /// As many as there are.
+    /// Creates a buffer without limits.
     pub fn unbounded() -> Self {
         let all = usize::MAX;
         Self { records_max: all, bytes_max: all, when_full: WhenFull::ShutDown, logged: true }
     }
 
-    /// At most so many keys.
+    /// Limits the buffer to this many keys, and emits early when it is full.
     pub fn max_records(records: usize) -> Self {
         Self { records_max: records, when_full: WhenFull::EmitEarly, ..Self::unbounded() }
     }
 
-    /// At most so many bytes.
+    /// Limits the buffer to this many bytes, and emits early when it is full.
     pub fn max_bytes(bytes: usize) -> Self {
         Self { bytes_max: bytes, when_full: WhenFull::EmitEarly, ..Self::unbounded() }
     }
 
-    /// And at most so many keys.
+    /// Sets the maximum number of keys.
     pub fn with_max_records(mut self, records: usize) -> Self {
         self.records_max = records;
         self
     }
 
-    /// And at most so many bytes.
+    /// Sets the maximum size in bytes.
     pub fn with_max_bytes(mut self, bytes: usize) -> Self {
         self.bytes_max = bytes;
         self
     }
 
-    /// The application stops when there are more.
+    /// Stops the application instead of emitting early when the buffer is full.
     pub fn shut_down_when_full(mut self) -> Self {
         self.when_full = WhenFull::ShutDown;
         self
     }
 
-    /// Without a changelog topic: what waits is lost when the task moves.
+    /// Disables the changelog. Buffered updates are lost when the task migrates.
     pub fn without_logging(mut self) -> Self {
         self.logged = false;
         self
     }
 }
 
-/// How long changes are held back.
+/// Specifies how long [`KTable::suppress`] buffers updates.
 #[derive(Clone, Copy, Debug)]
 pub struct Suppressed<K> {
-    /// Nothing waits until the window closes.
+    /// The time limit; `None` buffers until the window closes.
     time: Option<i64>,
     buffer: BufferConfig,
     key: PhantomData<fn(K)>,
@@ -83,14 +83,15 @@ pub struct Suppressed<K> {
 }
 
 impl<K> Suppressed<K> {
-    /// Until so much time has passed since the first change of a key.
+    /// Buffers a key's updates until this much stream time has passed since the first of them.
     pub fn until_time_limit(time: Duration, buffer: BufferConfig) -> Self {
         Self { time: Some(ms(time)), buffer, key: PhantomData, window_end: None }
     }
 }
 
 impl<K> Suppressed<Windowed<K>> {
-    /// Until the window is closed: one final result a window. Early results are no results, so the buffer never gives any.
+    /// Emits only the final result of each window, when it closes. The buffer never emits early: if it is
+    /// full, the application stops.
     pub fn until_window_closes(buffer: BufferConfig) -> Self {
         let buffer = buffer.shut_down_when_full();
         Self { time: None, buffer, key: PhantomData, window_end: Some(|windowed| windowed.window.end) }
@@ -98,7 +99,7 @@ impl<K> Suppressed<Windowed<K>> {
 }
 
 impl<K: DefaultSerde, V: DefaultSerde> KTable<K, V> {
-    /// Holds changes back.
+    /// Suppresses intermediate updates of the table.
     pub fn suppress(&self, suppressed: Suppressed<K>) -> Self {
         let mut graph = self.place.graph.lock();
         let given = self.place.next.name.clone();
@@ -181,7 +182,7 @@ fn make<K: 'static, V: 'static>(
                 };
                 let new = from_bytes(&*values, &topic, change.new.as_ref())?;
                 let old = from_bytes(&*values, &topic, change.old.as_ref())?;
-                // A window that ended empty was never seen: there is nothing to delete.
+                // No result of this window was ever emitted, so no tombstone is needed.
                 if new.is_none() && window_end.is_some() {
                     continue;
                 }
@@ -194,7 +195,7 @@ fn make<K: 'static, V: 'static>(
     })
 }
 
-/// A table as it was before the changes that wait.
+/// A view of the table without the updates that are still buffered.
 struct Held<K, V> {
     parent: Arc<dyn TableNode<K, V>>,
     store: String,

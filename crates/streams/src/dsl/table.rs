@@ -1,4 +1,4 @@
-//! Tables: the newest value of each key, and the steps that turn one table into another.
+//! `KTable` and its stateless operators.
 
 use std::fmt;
 use std::sync::Arc;
@@ -16,11 +16,11 @@ use crate::store::Materialized;
 use crate::store::versioned::Put;
 use crate::topology::{Make, Setup};
 
-/// Reads a table from another node: the value of a key with its timestamp, where the table keeps versions the one of that time.
+/// Looks up a key's value and timestamp from another node. A versioned table is read as of the given time.
 pub(crate) type Getter<K, V> =
     Box<dyn FnMut(&mut Context<'_>, &K, Option<i64>) -> Result<Option<(V, i64)>, BoxError> + Send>;
 
-/// How other nodes read a table: through these stores.
+/// Read access to a table for other nodes, and the stores that they must connect to.
 pub(crate) struct View<K, V> {
     pub(crate) stores: Vec<String>,
     pub(crate) open: OpenView<K, V>,
@@ -28,15 +28,16 @@ pub(crate) struct View<K, V> {
 
 pub(crate) type OpenView<K, V> = Arc<dyn Fn(&Setup<'_>) -> Result<Getter<K, V>> + Send + Sync>;
 
-/// What later steps may ask of the node that makes a table.
+/// The interface of a table's node for downstream operators.
 pub(crate) trait TableNode<K, V>: Send + Sync {
-    /// Asks it to say what each key had before. Without `force` it may refuse if that would take a store that nobody wanted.
+    /// Enables sending old values. Without `force`, returns `false` if that would require materializing the
+    /// table.
     fn send_old_values(&self, force: bool) -> bool;
 
     fn view(&self) -> View<K, V>;
 }
 
-/// A table: the newest value of each key. Every step gives another one, and a table can be used more than once.
+/// A changelog stream, viewed as the latest value per key. A table can feed several operators.
 pub struct KTable<K, V> {
     pub(crate) place: Place,
     pub(crate) table: Arc<dyn TableNode<K, V>>,
@@ -71,14 +72,14 @@ impl<K, V> KTable<K, V> {
         Self { place, table, keys, values }
     }
 
-    /// Names the next step; otherwise it gets a generated name.
+    /// Sets the processor name of the next operator. By default the name is generated.
     pub fn named(&self, name: impl Into<String>) -> Self {
         let mut named = self.clone();
         named.place.next.name = Some(name.into());
         named
     }
 
-    /// Gives the table of the next step a store of its own; a name makes it one that can be queried.
+    /// Materializes the next operator's result in a state store. A named store can be queried.
     pub fn materialized(&self, materialized: impl Into<Materialized>) -> Self {
         let mut next = self.clone();
         next.place.next.materialized = Some(materialized.into());
@@ -87,7 +88,7 @@ impl<K, V> KTable<K, V> {
 }
 
 impl<K: DefaultSerde, V: DefaultSerde> KTable<K, V> {
-    /// The keys whose values the function is true for.
+    /// Keeps the rows that match the predicate.
     pub fn filter(&self, keep: impl Fn(&K, &V) -> bool + Send + Sync + 'static) -> Self
     where
         V: Clone,
@@ -96,7 +97,7 @@ impl<K: DefaultSerde, V: DefaultSerde> KTable<K, V> {
         self.transform("KTABLE-FILTER-", self.values.clone(), true, keep)
     }
 
-    /// The keys whose values the function is false for.
+    /// Removes the rows that match the predicate.
     pub fn filter_not(&self, drop: impl Fn(&K, &V) -> bool + Send + Sync + 'static) -> Self
     where
         V: Clone,
@@ -104,12 +105,12 @@ impl<K: DefaultSerde, V: DefaultSerde> KTable<K, V> {
         self.filter(move |key, value| !drop(key, value))
     }
 
-    /// Each value turned into another one.
+    /// Maps each value to a new value.
     pub fn map_values<R: DefaultSerde>(&self, map: impl Fn(&V) -> R + Send + Sync + 'static) -> KTable<K, R> {
         self.map_values_with_key(move |_, value| map(value))
     }
 
-    /// Each value turned into another one, its key being known.
+    /// Like [`map_values`](Self::map_values), but the function also receives the key.
     pub fn map_values_with_key<R: DefaultSerde>(
         &self,
         map: impl Fn(&K, &V) -> R + Send + Sync + 'static,
@@ -127,7 +128,7 @@ impl<K: DefaultSerde, V: DefaultSerde> KTable<K, V> {
     ) -> KTable<K, R> {
         let next = &self.place.next;
         let mut graph = self.place.graph.lock();
-        // Kafka takes a number for a store here that it then does not make.
+        // Kafka Streams consumes a name index here for a store that it does not create.
         let named = next
             .materialized
             .as_ref()
@@ -160,7 +161,7 @@ impl<K: DefaultSerde, V: DefaultSerde> KTable<K, V> {
         KTable::new(self.place.at(node, name), table, self.keys.clone(), values)
     }
 
-    /// The changes of the table as a stream. A key that is deleted gives a record without a value.
+    /// Converts the table to a stream of its updates. A deletion becomes a tombstone.
     pub fn to_stream(&self) -> KStream<K, V> {
         let mut graph = self.place.graph.lock();
         let name = graph.name(self.place.next.name.as_deref(), "KTABLE-TOSTREAM-");
@@ -184,11 +185,11 @@ impl<K: DefaultSerde, V: DefaultSerde> KTable<K, V> {
 
 type Map<K, V, R> = Arc<dyn Fn(&K, &V) -> Option<R> + Send + Sync>;
 
-/// A table whose values follow one by one from those of another.
+/// A table derived row by row from a parent table, by a filter or a value mapper.
 struct Transformed<K, V, R> {
     parent: Arc<dyn TableNode<K, V>>,
     map: Map<K, V, R>,
-    /// Without a store it is computed from the other table whenever it is read.
+    /// If not materialized, each lookup recomputes the value from the parent.
     spec: Option<TableSpec<K, R>>,
     filters: bool,
     sends_old_values: Arc<AtomicBool>,
@@ -203,7 +204,7 @@ impl<K: 'static, V: 'static, R: 'static> Transformed<K, V, R> {
             let map = map.clone();
             let store = spec.as_ref().map(|spec| spec.open(setup)).transpose()?;
             let sends_old_values = old.load(Ordering::Relaxed);
-            // What was absent before and is absent now need not be said, unless it is the news of another version.
+            // Skip an update from null to null, unless the table is versioned.
             let skips_nothing = filters && sends_old_values && !versions.load(Ordering::Relaxed);
             Ok(step(move |context, flow| {
                 let Some(key) = flow.key::<K>() else {

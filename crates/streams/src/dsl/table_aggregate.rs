@@ -1,6 +1,7 @@
-//! Tables by another key, and their aggregates: a value that changes is taken out of the old aggregate and put into the new one.
+//! Grouped tables and their aggregations. An update subtracts the old value from its group's aggregate and
+//! adds the new value to its group's.
 //!
-//! The way leads over a topic, whose values are changes:
+//! Updates pass through a repartition topic, encoded as:
 //!
 //! ```text
 //! new | 1 |        old | 0 |        length of new, varint | new | old | 2 |
@@ -26,7 +27,7 @@ use crate::task::{Input, Source};
 use crate::topic::outgoing;
 use crate::topology::{Make, Topics};
 
-/// A table whose rows are gathered by another key. What it can do ends in another table.
+/// A table regrouped by a new key. Aggregating it produces another [`KTable`].
 pub struct KGroupedTable<K, V> {
     place: Place,
     keys: SerdeRef<K>,
@@ -54,7 +55,7 @@ impl<K, V> fmt::Debug for KGroupedTable<K, V> {
 }
 
 impl<K: DefaultSerde, V: DefaultSerde> KTable<K, V> {
-    /// Gathers the rows by a key that the function makes of them, with the values that are to be aggregated.
+    /// Regroups the table. The function returns each row's new key and the value to aggregate.
     pub fn group_by<K2: DefaultSerde + PartialEq, V2: DefaultSerde>(
         &self,
         select: impl Fn(&K, &V) -> (K2, V2) + Send + Sync + 'static,
@@ -106,7 +107,7 @@ impl<K: DefaultSerde, V: DefaultSerde> KTable<K, V> {
     }
 }
 
-/// How a value enters an aggregate and leaves it.
+/// The initializer, adder and subtractor of a table aggregation.
 struct Balance<K, V, A> {
     initial: Arc<dyn Fn() -> Option<A> + Send + Sync>,
     add: AddValue<K, V, A>,
@@ -114,14 +115,14 @@ struct Balance<K, V, A> {
 }
 
 impl<K, V> KGroupedTable<K, V> {
-    /// Names the next step; otherwise it gets a generated name.
+    /// Sets the processor name of the next operator. By default the name is generated.
     pub fn named(&self, name: impl Into<String>) -> Self {
         let mut named = self.clone();
         named.place.next.name = Some(name.into());
         named
     }
 
-    /// Says how the next step keeps its state; a name alone makes it a store that can be queried.
+    /// Configures the next operator's state store. A named store can be queried.
     pub fn materialized(&self, materialized: impl Into<Materialized>) -> Self {
         let mut next = self.clone();
         next.place.next.materialized = Some(materialized.into());
@@ -130,7 +131,7 @@ impl<K, V> KGroupedTable<K, V> {
 }
 
 impl<K: DefaultSerde, V: DefaultSerde> KGroupedTable<K, V> {
-    /// How many rows each key has.
+    /// Counts the rows per key.
     pub fn count(&self) -> KTable<K, i64> {
         self.fold(
             "KTABLE-AGGREGATE-",
@@ -142,7 +143,7 @@ impl<K: DefaultSerde, V: DefaultSerde> KGroupedTable<K, V> {
         )
     }
 
-    /// One value a key: `add` puts a value in, `subtract` takes one out again.
+    /// Combines the values per key. `add` applies a new value, and `subtract` retracts an old one.
     pub fn reduce(
         &self,
         add: impl Fn(V, &V) -> V + Send + Sync + 'static,
@@ -165,7 +166,7 @@ impl<K: DefaultSerde, V: DefaultSerde> KGroupedTable<K, V> {
         )
     }
 
-    /// The same with a result of another type, which begins with `initial`.
+    /// Aggregates the values per key, starting from `initial`, with an adder and a subtractor.
     pub fn aggregate<A: DefaultSerde>(
         &self,
         initial: impl Fn() -> A + Send + Sync + 'static,
@@ -206,8 +207,8 @@ impl<K: DefaultSerde, V: DefaultSerde> KGroupedTable<K, V> {
         KTable::new(place, table, self.keys.clone(), A::default_serde())
     }
 
-    /// The node that writes to the repartition topic and reads it again, and its source. Aggregations of one grouping with a name
-    /// share it.
+    /// Returns the repartition node and the name of its source. Aggregations of one named grouping share
+    /// them.
     fn gathered(&self, graph: &mut Graph, store: &str, (sink, source): (String, String)) -> (usize, String) {
         let mut shared = self.repartitioned.lock().unwrap_or_else(PoisonError::into_inner);
         let (node, source) = match &*shared {
@@ -303,7 +304,7 @@ impl<K: 'static, V: 'static> Node for ChangeSink<K, V> {
     }
 }
 
-/// Kafka's varints are those of signed numbers: the sign is the lowest bit.
+/// Writes a zigzag-encoded varint, as Kafka does.
 fn put_varint(out: &mut Vec<u8>, length: usize) {
     let mut rest = (length as u64) << 1;
     while rest >= 0x80 {
@@ -328,7 +329,7 @@ fn take_varint(bytes: &mut Bytes) -> Result<usize, BoxError> {
     Err("a change without the length of its new value".into())
 }
 
-/// The new and the old value of a change.
+/// Splits an encoded change into its new and old value.
 fn parts(bytes: &Bytes) -> Result<(Option<Bytes>, Option<Bytes>), BoxError> {
     let (kind, _) = bytes.split_last().ok_or("a change without its kind")?;
     let mut data = bytes.slice(..bytes.len() - 1);

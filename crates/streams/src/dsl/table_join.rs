@@ -1,4 +1,4 @@
-//! Joins of two tables by their keys: a change on either side changes the result.
+//! Primary-key table-table joins. An update on either side updates the result.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -12,10 +12,10 @@ use crate::serdes::DefaultSerde;
 use crate::store::versioned::Put;
 use crate::topology::Make;
 
-/// Makes the joined value of both sides; nothing where the result has no row.
+/// Joins the values of both sides. Returns `None` if the result has no row.
 type Join<L, R, J> = Arc<dyn Fn(Option<&L>, Option<&R>) -> Option<J> + Send + Sync>;
 
-/// Which sides a result needs.
+/// The join type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
     Inner,
@@ -24,7 +24,7 @@ enum Kind {
 }
 
 impl<K: DefaultSerde, V: DefaultSerde> KTable<K, V> {
-    /// The keys that both tables have.
+    /// Inner join on the primary key: the result has the keys that are in both tables.
     pub fn join<R: DefaultSerde, J: DefaultSerde>(
         &self,
         other: &KTable<K, R>,
@@ -34,7 +34,7 @@ impl<K: DefaultSerde, V: DefaultSerde> KTable<K, V> {
         self.join_as(Kind::Inner, other, Arc::new(join))
     }
 
-    /// The keys of this table, with what the other one has for them.
+    /// Left join on the primary key: the result has the keys of this table.
     pub fn left_join<R: DefaultSerde, J: DefaultSerde>(
         &self,
         other: &KTable<K, R>,
@@ -44,7 +44,7 @@ impl<K: DefaultSerde, V: DefaultSerde> KTable<K, V> {
         self.join_as(Kind::Left, other, Arc::new(join))
     }
 
-    /// The keys that either table has.
+    /// Outer join on the primary key: the result has the keys that are in either table.
     pub fn outer_join<R: DefaultSerde, J: DefaultSerde>(
         &self,
         other: &KTable<K, R>,
@@ -124,7 +124,7 @@ impl<K: DefaultSerde, V: DefaultSerde> KTable<K, V> {
     }
 }
 
-/// One side's node: `T` is what changed, `O` what the other table has.
+/// Builds one side's node. `T` is the updated value, and `O` the other table's value.
 fn side<K: 'static, T: 'static, O: 'static, J: 'static>(
     (kind, is_left): (Kind, bool),
     join: Join<T, O, J>,
@@ -132,7 +132,8 @@ fn side<K: 'static, T: 'static, O: 'static, J: 'static>(
     sends_old_values: Arc<AtomicBool>,
     knows_versions: Arc<AtomicBool>,
 ) -> Make {
-    // Without a row on the other side: an inner join has no result and had none, nor has a left join without its left side.
+    // If the other side has no row, an inner join has no old or new result. Nor has a left join without a
+    // left row.
     let needs_other = kind == Kind::Inner || kind == Kind::Left && !is_left;
     Arc::new(move |setup| {
         let (mut other, join) = (other(setup)?, join.clone());
@@ -165,13 +166,13 @@ struct Joined<K, L, R, J> {
     left: Arc<dyn TableNode<K, L>>,
     right: Arc<dyn TableNode<K, R>>,
     join: Join<L, R, J>,
-    /// Without a store the result is joined again whenever it is read.
+    /// If not materialized, each lookup recomputes the join.
     spec: Option<TableSpec<K, J>>,
     sends_old_values: Arc<AtomicBool>,
 }
 
 impl<K: 'static, L: 'static, R: 'static, J: 'static> Joined<K, L, R, J> {
-    /// The node where both sides come together.
+    /// Builds the node that merges both sides.
     fn make(&self) -> Make {
         let spec = self.spec.clone();
         Arc::new(move |setup| {

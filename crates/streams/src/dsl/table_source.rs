@@ -1,4 +1,4 @@
-//! Tables that are filled record by record: those of topics, and those made of streams.
+//! The source node of tables that are read from a topic or converted from a stream.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -12,7 +12,7 @@ use crate::store::Materialized;
 use crate::store::versioned::Put;
 use crate::topology::Make;
 
-/// Without a name of its own, the table has a store only when a later step reads it.
+/// A table's source. Unless its store is named, it is materialized only if a downstream operator needs it.
 pub(crate) struct TableSource<K, V> {
     spec: TableSpec<K, V>,
     materialized: Arc<AtomicBool>,
@@ -37,7 +37,7 @@ impl<K: 'static, V: 'static> TableSource<K, V> {
         self.materialized.store(true, Ordering::Relaxed);
     }
 
-    /// The stores that it has in the end.
+    /// Returns the table's stores, resolved at build time.
     pub(crate) fn specs(&self) -> OwnStores {
         let (store, materialized) = (self.spec.store.clone(), self.materialized.clone());
         Arc::new(move || materialized.load(Ordering::Relaxed).then(|| store.clone()).into_iter().collect())
@@ -88,7 +88,7 @@ impl<K: 'static, V: 'static> TableNode<K, V> for TableSource<K, V> {
     }
 }
 
-/// A table seen through its store.
+/// Returns a view that reads the table from its store.
 pub(crate) fn view_of<K: 'static, V: 'static>(spec: TableSpec<K, V>) -> View<K, V> {
     View {
         stores: vec![spec.store.name.clone()],

@@ -1,4 +1,4 @@
-//! The store under a table, with types: the last value of each key, or all versions of it.
+//! A typed view of a table's key-value or versioned store.
 
 use std::sync::{Arc, PoisonError};
 
@@ -11,7 +11,7 @@ use crate::store::versioned::Put;
 use crate::store::{Layout, Materialized, StateStore, StoreSpec};
 use crate::topology::{Setup, StoreRef};
 
-/// What a table's store is called, how it is kept, and in which formats.
+/// The definition and serdes of a table's store.
 pub(crate) struct TableSpec<K, V> {
     pub(crate) store: StoreSpec,
     pub(crate) keys: SerdeRef<K>,
@@ -63,12 +63,12 @@ impl<K, V> TableStore<K, V> {
         self.keys.serialize(&self.topic, key)
     }
 
-    /// Another one of the same value, by way of its bytes.
+    /// Clones a value by serializing and deserializing it.
     pub(crate) fn copy(&self, value: &V) -> Result<V, BoxError> {
         self.values.deserialize(&self.topic, &self.values.serialize(&self.topic, value)?)
     }
 
-    /// The value with its timestamp: the newest, or where versions are kept the one that was valid then.
+    /// Returns the latest value and its timestamp, or the value as of the given time in a versioned store.
     pub(crate) fn get(
         &self,
         context: &mut Context<'_>,
@@ -85,7 +85,7 @@ impl<K, V> TableStore<K, V> {
         Ok(from_bytes(&*self.values, &self.topic, Some(&bytes))?.map(|value| (value, timestamp)))
     }
 
-    /// No value deletes the key.
+    /// Writes a value; `None` deletes the key.
     pub(crate) fn put(
         &self,
         context: &mut Context<'_>,

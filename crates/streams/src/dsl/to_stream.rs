@@ -10,9 +10,9 @@ use crate::serdes::{SerdeRef, from_bytes, to_bytes};
 pub(super) struct ToStream<K, V> {
     pub(super) keys: SerdeRef<K>,
     pub(super) values: SerdeRef<V>,
-    /// The name that serdes see.
+    /// The topic name passed to serdes.
     pub(super) topic: std::sync::Arc<str>,
-    /// Every version of a versioned table counts.
+    /// False for a versioned table, all of whose updates must be forwarded.
     pub(super) is_cacheable: bool,
     pub(super) cache: RecordCache,
 }

@@ -1,4 +1,4 @@
-//! Aggregates of keys in tumbling and hopping windows.
+//! Aggregations in tumbling and hopping windows.
 
 use std::fmt;
 use std::ops::RangeInclusive;
@@ -18,17 +18,17 @@ use crate::store::{Layout, Materialized, StoreSpec};
 use crate::topology::{Make, Setup};
 use crate::window::{EmitStrategy, TimeWindows, Window, Windowed};
 
-/// Kinds of windows, each with the stream that it makes of a grouped one.
+/// A window definition that [`KGroupedStream::windowed_by`] accepts.
 pub trait IntoWindowed<K, V> {
-    /// What aggregates in such windows.
+    /// The resulting windowed stream type.
     type Stream;
 
-    /// Puts the stream into windows.
+    /// Applies the windows to a grouped stream.
     fn window(self, stream: KGroupedStream<K, V>) -> Self::Stream;
 }
 
 impl<K, V> KGroupedStream<K, V> {
-    /// Aggregates not all records of a key together but those of a window.
+    /// Windows the stream, so that it is aggregated per key and window.
     pub fn windowed_by<W: IntoWindowed<K, V>>(&self, windows: W) -> W::Stream {
         windows.window(self.clone())
     }
@@ -42,7 +42,7 @@ impl<K, V> IntoWindowed<K, V> for TimeWindows {
     }
 }
 
-/// A stream by key, in tumbling or hopping windows.
+/// A grouped stream in tumbling or hopping windows.
 pub struct TimeWindowedKStream<K, V> {
     stream: KGroupedStream<K, V>,
     windows: TimeWindows,
@@ -56,31 +56,31 @@ impl<K, V> fmt::Debug for TimeWindowedKStream<K, V> {
 }
 
 impl<K: DefaultSerde + Clone, V: DefaultSerde> TimeWindowedKStream<K, V> {
-    /// Says when results come: after each record, or once when a window is closed.
+    /// Sets when results are emitted: on each update, or once when the window closes.
     pub fn emit_strategy(mut self, emit: EmitStrategy) -> Self {
         self.emit = emit;
         self
     }
 
-    /// Names the next step; otherwise it gets a generated name.
+    /// Sets the processor name of the next operator. By default the name is generated.
     pub fn named(mut self, name: impl Into<String>) -> Self {
         self.stream.place.next.name = Some(name.into());
         self
     }
 
-    /// Says how the next step keeps its state; a name alone makes it a store that can be queried.
+    /// Configures the next operator's state store. A named store can be queried.
     pub fn materialized(mut self, materialized: impl Into<Materialized>) -> Self {
         self.stream.place.next.materialized = Some(materialized.into());
         self
     }
 
-    /// How many records each key has in each window.
+    /// Counts the records per key and window.
     pub fn count(&self) -> KTable<Windowed<K>, i64> {
         self.stream.burn_number_of_count();
         self.fold("KSTREAM-AGGREGATE-", Fold::count())
     }
 
-    /// One value a key and window, made of all its values there.
+    /// Combines the values per key and window.
     pub fn reduce(&self, reduce: impl Fn(V, &V) -> V + Send + Sync + 'static) -> KTable<Windowed<K>, V>
     where
         V: Clone,
@@ -88,7 +88,7 @@ impl<K: DefaultSerde + Clone, V: DefaultSerde> TimeWindowedKStream<K, V> {
         self.fold("KSTREAM-REDUCE-", Fold::reduce(reduce))
     }
 
-    /// The same with a result of another type, which begins with `initial`.
+    /// Aggregates the values per key and window, starting from `initial`.
     pub fn aggregate<A: DefaultSerde>(
         &self,
         initial: impl Fn() -> A + Send + Sync + 'static,
@@ -105,7 +105,7 @@ impl<K: DefaultSerde + Clone, V: DefaultSerde> TimeWindowedKStream<K, V> {
     }
 }
 
-/// A table of windows, with what its node is made of.
+/// A windowed table under construction.
 pub(crate) struct WindowTable<K, A> {
     name: String,
     pub(crate) spec: WindowSpec<K, A>,
@@ -152,7 +152,7 @@ impl<K: DefaultSerde, A: DefaultSerde> WindowTable<K, A> {
         Self { name: String::new(), spec, sends_old_values: Arc::default() }
     }
 
-    /// Puts the node below the stream. `size` gives the windows of keys that are read their ends.
+    /// Adds the aggregation node. `size` is used to compute the window end of deserialized keys.
     pub(crate) fn add<V: DefaultSerde>(
         self,
         stream: &KGroupedStream<K, V>,
@@ -196,7 +196,7 @@ pub(crate) fn window_view<K: 'static, A: 'static>(spec: WindowSpec<K, A>) -> Vie
     }
 }
 
-/// What the store of windows is called, how it is kept, and in which formats.
+/// The definition and serdes of a window store.
 pub(crate) struct WindowSpec<K, A> {
     pub(crate) store: StoreSpec,
     pub(crate) keys: SerdeRef<K>,
@@ -220,7 +220,7 @@ impl<K, A> WindowSpec<K, A> {
     }
 }
 
-/// A store of windows, with types.
+/// A typed view of a window store.
 pub(crate) struct TypedWindows<K, A> {
     store: usize,
     topic: Arc<str>,
@@ -228,7 +228,7 @@ pub(crate) struct TypedWindows<K, A> {
     values: SerdeRef<A>,
 }
 
-/// A window's value as it is read: its start, the value, and the newest time of a record in it.
+/// A fetched window: its start, its value and its highest record timestamp.
 pub(crate) type Found<A> = (i64, A, i64);
 
 impl<K, A> TypedWindows<K, A> {
@@ -236,7 +236,7 @@ impl<K, A> TypedWindows<K, A> {
         self.keys.serialize(&self.topic, key)
     }
 
-    /// Another one of the same value, by way of its bytes.
+    /// Clones a value by serializing and deserializing it.
     pub(crate) fn copy(&self, value: &A) -> Result<A, BoxError> {
         self.value(&self.values.serialize(&self.topic, value)?)
     }
@@ -381,7 +381,7 @@ impl Closing {
         context.state.closed.insert(self.store.clone(), close_time);
     }
 
-    /// Gives the results of windows that start in the range: from what `first` makes of the last close time, to `last`.
+    /// Emits the windows that start between `first(previous close time)` and `last`.
     pub(crate) fn emit<K: 'static, A: 'static>(
         &self,
         context: &mut Context<'_>,

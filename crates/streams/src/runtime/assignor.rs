@@ -1,7 +1,7 @@
-//! Who runs which tasks: balanced, and as few as possible change hands, because their state would have to follow. Pure.
+//! The task assignor: balanced and sticky, because moving a task means restoring its state. Pure.
 //!
-//! Invariant: every task has one member, members differ by one task at most, and equal arguments give equal answers in whatever order
-//! the members come.
+//! Invariant: each task is active on exactly one member, task counts differ by at most one, and the result
+//! does not depend on the order of the members.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,35 +9,35 @@ use serde::{Deserialize, Serialize};
 
 use crate::task::TaskId;
 
-/// What a member says of itself when it joins.
+/// A member's subscription data in JoinGroup.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Info {
-    /// The process that it is a thread of: a copy of a task in the same process is none.
+    /// The member's process id. A standby is never placed in the same process as its active task.
     pub(crate) process: String,
-    /// The tasks that it runs.
+    /// Its current active tasks.
     pub(crate) active: BTreeSet<TaskId>,
-    /// The tasks whose state it has besides.
+    /// Its current standby tasks.
     pub(crate) standby: BTreeSet<TaskId>,
-    /// Where it answers questions (`application.server`).
+    /// Its `application.server` address.
     #[serde(default)]
     pub(crate) server: Option<String>,
 }
 
-/// What a member gets.
+/// A member's assignment.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Share {
     pub(crate) active: BTreeSet<TaskId>,
-    /// The tasks whose state it keeps up to date, in case that their member goes.
+    /// The standby tasks, whose state it replicates for failover.
     pub(crate) standby: BTreeSet<TaskId>,
-    /// Where all members answer questions.
+    /// The `application.server` addresses of all members.
     #[serde(default)]
     pub(crate) servers: BTreeSet<String>,
-    /// How many tasks were shared out.
+    /// The total number of tasks in the group's assignment.
     #[serde(default)]
     pub(crate) tasks: usize,
 }
 
-/// `stateful` are those tasks that are worth a copy; each gets `copies` of them, in other processes.
+/// Assigns the tasks. Each `stateful` task also gets `copies` standbys, in other processes.
 pub(crate) fn assign(
     members: &BTreeMap<String, Info>,
     tasks: &BTreeSet<TaskId>,
@@ -50,7 +50,7 @@ pub(crate) fn assign(
         return shares;
     }
     let least = tasks.len() / members.len();
-    // So many members have one task more than the others.
+    // This many members get one extra task.
     let mut larger = tasks.len() % members.len();
     let mut give = |shares: &mut BTreeMap<String, Share>, id: &str, task: TaskId| {
         let share = shares.get_mut(id).expect("every member has a share");
@@ -141,7 +141,7 @@ mod tests {
         after.values().map(|share| share.active.len()).sum::<usize>() - after.iter().map(kept).sum::<usize>()
     }
 
-    /// Members come and go; after each step the balance holds, and only what had to move has moved.
+    /// After each membership change the assignment is balanced, and only the necessary tasks have moved.
     #[test]
     fn tasks_stay_where_their_state_is() {
         let all = tasks(10);

@@ -1,4 +1,4 @@
-//! The tables that every instance has whole: one reader for all threads, which has read everything before the first task begins.
+//! Maintains the global tables. One consumer serves all threads, and catches up before the first task starts.
 
 use std::sync::{Arc, RwLock};
 use std::time::Duration;
@@ -12,7 +12,7 @@ use crate::store::{Log, StateStore};
 use crate::task::{Input, Task, TaskId};
 use crate::topology::{Globals, Topics, Topology};
 
-/// The stores, still empty.
+/// Creates the empty global stores.
 pub(crate) fn stores(topology: &Topology, application_id: &str) -> Globals {
     let groups = topology.subtopologies(application_id, &[]).into_iter().filter(|group| group.is_global);
     let specs = groups.flat_map(|group| group.stores);
@@ -31,7 +31,7 @@ pub(crate) struct GlobalReader {
 }
 
 impl GlobalReader {
-    /// A reader that has come to the end of its topics.
+    /// Returns a reader that has restored the global stores up to the end offsets.
     pub(crate) async fn restored(shared: &Shared, partitions: &[TopicPartition]) -> Result<Self> {
         let options =
             shared.options.consumer()?.map(|options| options.auto_offset_reset(AutoOffsetReset::Earliest));

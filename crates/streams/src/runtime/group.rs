@@ -1,10 +1,11 @@
-//! The group of an application's threads: who is there, and who runs what.
+//! Group membership and task assignment of the stream threads.
 //!
-//! Members speak the classic protocol of consumers, so that tools for groups show their partitions. What they say to each other beside
-//! that is JSON in the user data: [`Info`] when they join, [`Share`] as the leader decides. A member of another kind of application
-//! cannot join by mistake: the protocol's name is our own.
+//! Members use the classic consumer group protocol, so group tools show their partitions. The user data is
+//! JSON: [`Info`] in the subscription and [`Share`] in the assignment. The protocol name is specific to this
+//! library, so other applications cannot join by mistake.
 //!
-//! Invariant: heartbeats go on while tasks work, until the thread has not come back for `max.poll.interval.ms`.
+//! Invariant: heartbeats continue during processing, until the thread has not polled for
+//! `max.poll.interval.ms`.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -34,22 +35,22 @@ use crate::task::TaskId;
 
 const PROTOCOL: &str = "ottla-streams";
 
-/// The version of both messages that is written.
+/// The version of the subscription and assignment that this library writes.
 const VERSION: i16 = 1;
 
-/// A thread that does not come back for so long is out (`max.poll.interval.ms`).
+/// A thread that does not poll for this long loses its membership (`max.poll.interval.ms`).
 const POLL_INTERVAL_MAX: Duration = Duration::from_secs(300);
 
-/// Longer than their sessions last by default.
+/// How long to wait for members with another protocol to expire. Exceeds their default session timeout.
 const STRANGERS_GO_WITHIN: Duration = Duration::from_secs(60);
 
-/// How a member stands with its group.
+/// A member's state in its group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Standing {
     Member = 0,
-    /// The group shares out anew.
+    /// The group is rebalancing.
     Rebalancing = 1,
-    /// The group has gone on without it: its tasks are somebody else's.
+    /// The member was fenced, and its tasks may have been reassigned.
     Lost = 2,
 }
 
@@ -90,26 +91,26 @@ impl Membership {
         }
     }
 
-    /// Asks for the tasks anew, at the next turn.
+    /// Requests a rebalance in the next iteration of the thread's loop.
     pub(crate) fn rejoin(&self) {
         self.standing.store(Standing::Rebalancing as u8, Ordering::Relaxed);
     }
 
-    /// The thread is alive.
+    /// Records a poll, which resets the `max.poll.interval.ms` timer.
     pub(crate) fn came_back(&self) {
         *self.polled.lock().unwrap_or_else(std::sync::PoisonError::into_inner) = Instant::now();
     }
 
-    /// Takes part in the next sharing out, and gives this thread's share of it. Whoever leads decides, and makes the topics that are
-    /// missing.
+    /// Joins the group and returns this thread's assignment. The group leader computes the assignment and
+    /// creates missing internal topics.
     pub(crate) async fn join(&self, shared: &Shared, info: &Info) -> Result<(Share, Layout)> {
         let mut member = self.member.lock().await;
         let began = Instant::now();
         let mut may_inherit = shared.options.instance_id.is_some() && member.id().is_empty();
         loop {
             match self.join_once(&mut member, shared, info).await {
-                // A static member is given what its earlier life had, which may have been another program. As a new one it has all
-                // shared out again.
+                // A static member inherits its previous assignment, which may be for another topology.
+                // Leaving and rejoining forces a rebalance.
                 Ok((share, layout)) if may_inherit && !fits(&share, &layout, info) => {
                     may_inherit = false;
                     member.leave().await?;
@@ -122,7 +123,7 @@ impl Membership {
                 Err(Error::Client(error)) => match error.code() {
                     Some(ErrorCode::REBALANCE_IN_PROGRESS) => {}
                     Some(ErrorCode::UNKNOWN_MEMBER_ID | ErrorCode::ILLEGAL_GENERATION) => member.forget(),
-                    // Kafka Streams leaves without a word: its members are there until their sessions end.
+                    // Kafka Streams sends no LeaveGroup, so its members remain until their sessions expire.
                     Some(ErrorCode::INCONSISTENT_GROUP_PROTOCOL) if began.elapsed() < STRANGERS_GO_WITHIN => {
                         tracing::warn!(
                             group = shared.application_id(),
@@ -177,7 +178,7 @@ impl Membership {
         Ok((read(assignment.user_data.as_ref()), layout))
     }
 
-    /// Commits as a member; [`Standing`] says afterwards whether the group has gone on.
+    /// Commits offsets as a group member. If a rebalance rejects the commit, [`Standing`] is updated.
     pub(crate) async fn commit(
         &self,
         offsets: &HashMap<TopicPartition, OffsetAndMetadata>,
@@ -195,15 +196,15 @@ impl Membership {
         }
     }
 
-    /// As whom it commits in a transaction.
+    /// Returns the group metadata for transactional offset commits.
     pub(crate) async fn metadata(&self) -> GroupMetadata {
         self.member.lock().await.metadata()
     }
 
-    /// Whether a commit was refused because the group has gone on; [`Standing`] says then how.
+    /// Returns whether a commit failed because of a rebalance or fencing, and updates [`Standing`] if so.
     pub(crate) fn is_over(&self, error: &client::Error) -> bool {
         let standing = match error.code() {
-            // The group waits for this member, which commits before it joins.
+            // The rebalance is waiting for this member, which commits before it rejoins.
             Some(ErrorCode::REBALANCE_IN_PROGRESS) => Standing::Rebalancing,
             Some(ErrorCode::UNKNOWN_MEMBER_ID | ErrorCode::ILLEGAL_GENERATION) => Standing::Lost,
             _ => return false,
@@ -268,7 +269,7 @@ fn assign_tasks(
     shares
 }
 
-/// Whether a share was made for these tasks, and for a member at this address.
+/// Returns whether an assignment matches the current tasks and this member's address.
 fn fits(share: &Share, layout: &Layout, info: &Info) -> bool {
     share.tasks == layout.tasks.len()
         && share.active.iter().chain(&share.standby).all(|task| layout.tasks.contains_key(task))
@@ -292,7 +293,7 @@ fn json<T: Serialize>(data: &T) -> Bytes {
     serde_json::to_vec(data).expect("these types have a form in JSON").into()
 }
 
-/// What cannot be read says nothing: a member of an earlier version has no tasks that anybody knows of.
+/// Parses user data. Unreadable data, as from an older member, gives the default: no known tasks.
 fn read<T: DeserializeOwned + Default>(bytes: Option<&Bytes>) -> T {
     bytes.and_then(|bytes| serde_json::from_slice(bytes).ok()).unwrap_or_default()
 }

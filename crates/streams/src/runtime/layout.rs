@@ -1,7 +1,8 @@
-//! Which topics an application needs, with how many partitions, and which tasks follow from that. Pure: the cluster's topics go in.
+//! Derives the internal topics, their partition counts and the tasks from a topology and the cluster's
+//! topics. Pure.
 //!
-//! Invariant: topics that are joined have equal numbers of partitions. Those of the application's own get the number that fits; where
-//! others differ the application does not start.
+//! Invariant: joined topics are co-partitioned. Internal topics get a matching partition count; if other
+//! topics differ, the application does not start.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,7 +14,7 @@ use crate::store::StoreSpec;
 use crate::task::TaskId;
 use crate::topology::{Subtopology, Topology};
 
-/// A topic that the application makes for itself.
+/// A repartition or changelog topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct InternalTopic {
     pub(crate) name: String,
@@ -21,7 +22,7 @@ pub(crate) struct InternalTopic {
     pub(crate) configs: Vec<(&'static str, String)>,
 }
 
-/// What runs where.
+/// The internal topics and tasks of an application.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Layout {
     pub(crate) internal: Vec<InternalTopic>,
@@ -37,10 +38,10 @@ pub(crate) struct TaskLayout {
     pub(crate) stores: Vec<StoreSpec>,
 }
 
-/// Partitions by topic.
+/// Partition counts by topic.
 pub(crate) type Counts = BTreeMap<String, i32>;
 
-/// `existing` are the cluster's topics.
+/// Computes the layout. `existing` holds the cluster's topics.
 pub(crate) fn plan(topology: &Topology, application_id: &str, existing: &Counts) -> Result<Layout> {
     let names: Vec<String> = existing.keys().cloned().collect();
     let subtopologies = topology.subtopologies(application_id, &names);
@@ -92,7 +93,7 @@ fn count(
     for group in groups {
         for topic in &group.sources {
             match (group.repartition.get(topic), existing.get(topic)) {
-                // One that is there keeps its partitions, whatever the topics above have become.
+                // An existing topic keeps its partition count, even if upstream topics have changed.
                 (Some(_), Some(there)) => drop(counts.insert(topic.clone(), *there)),
                 (Some(Some(said)), None) => drop(counts.insert(topic.clone(), *said)),
                 (Some(None), None) => drop(open.insert(topic.clone())),
@@ -138,7 +139,7 @@ fn count(
 }
 
 impl Layout {
-    /// The store's place in the cluster.
+    /// Returns the changelog partition of a task's store.
     pub(crate) fn changelog(
         topology: &Topology,
         application_id: &str,
@@ -170,7 +171,7 @@ mod tests {
         let layout = plan(&topology, "app", &counts(&[("users", 3), ("views", 5)])).unwrap();
         let internal: Vec<_> =
             layout.internal.iter().map(|one| (one.name.as_str(), one.partitions)).collect();
-        // What is joined with the table has its partitions; what comes behind has as many as the topics above.
+        // A topic joined with the table gets its partition count; downstream topics inherit from upstream.
         let expect = [
             ("app-KSTREAM-KEY-SELECT-0000000004-repartition", 3),
             ("app-users-STATE-STORE-0000000000-changelog", 3),

@@ -1,17 +1,17 @@
-//! What an application counts, by Kafka's names.
+//! Application metrics, under Kafka Streams' names.
 
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
 use crate::topology::Topology;
 
-/// A number with Kafka's name, its group, and what it belongs to.
+/// One metric and its current value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Metric {
-    /// `process-total`.
+    /// The name, such as `process-total`.
     pub name: &'static str,
-    /// `stream-thread-metrics`.
+    /// The group, such as `stream-thread-metrics`.
     pub group: &'static str,
-    /// The node of the topology, for numbers of nodes.
+    /// The processor node, for node-level metrics.
     pub node: Option<String>,
     /// The value.
     pub value: i64,
@@ -24,7 +24,7 @@ pub(crate) struct Metrics {
     pub(crate) polls: AtomicU64,
     pub(crate) tasks_created: AtomicU64,
     pub(crate) tasks_closed: AtomicU64,
-    /// Records of changelogs that are still to be read before tasks begin.
+    /// The changelog records that remain to be restored.
     pub(crate) to_restore: AtomicI64,
     pub(crate) restored: AtomicU64,
     running: AtomicU64,
@@ -47,7 +47,7 @@ impl Metrics {
         }
     }
 
-    /// A thread processes records from now on, or does not.
+    /// Records that a thread started or stopped processing.
     pub(crate) fn thread_runs(&self, runs: bool) {
         if runs {
             self.running.fetch_add(1, Ordering::Relaxed)

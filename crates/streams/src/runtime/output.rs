@@ -1,11 +1,11 @@
-//! What a thread writes: records as they come, or transactions that hold them together with the offsets of what caused them.
+//! A stream thread's producer: plain sends for at-least-once, or transactions that include the input offsets.
 //!
 //! ```text
-//! at least once   send … send ──► flush ──► commit of offsets
-//! exactly once    begin, send … send ──► offsets into the transaction ──► its end
+//! at-least-once   send … send ──► flush ──► commit offsets
+//! exactly-once    begin, send … send ──► add offsets to the transaction ──► commit it
 //! ```
-//! Invariant: when [`Output::commit`] says so, all that was sent before is in the cluster and the offsets are committed. With exactly
-//! once either both count or neither does, for whoever reads what is committed.
+//! Invariant: when [`Output::commit`] returns `true`, all earlier sends are acknowledged and the offsets are
+//! committed. With exactly-once, the two are atomic for `read_committed` consumers.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -24,7 +24,7 @@ use crate::task::{PartitionCount, TaskId};
 
 pub(super) struct Output {
     writer: Writer,
-    /// Why something that was sent did not arrive.
+    /// The first delivery error.
     undelivered: Arc<Mutex<Option<client::Error>>>,
     /// Records that exceed their topic's `max.message.bytes` and await the error handler's decision.
     rejected: Arc<Mutex<Vec<(TaskId, Record, client::Error)>>>,
@@ -44,13 +44,13 @@ enum Writer {
     AtOnce(Producer),
     InTransactions {
         producer: TransactionalProducer,
-        /// To begin anew when a time-out ended what the producer had begun.
+        /// Kept to recreate the producer after its transaction timed out.
         options: client::Secured<ProducerOptions>,
         id: String,
     },
 }
 
-/// An error of the client is all that the application has to know of a transaction's.
+/// Unwraps the client error from a transaction error.
 fn plain(error: TransactionError) -> Error {
     let (TransactionError::Retriable(error)
     | TransactionError::Abortable(error)
@@ -59,7 +59,7 @@ fn plain(error: TransactionError) -> Error {
 }
 
 impl Output {
-    /// For the thread of this number. Whatever it left open when it was killed is aborted.
+    /// Creates the producer of thread `number`. This aborts any transaction left open by its previous run.
     pub(super) async fn open(shared: &Shared, number: usize) -> Result<Self> {
         let options = shared.options.producer()?;
         let writer = match shared.options.guarantee {
@@ -79,7 +79,7 @@ impl Output {
         })
     }
 
-    /// Returns where the copy is, and frees those of delivered records.
+    /// Stores a copy of the record and returns its location. Frees the copies of delivered records.
     fn keep_copy(&mut self, task: TaskId, record: &Record) -> (Copies, usize) {
         let is_full =
             |copies: &Copies| copies.lock().unwrap_or_else(PoisonError::into_inner).len() == COPIES_MAX;
@@ -194,7 +194,8 @@ impl Output {
         sent.map_err(plain)
     }
 
-    /// Commits these offsets with all that was sent. False when the group has gone on: then nothing is committed.
+    /// Commits the offsets and all sent records. Returns `false`, with no offsets committed, if a rebalance
+    /// intervened.
     pub(super) async fn commit(
         &mut self,
         offsets: &HashMap<TopicPartition, OffsetAndMetadata>,
@@ -216,7 +217,7 @@ impl Output {
             }
             Writer::InTransactions { producer, .. } => {
                 let ended = end(producer, offsets, membership).await;
-                // Why a record was lost says more than that its transaction cannot be committed.
+                // Prefer the delivery error: it is the cause of the failed commit.
                 match self.undelivered.lock().unwrap_or_else(PoisonError::into_inner).take() {
                     Some(error) if ended.is_err() => return Err(error.into()),
                     _ => ended.map_err(plain),
@@ -230,12 +231,13 @@ impl Output {
         }
     }
 
-    /// Whether tasks have to begin again at their last commit when one has failed: what they did since then counts for nobody.
+    /// Returns whether a failed commit aborts all work since the last one, so that tasks must restart from
+    /// there.
     pub(super) fn is_all_or_nothing(&self) -> bool {
         matches!(self.writer, Writer::InTransactions { .. })
     }
 
-    /// Nothing that was sent since the last commit counts, where that can be; the next record begins something new.
+    /// Aborts the open transaction, if any. The next send begins a new one.
     pub(super) async fn give_up(&mut self) -> Result<()> {
         let Writer::InTransactions { producer, options, id } = &mut self.writer else { return Ok(()) };
         let aborted = match producer.current() {
@@ -255,8 +257,8 @@ impl Output {
     }
 }
 
-/// The offsets go into the transaction, and it ends. Whoever cannot know whether it did begins
-/// again at what is committed.
+/// Adds the offsets to the transaction and commits it. If the outcome is unknown, the caller restarts from
+/// the committed offsets.
 async fn end(
     producer: &mut TransactionalProducer,
     offsets: &HashMap<TopicPartition, OffsetAndMetadata>,
@@ -276,8 +278,8 @@ async fn end(
     transaction.commit().await
 }
 
-/// Whether another attempt, from the last commit on, may go better: the cluster was away or slow, or it has ended a transaction that
-/// took too long.
+/// Returns whether restarting from the last commit may succeed: the cluster was unavailable or slow, or the
+/// transaction timed out.
 pub(super) fn is_transient(error: &Error) -> bool {
     let Error::Client(error) = error else { return false };
     let ended = |code| {

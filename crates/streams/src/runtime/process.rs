@@ -1,11 +1,11 @@
-//! The name of a process among the instances of its application. It stays that of its state directory, so that a process that begins
-//! again ends at once what its last life left open.
+//! The process id of an application instance. It is persisted in the state directory, so that a restarted
+//! process immediately aborts the transactions that its previous run left open.
 
 use std::fs::File;
 use std::io::{Read, Seek, Write};
 use std::path::Path;
 
-/// Its id, and the file that nobody else takes it from as long as this lives.
+/// The process id, and the locked file that reserves it.
 pub(crate) struct Process {
     pub(crate) id: String,
     _file: Option<File>,
@@ -21,7 +21,8 @@ struct Metadata {
 }
 
 impl Process {
-    /// The process whose state is in this folder. Where another one has it, or nothing can be written, it gets a name for this life.
+    /// Loads the id from the state directory. Uses a temporary id if another process holds the lock or the
+    /// directory is not writable.
     pub(crate) fn of(folder: &Path) -> Self {
         match kept(folder) {
             Ok((id, file)) => Self { id, _file: Some(file) },
@@ -51,7 +52,7 @@ fn kept(folder: &Path) -> std::io::Result<(String, File)> {
     Ok((new.process_id, file))
 }
 
-/// In the form of a UUID, as Kafka Streams has it.
+/// Returns a random id in UUID format, as Kafka Streams uses.
 fn random_id() -> String {
     use std::hash::{BuildHasher, Hasher};
     let random = || std::hash::RandomState::new().build_hasher().finish();

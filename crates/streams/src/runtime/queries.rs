@@ -1,6 +1,7 @@
-//! Questions about state, from anywhere in the program to the threads that own it.
+//! Interactive queries: read access to state stores from other threads.
 //!
-//! Invariant: a store is read by its own thread, between two records, so that an answer never shows half of what a record does.
+//! Invariant: a query runs on the stream thread that owns the store, between records, so it never sees a
+//! partly processed record.
 
 use std::fmt;
 use std::ops::RangeInclusive;
@@ -15,7 +16,7 @@ use crate::serdes::{DefaultSerde, SerdeRef};
 use crate::store::engine::Order;
 use crate::store::{Layout, StateStore};
 
-/// What is asked of each open store of this name.
+/// A query to run on each open store with this name.
 pub(crate) struct Question {
     pub(crate) store: String,
     pub(crate) ask: Ask,
@@ -25,17 +26,17 @@ type Ask = Box<dyn FnOnce(Vec<&mut StateStore>) + Send>;
 
 pub(crate) type Questions = mpsc::UnboundedReceiver<Question>;
 
-/// The way to one thread.
+/// The query channel of one stream thread.
 pub(crate) type Queries = mpsc::UnboundedSender<Question>;
 
-/// All that it takes to ask this instance.
+/// A handle for querying this instance.
 #[derive(Clone)]
 pub(crate) struct Instance {
     pub(crate) shared: Arc<Shared>,
     pub(crate) threads: Vec<Queries>,
 }
 
-/// The part of a store that this instance has, to read. It follows its tasks: after a rebalance it has other keys.
+/// This instance's partitions of a store, read-only. They change with each rebalance.
 struct Local<'a, K, V> {
     instance: &'a Instance,
     name: String,
@@ -63,7 +64,7 @@ impl<K: DefaultSerde, V: DefaultSerde> Local<'_, K, V> {
         self.values.deserialize(&self.topic, bytes).map_err(|error| self.failed(error))
     }
 
-    /// Looks into the store of each task, or into the one that all have.
+    /// Runs the query on each task's store, or on the global store.
     async fn ask<P: Send + 'static>(
         &self,
         look: impl Fn(&mut StateStore) -> Result<Entries<P>, BoxError> + Clone + Send + 'static,
@@ -124,10 +125,10 @@ impl Instance {
 }
 
 impl Streams {
-    /// The table's state store of this name.
+    /// Returns a read-only view of the named key-value store.
     ///
     /// # Errors
-    /// [`Error::Topology`] when there is none, or it is one of windows.
+    /// [`Error::Topology`] if the store does not exist or is windowed.
     pub fn key_value_store<K: DefaultSerde, V: DefaultSerde>(
         &self,
         name: &str,
@@ -135,10 +136,10 @@ impl Streams {
         self.instance.key_value_store(name)
     }
 
-    /// The store of this name that keeps a value for each key and window.
+    /// Returns a read-only view of the named window store.
     ///
     /// # Errors
-    /// [`Error::Topology`] when there is none, or it is no such store.
+    /// [`Error::Topology`] if the store does not exist or is not a window store.
     pub fn window_store<K: DefaultSerde, V: DefaultSerde>(
         &self,
         name: &str,
@@ -147,10 +148,10 @@ impl Streams {
     }
 }
 
-/// A store of keys and values, to read: that part of it which this instance has.
+/// A read-only view of this instance's partitions of a key-value store.
 pub struct ReadOnlyKeyValueStore<'a, K, V>(Local<'a, K, V>);
 
-/// A store of keys, windows and values, to read: that part of it which this instance has.
+/// A read-only view of this instance's partitions of a window store.
 pub struct ReadOnlyWindowStore<'a, K, V>(Local<'a, K, V>);
 
 impl<K, V> fmt::Debug for ReadOnlyKeyValueStore<'_, K, V> {
@@ -166,7 +167,7 @@ impl<K, V> fmt::Debug for ReadOnlyWindowStore<'_, K, V> {
 }
 
 impl<K: DefaultSerde, V: DefaultSerde> ReadOnlyKeyValueStore<'_, K, V> {
-    /// The newest value of the key; nothing when it has none, or when another instance has it.
+    /// Returns the latest value of a key, or `None` if it is absent or hosted by another instance.
     ///
     /// # Errors
     /// [`Error::Store`] when the store cannot be read; [`Error::Config`] when the application has stopped.
@@ -182,8 +183,8 @@ impl<K: DefaultSerde, V: DefaultSerde> ReadOnlyKeyValueStore<'_, K, V> {
         found.await?.pop().map(|((), value)| self.0.read_value(&value)).transpose()
     }
 
-    /// All keys of this instance with their newest values, by the bytes of the keys within a partition. Stores of versions have
-    /// none of this.
+    /// Returns all local entries, ordered by serialized key within each partition. Versioned stores do not
+    /// support this.
     ///
     /// # Errors
     /// Those of [`ReadOnlyKeyValueStore::get`].
@@ -198,7 +199,8 @@ impl<K: DefaultSerde, V: DefaultSerde> ReadOnlyKeyValueStore<'_, K, V> {
 }
 
 impl<K: DefaultSerde, V: DefaultSerde> ReadOnlyWindowStore<'_, K, V> {
-    /// The key's windows that start in this span of milliseconds, each with its start, oldest first.
+    /// Returns the start and value of the key's windows that start in this range of milliseconds, oldest
+    /// first.
     ///
     /// # Errors
     /// Those of [`ReadOnlyKeyValueStore::get`].
@@ -212,7 +214,7 @@ impl<K: DefaultSerde, V: DefaultSerde> ReadOnlyWindowStore<'_, K, V> {
         found.await?.into_iter().map(typed).collect()
     }
 
-    /// All windows of this instance that are still kept, as key, start and value.
+    /// Returns the key, start and value of all local windows within the retention period.
     ///
     /// # Errors
     /// Those of [`ReadOnlyKeyValueStore::get`].

@@ -1,7 +1,8 @@
-//! State from changelogs: stores begin where they were committed, or empty, and are brought to the end before their task begins. Copies
-//! of tasks that run elsewhere follow their changelogs for ever.
+//! State restoration. A store resumes from its checkpointed offset, or starts empty, and reads its changelog
+//! to the end before its task starts. Standby tasks follow their changelogs continuously.
 //!
-//! Invariant: a store that is given to a task holds everything that was acknowledged before the task was shared out.
+//! Invariant: a store handed to a task contains every changelog record acknowledged before the task was
+//! assigned.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -23,13 +24,13 @@ use crate::task::TaskId;
 /// The stores of a task, by name.
 pub(crate) type Stores = BTreeMap<String, StateStore>;
 
-/// Where a store stands with its changelog.
+/// A store's position in its changelog.
 struct Changelog {
     task: TaskId,
     store: String,
-    /// The next record that the store has not taken.
+    /// The offset of the next record to restore.
     next: Offset,
-    /// It is a topic that the task reads: the store may know no more of it than the task has processed.
+    /// Whether the changelog is a source topic. If so, restoration must stop at the task's committed offset.
     is_input: bool,
 }
 
@@ -88,7 +89,8 @@ impl Restorer {
             let known = first[&partition]..=end[&partition];
             let committed = committed.map(Offset);
             if committed.is_some_and(|offset| !known.contains(&offset)) {
-                // What lies between is gone, and nobody knows what it deleted.
+                // The checkpoint is out of the changelog's range, so tombstones may have been missed. Rebuild
+                // the store.
                 stores.get_mut(&store).map_or(Ok(()), StateStore::clear)?;
             }
             let next = committed.filter(|offset| known.contains(offset)).unwrap_or(first[&partition]);
@@ -99,7 +101,8 @@ impl Restorer {
         self.follow()
     }
 
-    /// The ends with whatever is open in transactions: that may be committed already, and not yet seen to be.
+    /// Returns the end offsets including open transactions, which may be committed although their markers are
+    /// not yet written.
     async fn ends(&self, partitions: &[TopicPartition]) -> Result<HashMap<TopicPartition, Offset>> {
         let asked: Vec<_> =
             partitions.iter().map(|partition| (partition.clone(), OffsetSpec::Latest)).collect();
@@ -126,14 +129,14 @@ impl Restorer {
         Ok(())
     }
 
-    /// Takes the stores of a task out; it must not be [`Restorer::behind`].
+    /// Removes and returns a task's stores. The task must not be [`Restorer::behind`].
     pub(crate) fn take(&mut self, id: TaskId) -> Result<Stores> {
         self.logs.retain(|_, log| log.task != id);
         self.follow()?;
         Ok(self.tasks.remove(&id).unwrap_or_default())
     }
 
-    /// Gives up the stores of tasks that are not among these.
+    /// Closes the stores of all tasks that do not match the predicate.
     pub(crate) fn keep(&mut self, tasks: impl Fn(&TaskId) -> bool) -> Result<()> {
         self.restoring.clear();
         self.tasks.retain(|id, _| tasks(id));
@@ -188,7 +191,7 @@ impl Restorer {
         Ok(behind)
     }
 
-    /// Takes what has come; copies stay up to date by it.
+    /// Polls the changelogs once and applies the records, for restoring and standby tasks.
     pub(crate) async fn read(
         &mut self,
         wait: Duration,
@@ -216,7 +219,7 @@ impl Restorer {
         Ok(())
     }
 
-    /// Makes durable what was read.
+    /// Persists the restored state with its changelog offsets.
     pub(crate) fn commit(&mut self) -> Result<()> {
         self.committed = Instant::now();
         for log in self.logs.values() {
@@ -227,7 +230,7 @@ impl Restorer {
     }
 }
 
-/// How long a store may still be open in another thread of the process, which has yet to hear that it is no longer its own.
+/// How long to wait for another thread of this process to close the store of a task that it has lost.
 const HANDED_OVER_WITHIN: Duration = Duration::from_secs(30);
 
 async fn open(
@@ -277,7 +280,7 @@ async fn open(
     Ok(StateStore::new(spec, log, engine))
 }
 
-/// Store names may hold what file names may not.
+/// Replaces the characters of a store name that are unsafe in file names.
 fn file_name(store: &str) -> String {
     let plain = |letter: char| letter.is_ascii_alphanumeric() || "-_.".contains(letter);
     store.chars().map(|letter| if plain(letter) { letter } else { '_' }).collect()

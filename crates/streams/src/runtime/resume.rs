@@ -1,8 +1,8 @@
-//! What a task has to know of time when it goes on elsewhere. It travels with the committed offsets, in Kafka Streams' own form, so
-//! that either can go on where the other stopped.
+//! The offset commit metadata that lets a task resume with its partition time and window close times. The
+//! format is Kafka Streams', so either library can take over from the other.
 //!
 //! ```text
-//! base64( version u8 = 2 | time of the partition i64 | number u32 | (length u32 | store | closed up to i64) … )
+//! base64( version u8 = 2 | partition time i64 | count u32 | (length u32 | store | close time i64) … )
 //! ```
 
 use std::collections::BTreeMap;
@@ -17,9 +17,9 @@ const VERSION: u8 = 2;
 /// Times that were committed with an offset.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Times {
-    /// The newest record of the partition.
+    /// The partition time: the highest timestamp seen in the partition.
     pub(crate) partition: i64,
-    /// Up to which time final results were given, by store.
+    /// The time up to which final results were emitted, by store.
     pub(crate) closed: BTreeMap<Arc<str>, i64>,
 }
 
@@ -44,7 +44,7 @@ impl Times {
         BASE64_STANDARD.encode(bytes)
     }
 
-    /// Whatever cannot be read says nothing.
+    /// Decodes the metadata. Returns the default if it is malformed.
     pub(crate) fn decode(text: &str) -> Self {
         let bytes = BASE64_STANDARD.decode(text).unwrap_or_default();
         decode(&bytes).unwrap_or_default()

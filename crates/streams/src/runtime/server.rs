@@ -1,13 +1,14 @@
-//! Questions over HTTP: any instance answers for all of them.
+//! Interactive queries over HTTP. Any instance serves queries for the whole application.
 //!
 //! ```text
 //! GET /stores/NAME/KEY            {"key":"be","value":2}, or 404
-//! GET /stores/NAME/KEY?from&to    [{"key":"be","start":0,"value":2}, …] from a store of windows
-//! GET /stores/NAME                everything that it holds
+//! GET /stores/NAME/KEY?from&to    [{"key":"be","start":0,"value":2}, …] from a window store
+//! GET /stores/NAME                all entries
 //! ```
-//! Whoever is asked asks the others too, with `instance=1`: then they answer for themselves.
+//! The receiving instance forwards the query to the others with `instance=1`, which restricts it to local
+//! state.
 //!
-//! Invariant: what is not found anywhere is said to be absent only when every instance has answered and none was getting new tasks.
+//! Invariant: a key is reported as absent only if every instance responded and none was rebalancing.
 
 use std::future::Future;
 use std::ops::RangeInclusive;
@@ -33,10 +34,10 @@ use crate::error::{Error, Result};
 use crate::serdes::DefaultSerde;
 use crate::store::Layout;
 
-/// Another instance may take so long.
+/// The timeout of a request to another instance.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// A store with the types that make JSON of its bytes: a key, or none for all, and the windows that are meant.
+/// Queries a store and renders the result as JSON. Takes a key (`None` for all) and a range of window starts.
 pub(crate) type Show = Arc<dyn Fn(Instance, Option<String>, RangeInclusive<i64>) -> Shown + Send + Sync>;
 
 type Shown = Pin<Box<dyn Future<Output = Result<Vec<Value>>> + Send>>;
@@ -75,7 +76,7 @@ where
     })
 }
 
-/// A key as a person writes it: `7`, `be`, `{"house":1}`.
+/// Parses a key as JSON or as plain text: `7`, `be`, `{"house":1}`.
 fn read_key<K: DeserializeOwned>(text: &str) -> Result<K> {
     let as_text = || serde_json::from_value(Value::String(text.to_owned()));
     serde_json::from_str(text)
@@ -83,7 +84,7 @@ fn read_key<K: DeserializeOwned>(text: &str) -> Result<K> {
         .map_err(|error| Error::Config(format!("{text}: {error}")))
 }
 
-/// Takes the port, and puts it into the options when it is one that was free.
+/// Binds the listener. If the configured port is 0, writes the actual port into the options.
 pub(crate) async fn listen(options: &mut StreamsOptions) -> Result<Option<TcpListener>> {
     let Some(address) = &options.server else { return Ok(None) };
     let failed = |error: std::io::Error| Error::Config(format!("application.server {address}: {error}"));
@@ -94,7 +95,7 @@ pub(crate) async fn listen(options: &mut StreamsOptions) -> Result<Option<TcpLis
     Ok(Some(listener))
 }
 
-/// Answers until the application stops.
+/// Serves requests until the application stops.
 pub(crate) async fn serve(listener: TcpListener, instance: Instance) {
     let mut stop = instance.shared.stop.subscribe();
     let router = Router::new()
@@ -116,7 +117,7 @@ struct Wanted {
     from: i64,
     #[serde(default = "forever")]
     to: i64,
-    /// Set when another instance asks.
+    /// Set on requests forwarded by another instance.
     instance: Option<u8>,
 }
 
@@ -124,7 +125,7 @@ fn forever() -> i64 {
     i64::MAX
 }
 
-/// Why there is no answer.
+/// An HTTP error response.
 struct Refusal(StatusCode, String);
 
 impl IntoResponse for Refusal {
@@ -158,7 +159,7 @@ async fn one(
     found.pop().map(Json).ok_or_else(nothing)
 }
 
-/// Here, and then in all other instances.
+/// Queries the local stores, and then all other instances.
 async fn find(
     instance: &Instance,
     store: &str,

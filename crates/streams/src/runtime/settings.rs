@@ -1,4 +1,4 @@
-//! How an application runs. Names and defaults are Kafka's, where it has them.
+//! Application configuration. Names and defaults follow Kafka Streams where it has an equivalent.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -18,13 +18,13 @@ use crate::errors::{Errors, Failed, OnError};
 use crate::serdes::DefaultSerde;
 use crate::topology::Topology;
 
-/// Where stores lie that do not say it themselves.
+/// The store type used when a store does not specify one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub enum DefaultStore {
-    /// In files under the state directory: a restart goes on from there.
+    /// Persistent, under the state directory. A restart resumes from the local files.
     #[default]
     Disk,
-    /// In memory: a restart reads the changelogs.
+    /// In memory. A restart restores from the changelogs.
     Memory,
 }
 
@@ -41,7 +41,7 @@ pub enum OutputOrder {
     Application,
 }
 
-/// How often a record counts (`processing.guarantee`).
+/// The processing guarantee (`processing.guarantee`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub(crate) enum Guarantee {
     #[default]
@@ -53,11 +53,11 @@ pub(crate) enum Guarantee {
 #[derive(Clone)]
 pub struct StreamsOptions {
     pub(crate) application_id: String,
-    /// The base of all its clients.
+    /// The base options of all the application's clients.
     client: Secured,
     pub(crate) threads: usize,
     pub(crate) guarantee: Guarantee,
-    /// Nothing: as the guarantee needs it.
+    /// `None` uses the default of the processing guarantee.
     commit_interval: Option<Duration>,
     state_dir: PathBuf,
     state_subdirectory: Option<String>,
@@ -67,20 +67,20 @@ pub struct StreamsOptions {
     pub(crate) task_colocation: bool,
     pub(crate) replication_factor: Option<i16>,
     pub(crate) max_task_idle: Option<Duration>,
-    /// How often closed windows are looked for, in milliseconds.
+    /// The interval between scans for unmatched records of outer joins, in milliseconds.
     pub(crate) emit_interval: i64,
     pub(crate) on_late: Arc<dyn Fn(u64) + Send + Sync>,
     pub(crate) buffered_records: usize,
     pub(crate) purge_interval: Duration,
-    /// Of all record caches together.
+    /// The total size of all record caches.
     pub(crate) cache_bytes: usize,
     pub(crate) source_check_interval: Duration,
     pub(crate) session_timeout: Duration,
     heartbeat_interval: Duration,
-    /// Of a static member; each thread adds its number.
+    /// The `group.instance.id` for static membership. Each thread appends its number.
     pub(crate) instance_id: Option<String>,
     pub(crate) errors: Errors,
-    /// Where it answers questions over HTTP.
+    /// The address for interactive queries over HTTP.
     pub(crate) server: Option<String>,
     #[cfg(feature = "http")]
     pub(crate) shown: BTreeMap<String, Show>,
@@ -153,32 +153,33 @@ impl StreamsOptions {
         client
     }
 
-    /// Runs tasks on so many threads (`num.stream.threads`).
+    /// Sets the number of stream threads (`num.stream.threads`).
     pub fn threads(mut self, threads: usize) -> Self {
         self.threads = threads;
         self
     }
 
-    /// Commits so often (`commit.interval.ms`): every 30 s, and every 100 ms with exactly once. What was read since the last commit is
-    /// read again after a crash.
+    /// Sets the commit interval (`commit.interval.ms`). The default is 30 s, or 100 ms with exactly-once.
+    /// Records read since the last commit are reprocessed after a crash.
     pub fn commit_interval(mut self, interval: Duration) -> Self {
         self.commit_interval = Some(interval);
         self
     }
 
-    /// Every record counts once (`processing.guarantee=exactly_once_v2`): results, state and offsets are committed in transactions, and
-    /// those who read with `isolation.level=read_committed` see nothing else. The cluster's `transaction.version` must be 2.
+    /// Enables exactly-once processing (`processing.guarantee=exactly_once_v2`). Output, changelogs and
+    /// offsets are committed in transactions, and consumers with `isolation.level=read_committed` see only
+    /// committed results. The cluster's `transaction.version` must be 2.
     pub fn exactly_once(mut self) -> Self {
         self.guarantee = Guarantee::ExactlyOnce;
         self
     }
 
-    /// The time between two heartbeats; a session has room for three.
+    /// Returns the heartbeat interval, capped at a third of the session timeout.
     pub(crate) fn beats_every(&self) -> Duration {
         self.heartbeat_interval.min(self.session_timeout / 3).max(Duration::from_millis(1))
     }
 
-    /// The time between two commits.
+    /// Returns the effective commit interval.
     pub(crate) fn commits_every(&self) -> Duration {
         self.commit_interval.unwrap_or(match self.guarantee {
             Guarantee::AtLeastOnce => Duration::from_secs(30),
@@ -193,7 +194,7 @@ impl StreamsOptions {
         self
     }
 
-    /// Keeps state in this folder (`state.dir`). Instances on one machine need one each.
+    /// Sets the state directory (`state.dir`). Each instance on a machine needs its own.
     pub fn state_dir(mut self, folder: impl Into<PathBuf>) -> Self {
         self.state_dir = folder.into();
         self
@@ -210,14 +211,14 @@ impl StreamsOptions {
         self.state_dir.join(self.state_subdirectory.as_ref().unwrap_or(&self.application_id))
     }
 
-    /// Keeps stores there that do not say it themselves (`default.dsl.store`).
+    /// Sets the default store type (`default.dsl.store`).
     pub fn default_store(mut self, store: DefaultStore) -> Self {
         self.default_store = store;
         self
     }
 
-    /// Keeps so many copies of each state up to date in other instances (`num.standby.replicas`): whoever takes a task over has little
-    /// to read.
+    /// Sets the number of standby replicas per stateful task (`num.standby.replicas`). Standbys shorten
+    /// restoration after a failover.
     pub fn standby_replicas(mut self, copies: usize) -> Self {
         self.standbys = copies;
         self
@@ -236,28 +237,31 @@ impl StreamsOptions {
         self
     }
 
-    /// Decides what becomes of records that cannot be read, processed or written. Without it the application stops at the first.
+    /// Sets the handler for deserialization, processing and production errors. By default the first error
+    /// stops the application.
     pub fn on_error(mut self, handler: impl Fn(&Failed<'_>) -> OnError + Send + Sync + 'static) -> Self {
         self.errors.handler = Some(Arc::new(handler));
         self
     }
 
-    /// Writes records that fail there (`errors.dead.letter.queue.topic.name`). The topic has to be there.
+    /// Sets the dead-letter topic for failed records (`errors.dead.letter.queue.topic.name`). The topic must
+    /// exist.
     pub fn dead_letter_topic(mut self, topic: &str) -> Self {
         self.errors.dead_letter_topic = Some(topic.into());
         self
     }
 
-    /// Answers questions over HTTP at this address (`application.server`), for all instances: they find each other by it, so it has to
-    /// be one that the others reach. With port 0, [`Streams::server`] says which it is. What is asked for is named by
-    /// [`StreamsOptions::queryable`].
+    /// Serves interactive queries over HTTP at this address (`application.server`). Instances forward queries
+    /// to each other, so the others must be able to reach it. With port 0, [`Streams::server`] returns the
+    /// actual address. Expose stores with [`StreamsOptions::queryable`].
     #[cfg(feature = "http")]
     pub fn server(mut self, address: &str) -> Self {
         self.server = Some(address.to_owned());
         self
     }
 
-    /// Shows the state store of this name as JSON: `GET /stores/NAME/KEY`, and `GET /stores/NAME` for all of it.
+    /// Exposes the named store as JSON: `GET /stores/NAME/KEY` for one key, and `GET /stores/NAME` for all
+    /// entries.
     #[cfg(feature = "http")]
     pub fn queryable<K, V>(mut self, store: &str) -> Self
     where
@@ -268,10 +272,11 @@ impl StreamsOptions {
         self
     }
 
-    /// Sets an option by Kafka's name. What is none of the application's own goes to its consumers and producers.
+    /// Sets an option by its Kafka name. Options that are not Streams options are passed to the consumers and
+    /// producers.
     ///
     /// # Errors
-    /// [`Error::Config`] for a value that is not of the option's type.
+    /// [`Error::Config`] if the value is invalid for the option.
     pub fn set(mut self, name: &str, value: &str) -> Result<Self> {
         let invalid = || Error::Config(format!("Invalid value {value} for configuration {name}"));
         let number = || value.parse::<u64>().map_err(|_| invalid());
@@ -388,7 +393,7 @@ impl StreamsOptions {
     pub(crate) fn producer(&self) -> Result<Secured<ProducerOptions>> {
         let mut options = self.base_client().producer();
         options.linger = Duration::from_millis(100);
-        // Whoever takes over from an instance that died waits for the end of what it left open.
+        // Keep this short: after a crash, the task's next owner waits for the open transaction to time out.
         options.transaction_timeout = Duration::from_secs(10);
         for (name, value) in &self.clients {
             let name = name.strip_prefix("producer.").unwrap_or(name);
@@ -397,10 +402,12 @@ impl StreamsOptions {
         Ok(options)
     }
 
-    /// Starts the application. It is ready when its source topics were found and its own topics made; tasks follow.
+    /// Starts the application. Returns once the source topics are found and the internal topics created;
+    /// tasks start in the background.
     ///
     /// # Errors
-    /// [`Error::Topology`] for source topics that are absent or do not fit together; [`Error::Client`] when the cluster does not answer.
+    /// [`Error::Topology`] if source topics are missing or not co-partitioned; [`Error::Client`] if the
+    /// cluster is unreachable.
     pub async fn start(self, topology: Topology) -> Result<Streams> {
         if self.threads == 0 {
             return Err(Error::Config("Invalid value 0 for configuration num.stream.threads".to_owned()));

@@ -1,4 +1,4 @@
-//! The topics that an application makes for itself.
+//! Creation of internal topics.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use super::settings::StreamsOptions;
 use crate::error::{Error, Result};
 use crate::topology::{Kind, Topics, Topology};
 
-/// Looks at the cluster's topics, and makes those that are missing. Several instances may do it at the same time.
+/// Creates the missing internal topics and returns the layout. Safe to run on several instances concurrently.
 pub(crate) async fn ensure(admin: &Admin, topology: &Topology, options: &StreamsOptions) -> Result<Layout> {
     let layout = plan(topology, &options.application_id, &counts(admin).await?)?;
     let existing = counts(admin).await?;
@@ -51,12 +51,12 @@ pub(crate) async fn ensure(admin: &Admin, topology: &Topology, options: &Streams
     Ok(layout)
 }
 
-/// The partitions of all topics of the cluster.
+/// Returns the partition counts of all topics in the cluster.
 pub(crate) async fn counts(admin: &Admin) -> Result<Counts> {
     counts_of(admin, &admin.list_topics(false).await?).await
 }
 
-/// The partitions of the topics that a topology reads; of all topics if it has a pattern.
+/// Returns the partition counts of the source topics, or of all topics if a source uses a pattern.
 pub(crate) async fn source_counts(admin: &Admin, topology: &Topology, application: &str) -> Result<Counts> {
     let mut names = Vec::new();
     for node in &topology.nodes {
@@ -75,6 +75,6 @@ async fn counts_of(admin: &Admin, names: &[Arc<str>]) -> Result<Counts> {
     let rows = admin.describe_topics(names).await?;
     let count =
         |topic: client::admin::TopicDescription| (topic.name.to_string(), topic.partitions.len() as i32);
-    // A topic that was deleted in between is none.
+    // Skip topics that were deleted in the meantime.
     Ok(rows.into_iter().flatten().map(count).collect())
 }

@@ -1,12 +1,13 @@
-//! A thread of an application: it takes part in the group, and runs the tasks that it gets.
+//! A stream thread: a group member that runs its assigned tasks.
 //!
 //! ```text
 //! join ──► restore ──► poll ──► process ──► send ──┐
 //!   ▲                   ▲                          ├─► commit: flush, offsets, stores
 //!   └── rebalance       └──────────────────────────┘
 //! ```
-//! Invariant: offsets are committed when all that was sent before is acknowledged, or together with it (`output.rs`); stores on disk
-//! follow, so that they are never ahead of their changelogs.
+//! Invariant: offsets are committed after all earlier sends are acknowledged, or in the same transaction
+//! (`output.rs`). Persistent stores are checkpointed afterwards, so a checkpoint is never ahead of its
+//! changelog.
 
 mod assignment;
 mod scheduler;
@@ -38,25 +39,25 @@ use crate::record_cache::RecordCache;
 use crate::task::{Task, TaskId};
 use crate::topology::{Kind, OffsetReset, Topics, matches};
 
-/// Nothing waits longer than this for its turn.
+/// The longest wait in one iteration of the thread's loop.
 const TURN: Duration = Duration::from_millis(100);
 
 /// How often a buffered record checks whether its wait is over.
 const RECHECK: Duration = Duration::from_millis(20);
 
-/// A task at work.
+/// An active task.
 struct Running {
     id: TaskId,
     task: Task,
     /// In the order of the task's queues.
     inputs: Vec<TopicPartition>,
-    /// The end of each store's changelog, as far as it is acknowledged; -1 before the first record.
+    /// The acknowledged end offset of each store's changelog; -1 before the first record.
     ends: Arc<Vec<AtomicI64>>,
     /// One for each input.
     arrivals: Vec<Arrivals>,
-    /// The dropped records that the metrics know of.
+    /// The dropped-record counts already reported to the metrics.
     dropped: Vec<u64>,
-    /// Whether it has done anything since the last commit.
+    /// Whether the task needs a commit.
     changed: bool,
     changelog_cache: RecordCache,
 }
@@ -74,10 +75,10 @@ pub(crate) struct Worker {
     tasks: BTreeMap<TaskId, Running>,
     owners: HashMap<TopicPartition, TaskId>,
     questions: Questions,
-    /// Something came that a step waited for.
+    /// Notified when an async operator's future completes.
     news: Arc<Notify>,
     committed: Instant,
-    /// The topics that only this application reads, and when what is done with was deleted from them last.
+    /// The repartition topics. `purged` is when their processed records were last deleted.
     own: BTreeMap<String, InFlight>,
     purged: Instant,
     stages: Arc<[Stage]>,
@@ -97,7 +98,7 @@ impl Worker {
         });
         let consumer = consumer.build().await?;
         let output = Output::open(&shared, number).await?;
-        // Joining waits for the others, and whatever follows on the same connection waits with it.
+        // Use a separate connection: JoinGroup blocks later requests on it until the rebalance completes.
         let cluster = shared.options.connect().await?;
         Ok(Self {
             number,
@@ -127,7 +128,7 @@ impl Worker {
         self.shared.clone()
     }
 
-    /// Works until the application stops, or fails it.
+    /// Runs until the application stops. A fatal error here stops the application.
     pub(crate) async fn run(mut self) {
         while !self.stops() {
             let Err(error) = self.turn().await else { continue };
@@ -186,7 +187,7 @@ impl Worker {
         }
     }
 
-    /// Somebody else may have the tasks by now: what was not committed is not ours to commit.
+    /// Closes the tasks without committing, because another member may already own them.
     fn drop_tasks(&mut self) {
         self.shared.metrics.tasks_closed.fetch_add(self.tasks.len() as u64, Ordering::Relaxed);
         self.tasks.clear();
@@ -194,10 +195,10 @@ impl Worker {
         self.owners.clear();
     }
 
-    /// Gets this thread's share of the tasks, and begins to restore what is new among them.
+    /// Joins the group, applies the new assignment, and starts restoring the new tasks.
     async fn share(&mut self) -> Result<()> {
         self.runs(false);
-        // What is open still belongs to tasks that were lost; whoever restores them waits for its end.
+        // An open transaction belongs to lost tasks. Abort it, because it blocks their restoration.
         self.output.give_up().await?;
         let info = Info {
             process: self.shared.process.id.clone(),
@@ -346,7 +347,7 @@ impl Worker {
         Ok(found.remove(input).flatten().map(|found| found.offset).or(end))
     }
 
-    /// Reads, processes and sends once.
+    /// Runs one iteration of poll, process and send.
     async fn work(&mut self) -> Result<()> {
         let is_restoring = !self.restoring.tasks.is_empty();
         if is_restoring {
@@ -454,7 +455,7 @@ impl Worker {
         Ok(())
     }
 
-    /// Commits what was processed, with all that came of it.
+    /// Commits the processed offsets and the resulting output.
     async fn commit(&mut self) -> Result<()> {
         self.committed = Instant::now();
         let changed: Vec<_> =
@@ -486,7 +487,7 @@ impl Worker {
             }
         }
         if !self.output.commit(&offsets, &self.membership).await? {
-            // Whoever has the tasks now begins where the last commit was.
+            // The tasks' next owner resumes from the last commit.
             if self.output.is_all_or_nothing() {
                 self.drop_tasks();
             }
@@ -514,7 +515,7 @@ impl Worker {
         Ok(())
     }
 
-    /// Deletes from the application's own topics what it has processed: they keep their records for ever otherwise.
+    /// Deletes processed records from the repartition topics, which have infinite retention.
     fn purge(&self, committed: &HashMap<TopicPartition, OffsetAndMetadata>) {
         let own = committed.iter().filter(|(input, _)| self.own.contains_key(&*input.topic));
         let before: BTreeMap<_, _> = own.map(|(input, next)| (input.clone(), next.offset)).collect();
@@ -540,7 +541,7 @@ impl Worker {
             tracing::debug!(%error, "the cluster aborts what is open");
         }
         let kept = self.restorer.commit();
-        // The tasks of a static member wait for it until its session is over.
+        // A static member does not leave: it keeps its tasks until its session expires.
         if self.shared.options.instance_id.is_none() {
             self.membership.leave().await;
         }

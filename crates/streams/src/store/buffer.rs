@@ -1,11 +1,11 @@
-//! Records that wait, in the order of their times: changes that a table holds back, and records of a stream that wait for late
-//! versions of a table.
+//! Time-ordered buffers: one for suppressed table updates, and one for stream records in a join's grace
+//! period.
 //!
 //! ```text
 //! changelog   key → context | prior | old | new | buffer time i64 |        lengths are i32, -1 is none, -2 in old means «as prior»
 //!             context: timestamp i64 | offset i64 | topic | partition i32 | headers: count i32, then key and value of each |
 //! ```
-//! Both live in memory and are restored whole.
+//! Both are in memory and are restored from the start of their changelog.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -26,7 +26,7 @@ pub(crate) struct Cause {
     pub(crate) headers: Vec<RecordHeader>,
 }
 
-/// A change that waits. `prior` is what the key had when its first change came.
+/// A buffered change. `prior` is the key's value before its first buffered change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Waiting {
     pub(crate) cause: Cause,
@@ -36,7 +36,7 @@ pub(crate) struct Waiting {
 }
 
 impl Cause {
-    /// What it costs, by Kafka's own reckoning: limits in bytes mean the same.
+    /// Returns the size as Kafka Streams computes it, so that byte limits are equivalent.
     fn size(&self) -> usize {
         let headers = self.headers.iter();
         20 + self.topic.len()
@@ -113,17 +113,17 @@ fn sized(bytes: &mut Bytes, length: i32) -> Result<Option<Bytes>, BoxError> {
     }
 }
 
-/// What `suppress` holds back: one change a key, which keeps the place of its first one.
+/// The buffer of `suppress`: one change per key, ordered by the time of the key's first buffered change.
 pub(crate) struct SuppressBuffer {
     pub(crate) log: Log,
     places: HashMap<Bytes, i64>,
     waiting: BTreeMap<(i64, Bytes), Waiting>,
     size: usize,
-    /// What the changelog does not know yet.
+    /// The keys not yet written to the changelog.
     dirty: BTreeSet<Bytes>,
 }
 
-/// The changelog's third format.
+/// Version 3 of Kafka Streams' buffer changelog format.
 const VERSION: &[u8] = &[3];
 
 impl SuppressBuffer {
@@ -149,7 +149,7 @@ impl SuppressBuffer {
         }
     }
 
-    /// The value that readers of the table see as long as its change waits.
+    /// Returns the value that table lookups see while the key's change is buffered.
     pub(crate) fn prior(&self, key: &Bytes) -> Option<Option<&Bytes>> {
         let time = self.places.get(key)?;
         self.waiting.get(&(*time, key.clone())).map(|waiting| waiting.prior.as_ref())
@@ -164,12 +164,12 @@ impl SuppressBuffer {
         self.size
     }
 
-    /// When the oldest change came.
+    /// Returns the buffer time of the oldest change.
     pub(crate) fn oldest(&self) -> Option<i64> {
         self.waiting.first_key_value().map(|((time, _), _)| *time)
     }
 
-    /// Takes the oldest change out.
+    /// Removes and returns the oldest change.
     pub(crate) fn pop(&mut self) -> Option<(Bytes, Waiting)> {
         let ((_, key), change) = self.waiting.pop_first()?;
         self.places.remove(&key);
@@ -206,7 +206,7 @@ impl SuppressBuffer {
     }
 }
 
-/// Records of a stream that wait until their time is over, so that late versions of the table can still come.
+/// Buffers stream records for the grace period of a join with a versioned table.
 pub(crate) struct WaitingBuffer {
     pub(crate) log: Log,
     grace: i64,
@@ -220,7 +220,7 @@ impl WaitingBuffer {
         Self { log, grace, stream_time: -1, sequence: 0, waiting: BTreeMap::new() }
     }
 
-    /// Gives the record back when it is too late to wait.
+    /// Buffers a record. Returns `false` if its grace period has already passed.
     pub(crate) fn put(&mut self, outbox: &mut Vec<Record>, key: &[u8], value: Bytes, cause: Cause) -> bool {
         let time = cause.timestamp;
         if self.stream_time.saturating_sub(self.grace) > time {
@@ -237,7 +237,7 @@ impl WaitingBuffer {
         true
     }
 
-    /// The next record whose time is over, with its key.
+    /// Removes and returns the next record whose grace period has passed, with its key.
     pub(crate) fn pop(&mut self, outbox: &mut Vec<Record>) -> Option<(Bytes, Waiting)> {
         let (place, waiting) = self.waiting.first_key_value()?;
         if waiting.cause.timestamp > self.stream_time - self.grace {

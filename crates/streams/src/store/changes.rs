@@ -1,6 +1,7 @@
-//! What a store on disk holds in memory: the changes since they were written down last.
+//! The write buffer of a persistent store: the changes since the last flush.
 //!
-//! Invariant: a change is found by its key alone. Order costs more, and is kept only from the first scan on, until all is written down.
+//! Changes are kept in a hash map. Ordering costs more, so a sorted map is used only from the first scan
+//! until the next flush.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -9,7 +10,7 @@ use bytes::Bytes;
 
 use super::engine::bounds;
 
-/// The new value of a key; nothing where it is deleted.
+/// The new value of a key; `None` is a deletion.
 pub(super) type Change = Option<Bytes>;
 
 /// Changes in the order of their keys, from either end.
@@ -58,7 +59,7 @@ impl Changes {
         }
     }
 
-    /// Those with keys in `[from, to)`; without `to` they go on to the end.
+    /// Returns the changes with keys in `[from, to)`, unbounded if `to` is `None`.
     pub(super) fn range<'a>(&'a self, from: &[u8], to: Option<&[u8]>) -> InOrder<'a> {
         self.is_scanned.store(true, Ordering::Relaxed);
         match &self.kept {

@@ -1,7 +1,7 @@
-//! The engine on disk: a redb file for each store, and in memory what changed since the last commit.
+//! The persistent storage engine: one redb file per store, with an in-memory write buffer.
 //!
-//! Invariant: the file holds the state as of one offset of the changelog, and that offset. A crash between two commits loses what is
-//! in the changelog anyway; a file never runs ahead of it.
+//! Invariant: a checkpoint in the file names the changelog offset that its entries reflect. A flush between
+//! commits invalidates the checkpoint. A crash loses only state that the changelog can restore.
 
 use std::path::Path;
 use std::sync::OnceLock;
@@ -17,10 +17,10 @@ const ENTRIES: TableDefinition<'_, &[u8], &[u8]> = TableDefinition::new("entries
 const OFFSETS: TableDefinition<'_, &str, i64> = TableDefinition::new("offsets");
 const CHANGELOG: &str = "changelog";
 
-/// Pages of the file that are kept in memory.
+/// The page cache size, in bytes.
 const CACHE: usize = 16 * 1024 * 1024;
 
-/// So many changes are written down without waiting for a commit, so that memory stays bounded.
+/// The write buffer is flushed at this many changes without waiting for a commit, to bound memory.
 const CHANGES_MAX: usize = 100_000;
 
 type Snapshot = ReadOnlyTable<&'static [u8], &'static [u8]>;
@@ -29,10 +29,11 @@ pub(crate) struct Disk {
     /// The entries as last written. Opening a read transaction costs more than a lookup.
     snapshot: OnceLock<Snapshot>,
     database: Database,
-    /// Newer than the file.
+    /// Changes not yet written to the file.
     changes: Changes,
     committed: Option<i64>,
-    /// Whether the file holds more than the committed offset says; then it is worth nothing until the next commit.
+    /// Whether the file is ahead of the checkpoint. If so, it cannot be reused after a restart until the next
+    /// commit.
     ahead: bool,
 }
 
@@ -42,7 +43,7 @@ impl Disk {
         let write = database.begin_write()?;
         let committed = write.open_table(OFFSETS)?.get(CHANGELOG)?.map(|offset| offset.value());
         if committed.is_none() {
-            // Nobody knows how old these entries are.
+            // Without a checkpoint, the entries' changelog offset is unknown.
             write.delete_table(ENTRIES)?;
         }
         write.open_table(ENTRIES)?;
@@ -61,7 +62,7 @@ impl Disk {
     fn write_down(&mut self, offset: Option<i64>) -> Result<(), BoxError> {
         self.snapshot.take();
         let mut write = self.database.begin_write()?;
-        // What is lost is restored from the changelog, from the offset that was committed with it.
+        // Only checkpoints need an fsync: anything later is restored from the changelog.
         write.set_durability(if offset.is_some() { Durability::Immediate } else { Durability::None })?;
         {
             let mut entries = write.open_table(ENTRIES)?;
@@ -89,7 +90,7 @@ impl Disk {
     }
 }
 
-/// Whether somebody else has the file open.
+/// Returns whether the error means that another thread or process has the file open.
 pub(crate) fn is_open_elsewhere(error: &BoxError) -> bool {
     matches!(error.downcast_ref(), Some(redb::DatabaseError::DatabaseAlreadyOpen))
 }
@@ -191,7 +192,7 @@ mod tests {
         found
     }
 
-    /// The same operations on both engines, with commits and restarts of the one on disk in between.
+    /// Applies the same operations to both engines, committing and reopening the persistent one in between.
     #[test]
     fn the_disk_holds_what_memory_holds() {
         let directory = tempfile::tempdir().unwrap();

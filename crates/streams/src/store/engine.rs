@@ -1,4 +1,4 @@
-//! The engine under a store: an ordered map of bytes.
+//! The storage engine interface: an ordered map of bytes.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -14,10 +14,10 @@ pub(crate) enum Order {
     Descending,
 }
 
-/// What a scan calls for each entry; false ends it.
+/// A scan callback. Returning `false` stops the scan.
 pub(crate) type Visit<'a> = &'a mut dyn FnMut(&Bytes, &Bytes) -> bool;
 
-/// Ranges are `[from, to)`; without `to` they go on to the end.
+/// An ordered map of bytes. Ranges are `[from, to)`, unbounded if `to` is `None`.
 pub(crate) trait Engine: Send + Sync {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, BoxError>;
     fn put(&mut self, key: Bytes, value: Bytes) -> Result<(), BoxError>;
@@ -25,7 +25,7 @@ pub(crate) trait Engine: Send + Sync {
     fn delete_range(&mut self, from: &[u8], to: Option<&[u8]>) -> Result<(), BoxError>;
     fn scan(&self, from: &[u8], to: Option<&[u8]>, order: Order, visit: Visit<'_>) -> Result<(), BoxError>;
 
-    /// Makes all of it durable, together with the changelog's offset.
+    /// Persists all entries together with the changelog offset.
     fn commit(&mut self, _offset: i64) -> Result<(), BoxError> {
         Ok(())
     }
@@ -35,7 +35,7 @@ pub(crate) trait Engine: Send + Sync {
     }
 }
 
-/// The key behind all keys that begin with this prefix; none when there is no such key.
+/// Returns the smallest key greater than all keys with this prefix, or `None` if there is none.
 pub(crate) fn after_prefix(prefix: &[u8]) -> Option<Vec<u8>> {
     let mut end = prefix.to_vec();
     while let Some(last) = end.pop() {
@@ -56,7 +56,7 @@ pub(crate) fn bounds<'a>(from: &'a [u8], to: Option<&'a [u8]>) -> (Bound<&'a [u8
     (Bound::Included(from), to.map_or(Bound::Unbounded, Bound::Excluded))
 }
 
-/// Everything in memory; a restart restores it from the changelog.
+/// The in-memory engine. After a restart it is restored from the changelog.
 #[derive(Default)]
 pub(crate) struct Memory(BTreeMap<Bytes, Bytes>);
 
@@ -102,16 +102,16 @@ impl Engine for Memory {
     }
 }
 
-/// Where stores keep what they must know beside their entries: no entry has this key.
+/// The reserved key for store metadata, such as the stream time.
 const NOTES: &[u8] = &[2];
 
-/// Writes down numbers, to be committed with the entries.
+/// Writes the store metadata, which is committed with the entries.
 pub(crate) fn note(engine: &mut dyn Engine, numbers: [i64; 2]) -> Result<(), BoxError> {
     let bytes: Vec<u8> = numbers.iter().flat_map(|number| number.to_be_bytes()).collect();
     engine.put(Bytes::from_static(NOTES), bytes.into())
 }
 
-/// The numbers that were written down last; -1 where there are none.
+/// Reads the store metadata; -1 for missing values.
 pub(crate) fn noted(engine: &dyn Engine) -> [i64; 2] {
     let bytes = engine.get(NOTES).ok().flatten().unwrap_or_default();
     let number = |at: usize| {

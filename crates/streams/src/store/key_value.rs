@@ -1,4 +1,4 @@
-//! The last value of each key, with its timestamp.
+//! The timestamped key-value store.
 //!
 //! Changelog: `key → value`, the record's timestamp is the value's.
 
@@ -23,7 +23,7 @@ impl KeyValueStore {
         self.engine.get(key)?.as_ref().map(unstamped).transpose()
     }
 
-    /// No value deletes the key.
+    /// Writes a value; `None` deletes the key.
     pub(crate) fn put(
         &mut self,
         outbox: &mut Vec<Record>,
@@ -59,7 +59,7 @@ impl KeyValueStore {
         self.engine.scan(from, to, order, &mut |key, value| visit(key, &value.slice(8.min(value.len())..)))
     }
 
-    /// The same, gathered.
+    /// Collects the entries of `[from, to)` in ascending order.
     pub(crate) fn range(&self, from: &[u8], to: Option<&[u8]>) -> Result<Vec<(Bytes, Bytes)>, BoxError> {
         let mut found = Vec::new();
         self.scan(from, to, Order::Ascending, &mut |key, value| {

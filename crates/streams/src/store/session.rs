@@ -1,11 +1,12 @@
-//! Values of keys in sessions.
+//! The session store.
 //!
 //! ```text
 //! changelog   key | end i64 | start i64 |  →  value
 //! engine      0 | segment i64 | key | end i64 | start i64 |  →  value
 //!             1 | end i64 | start i64 | key |  →                only where sessions are read by time
 //! ```
-//! Invariant: a session that ended at or before `stream time - retention` is not found by its key any more, deleted or not.
+//! Invariant: lookups by key never return a session that ended at or before `stream time - retention`, even
+//! if it is not yet deleted.
 
 use bytes::Bytes;
 use client::Record;
@@ -24,7 +25,7 @@ pub(crate) struct SessionStore {
     retention: i64,
     segment: i64,
     by_time: bool,
-    /// The newest end that was put.
+    /// The highest session end written so far.
     stream_time: i64,
     first_segment: i64,
 }
@@ -36,7 +37,7 @@ impl SessionStore {
         Self { log, engine, retention, segment, by_time, stream_time, first_segment: 0 }
     }
 
-    /// Writes down what the entries do not say.
+    /// Saves the stream time as store metadata.
     pub(crate) fn note(&mut self) -> Result<(), BoxError> {
         note(&mut *self.engine, [self.stream_time, 0])
     }
@@ -45,7 +46,7 @@ impl SessionStore {
         (self.stream_time - self.retention + 1).max(0)
     }
 
-    /// No value deletes the session. `timestamp` is that of the record that caused it.
+    /// Writes a session; `None` deletes it. `timestamp` is the input record's.
     pub(crate) fn put(
         &mut self,
         outbox: &mut Vec<Record>,
@@ -134,7 +135,7 @@ impl SessionStore {
         self.engine.get(&in_segment(session.end / self.segment, &full))
     }
 
-    /// All sessions that end in this span of time, oldest first, each with its key.
+    /// Returns all sessions that end in this range, oldest first, with their keys.
     pub(crate) fn ended(&self, from: i64, to: i64) -> Result<Vec<(Bytes, Window, Bytes)>, BoxError> {
         debug_assert!(self.by_time, "the store has an index by time");
         let place = |end: i64| [&[1][..], &end.to_be_bytes()].concat();
@@ -156,7 +157,7 @@ impl SessionStore {
     }
 }
 
-/// The session at the end of a key that this store wrote.
+/// Parses the session window from the end of a store key.
 fn session_of(key: &[u8]) -> Window {
     let number = |from_end| number_from_end(key, from_end).expect("its length was checked");
     Window { start: number(8), end: number(SUFFIX) }

@@ -1,8 +1,9 @@
-//! Every version of a key's value, for as long as the history says: a reader asks for the one that was valid at its own time.
+//! The versioned key-value store: keeps each key's versions for the history retention, for lookups as of a
+//! timestamp.
 //!
 //! ```text
-//! changelog   key → value, the record's timestamp is when the value began to hold
-//! engine      length u32 | key | from i64 |  →  0 |  or  1 | value |      0: the key had no value from then on
+//! changelog   key → value, the record's timestamp is the version's valid-from time
+//! engine      length u32 | key | from i64 |  →  0 |  or  1 | value |      0 is a tombstone
 //! ```
 
 use bytes::Bytes;
@@ -12,14 +13,14 @@ use super::engine::{Engine, Order, note, noted};
 use super::{Log, number_from_end};
 use crate::error::BoxError;
 
-/// What became of a value that was put.
+/// The outcome of a put.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Put {
-    /// It is the newest of its key.
+    /// The value is the key's latest version.
     Latest,
-    /// There is a newer one.
+    /// The key has a newer version.
     Older,
-    /// It is older than the history, and was not kept.
+    /// The timestamp is outside the history retention, and the value was discarded.
     Expired,
 }
 
@@ -36,7 +37,7 @@ impl VersionedStore {
         Self { log, engine, history, stream_time }
     }
 
-    /// Writes down what the entries do not say.
+    /// Saves the stream time as store metadata.
     pub(crate) fn note(&mut self) -> Result<(), BoxError> {
         note(&mut *self.engine, [self.stream_time, 0])
     }
@@ -82,7 +83,8 @@ impl VersionedStore {
         Ok(if newer { Put::Older } else { Put::Latest })
     }
 
-    /// Versions that were followed by another one before the history begins can be asked for by nobody.
+    /// Deletes the versions that were superseded before the history retention starts. No lookup can return
+    /// them.
     fn forget(&mut self, key: &Bytes) -> Result<(), BoxError> {
         let begin = self.stream_time - self.history;
         let mut valid = None;
@@ -98,7 +100,8 @@ impl VersionedStore {
         self.valid_at(key, i64::MAX - 1)
     }
 
-    /// The value that was valid at this time; none when that is longer ago than the history, unless it still holds.
+    /// Returns the version valid at this time. Outside the history retention, only the latest version can be
+    /// returned.
     pub(crate) fn get_as_of(&self, key: &[u8], timestamp: i64) -> Result<Option<(Bytes, i64)>, BoxError> {
         if timestamp < self.stream_time - self.history {
             return Ok(self.get(key)?.filter(|(_, from)| *from <= timestamp));

@@ -1,14 +1,15 @@
-//! Values of keys in windows, for as long as the retention says.
+//! The window store.
 //!
 //! ```text
 //! changelog   key | start i64 | sequence i32 |  →  value
 //! engine      0 | segment i64 | key | start i64 | sequence i32 |  →  timestamp i64 | value |
 //!             1 | start i64 | key | sequence i32 |  →                   only where windows are read by time
 //! ```
-//! A segment holds the windows of a span of time, so that old ones leave together.
+//! A segment holds the windows of one time range, so that expired windows are deleted together.
 //!
-//! Invariant: what starts at or before `stream time - retention` is not seen any more, deleted or not; where windows are read by
-//! time, the one that starts just then still is, as it may only now be closed.
+//! Invariant: reads never return a window that starts at or before `stream time - retention`, even if it is
+//! not yet deleted. With a time index, a window that starts exactly then stays visible, because it may only
+//! just have closed.
 
 use std::ops::RangeInclusive;
 
@@ -32,9 +33,9 @@ pub(crate) struct WindowStore {
     duplicates: bool,
     by_time: bool,
     sequence: i32,
-    /// The newest start that was put.
+    /// The highest window start written so far.
     stream_time: i64,
-    /// Segments below this one are gone.
+    /// Earlier segments have been deleted.
     first_segment: i64,
 }
 
@@ -68,18 +69,18 @@ impl WindowStore {
         }
     }
 
-    /// Writes down what the entries do not say.
+    /// Saves the stream time and sequence number as store metadata.
     pub(crate) fn note(&mut self) -> Result<(), BoxError> {
         note(&mut *self.engine, [self.stream_time, i64::from(self.sequence)])
     }
 
-    /// The first start that is still seen.
+    /// Returns the earliest window start that has not expired.
     fn oldest(&self) -> i64 {
         (self.stream_time - self.retention + i64::from(!self.by_time)).max(0)
     }
 
-    /// No value deletes the window; where a window may have several it changes nothing, and only the changelog hears of it, as
-    /// Kafka's does. False: it is too old.
+    /// Writes a window; `None` deletes it. If the store retains duplicates, `None` is only written to the
+    /// changelog, as in Kafka Streams. Returns `false` if the window has expired.
     pub(crate) fn put(
         &mut self,
         outbox: &mut Vec<Record>,
@@ -194,7 +195,7 @@ impl WindowStore {
             let prefix = &from[..from.len() - SUFFIX];
             let mut bad = None;
             self.engine.scan(&from, Some(&to), order, &mut |place, value| {
-                // Keys that begin like this one may lie in between.
+                // The range may include longer keys with the same prefix.
                 if place.len() == prefix.len() + SUFFIX && place.starts_with(prefix) {
                     let entry = number_from_end(place, SUFFIX)
                         .and_then(|start| unstamped(value).map(|(value, at)| (start, value, at)));
@@ -264,7 +265,7 @@ fn time_first_prefix(start: i64) -> Vec<u8> {
     place
 }
 
-/// `key | start | sequence |` turned round.
+/// Converts `key | start | sequence |` to its time index key.
 fn time_first(key: &[u8], start: i64) -> Vec<u8> {
     let mut place = time_first_prefix(start);
     place.extend_from_slice(&key[..key.len() - SUFFIX]);

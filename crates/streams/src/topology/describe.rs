@@ -1,4 +1,4 @@
-//! A topology as text: the one that Kafka prints, letter by letter, and a drawing in Mermaid.
+//! Describes a topology in exactly Kafka Streams' text format, or as a Mermaid diagram.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -8,7 +8,7 @@ use super::java_order::hash_order;
 use super::{Kind, NodeSpec, Topics, Topology};
 
 impl Topology {
-    /// What `Topology.describe()` of Kafka Streams prints.
+    /// Returns the same text as Kafka Streams' `Topology.describe()`.
     pub fn describe(&self) -> String {
         let mut text = "Topologies:\n ".to_owned();
         for group in self.subtopologies("", &[]) {
@@ -27,8 +27,8 @@ impl Topology {
         text
     }
 
-    /// Links the nodes of a sub-topology as Kafka does for its text: neighbours are sorted by how many ways lead down from them, as far
-    /// as that is known when they are linked, and then by name.
+    /// Links the nodes of a sub-topology as Kafka Streams does: neighbours are sorted by the number of
+    /// downstream paths known at link time, and then by name.
     fn links(&self, nodes: &[usize]) -> Links {
         let mut links = Links::default();
         let names = hash_order(nodes.iter().map(|node| &*self.nodes[*node].name));
@@ -45,7 +45,7 @@ impl Topology {
         links
     }
 
-    /// The neighbours of a node with one more.
+    /// Returns a node's sorted neighbours with one more inserted.
     fn insert(
         &self,
         links: &Links,
@@ -95,7 +95,7 @@ impl Topology {
         }
     }
 
-    /// The same as a flow chart in Mermaid, which many tools draw: topics are pipes, stores are drums.
+    /// Returns the topology as a Mermaid flowchart, including its topics and stores.
     pub fn mermaid(&self) -> String {
         let mut text = "flowchart TD\n".to_owned();
         let mut edges = String::new();
@@ -130,7 +130,7 @@ impl Topology {
     }
 }
 
-/// The neighbours of each node, and how many ways lead down from it beside the one that ends there.
+/// Each node's neighbours, and its number of downstream paths.
 #[derive(Default)]
 struct Links {
     above: BTreeMap<usize, Vec<usize>>,

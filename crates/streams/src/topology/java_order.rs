@@ -1,4 +1,4 @@
-//! The order in which Java's hash sets give their elements: Kafka prints topics and stores that way.
+//! The iteration order of Java's `HashSet`, in which Kafka Streams prints topics and stores.
 
 /// The names, each once, as a `HashSet` of them is iterated.
 pub(super) fn hash_order<'a>(names: impl IntoIterator<Item = &'a str>) -> Vec<&'a str> {
@@ -8,7 +8,7 @@ pub(super) fn hash_order<'a>(names: impl IntoIterator<Item = &'a str>) -> Vec<&'
             unique.push(name);
         }
     }
-    // A table of 16 places doubles when it is filled by more than three quarters.
+    // The table starts with 16 buckets and doubles above a load factor of 0.75.
     let mut places = 16;
     while unique.len() * 4 > places * 3 {
         places *= 2;

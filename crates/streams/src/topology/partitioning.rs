@@ -1,4 +1,4 @@
-//! Sub-topologies: what is connected without a detour over a topic, and which topics each of them reads and writes.
+//! Sub-topologies (nodes connected without an intermediate topic), and the topics that each reads and writes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,25 +6,25 @@ use super::{Kind, Topics, Topology};
 use crate::error::{Error, Result};
 use crate::store::{Layout, StoreSpec};
 
-/// The nodes that run in one task, with their topics. Names are those of the cluster.
+/// The nodes that run in one task, with the full names of their topics.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Subtopology {
     pub(crate) id: usize,
     pub(crate) nodes: Vec<usize>,
     pub(crate) is_global: bool,
     pub(crate) sources: BTreeSet<String>,
-    /// Those of its sources that the application makes itself, with the number of partitions where it was said.
+    /// The source topics that are repartition topics, with their explicit partition count, if any.
     pub(crate) repartition: BTreeMap<String, Option<i32>>,
     pub(crate) sinks: BTreeSet<String>,
     pub(crate) stores: Vec<StoreSpec>,
 }
 
-/// Windows stay in their changelog for a day longer than in the store.
+/// Window changelogs are retained one day longer than their store.
 const CHANGELOG_LAPSE: i64 = 24 * 3600 * 1000;
 
 impl Topology {
-    /// All of them, in the order of their first nodes, which is also that of their ids. `topics` are those of the cluster, for
-    /// sources with a pattern.
+    /// Returns all sub-topologies in id order, which follows their first nodes. Source patterns are matched
+    /// against `topics`.
     pub(crate) fn subtopologies(&self, application_id: &str, topics: &[String]) -> Vec<Subtopology> {
         let mut found: Vec<(usize, Subtopology)> = Vec::new();
         for (index, node) in self.nodes.iter().enumerate() {
@@ -65,7 +65,7 @@ impl Topology {
         found.into_iter().map(|(_, one)| one).collect()
     }
 
-    /// The topics that must have as many partitions as each other.
+    /// Returns the groups of topics that must be co-partitioned.
     pub(crate) fn copartitioned_topics(&self, application_id: &str) -> Vec<BTreeSet<String>> {
         let named = self.copartitioned_names().into_iter();
         let in_cluster = |topic: &String| self.topic_name(application_id, topic);
@@ -111,7 +111,7 @@ impl Topology {
     pub(crate) fn changelog_configs(spec: &StoreSpec) -> Vec<(&'static str, String)> {
         let kept = |time: i64| time.saturating_add(CHANGELOG_LAPSE).to_string();
         match spec.layout {
-            // Nothing is ever overwritten there.
+            // Keys are unique when duplicates are retained, so compaction would remove nothing.
             Layout::Window { retention, duplicates: true, .. } => {
                 vec![("cleanup.policy", "delete".to_owned()), ("retention.ms", kept(retention))]
             }

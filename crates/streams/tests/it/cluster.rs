@@ -31,7 +31,7 @@ fn options(node: &Node, state: &std::path::Path) -> StreamsOptions {
         .unwrap()
 }
 
-/// Reads the newest count of each key until these are all there.
+/// Waits until the latest counts match the expected ones.
 pub(crate) async fn expect_counts(node: &Node, topic: &str, expect: &[(&str, i64)]) {
     expect_counts_within(Duration::from_secs(45), node, topic, expect).await;
 }
@@ -81,7 +81,7 @@ async fn an_application_goes_on_where_it_stopped_with_its_files_or_without() {
     assert_eq!(words.all().await.unwrap().len(), 8);
     streams.close().await.unwrap();
 
-    // The files are there, and nothing has to be restored.
+    // The local state is reused, so nothing is restored.
     node.write("lines", lines(&["to sleep"])).await;
     let streams = options(&node, first.path()).start(word_count()).await.unwrap();
     expect[0].1 = 3;
@@ -93,7 +93,7 @@ async fn an_application_goes_on_where_it_stopped_with_its_files_or_without() {
     assert_eq!(restored(&streams), Some(0));
     streams.close().await.unwrap();
 
-    // Another machine has the changelog alone.
+    // An instance without local state restores from the changelog.
     node.write("lines", lines(&["perchance to dream"])).await;
     let streams =
         options(&node, second.path()).default_store(DefaultStore::Memory).start(word_count()).await.unwrap();
@@ -125,7 +125,7 @@ async fn an_error_names_the_node_and_the_record() {
     assert_eq!(streams.state(), StreamsState::Error);
 }
 
-/// The producer would wait for a minute.
+/// The producer lingers for a minute, so only the commit flushes it.
 #[tokio::test(flavor = "multi_thread")]
 async fn what_is_committed_has_left_its_results_in_the_cluster() {
     let Some(node) = Node::start() else { return };
@@ -208,7 +208,7 @@ async fn steps_that_wait_keep_the_order() {
     node.write("numbers", numbers).await;
     let builder = StreamsBuilder::new();
     let slow = async |number: String| -> Result<String, streams::BoxError> {
-        // The later it came, the sooner it is done.
+        // Later records complete sooner.
         let wait = 50 - number.parse::<u64>()? % 50;
         tokio::time::sleep(Duration::from_millis(wait)).await;
         Ok(number)
@@ -230,7 +230,7 @@ async fn steps_that_wait_keep_the_order() {
     streams.close().await.unwrap();
 }
 
-/// One side of the join goes by a topic of the application's own, and is behind the other all the time.
+/// One side of the join passes through a repartition topic, so it always lags behind the other.
 #[tokio::test(flavor = "multi_thread")]
 async fn records_that_are_repartitioned_are_not_overtaken() {
     const COUNT: i64 = 20_000;
@@ -262,7 +262,7 @@ async fn a_static_member_takes_its_own_place() {
     node.create(&[("lines", 2), ("counts", 1)]).await;
     let state = tempfile::tempdir().unwrap();
     let start = async |topology| {
-        // Nobody could wait for this session to end.
+        // The session timeout is longer than the test, so expiry cannot trigger the rebalance.
         let options = options(&node, state.path()).set("session.timeout.ms", "600000").unwrap();
         let options = options.default_store(DefaultStore::Memory).set("group.instance.id", "here").unwrap();
         let streams = options.start(topology).await.unwrap();

@@ -1,6 +1,6 @@
-//! An application of Kafka Streams ends, and one of these goes on from what it left in the cluster.
+//! A Kafka Streams application stops, and this library resumes from its offsets and internal topics.
 //!
-//! Needs a running Java and the script that starts Apache Kafka: its path in `OTTLA_ORACLE`. Skipped without.
+//! Needs Java, and `OTTLA_ORACLE` set to the script that starts Apache Kafka. Skipped otherwise.
 
 use std::process::{Command, Stdio};
 use std::time::{Duration, SystemTime};
@@ -45,7 +45,7 @@ async fn an_application_of_kafka_streams_goes_on_in_rust() {
         lines.iter().map(|line| ((*line).to_owned(), (*line).to_owned())).collect::<Vec<_>>()
     };
     node.write("lines", lines(&["to be or not", "to be"])).await;
-    // Recent, or the node would find them too old to keep.
+    // Use recent timestamps, or retention would delete the records.
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap().as_millis() as i64;
     let begin = now / 10_000 * 10_000 - 60_000;
     let write = async |events: &[(i64, &'static str)]| {
@@ -66,7 +66,7 @@ async fn an_application_of_kafka_streams_goes_on_in_rust() {
     java.args(["java", program, &node.address()]).arg(java_state.path()).stdin(Stdio::piped());
     let mut java = java.spawn().unwrap();
     let words = [("to", 2), ("be", 2), ("or", 1), ("not", 1)];
-    // It has to be compiled first.
+    // Allow time to compile the Java program.
     expect_counts_within(Duration::from_secs(180), &node, "counts", &words).await;
     expect_finals(&[("a", 0, 1), ("a", 10_000, 1), ("b", 10_000, 1)]).await;
     drop(java.stdin.take());
@@ -78,7 +78,7 @@ async fn an_application_of_kafka_streams_goes_on_in_rust() {
     let streams = options.commit_interval(Duration::from_millis(100)).start(application()).await.unwrap();
     let words = [("to", 3), ("be", 2), ("or", 1), ("not", 1), ("sleep", 1)];
     expect_counts(&node, "counts", &words).await;
-    // Windows that have closed are looked for once in a second, when a record comes.
+    // Let more than Kafka Streams' emit interval of one second pass.
     tokio::time::sleep(Duration::from_millis(1500)).await;
     write(&[(32_000, "a")]).await;
     let finals = [("a", 0, 1), ("a", 10_000, 1), ("b", 10_000, 1), ("a", 20_000, 2), ("b", 20_000, 1)];

@@ -1,5 +1,5 @@
-//! The join cases of Apache Kafka's own integration tests. They are data that lies beside the checkout, or in the folder that
-//! `OTTLA_CASES` names, and are skipped where they are absent.
+//! The join cases of Apache Kafka's integration tests. They are read from beside the checkout or from
+//! `OTTLA_CASES`, and are skipped if absent.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Instances of an application die, and so do brokers: nothing is missing afterwards, and with exactly once nothing is counted twice.
+//! Kills application instances and brokers. No record may be lost, and with exactly-once none may be counted
+//! twice.
 //!
 //! `KILLS=20 BROKERS=3 cargo test -p streams kills` takes a few minutes; without it there are three, and one broker.
 
@@ -22,7 +23,7 @@ fn totals() -> Topology {
     let builder = StreamsBuilder::new();
     let events = builder.stream::<String, String>("events");
     events.group_by_key().materialized("counts").count().to_stream().to("counts");
-    // The last one has to be the last one, whatever was processed twice.
+    // The latest value must be correct even if records are reprocessed.
     events
         .group_by(|key, _| key.cloned().unwrap_or_default())
         .materialized("last")
@@ -32,7 +33,7 @@ fn totals() -> Topology {
     builder.build().unwrap()
 }
 
-/// A process of the tests below.
+/// The application process that the tests below spawn.
 #[test]
 #[ignore = "it is started by the tests beside it"]
 fn instance() {
@@ -74,7 +75,7 @@ impl Instance {
         command.stdout(Stdio::null()).spawn().unwrap()
     }
 
-    /// kill -9, and up again with the same files.
+    /// Sends SIGKILL and restarts with the same state directory.
     fn crash(&mut self) {
         self.end();
         self.child = Self::run(&self.state, &self.servers, self.guarantee);
@@ -100,11 +101,11 @@ fn text(bytes: Option<bytes::Bytes>) -> String {
     String::from_utf8(bytes.unwrap().to_vec()).unwrap()
 }
 
-/// What came out.
+/// The application's output.
 struct Results {
     readers: (Consumer, Consumer),
     counted: BTreeMap<String, i64>,
-    /// How many counts there were: one for each event, unless it was counted twice.
+    /// The number of count updates: one per event, unless an event was processed twice.
     counts: i64,
     last: BTreeMap<String, String>,
 }
@@ -122,7 +123,8 @@ impl Results {
     }
 }
 
-/// Kills instances and brokers while they count; gives how many events there were, and what came out once nothing is missing.
+/// Kills instances and brokers during counting. Returns the expected counts, and the output once it is
+/// complete.
 async fn killed(guarantee: &'static str) -> Option<(BTreeMap<String, i64>, Results)> {
     let mut node = Node::cluster(number("BROKERS", 1))?;
     let kills = number("KILLS", 3);

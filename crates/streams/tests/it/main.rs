@@ -1,4 +1,4 @@
-//! The library from outside: against what Kafka Streams answers, and in the hands of somebody who writes an application.
+//! Integration tests of the public API, including comparisons with Kafka Streams.
 
 mod cluster;
 mod failures;

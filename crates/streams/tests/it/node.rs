@@ -12,7 +12,7 @@ use testkit::{eventually, eventually_async, free_port};
 /// A cluster; mostly one node.
 pub(crate) struct Node {
     program: PathBuf,
-    /// Goes with the nodes.
+    /// Deleted when the cluster is dropped.
     _data: tempfile::TempDir,
     brokers: Vec<Broker>,
     /// How many were killed so far.
@@ -26,12 +26,12 @@ struct Broker {
 }
 
 impl Node {
-    /// Nothing, with a word about it, where there is no binary.
+    /// Starts one node. Returns `None` and prints a notice if the binary is missing.
     pub(crate) fn start() -> Option<Self> {
         Self::cluster(1)
     }
 
-    /// So many nodes, each of them broker and controller.
+    /// Starts `count` nodes, each both broker and controller.
     pub(crate) fn cluster(count: usize) -> Option<Self> {
         let program = testkit::ottla_binary()?;
         let data = tempfile::tempdir().unwrap();
@@ -54,7 +54,7 @@ impl Node {
             );
             let file = data.path().join(format!("{id}.properties"));
             std::fs::write(&file, text).unwrap();
-            // Several controllers have to agree on whose cluster it is before they meet.
+            // Multiple controllers must be formatted with the same cluster id.
             let format = ["storage", "format", "--cluster-id", "b3R0bGEtc3RyZWFtcy0wMQ", "--config"];
             let formatted = Command::new(&program).args(format).arg(&file).output().unwrap();
             assert!(formatted.status.success(), "{}", String::from_utf8_lossy(&formatted.stderr));
@@ -70,7 +70,7 @@ impl Node {
         self.brokers.iter().map(address).collect::<Vec<_>>().join(",")
     }
 
-    /// kill -9 to one after the other, and up again with the same data.
+    /// Sends SIGKILL to the next node in turn, and restarts it with the same data.
     pub(crate) fn crash(&mut self) {
         let next = self.crashes % self.brokers.len();
         self.crashes += 1;
@@ -94,7 +94,7 @@ impl Node {
         self.send(records.into_iter().map(|(key, value)| Record::new(topic).key(key).value(value))).await;
     }
 
-    /// Records whose key says all, at these times.
+    /// Writes records with these timestamps and keys. Each value equals its key.
     pub(crate) async fn write_at(&self, topic: &str, records: &[(i64, &'static str)]) {
         self.send(
             records.iter().map(|(time, key)| Record::new(topic).key(*key).value(*key).timestamp(*time)),
@@ -144,7 +144,7 @@ impl Node {
         ends.values().map(|end| end.0 as usize).sum()
     }
 
-    /// Reads from the beginning; what transactions left open or aborted it does not see.
+    /// Returns a `read_committed` consumer at the start of the topic.
     pub(crate) async fn reader(&self, topic: &str) -> Consumer {
         let options = Consumer::builder(&self.address()).auto_offset_reset(AutoOffsetReset::Earliest);
         let mut consumer = options.isolation_level(IsolationLevel::ReadCommitted).build().await.unwrap();

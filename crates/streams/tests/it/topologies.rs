@@ -1,5 +1,5 @@
-//! The same topologies as `testdata/Topologies.java`, over the same records: `describe()` letter by letter, and every record of every
-//! topic, changelogs and repartition topics included, as Kafka Streams 4.3.0 wrote them.
+//! Runs the topologies of `testdata/Topologies.java` on the same input. `describe()` and every record of
+//! every topic, including internal topics, must match Kafka Streams 4.3.0.
 
 use std::fmt::Write;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use streams::{
 
 const GOLDEN: &str = include_str!("../../testdata/topologies.txt");
 
-/// Topic, key, value, timestamp; "clock" lets time pass.
+/// Topic, key, value and timestamp. The topic "clock" advances the wall clock.
 type Line = (&'static str, Option<&'static str>, Option<&'static str>, i64);
 
 const fn a(key: &'static str, value: &'static str, time: i64) -> Line {
@@ -106,7 +106,7 @@ fn turn(key: Option<&Text>, value: &Text) -> (Text, Text) {
     (value.clone(), maybe(key).to_owned())
 }
 
-/// Every fourth letter names no key.
+/// Every fourth letter has a null foreign key.
 fn foreign(value: &Text) -> Option<Text> {
     let number = value.as_bytes()[0] % 4;
     (number != 0).then(|| format!("k{number}"))
@@ -568,7 +568,7 @@ fn line(number: usize, topic: &str, record: &Raw) -> String {
     line
 }
 
-/// What the topology says of itself, and writes.
+/// Returns the topology's description and output.
 fn answer(name: &str, build: Build, nulls: bool) -> String {
     let builder = StreamsBuilder::new();
     build(&builder);
@@ -596,7 +596,7 @@ fn answer(name: &str, build: Build, nulls: bool) -> String {
     text
 }
 
-/// Kafka writes what a suppression holds back in the order of a hash set.
+/// Normalizes the order of suppression changelog records, which Kafka Streams writes in hash set order.
 fn in_one_order(text: &str) -> String {
     let mut lines: Vec<&str> = text.lines().collect();
     let place = |line: &str| {
