@@ -1,8 +1,8 @@
-//! Emits what `base` takes from the tables in `defs/`.
+//! Generates the error codes and config tables from `defs/`.
 
 use std::path::Path;
 
-/// Runs in the folder of the crate.
+/// Runs in the crate's directory.
 fn main() {
     let defs = Path::new("../../defs");
     codegen::output::write("configs.rs", codegen::configs::generate(&defs.join("configs")));

@@ -1,14 +1,14 @@
-//! Configs: what Kafka's configs are called, which values they take, and which value counts.
+//! Kafka's configs: their definitions, validation and precedence.
 //!
 //! ```text
 //!   defs/configs/*.def ──build──▶ BROKER TOPIC GROUP CLIENT_METRICS   (tables: name, type, default, check, doc)
-//!                                 BrokerConfig TopicConfig            (structs: what has an effect)
-//!   server.properties ──properties──▶ Properties ──NodeConfig::parse──▶ everything a start needs, checked
-//!   Layers{static, dynamic default, dynamic broker} + a topic's overrides ──▶ TopicConfig, or the answer of DescribeConfigs
+//!                                 BrokerConfig TopicConfig            (structs: the implemented configs)
+//!   server.properties ──properties──▶ Properties ──NodeConfig::parse──▶ validated startup configuration
+//!   Layers{static, dynamic default, dynamic broker} + topic overrides ──▶ TopicConfig, DescribeConfigs
 //! ```
 //!
-//! Text is looked up here alone: whoever runs reads fields of a struct. Invariant: a struct exists only with values that
-//! passed every check of their table.
+//! Configs are looked up by name only in this module; other code reads struct fields. Invariant: every value
+//! in such a struct has passed its table's validation.
 
 pub mod client_metrics;
 pub mod definition;

@@ -5,12 +5,12 @@
 
 use std::fmt;
 
-/// An error code as it stands in answers; 0 is no error.
+/// An error code in a response; 0 means no error.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ErrorCode(pub i16);
 
 impl ErrorCode {
-    /// Kafka's name, such as `NOT_LEADER_OR_FOLLOWER`; nothing for a code this version does not know.
+    /// Returns Kafka's name, such as `NOT_LEADER_OR_FOLLOWER`, or `None` for an unknown code.
     pub fn name(self) -> Option<&'static str> {
         self.row().map(|row| row.name)
     }
@@ -20,7 +20,7 @@ impl ErrorCode {
         self.row().is_some_and(|row| row.retriable)
     }
 
-    /// The text that stands for this code where nobody has a better one. Unknown codes share one text.
+    /// Returns the code's default message. Unknown codes share one message.
     pub fn message(self) -> &'static str {
         self.row().map_or(UNKNOWN_TEXT, |row| row.message)
     }

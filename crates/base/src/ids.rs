@@ -1,4 +1,4 @@
-//! Newtypes for every id, epoch and offset, so that none is taken for another.
+//! Newtypes for ids, epochs and offsets, so that they cannot be mixed up.
 //!
 //! All are plain numbers on the wire; the inner value is public because the protocol's structs carry raw numbers and
 //! handlers convert at their edge. `-1` is Kafka's "none" for most of them and is spelled as a constant here.

@@ -1,6 +1,7 @@
-//! The ground floor: nouns that every crate speaks.
+//! Basic types shared by all crates: ids, time, error codes and configs.
 //!
-//! Nothing here does I/O, reads a clock or knows a protocol message. A type moves here when three crates already speak it.
+//! This crate does no I/O, reads no clock and knows no protocol message. A type belongs here once three
+//! crates use it.
 
 pub mod config;
 pub mod error_code;

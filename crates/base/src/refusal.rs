@@ -1,20 +1,21 @@
-//! A refusal: what a client is told instead of a result.
+//! The error code and message of a response.
 
 use std::fmt;
 
 use crate::error_code::ErrorCode;
 
-/// An error code, with words where the code's own text does not say it all. A value inside results, not an error of ours.
+/// An error to return to a client: a code and an optional message. It is part of a response, not an internal
+/// failure.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refusal {
-    /// The code.
+    /// The error code.
     pub code: ErrorCode,
-    /// The same in words; `None` sends none.
+    /// The error message; `None` is sent as null.
     pub message: Option<String>,
 }
 
 impl Refusal {
-    /// A refusal in these words.
+    /// Creates an error with this message.
     pub fn new(code: ErrorCode, message: impl Into<String>) -> Self {
         Self { code, message: Some(message.into()) }
     }
@@ -24,13 +25,13 @@ impl Refusal {
         Self::new(ErrorCode::INVALID_REQUEST, message)
     }
 
-    /// A refusal in the code's own words.
+    /// Creates an error with the code's default message.
     pub fn of(code: ErrorCode) -> Self {
         Self::new(code, code.message())
     }
 }
 
-/// What a response says of an outcome.
+/// Converts a result to a response's error code and message.
 pub fn told(outcome: Result<(), Refusal>) -> (ErrorCode, Option<String>) {
     match outcome {
         Ok(()) => (ErrorCode::NONE, None),

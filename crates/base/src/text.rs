@@ -1,19 +1,19 @@
-//! People's text files: whatever wrote them, they read the same.
+//! Reads user-supplied text files in any common encoding.
 //!
 //! ```text
 //!   bytes ──decode──▶ text ──table::rows──▶ rows of cells
 //!     byte-order mark, UTF-16,      separator, quotes,
 //!     a Windows code page           blank rows
 //! ```
-//! Files that this program writes for itself have one form and need none of this.
+//! Files that Ottla writes itself have a fixed format and do not use this module.
 
 pub mod table;
 
-/// What Windows has where Latin-1 has control characters: 0x80 to 0x9f.
+/// The Windows-1252 characters for 0x80 to 0x9f, where Latin-1 has control characters.
 const WINDOWS_1252: &str = "€\u{81}‚ƒ„…†‡ˆ‰Š‹Œ\u{8d}Ž\u{8f}\u{90}‘’“”•–—˜™š›œ\u{9d}žŸ";
 
-/// The text of a file, without its byte-order mark. UTF-16 is known by that mark, or by the zeros that text never has; what
-/// is not UTF-8 is Western European, as Java takes properties to be.
+/// Decodes a file and strips its byte-order mark. UTF-16 is detected by the mark or by zero bytes. Invalid
+/// UTF-8 is read as Windows-1252, which extends the Latin-1 of Java properties files.
 pub fn decode(bytes: &[u8]) -> String {
     match *bytes {
         [0xef, 0xbb, 0xbf, ref rest @ ..] => narrow(rest),
@@ -39,13 +39,13 @@ fn western(byte: u8) -> char {
     }
 }
 
-/// UTF-16; half a character reads as U+FFFD.
+/// Decodes UTF-16. An unpaired surrogate becomes U+FFFD.
 fn wide(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> String {
     let units = bytes.as_chunks::<2>().0.iter().map(|pair| unit(*pair));
     char::decode_utf16(units).map(|letter| letter.unwrap_or(char::REPLACEMENT_CHARACTER)).collect()
 }
 
-/// The one of `names` that was most likely meant by `word`, if it is near enough to one.
+/// Returns the name that is most similar to `word`, if any is close enough to suggest.
 pub fn nearest<'a>(word: &str, names: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
     let plain = |text: &str| text.trim().to_lowercase().replace(['_', '-', ' '], ".");
     let word = plain(word);

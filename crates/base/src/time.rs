@@ -1,11 +1,12 @@
-//! Time as a value: the wall clock and the monotonic clock are different types, and both come in as arguments.
+//! Wall-clock and monotonic time as distinct types, passed as arguments.
 //!
-//! No crate below the roof reads a clock; the simulator therefore owns time.
+//! The deterministic crates never read a clock, so the simulator controls their time.
 
 use std::fmt;
 use std::time::Duration;
 
-/// Milliseconds since the Unix epoch, as record timestamps count. May jump; never measure a duration with it.
+/// Milliseconds since the Unix epoch, as in record timestamps. It may jump, so never measure a duration with
+/// it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct WallTime(pub i64);
 

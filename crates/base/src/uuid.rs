@@ -35,13 +35,13 @@ impl Uuid {
         &self.0
     }
 
-    /// Whether Kafka keeps this value for its own purposes, so that it must never be handed out.
+    /// Returns whether Kafka reserves this value, so that it must never be generated.
     pub const fn is_reserved(self) -> bool {
         self.as_u128() < 100
     }
 
-    /// A version-4 id from 128 random bits; `None` when Kafka would draw again: a reserved value, or one whose text
-    /// starts with `-` and would look like an option on a command line.
+    /// Creates a version-4 id from 128 random bits. Returns `None` where Kafka would generate another: for a
+    /// reserved value, or one whose text starts with `-` and would look like a command-line option.
     pub fn from_random(bits: u128) -> Option<Self> {
         const VERSION: u128 = 0xf << 76;
         const VARIANT: u128 = 0x3 << 62;
@@ -52,7 +52,7 @@ impl Uuid {
 
 impl fmt::Display for Uuid {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // 22 characters of 6 bits are 132 bits: the value stands left-aligned, the last 4 bits are 0.
+        // 22 characters of 6 bits are 132 bits: the value is left-aligned, and the last 4 bits are 0.
         let value = self.as_u128();
         let mut text = [0u8; 22];
         for (index, character) in text.iter_mut().enumerate() {

@@ -6,10 +6,10 @@ use super::properties::Properties;
 use super::tables::CLIENT_METRICS;
 use super::value::Value;
 
-/// How often clients may be asked to push, in milliseconds, both inclusive.
+/// The valid push intervals, in milliseconds.
 const INTERVAL_MS: std::ops::RangeInclusive<i64> = 100..=3_600_000;
 
-/// What a pattern may be matched with.
+/// The client attributes that a match pattern can select.
 const SELECTORS: [&str; 6] = [
     "client_id",
     "client_instance_id",
@@ -19,19 +19,19 @@ const SELECTORS: [&str; 6] = [
     "client_source_port",
 ];
 
-/// Why a subscription is refused: Kafka answers each with another error code.
+/// Why a subscription is rejected. Each variant has its own Kafka error code.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ClientMetricsError {
-    /// The request makes no sense: INVALID_REQUEST.
+    /// The request is malformed: INVALID_REQUEST.
     Request(String),
-    /// A value does not fit: INVALID_CONFIG.
+    /// A value is invalid: INVALID_CONFIG.
     Config(ConfigError),
 }
 
-/// Checks all that the subscription `name` has.
+/// Validates all configs of the subscription `name`.
 ///
 /// # Errors
-/// The first fault, in Kafka's words.
+/// The first error, with Kafka's message.
 pub fn check(name: &str, configs: &Properties) -> Result<(), ClientMetricsError> {
     use ClientMetricsError::{Config, Request};
     if name.is_empty() {
@@ -62,7 +62,8 @@ fn value<'a>(values: &'a Values, name: &str) -> Option<&'a Value> {
     CLIENT_METRICS.index(name).map(|index| values.at(index))
 }
 
-/// `SELECTOR=PATTERN`. The pattern is a regular expression of Java; here only its brackets are looked at.
+/// Checks `SELECTOR=PATTERN`. The pattern is a Java regular expression, of which only the brackets are
+/// validated.
 fn is_pattern(text: &str) -> bool {
     match text.split_once('=') {
         Some((selector, pattern)) => {

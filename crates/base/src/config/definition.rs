@@ -1,6 +1,6 @@
-//! The shape of a table of configs, and values checked against one.
+//! Config definitions, like Kafka's `ConfigDef`, and values validated against them.
 //!
-//! The variants here have the names that `codegen` emits.
+//! `codegen` emits the variant names of these enums.
 
 use super::error::ConfigError;
 use super::properties::Properties;
@@ -15,42 +15,43 @@ mod tests;
 pub struct Table {
     /// `broker`, `topic`, `group` or `client_metrics`.
     pub name: &'static str,
-    /// In the order in which values are checked.
+    /// The definitions, in validation order.
     pub definitions: &'static [Definition],
-    /// Places in `definitions`, sorted by name.
+    /// Indexes into `definitions`, sorted by name.
     pub(crate) by_name: &'static [usize],
 }
 
-/// One config.
+/// The definition of one config.
 #[derive(Debug)]
 pub struct Definition {
     /// Kafka's name.
     pub name: &'static str,
-    /// The part of the reference it stands in.
+    /// Its section in the config reference.
     pub section: &'static str,
     /// Its type.
     pub kind: Kind,
     /// Its value when it is not set.
     pub default: Default,
-    /// Which values of its type it takes.
+    /// Its validator.
     pub check: Check,
-    /// Whether a broker takes a new value while it runs. Meaningless outside the broker table.
+    /// Its dynamic update mode. Applies only to the broker table.
     pub mode: Mode,
-    /// Whether it may stand behind `listener.name.NAME.` for one listener.
+    /// Whether it can be overridden per listener, with the prefix `listener.name.NAME.`.
     pub listener: bool,
-    /// How much a person should care.
+    /// Its documented importance.
     pub importance: Importance,
-    /// For developers: described only where it was set.
+    /// Whether it is internal, and so described only if it is set.
     pub internal: bool,
-    /// Whether it has its effect here. Without it the value is accepted and checked, no more.
+    /// Whether it is implemented. If not, its value is validated but has no effect.
     pub built: bool,
-    /// Built for values given at the start alone: one that is set while the broker runs is kept and shown, no more.
+    /// Whether only the startup value takes effect. A dynamic update is stored and described, but not
+    /// applied.
     pub at_start: bool,
-    /// The configs of the same table that give one value between them, first one first; itself alone for most.
+    /// Its synonyms in the same table, in order of precedence. For most configs, only the config itself.
     pub chain: &'static [&'static str],
-    /// The broker configs that give a topic or group its value when it has none of its own, first one first.
+    /// The broker configs that supply the default for a topic or group, in order of precedence.
     pub inherits: &'static [Inherited],
-    /// What it means.
+    /// Its documentation.
     pub doc: &'static str,
 }
 
@@ -69,60 +70,60 @@ pub enum Kind {
     Long,
     /// A Java double.
     Double,
-    /// Text between commas.
+    /// A comma-separated list.
     List,
     /// The name of a Java class.
     Class,
-    /// Text that is never shown.
+    /// A sensitive string, which is never displayed.
     Password,
 }
 
-/// A default.
+/// A config's default value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Default {
-    /// There is none: it must be set.
+    /// No default: the config must be set.
     Required,
-    /// Not set is a value.
+    /// The default is null.
     Null,
     /// This text, as Kafka prints it.
     Text(&'static str),
 }
 
-/// Which values of its type a config takes.
+/// A config's validator.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Check {
-    /// All of them.
+    /// Any value of the type.
     Any,
-    /// Whole numbers within bounds, both inclusive, or one beside them.
+    /// An integer within inclusive bounds, or one special value.
     Integer {
-        /// The smallest.
+        /// The minimum.
         least: i64,
-        /// The largest.
+        /// The maximum.
         most: Option<i64>,
-        /// The one beside them.
+        /// A value that is also valid outside the bounds.
         or: Option<i64>,
     },
     /// Doubles within bounds, both inclusive.
     Double {
-        /// The smallest.
+        /// The minimum.
         least: f64,
-        /// The largest.
+        /// The maximum.
         most: Option<f64>,
     },
     /// One of these strings.
     OneOf {
         /// The strings, in the order in which Kafka lists them.
         values: &'static [&'static str],
-        /// Whether capitals and small letters are the same.
+        /// Whether the comparison is case-insensitive.
         any_case: bool,
     },
     /// Not the empty string.
     NotEmpty,
-    /// A list without blank entries; doubled entries count once.
+    /// A list without blank entries. Duplicates are removed.
     List {
-        /// The entries it takes; all when empty.
+        /// The valid entries; empty allows any.
         values: &'static [&'static str],
-        /// Whether it may have no entry.
+        /// Whether the list may be empty.
         empty: bool,
     },
     /// `ID@HOST:PORT` entries.
@@ -135,39 +136,39 @@ pub enum Check {
     OffsetReset,
 }
 
-/// Whether a config takes a new value while the broker runs.
+/// A broker config's dynamic update mode.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mode {
-    /// No: after a restart.
+    /// Read-only: an update needs a restart.
     Static,
-    /// Yes, for all brokers at once or for one.
+    /// Cluster-wide: can be updated as a cluster default or per broker.
     Cluster,
-    /// Yes, for one broker at a time.
+    /// Can be updated per broker only.
     PerBroker,
 }
 
-/// How much a person should care about a config.
+/// A config's documented importance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Importance {
-    /// Look at it first.
+    /// High importance.
     High,
-    /// In between.
+    /// Medium importance.
     Medium,
-    /// For special needs.
+    /// Low importance.
     Low,
 }
 
-/// A broker config that gives a topic or group its value.
+/// A broker config that supplies the default of a topic or group config.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Inherited {
     /// The broker config.
     pub name: &'static str,
-    /// What its number is multiplied with: hours into milliseconds.
+    /// The unit conversion factor, for example from hours to milliseconds.
     pub factor: i64,
 }
 
 impl Inherited {
-    /// The broker config's text in the unit of the config that inherits it.
+    /// Converts the broker config's value to the unit of the inheriting config.
     pub fn convert(&self, text: &str) -> String {
         match (self.factor, super::value::trim(text).parse::<i64>()) {
             (1, _) | (_, Err(_)) => text.to_owned(),
@@ -177,20 +178,20 @@ impl Inherited {
 }
 
 impl Definition {
-    /// Why it has no effect, if that is not for want of a feature. The reason ends its description.
+    /// Returns why the config does not apply to Ottla, if its documentation ends with such a reason.
     pub fn not_applicable(&self) -> Option<&'static str> {
         self.doc.split_once(" Not applicable to Ottla: ")?.1.strip_suffix('.')
     }
 
-    /// Whether the value is never shown.
+    /// Returns whether the value must never be displayed.
     pub fn sensitive(&self) -> bool {
         self.kind == Kind::Password
     }
 
-    /// Reads and checks a value.
+    /// Parses and validates a value.
     ///
     /// # Errors
-    /// When it does not fit, in Kafka's words.
+    /// The value is invalid. The message matches Kafka's.
     pub fn parse(&self, text: &str) -> Result<Value, ConfigError> {
         let shown = if self.sensitive() { "[hidden]" } else { text };
         let mut value =
@@ -199,10 +200,10 @@ impl Definition {
         Ok(value)
     }
 
-    /// The default as a value; nothing for a required config.
+    /// Returns the parsed default, or `None` for a required config.
     ///
     /// # Panics
-    /// When the table holds a default that does not fit: a test reads every one.
+    /// If the table's default is invalid. A test parses every default.
     pub fn default_value(&self) -> Option<Value> {
         match self.default {
             Default::Required => None,
@@ -216,7 +217,7 @@ impl Definition {
 }
 
 impl Table {
-    /// The place of a config in `definitions`.
+    /// Returns a config's index in `definitions`.
     pub fn index(&self, name: &str) -> Option<usize> {
         let place = self.by_name.binary_search_by_key(&name, |&index| self.definitions[index].name).ok()?;
         Some(self.by_name[place])
@@ -234,11 +235,11 @@ impl Table {
             .filter(|definition| !definition.built && definition.not_applicable().is_none())
     }
 
-    /// Reads and checks every config of this table that `properties` sets; the others get their defaults. Names that
-    /// are not in the table are left to the caller.
+    /// Parses and validates this table's configs in `properties`, with defaults for those not set. Unknown
+    /// names are left to the caller.
     ///
     /// # Errors
-    /// The first fault in the table's order, in Kafka's words.
+    /// The first error in table order, with Kafka's message.
     pub fn parse(&self, properties: &Properties) -> Result<Values, ConfigError> {
         self.parse_with(|definition| properties.get(definition.name).cloned())
     }
@@ -246,7 +247,7 @@ impl Table {
     /// As [`Table::parse`], with the text of each config from `text`.
     ///
     /// # Errors
-    /// The first fault in the table's order, in Kafka's words.
+    /// The first error in table order, with Kafka's message.
     pub fn parse_with(
         &self,
         mut text: impl FnMut(&'static Definition) -> Option<String>,
@@ -276,7 +277,7 @@ impl Values {
         self.table
     }
 
-    /// The value at a place of the table's `definitions`.
+    /// Returns the value at an index of the table's `definitions`.
     pub fn at(&self, index: usize) -> &Value {
         &self.values[index]
     }

@@ -1,7 +1,7 @@
-//! Broker configs that are set while the broker runs: which may be, and which values.
+//! Validation of dynamic broker config updates.
 //!
-//! The order of the checks and their sentences are Kafka's. Invariant: what passes here can be followed by the broker
-//! whose layers were given, so nothing is stored that it would have to ignore.
+//! The order of the checks and their messages match Kafka. Invariant: a broker with the given layers can
+//! apply any update that passes, so no invalid config is stored.
 
 use super::definition::{Kind, Mode};
 use super::error::ConfigError;
@@ -14,16 +14,16 @@ use super::value::{Value, trim};
 #[cfg(test)]
 mod tests;
 
-/// Whose configs are set.
+/// The scope of a dynamic update.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scope {
-    /// Those of every broker that has none of its own.
+    /// The cluster-wide default.
     AllBrokers,
-    /// Those of one broker.
+    /// A single broker.
     OneBroker,
 }
 
-/// What files and keys of TLS are named by: one listener's may be reloaded, those of all may not.
+/// TLS store and key configs, which can be updated only with a listener prefix.
 const RELOADED_PER_LISTENER: [&str; 10] = [
     "ssl.key.password",
     "ssl.keystore.certificate.chain",
@@ -37,14 +37,14 @@ const RELOADED_PER_LISTENER: [&str; 10] = [
     "ssl.truststore.type",
 ];
 
-/// What may be set for a listener of all brokers.
+/// The listener configs that can be set as a cluster-wide default.
 const CLUSTER_PER_LISTENER: [&str; 3] =
     ["max.connection.creation.rate", "max.connections", "num.network.threads"];
 
-/// The limits of single addresses.
+/// The per-address connection limits.
 const OVERRIDES: &str = "max.connections.per.ip.overrides";
 
-/// Pools of threads, which may at most double or halve in one step.
+/// Thread pool sizes, which one update may at most double or halve.
 const POOLS: [&str; 5] = [
     "background.threads",
     "num.io.threads",
@@ -53,10 +53,10 @@ const POOLS: [&str; 5] = [
     "num.replica.fetchers",
 ];
 
-/// Checks the configs `proposed` for `scope`, all that it would have, on a broker with these layers.
+/// Validates `proposed`, the complete set of dynamic configs for `scope`, on a broker with these layers.
 ///
 /// # Errors
-/// The first fault.
+/// The first error.
 pub fn check(layers: &Layers, proposed: &Properties, scope: Scope) -> Result<(), ConfigError> {
     check_values(proposed, scope)?;
     check_together(layers, &with_proposed(layers, proposed, scope))
@@ -75,7 +75,7 @@ pub fn with_proposed(layers: &Layers, proposed: &Properties, scope: Scope) -> La
 /// The part of [`check`] that does not depend on the broker's other configs.
 ///
 /// # Errors
-/// The first fault.
+/// The first error.
 pub fn check_values(proposed: &Properties, scope: Scope) -> Result<(), ConfigError> {
     let is_static = |name: &str| BROKER.get(name).is_some_and(|definition| definition.mode == Mode::Static);
     refuse(proposed, is_static, "Cannot update these configs dynamically")?;
@@ -104,7 +104,7 @@ fn refuse(
     Err(ConfigError::Rule(format!("{sentence}: [{}]", names.join(", "))))
 }
 
-/// The config behind `listener.name.NAME.`, or the name itself.
+/// Strips a `listener.name.NAME.` prefix, if there is one.
 fn base_name(name: &str) -> &str {
     let behind = name.strip_prefix("listener.name.").and_then(|rest| rest.split_once('.'));
     behind.map_or(name, |(_, base)| base)
@@ -129,12 +129,12 @@ fn check_value(name: &str, text: &str) -> Result<(), ConfigError> {
     }
 }
 
-/// What the configs mean together, and what running parts say to the change.
+/// Validates the configs in combination, and applies the checks of Kafka's reconfigurable components.
 fn check_together(now: &Layers, next: &Layers) -> Result<(), ConfigError> {
     check_overrides(proposed(next, OVERRIDES))?;
     let current = NodeConfig::parse(now.effective())?;
     let wanted = NodeConfig::parse(next.effective()).map_err(|error| match error {
-        // What is wrong with a single config has its own sentence, what configs break together is a requirement.
+        // As in Kafka, only errors that involve several configs get the prefix "requirement failed".
         ConfigError::Rule(sentence) if !sentence.starts_with("Error ") => {
             ConfigError::Rule(format!("requirement failed: {sentence}"))
         }
@@ -166,7 +166,7 @@ fn proposed<'a>(layers: &'a Layers, name: &str) -> &'a str {
     set.into_iter().find_map(|layer| layer.get(name)).map_or("", String::as_str)
 }
 
-/// The sentences of Java's own parsing; those at the start say more.
+/// Validates connection limit overrides with Java's parse errors. The messages at startup are more detailed.
 fn check_overrides(text: &str) -> Result<(), ConfigError> {
     let rule = |sentence: String| Err(ConfigError::Rule(sentence));
     let text = text.trim_end_matches(',');
@@ -188,7 +188,7 @@ fn check_overrides(text: &str) -> Result<(), ConfigError> {
     Ok(())
 }
 
-/// Kafka shows the exception in which its parts refuse a value.
+/// Formats an error as Kafka does, including the exception's class name.
 fn refused(sentence: &str) -> ConfigError {
     ConfigError::Rule(format!(
         "Invalid value org.apache.kafka.common.config.ConfigException: {sentence} for configuration Invalid dynamic \
@@ -252,7 +252,7 @@ fn check_connections(before: &Properties, after: &Properties) -> Result<(), Conf
     Ok(())
 }
 
-/// What stays on local disk is part of what is retained.
+/// Checks that local retention does not exceed total retention.
 fn check_local_retention(after: &Properties) -> Result<(), ConfigError> {
     const SAME: i64 = -2;
     let minutes = || number("log.retention.minutes", after).map(|minutes| minutes * 60_000);

@@ -1,17 +1,17 @@
-//! Why a config was refused, in Kafka's words where clients see them.
+//! Config errors. Messages that reach clients match Kafka's.
 
 use std::fmt;
 
-/// A refused config. `Display` is the sentence for a person, and for the answer to a client.
+/// A config error. Its `Display` text is used both for operators and in responses.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ConfigError {
-    /// The value does not fit the config.
+    /// The value is invalid for the config.
     Invalid {
         /// The config.
         name: String,
-        /// The value as it was given, or as it was understood where a bound refused it.
+        /// The value as given, or as parsed if it is out of bounds.
         value: String,
-        /// What is wrong with it, as a clause without a full stop.
+        /// The reason, as a clause without a full stop.
         why: String,
     },
     /// A config without default is not set.
@@ -26,19 +26,19 @@ pub enum ConfigError {
         /// The name.
         name: String,
     },
-    /// Configs contradict each other, or one breaks a rule that has its own sentence.
+    /// Configs conflict, or one violates a rule with its own message.
     Rule(String),
-    /// A properties file cannot be read as one.
+    /// A properties file is malformed.
     Syntax {
         /// The line, from 1.
         line: usize,
-        /// What is wrong there.
+        /// The reason.
         why: String,
     },
 }
 
 impl ConfigError {
-    /// A value that does not fit.
+    /// Creates an error for an invalid value.
     pub fn invalid(name: &str, value: impl Into<String>, why: impl Into<String>) -> Self {
         Self::Invalid { name: name.to_owned(), value: value.into(), why: why.into() }
     }

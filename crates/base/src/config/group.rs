@@ -1,11 +1,11 @@
-//! The configs that a group is altered with.
+//! Validation of group configs.
 
 use super::error::ConfigError;
 use super::layers::Layers;
 use super::properties::Properties;
 use super::tables::{BROKER, GROUP};
 
-/// A group's config, and the broker's configs that bound it.
+/// A group config, and the broker configs that set its minimum and maximum.
 struct Bounds {
     name: &'static str,
     least: Option<&'static str>,
@@ -16,7 +16,7 @@ const fn between(name: &'static str, least: &'static str, most: &'static str) ->
     Bounds { name, least: Some(least), most: Some(most) }
 }
 
-/// In the order in which Kafka looks.
+/// In Kafka's validation order.
 const BOUNDS: [Bounds; 13] = [
     between(
         "consumer.heartbeat.interval.ms",
@@ -140,10 +140,10 @@ pub fn check_dead_letter_topic(name: &str, prefix: &str) -> Result<(), ConfigErr
     }
 }
 
-/// Checks all that a group overrides, on a broker with these layers.
+/// Validates a group's config overrides, on a broker with these layers.
 ///
 /// # Errors
-/// The first fault, in Kafka's words.
+/// The first error, with Kafka's message.
 pub fn check(overrides: &Properties, layers: &Layers) -> Result<(), ConfigError> {
     if let Some(name) = overrides.keys().find(|name| GROUP.index(name).is_none()) {
         return Err(ConfigError::Unknown { table: "group", name: name.clone() });

@@ -1,4 +1,4 @@
-//! Values of configs that have a type of their own.
+//! Dedicated types for config values.
 
 use std::fmt;
 
@@ -55,13 +55,13 @@ impl Field for TopicCompression {
     }
 }
 
-/// `message.timestamp.type`: whose clock stamps a record.
+/// `message.timestamp.type`: the source of a record's timestamp.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum TimestampType {
-    /// The producer's.
+    /// The timestamp set by the producer.
     #[default]
     CreateTime,
-    /// The broker's, at append.
+    /// The broker's time at append.
     LogAppendTime,
 }
 
@@ -75,7 +75,7 @@ impl Field for TimestampType {
     }
 }
 
-/// A value that is printed nowhere.
+/// A secret that is redacted when printed.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Password(String);
 

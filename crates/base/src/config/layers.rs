@@ -1,11 +1,11 @@
-//! Which value of a config counts, and where it came from.
+//! Config precedence: resolves each config's effective value and its source.
 //!
 //! ```text
 //!   a topic's override → dynamic, this broker → dynamic, all brokers → server.properties → default
 //! ```
 //!
-//! Within one layer the configs of a chain stand in for each other: `log.retention.ms` before `log.retention.minutes`
-//! before `log.retention.hours`. Invariant: what [`Layers::topic_config`] gives is what the description says.
+//! Within a layer, synonyms take precedence in chain order: `log.retention.ms`, then `log.retention.minutes`,
+//! then `log.retention.hours`. Invariant: [`Layers::topic_config`] and DescribeConfigs agree.
 
 use super::definition::{Default, Definition, Kind, Table, Values};
 use super::error::ConfigError;
@@ -20,25 +20,25 @@ mod tests;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(i8)]
 pub enum ConfigSource {
-    /// The topic's own.
+    /// A topic override.
     Topic = 1,
     /// Set at run time for this broker.
     DynamicBroker = 2,
     /// Set at run time for all brokers.
     DynamicDefaultBroker = 3,
-    /// From `server.properties` or an override at the start.
+    /// From `server.properties` or a command-line override.
     StaticBroker = 4,
-    /// Nobody set it.
+    /// The default value.
     Default = 5,
     /// A logger's level.
     DynamicBrokerLogger = 6,
-    /// The client metrics subscription's own.
+    /// A client metrics subscription's config.
     ClientMetrics = 7,
-    /// The group's own.
+    /// A group override.
     Group = 8,
 }
 
-/// What a broker was configured with, layer by layer, as text.
+/// A broker's static and dynamic configs, unparsed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Layers {
     /// `server.properties` and the overrides of the command line.
@@ -54,11 +54,11 @@ pub struct Layers {
 pub struct CreatedConfig {
     /// The config.
     pub name: &'static str,
-    /// Its text, as it was given. Nothing: it is not set, or never shown.
+    /// Its unparsed value; `None` if it is unset or sensitive.
     pub value: Option<String>,
-    /// Where the text came from.
+    /// The source of the value.
     pub source: ConfigSource,
-    /// Whether it is never shown.
+    /// Whether the value is sensitive.
     pub sensitive: bool,
 }
 
@@ -67,28 +67,28 @@ pub struct CreatedConfig {
 pub struct DescribedConfig {
     /// The config.
     pub name: String,
-    /// Its value as it was understood. Nothing: it is not set, or never shown.
+    /// Its normalized value; `None` if it is unset or sensitive.
     pub value: Option<String>,
-    /// Whether it takes no new value at run time.
+    /// Whether it cannot be updated dynamically.
     pub read_only: bool,
     /// Where the value came from.
     pub source: ConfigSource,
-    /// Whether it is never shown.
+    /// Whether the value is sensitive.
     pub sensitive: bool,
-    /// Every layer's value, the one that counts first.
+    /// Its value in each layer, in order of precedence.
     pub synonyms: Vec<Synonym>,
-    /// Its type; nothing for a name that is not a config of Kafka.
+    /// Its type; `None` for an unknown config.
     pub kind: Option<Kind>,
-    /// What it means.
+    /// Its documentation.
     pub documentation: Option<&'static str>,
 }
 
 /// One layer's value of a described config.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Synonym {
-    /// The config that the layer sets; it may be another one of the chain.
+    /// The name set in that layer, which may be a synonym.
     pub name: String,
-    /// Its text. Nothing: it is never shown.
+    /// Its unparsed value; `None` if it is sensitive.
     pub value: Option<String>,
     /// The layer.
     pub source: ConfigSource,
@@ -100,31 +100,31 @@ impl Layers {
         Self { static_broker, ..Self::default() }
     }
 
-    /// Whether the file of this broker says something of a config.
+    /// Returns whether the config is set in the static configuration.
     pub fn is_in_file(&self, name: &str) -> bool {
         self.static_broker.contains_key(name)
     }
 
-    /// What counts for this broker.
+    /// Returns the effective broker config.
     ///
     /// # Errors
-    /// When a value does not fit.
+    /// A value is invalid.
     pub fn broker_config(&self) -> Result<BrokerConfig, ConfigError> {
         Ok(BrokerConfig::of(&BROKER.parse(&self.effective())?))
     }
 
-    /// What counts for a topic with these overrides.
+    /// Returns the effective config of a topic with these overrides.
     ///
     /// # Errors
-    /// When a value does not fit.
+    /// A value is invalid.
     pub fn topic_config(&self, overrides: &Properties) -> Result<TopicConfig, ConfigError> {
         Ok(TopicConfig::of(&self.topic_values(overrides)?))
     }
 
-    /// What counts for a group with these overrides.
+    /// Returns the effective config of a group with these overrides.
     ///
     /// # Errors
-    /// When a value does not fit.
+    /// A value is invalid.
     pub fn group_config(&self, overrides: &Properties) -> Result<GroupConfig, ConfigError> {
         Ok(GroupConfig::of(&self.inheriting(&GROUP, overrides)?))
     }
@@ -174,7 +174,7 @@ impl Layers {
         self.describe_resource(&CLIENT_METRICS, overrides, ConfigSource::ClientMetrics)
     }
 
-    /// What a resource overrides comes first, then what the broker gives it.
+    /// Describes a resource. Its overrides take precedence over values inherited from the broker.
     fn describe_resource(
         &self,
         table: &'static Table,
@@ -191,7 +191,7 @@ impl Layers {
             }
             match (definition.inherits.first(), definition.default) {
                 (Some(first), _) => synonyms.extend(self.synonyms(first.name)),
-                // Of what no broker config gives a value, Kafka tells the default for groups alone.
+                // If a config has no broker synonym, Kafka lists its default as a synonym only for groups.
                 (None, Default::Text(default)) if source == ConfigSource::Group => {
                     let (name, value) = (definition.name.to_owned(), Some(default.to_owned()));
                     synonyms.push(Synonym { name, value, source: ConfigSource::Default });
@@ -230,7 +230,8 @@ impl Layers {
         self.dynamic_default.iter().map(describe).collect()
     }
 
-    /// The text that a broker config gives to a topic config, in the topic config's unit, and its layer.
+    /// Returns the source and value that a topic config inherits from the broker, converted to the topic
+    /// config's unit.
     pub(crate) fn inherited(&self, definition: &Definition) -> Option<(ConfigSource, String)> {
         for (layer, source) in self.layers() {
             for inherited in definition.inherits {
@@ -250,8 +251,8 @@ impl Layers {
         ]
     }
 
-    /// Every layer's value of a broker config and those of its chain, from the first that is the config itself: a
-    /// config that merely stands in is not shown in front.
+    /// Returns the values of a broker config and its synonyms in all layers. The list starts at the first
+    /// entry for the config itself; synonyms before it are omitted.
     fn synonyms(&self, name: &str) -> Vec<Synonym> {
         let family = family(name);
         let mut synonyms = Vec::new();
@@ -274,7 +275,8 @@ impl Layers {
         synonyms
     }
 
-    /// What was set of a number for single listeners (`listener.name.NAME.…`), by their names in capitals.
+    /// Returns the per-listener overrides (`listener.name.NAME.…`) of a numeric config, by upper-case
+    /// listener name.
     pub fn of_listeners(&self, config: &str) -> Vec<(String, i64)> {
         let effective = self.effective();
         let set = effective.iter().filter(|(name, _)| behind_listener(name) == Some(config));
@@ -285,8 +287,8 @@ impl Layers {
         .collect()
     }
 
-    /// One layer out of the three. A config set in a higher one drops its whole chain from the lower ones, so that
-    /// `log.retention.hours` reads as its default once `log.retention.ms` is set at run time: Kafka does the same.
+    /// Merges the three layers. As in Kafka, a config in a higher layer removes all its synonyms from lower
+    /// layers: `log.retention.hours` reverts to its default once `log.retention.ms` is set dynamically.
     pub fn effective(&self) -> Properties {
         let mut effective = self.static_broker.clone();
         for layer in [&self.dynamic_default, &self.dynamic_broker] {
@@ -301,7 +303,7 @@ impl Layers {
     }
 }
 
-/// A broker's negative retention is unlimited, whatever the number; a topic's own must be -1.
+/// Normalizes an inherited retention: any negative broker value means unlimited, but a topic's must be -1.
 fn understood(definition: &Definition, inherited: String) -> String {
     let negative = trim(&inherited).parse::<i64>().is_ok_and(|number| number < 0);
     if definition.name == "retention.ms" && negative { "-1".to_owned() } else { inherited }
@@ -311,7 +313,7 @@ fn by_name(table: &'static Table) -> impl Iterator<Item = &'static Definition> {
     table.by_name.iter().map(|&index| &table.definitions[index])
 }
 
-/// The configs that stand in for this one: its chain, or for `listener.name.NAME.x` that and `x`.
+/// Returns a config's synonyms: its chain, or for `listener.name.NAME.x` that name and `x`.
 fn family(name: &str) -> Vec<&str> {
     match BROKER.get(name) {
         Some(definition) => definition.chain.to_vec(),
@@ -319,13 +321,13 @@ fn family(name: &str) -> Vec<&str> {
     }
 }
 
-/// The config behind `listener.name.NAME.`.
+/// Strips the `listener.name.NAME.` prefix, or returns `None` if there is none.
 fn behind_listener(name: &str) -> Option<&str> {
     let (_, config) = name.strip_prefix("listener.name.")?.split_once('.')?;
     Some(config)
 }
 
-/// The definition of a broker config, also behind a listener's prefix.
+/// Returns the definition of a broker config, with or without a listener prefix.
 fn definition_behind(name: &str) -> Option<&'static Definition> {
     BROKER.get(name).or_else(|| BROKER.get(behind_listener(name)?))
 }
@@ -351,7 +353,7 @@ fn described(
         value: shown(definition, text),
         read_only,
         source: synonyms.first().map_or(ConfigSource::Default, |synonym| synonym.source),
-        // What nobody knows may be anything.
+        // An unknown config could be a secret.
         sensitive: definition.is_none_or(Definition::sensitive),
         synonyms,
         kind: definition.map(|definition| definition.kind),
@@ -359,7 +361,7 @@ fn described(
     }
 }
 
-/// The value as it was understood, or the default; nothing for what is never shown.
+/// Returns the normalized value or the default; `None` for a sensitive or unknown config.
 fn shown(definition: Option<&'static Definition>, text: Option<&String>) -> Option<String> {
     let definition = definition.filter(|definition| !definition.sensitive())?;
     match text.map(|text| definition.parse(text)) {
@@ -370,7 +372,7 @@ fn shown(definition: Option<&'static Definition>, text: Option<&String>) -> Opti
     }
 }
 
-/// The text as it was given; nothing for what is never shown.
+/// Returns the unparsed value; `None` for a sensitive or unknown config.
 fn shown_raw(definition: Option<&'static Definition>, text: &str) -> Option<String> {
     definition.filter(|definition| !definition.sensitive()).map(|_| text.to_owned())
 }

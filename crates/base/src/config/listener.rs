@@ -1,7 +1,7 @@
-//! Listeners: where a node takes connections, and what it tells others to dial.
+//! Parsing of listeners and advertised listeners.
 //!
-//! `NAME://HOST:PORT`; the name is written in capitals and its security protocol comes from
-//! `listener.security.protocol.map`. An empty host is every address.
+//! The syntax is `NAME://HOST:PORT`. The name is upper-cased, and `listener.security.protocol.map` gives its
+//! security protocol. An empty host binds all interfaces.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -13,40 +13,40 @@ use crate::ids::NodeId;
 /// A listener, or its advertised address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Listener {
-    /// The name in capitals.
+    /// The upper-case listener name.
     pub name: String,
-    /// A host name or address, without the brackets around an IPv6 address. Nothing: every address of this machine.
+    /// A host name or address, without IPv6 brackets. `None` binds all interfaces.
     pub host: Option<String>,
     /// The port; 0 lets the system choose one.
     pub port: u16,
-    /// How its connections are secured.
+    /// Its security protocol.
     pub security_protocol: SecurityProtocol,
 }
 
 impl Listener {
-    /// The host, if that is one machine's: `0.0.0.0` and `[::]` stand for every address.
+    /// Returns the host, unless it is absent or a wildcard address (`0.0.0.0` or `[::]`).
     pub fn named_host(&self) -> Option<&str> {
         let is_any = |host: &&str| host.parse::<IpAddr>().is_ok_and(|address| address.is_unspecified());
         self.host.as_deref().filter(|host| !is_any(host))
     }
 }
 
-/// How the connections of a listener are secured. The discriminants are Kafka's ids.
+/// A listener's security protocol. The discriminants are Kafka's ids.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(i16)]
 pub enum SecurityProtocol {
-    /// Not at all.
+    /// No encryption or authentication.
     Plaintext = 0,
     /// TLS.
     Ssl = 1,
-    /// SASL in the clear.
+    /// SASL without encryption.
     SaslPlaintext = 2,
     /// SASL over TLS.
     SaslSsl = 3,
 }
 
 impl SecurityProtocol {
-    /// All of them.
+    /// All security protocols.
     pub const ALL: [Self; 4] = [Self::Plaintext, Self::Ssl, Self::SaslPlaintext, Self::SaslSsl];
 
     /// Kafka's name for it.
@@ -69,7 +69,7 @@ impl SecurityProtocol {
         matches!(self, Self::SaslPlaintext | Self::SaslSsl)
     }
 
-    /// Reads a name, in any case.
+    /// Parses a name, case-insensitively.
     pub fn by_name(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|protocol| protocol.name().eq_ignore_ascii_case(name))
     }
@@ -89,7 +89,7 @@ impl fmt::Display for Listener {
     }
 }
 
-/// A host and a port to dial.
+/// A host and port to connect to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HostPort {
     /// A host name or address, without the brackets around an IPv6 address.
@@ -103,11 +103,11 @@ pub struct HostPort {
 pub struct Voter {
     /// The voter's node id.
     pub id: NodeId,
-    /// Where its controller listener is.
+    /// The address of its controller listener.
     pub address: HostPort,
 }
 
-/// `listener.security.protocol.map`, with listener names in capitals. Of a name that stands twice the last counts.
+/// `listener.security.protocol.map`, with upper-case listener names. The last of duplicate entries wins.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ProtocolMap(Vec<(String, SecurityProtocol)>);
 
@@ -137,16 +137,17 @@ impl ProtocolMap {
         self.0.iter().rev().find(|(name, _)| name == listener).map(|&(_, protocol)| protocol)
     }
 
-    /// Adds a listener in the clear.
+    /// Maps a listener to PLAINTEXT.
     pub(crate) fn add_plaintext(&mut self, listener: &str) {
         self.0.push((listener.to_uppercase(), SecurityProtocol::Plaintext));
     }
 }
 
-/// Reads the entries of `listeners` (`distinct_ports`: two on one port must be IPv4 and IPv6) or `advertised.listeners`.
+/// Parses `listeners` or `advertised.listeners`. With `distinct_ports`, two listeners may share a port only
+/// if one is IPv4 and the other IPv6.
 ///
 /// # Errors
-/// The sentence that Kafka refuses them with.
+/// An entry is invalid. The message matches Kafka's.
 pub fn listeners(
     entries: &[String],
     protocols: &ProtocolMap,
@@ -217,7 +218,7 @@ fn check_ports(listeners: &[Listener], all: &str) -> Result<(), String> {
 /// Reads an entry of `controller.quorum.bootstrap.servers`.
 ///
 /// # Errors
-/// The sentence that Kafka refuses it with.
+/// The entry is invalid. The message matches Kafka's.
 pub fn host_port(entry: &str) -> Result<HostPort, ConfigError> {
     split_host_port(entry).ok_or_else(|| {
         ConfigError::Rule(format!(
@@ -230,7 +231,7 @@ pub fn host_port(entry: &str) -> Result<HostPort, ConfigError> {
 /// Reads an entry of `controller.quorum.voters`.
 ///
 /// # Errors
-/// The sentence that Kafka refuses it with.
+/// The entry is invalid. The message matches Kafka's.
 pub fn voter(entry: &str) -> Result<Voter, ConfigError> {
     const FORM: &str = "Each entry should be in the form `{id}@{host}:{port}`.";
     let rule = |sentence: String| Err(ConfigError::Rule(sentence));

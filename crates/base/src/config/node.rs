@@ -1,7 +1,7 @@
-//! Everything a start needs from `server.properties`, checked.
+//! A node's validated startup configuration, from `server.properties`.
 //!
-//! The checks are those of Kafka's config class, in its order and with its sentences. Invariant: a `NodeConfig` has at
-//! least one listener for each of its roles, and every listener has a security protocol.
+//! The checks, their order and their messages match `KafkaConfig`. Invariant: a `NodeConfig` has at least one
+//! listener per role, and every listener has a security protocol.
 
 use super::definition::Values;
 use super::error::ConfigError;
@@ -17,13 +17,13 @@ mod rules;
 #[cfg(test)]
 mod tests;
 
-/// Where a node without configuration keeps its data.
+/// The data directory of a node without a configuration.
 pub const DATA: &str = "./ottla-data";
 
-/// What a node was started with.
+/// A node's startup configuration.
 #[derive(Clone, Debug)]
 pub struct NodeConfig {
-    /// The plain configs.
+    /// The typed broker configs.
     pub broker: BrokerConfig,
     /// `node.id`.
     pub node_id: NodeId,
@@ -31,15 +31,16 @@ pub struct NodeConfig {
     pub roles: Roles,
     /// Every listener to bind, in the order of `listeners`.
     pub listeners: Vec<Listener>,
-    /// `advertised.listeners`. Nothing: not configured, a client is told the address that it dialled.
+    /// `advertised.listeners`. If `None`, each client is given the address that it connected to.
     pub advertised_listeners: Option<Vec<Listener>>,
-    /// The controllers' part of it.
+    /// The advertised controller listeners.
     pub advertised_controllers: Vec<Listener>,
-    /// What other nodes call this machine where neither config names a host. `localhost` until somebody says better.
+    /// The host name advertised to other nodes if the listener configs give none. `localhost` unless the
+    /// caller sets it.
     pub host_name: String,
-    /// The listener by which brokers reach each other, in capitals.
+    /// The upper-case name of the inter-broker listener.
     pub inter_broker_listener: String,
-    /// `controller.listener.names`, in capitals; the first is the one that brokers dial.
+    /// `controller.listener.names`, in upper case. Brokers connect to the first.
     pub controller_listener_names: Vec<String>,
     /// `controller.quorum.voters`.
     pub voters: Vec<Voter>,
@@ -51,7 +52,7 @@ pub struct NodeConfig {
     pub metadata_log_dir: String,
     /// `max.connections.per.ip.overrides`: host or address, and its limit.
     pub connections_per_ip_overrides: Vec<(String, i32)>,
-    /// What was set, for topics' defaults and for DescribeConfigs. Dynamic configs are added to it later.
+    /// The unparsed configs, for topic defaults and DescribeConfigs. Dynamic configs are added later.
     pub layers: Layers,
 }
 
@@ -65,10 +66,10 @@ pub struct Roles {
 }
 
 impl NodeConfig {
-    /// Checks what was set.
+    /// Parses and validates the properties.
     ///
     /// # Errors
-    /// The first fault, as a sentence that names the config and its value.
+    /// The first error. Its message names the config and its value.
     pub fn parse(mut properties: Properties) -> Result<Self, ConfigError> {
         unite_ids(&mut properties)?;
         let values = BROKER.parse(&properties)?;
@@ -116,8 +117,8 @@ impl NodeConfig {
         Ok(node)
     }
 
-    /// What a node makes of a configuration: one that names no `process.roles` runs alone. With it comes a sentence on what
-    /// was from ZooKeeper's days, if anything was.
+    /// Adds single-node defaults if `process.roles` is not set. Also returns a notice if ZooKeeper-era
+    /// settings were replaced.
     pub fn complete(mut given: Properties) -> (Properties, Option<String>) {
         if given.contains_key("process.roles") {
             return (given, None);
@@ -126,8 +127,8 @@ impl NodeConfig {
         (Self::without_file(DATA, given), replaced)
     }
 
-    /// What a node needs that nobody gave a role, both roles on this machine alone and data in `log_dir`; and over that
-    /// what is `given`. Who gives only listeners for clients keeps the controller's.
+    /// Returns the defaults of a local single node with both roles and data in `log_dir`, overridden by
+    /// `given`. If `given` has only client listeners, the default controller listener is kept.
     pub fn without_file(log_dir: &str, mut given: Properties) -> Properties {
         let listeners = given.get("listeners").map(|listeners| listeners.to_uppercase()).unwrap_or_default();
         let taken = !listeners.contains("CONTROLLER:") && listeners.contains(":9093");
@@ -142,7 +143,7 @@ impl NodeConfig {
                 *entries = format!("{entries},{entry}");
             }
         }
-        // Either name of these gives both.
+        // `broker.id` and `log.dir` also set their synonyms, `node.id` and `log.dirs`.
         let id = given.get("broker.id").map_or("1", |id| id).to_owned();
         let log_dir = given.get("log.dir").map_or(log_dir, |dir| dir).to_owned();
         let defaults = [
@@ -151,7 +152,7 @@ impl NodeConfig {
             ("listeners", &format!("PLAINTEXT://127.0.0.1:9092,{controller}")),
             ("controller.listener.names", "CONTROLLER"),
             ("controller.quorum.bootstrap.servers", address),
-            // Whoever tries it out has one consumer, which need not wait for others.
+            // A development node usually has one consumer, so do not delay the first rebalance.
             ("group.initial.rebalance.delay.ms", "0"),
             ("offsets.topic.replication.factor", "1"),
             ("transaction.state.log.replication.factor", "1"),
@@ -176,7 +177,8 @@ impl NodeConfig {
         self.listeners.iter().filter(|listener| self.is_controller_listener(&listener.name))
     }
 
-    /// The listeners of the metadata quorum as other nodes reach them, each with a host; the one that brokers dial comes first.
+    /// Returns the advertised controller listeners, each with a host. The one that brokers connect to is
+    /// first.
     pub fn controllers_as_told(&self) -> Vec<Listener> {
         let told = |name: &String| {
             let own = self.controller_listeners().find(|listener| listener.name == *name)?;
@@ -188,7 +190,7 @@ impl NodeConfig {
         self.controller_listener_names.iter().filter_map(told).collect()
     }
 
-    /// Whether other nodes are told [`NodeConfig::host_name`].
+    /// Returns whether [`NodeConfig::host_name`] is advertised to other nodes.
     pub fn needs_host_name(&self) -> bool {
         self.listeners.iter().any(|own| {
             let mut advertised =
@@ -207,8 +209,7 @@ impl NodeConfig {
         self.controller_listener_names.iter().any(|other| other == name)
     }
 
-    /// A sentence for every name that was set and is no config of Kafka 4.3, and for every value that somebody put in quotes,
-    /// for the log at the start.
+    /// Returns startup warnings for names that are unknown to Kafka 4.3 and for quoted values.
     pub fn warnings(&self) -> Vec<String> {
         let given = &self.layers.static_broker;
         let quoted = given
@@ -230,14 +231,14 @@ impl NodeConfig {
         names.filter_map(|name| rules::warning(name)).chain(quoted).collect()
     }
 
-    /// The configs that were set and have no effect yet, for the log at the start.
+    /// Returns the configs that are set but not implemented, for a startup warning.
     pub fn set_without_effect(&self) -> Vec<&str> {
         let built = |name: &str| BROKER.get(name).is_none_or(|definition| definition.built);
         self.layers.static_broker.keys().map(String::as_str).filter(|name| !built(name)).collect()
     }
 }
 
-/// `broker.id` is the old name of `node.id`: either gives both.
+/// Makes `broker.id` and its newer name `node.id` default to each other.
 fn unite_ids(properties: &mut Properties) -> Result<(), ConfigError> {
     match (properties.get("node.id").cloned(), properties.get("broker.id").cloned()) {
         (Some(node), Some(broker)) if trim(&node) != trim(&broker) => {
@@ -250,7 +251,8 @@ fn unite_ids(properties: &mut Properties) -> Result<(), ConfigError> {
     Ok(())
 }
 
-/// The map as configured. Nobody configured it and no name speaks of SSL or SASL: controllers' listeners are in the clear.
+/// Returns the protocol map. If it is not configured and no listener name mentions SSL or SASL, controller
+/// listeners default to PLAINTEXT.
 fn effective_protocols(broker: &BrokerConfig, properties: &Properties) -> Result<ProtocolMap, ConfigError> {
     let mut map = ProtocolMap::parse(&broker.listener_security_protocol_map)?;
     let secured = |name: &str| ["SSL", "SASL_PLAINTEXT", "SASL_SSL"].contains(&name.to_uppercase().as_str());
@@ -287,12 +289,12 @@ fn each<T>(entries: &[String], read: impl Fn(&str) -> Result<T, ConfigError>) ->
 }
 
 impl Values {
-    /// The whole number of a config that is no field.
+    /// Returns the value of an integer config that has no struct field.
     fn integer(&self, name: &str) -> Option<i64> {
         BROKER.index(name).and_then(|index| self.at(index).integer())
     }
 
-    /// The entries of a config that is no field.
+    /// Returns the entries of a list config that has no struct field.
     fn list(&self, name: &str) -> &[String] {
         match BROKER.index(name).map(|index| self.at(index)) {
             Some(Value::List(entries)) => entries,

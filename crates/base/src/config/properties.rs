@@ -2,14 +2,14 @@
 //!
 //! ```text
 //!   # comment, ! comment
-//!   key=value      key: value      key value        blanks around the separator go, those at the end stay
+//!   key=value      key: value      key value        spaces around the separator are dropped, trailing ones kept
 //!   key = first \
-//!         second                                    a line that ends in an odd number of backslashes goes on
+//!         second                                    an odd number of trailing backslashes continues the line
 //!   a\=b = \u00e9\t\n                              escapes, in keys as well
 //! ```
 //!
-//! A key that stands twice has its last value, as in Java. Java reads Latin-1 alone, where everything beyond that stands as
-//! `\uXXXX`; here files may be in any encoding that [`decode`] knows.
+//! The last of duplicate keys wins, as in Java. Java reads only Latin-1 with `\uXXXX` escapes; this parser
+//! accepts any encoding that [`decode`] detects.
 
 use std::collections::BTreeMap;
 use std::iter::Peekable;
@@ -21,10 +21,10 @@ use crate::text::decode;
 /// Configs by name, as text.
 pub type Properties = BTreeMap<String, String>;
 
-/// Reads a properties file as somebody saved it.
+/// Decodes and parses a properties file.
 ///
 /// # Errors
-/// When an escape is not one.
+/// An escape sequence is malformed.
 pub fn read(file: &[u8]) -> Result<Properties, ConfigError> {
     parse(&decode(file))
 }
@@ -32,7 +32,7 @@ pub fn read(file: &[u8]) -> Result<Properties, ConfigError> {
 /// Reads the text of a properties file.
 ///
 /// # Errors
-/// When an escape is not one.
+/// An escape sequence is malformed.
 pub fn parse(text: &str) -> Result<Properties, ConfigError> {
     let mut properties = Properties::new();
     let text = text.replace("\r\n", "\n");
@@ -81,7 +81,7 @@ pub fn parse_override(argument: &str) -> Result<(String, String), ConfigError> {
     }
 }
 
-/// Java does not know the last one, which comes with text that is copied from a web page.
+/// Unlike Java, also treats the no-break space as whitespace. It appears in text copied from web pages.
 fn is_blank(c: char) -> bool {
     matches!(c, ' ' | '\t' | '\u{c}' | '\u{a0}')
 }
@@ -107,7 +107,7 @@ fn pair(line: &str) -> Result<(String, String), String> {
     Ok((key, value))
 }
 
-/// The character that `c` stands for, with what follows it when it is a backslash.
+/// Returns `c`, or the escaped character if `c` is a backslash.
 fn unescape(c: char, rest: &mut Peekable<Chars<'_>>) -> Result<char, String> {
     if c != '\\' {
         return Ok(c);
@@ -123,7 +123,7 @@ fn unescape(c: char, rest: &mut Peekable<Chars<'_>>) -> Result<char, String> {
     })
 }
 
-/// The character behind `\u`: four hexadecimal digits, twice for one beyond the first 65,536.
+/// Parses the four hexadecimal digits after `\u`, and a second escape for a surrogate pair.
 fn unicode(rest: &mut Peekable<Chars<'_>>) -> Result<char, String> {
     let high = unit(rest)?;
     if !(0xd800..0xdc00).contains(&high) {

@@ -1,4 +1,4 @@
-//! The reference page of configs: `docs/reference/configs.md`, written from the tables.
+//! Generates the config reference, `docs/reference/configs.md`, from the tables.
 
 use std::fmt::Write;
 
@@ -16,7 +16,7 @@ brackets: a new value is kept and shown, and only the one given at the start has
 \u{25cb} is accepted and validated but has no effect. Its row says why it does not apply to Ottla.
 ";
 
-/// The page.
+/// Returns the page as Markdown.
 pub fn page() -> String {
     let mut page = HEAD.to_owned();
     for (title, table) in TABLES {
@@ -80,7 +80,7 @@ fn running(mode: Mode, definition: &Definition) -> String {
     if definition.at_start { format!("({})", words.join(", ")) } else { words.join(", ") }
 }
 
-/// Which configs stand in for this one.
+/// Describes the configs that this one inherits from or has as synonyms.
 fn sources(definition: &Definition) -> String {
     if let [first, rest @ ..] = definition.inherits {
         let mut text = format!(" Not set: the broker's `{}`", first.name);

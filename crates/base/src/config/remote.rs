@@ -22,7 +22,7 @@ const MIB: u64 = 1 << 20;
 pub struct RemoteSettings {
     /// Where the objects are.
     pub backend: Backend,
-    /// What precedes every key.
+    /// The prefix of every object key.
     pub key_prefix: String,
     /// The unit of downloads, checksums and the cache.
     pub chunk_size: u64,
@@ -40,11 +40,11 @@ pub struct RemoteSettings {
     pub orphan_grace_ms: i64,
     /// How the metadata topic is created.
     pub metadata_topic: MetadataTopic,
-    /// A sentence for each setting that has no effect.
+    /// A warning for each setting that has no effect.
     pub warnings: Vec<String>,
 }
 
-/// A store.
+/// A remote storage backend.
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub enum Backend {
@@ -54,7 +54,8 @@ pub enum Backend {
     S3(Box<S3>),
 }
 
-/// How a bucket is reached. What is `None` comes from the `AWS_*` variables or the instance's role.
+/// The connection settings of a bucket. Fields that are `None` come from the `AWS_*` variables or the
+/// instance's role.
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub struct S3 {
@@ -74,7 +75,7 @@ pub struct S3 {
     pub storage_class: Option<String>,
 }
 
-/// The shape of [`METADATA_TOPIC`].
+/// The creation settings of [`METADATA_TOPIC`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct MetadataTopic {
@@ -308,10 +309,10 @@ impl<'a> Unread<'a> {
 }
 
 impl Restore {
-    /// The largest values that leave room to count on.
+    /// Upper bounds that leave room for further increments.
     const LIMITS: (i32, i64) = (i32::MAX / 2, i64::MAX / 2);
 
-    /// A value.
+    /// Creates a restore marker.
     pub fn new(topic_id: TopicId, leader_epoch: LeaderEpoch, producer_id: ProducerId) -> Self {
         Self { topic_id, leader_epoch, producer_id }
     }

@@ -1,6 +1,6 @@
-//! Settings that promise protection which is not built yet.
+//! Detects security settings that are not implemented.
 //!
-//! Ignoring one of them would leave a node open that its owner believes closed, so a node refuses to start with them.
+//! Ignoring one would leave a node less protected than its operator expects, so the node refuses to start.
 
 use super::node::NodeConfig;
 use super::tables::BROKER;
@@ -8,7 +8,7 @@ use super::tables::BROKER;
 /// The only supported value of `authorizer.class.name`.
 pub const STANDARD_AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
 
-/// A sentence for every such setting; none: the node may start.
+/// Returns an error message for each unsupported security setting. The node may start only if there are none.
 pub fn unbuilt_security(node: &NodeConfig) -> Vec<String> {
     let mut sentences = Vec::new();
     let class = &node.broker.authorizer_class_name;
@@ -34,7 +34,7 @@ pub fn unbuilt_security(node: &NodeConfig) -> Vec<String> {
     sentences
 }
 
-/// Plug-ins that change what clients get, and of which only Kafka's own are built in.
+/// Returns a message for each client-visible plugin class that is not built in.
 fn unknown_plugins(node: &NodeConfig) -> Vec<String> {
     const ASSIGNORS: [&str; 4] = [
         "uniform",

@@ -7,11 +7,11 @@ use super::properties::Properties;
 use super::remote::{RESTORE, Restore};
 use super::tables::{TOPIC, TopicConfig};
 
-/// Checks the overrides of a topic as the controller does: names, values, and what they mean together with the defaults
-/// that this node's configs give, those set while it runs included.
+/// Validates a topic's overrides as the controller does: names, values, and consistency with this node's
+/// static and dynamic defaults.
 ///
 /// # Errors
-/// The sentence for the client; its error code is INVALID_CONFIG.
+/// An error to return to the client with INVALID_CONFIG.
 pub fn check(overrides: &Properties, layers: &Layers) -> Result<(), ConfigError> {
     if let Some(name) = overrides.keys().find(|name| TOPIC.index(name).is_none()) {
         return Err(ConfigError::Unknown { table: "topic", name: name.clone() });
@@ -78,7 +78,7 @@ fn check_tiered(config: &TopicConfig, layers: &Layers) -> Result<(), ConfigError
 /// Checks a change of a topic's overrides, after [`check`] has accepted the new ones.
 ///
 /// # Errors
-/// The sentence for the client; its error code is INVALID_CONFIG.
+/// An error to return to the client with INVALID_CONFIG.
 pub fn check_change(before: &Properties, after: &Properties, layers: &Layers) -> Result<(), ConfigError> {
     let (Ok(before), after) = (layers.topic_config(before), layers.topic_config(after)?) else {
         return Ok(());
@@ -98,14 +98,15 @@ pub fn check_change(before: &Properties, after: &Properties, layers: &Layers) ->
 }
 
 impl TopicConfig {
-    /// The size at which a segment is closed: `internal.segment.bytes`, which tests set, or `segment.bytes`.
+    /// Returns the size at which a segment rolls: `internal.segment.bytes`, which tests set, or
+    /// `segment.bytes`.
     pub fn segment_size(&self) -> i32 {
         self.internal_segment_bytes.unwrap_or(self.segment_bytes)
     }
 }
 
 impl Default for TopicConfig {
-    /// What a topic has when nobody configured anything.
+    /// Returns the config of a topic without overrides, on a broker with default settings.
     fn default() -> Self {
         Self::of(&TOPIC.parse(&Properties::new()).expect("every topic config has a default"))
     }
@@ -118,7 +119,7 @@ mod tests {
     /// Recorded by `testdata/configs/Record.java`.
     const RECORDED: &str = include_str!("../../testdata/configs/refusals.txt");
 
-    /// Where the answer here is not Kafka's, and why. May only shrink.
+    /// Known differences from Kafka, with reasons. This list may only shrink.
     const DIFFERENT: &[(&str, &str, &str)] = &[(
         "min.cleanable.dirty.ratio=0x1p-1",
         "INVALID_CONFIG: Invalid value 0x1p-1 for configuration min.cleanable.dirty.ratio: Not a number of type DOUBLE",

@@ -1,6 +1,6 @@
-//! A config's value: out of text as Java reads it, and back into text as Kafka prints it.
+//! Config values, parsed and printed as in Kafka.
 //!
-//! Text around a value is trimmed, numbers may have a plus sign, lists are split at commas with any blanks around them.
+//! Values are trimmed, numbers may have a plus sign, and lists are split at commas with optional whitespace.
 
 use std::fmt;
 
@@ -34,7 +34,7 @@ impl Value {
     /// Reads `text` as a value of this type.
     ///
     /// # Errors
-    /// What is wrong with it, in Kafka's words.
+    /// Kafka's reason why the value is invalid.
     pub fn parse(kind: Kind, text: &str) -> Result<Self, &'static str> {
         let text = trim(text);
         Ok(match kind {
@@ -52,7 +52,7 @@ impl Value {
         })
     }
 
-    /// The number in it, for bounds of whole numbers.
+    /// Returns the value of any integer type, for range checks.
     pub(crate) fn integer(&self) -> Option<i64> {
         match self {
             Self::Short(value) => Some(i64::from(*value)),
@@ -63,7 +63,7 @@ impl Value {
     }
 }
 
-/// The text that Kafka prints for it. A secret prints as `[hidden]`, nothing as `null`.
+/// Formats the value as Kafka does. A secret prints as `[hidden]`, and an unset value as `null`.
 impl fmt::Display for Value {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -80,9 +80,9 @@ impl fmt::Display for Value {
     }
 }
 
-/// What a field of a generated struct can be made from.
+/// Conversion of a config value into a field of a generated struct.
 ///
-/// The value has passed the checks of its definition, so a value that does not fit is our own mistake.
+/// The value has already been validated, so a type mismatch is a bug.
 pub trait Field {
     /// The field's value.
     fn of(value: &Value) -> Self;
@@ -116,12 +116,12 @@ impl<T: Field> Field for Option<T> {
     }
 }
 
-/// Java's `trim`: everything up to the blank goes, at both ends.
+/// Java's `String.trim`: strips characters up to U+0020 from both ends.
 pub(crate) fn trim(text: &str) -> &str {
     text.trim_matches(|c| c <= ' ')
 }
 
-/// Reads a double as Java does, but for hexadecimal ones.
+/// Parses a double as Java does, except for hexadecimal notation.
 fn double(text: &str) -> Option<f64> {
     let unsigned = text.strip_prefix(['+', '-']).unwrap_or(text);
     let number = match unsigned {

@@ -1,12 +1,12 @@
-//! Configurations from ZooKeeper's days, before Kafka 4.0: what they mean today.
+//! Translates ZooKeeper-era configurations, from before Kafka 4.0.
 
 use super::properties::Properties;
 use super::value::trim;
 
-/// What nobody needs any more, by the begin of its name.
+/// The prefix of obsolete ZooKeeper settings.
 const ZOOKEEPER: &str = "zookeeper.";
 
-/// Names of those days, and what replaced them.
+/// Old config names and their replacements.
 const REPLACED: [(&str, &str); 5] = [
     ("broker.id", "node.id"),
     ("port", "listeners"),
@@ -15,11 +15,11 @@ const REPLACED: [(&str, &str); 5] = [
     ("advertised.host.name", "advertised.listeners"),
 ];
 
-/// Puts today's settings in the place of those from ZooKeeper's days, and says so in a sentence; nothing when there are none.
-/// What is set in today's way counts.
+/// Replaces ZooKeeper-era settings with their current equivalents, and returns a notice if there were any. A
+/// setting under its current name takes precedence.
 pub fn replace_old(given: &mut Properties) -> Option<String> {
     let of_zookeeper = given.keys().any(|name| name.starts_with(ZOOKEEPER));
-    // That one alone is still an ordinary name of `node.id`.
+    // `broker.id` alone is still a valid synonym of `node.id`.
     if !of_zookeeper && !REPLACED.iter().any(|(old, _)| *old != "broker.id" && given.contains_key(*old)) {
         return None;
     }
@@ -30,7 +30,7 @@ pub fn replace_old(given: &mut Properties) -> Option<String> {
     }
     let old = REPLACED.iter().filter(|(old, _)| given.contains_key(*old));
     said.extend(old.map(|(old, new)| format!("{new} replaces {old}")));
-    // -1 let ZooKeeper give out an id.
+    // -1 asked ZooKeeper to generate an id.
     if given.get("broker.id").is_some_and(|id| trim(id).starts_with('-')) {
         given.remove("broker.id");
     }

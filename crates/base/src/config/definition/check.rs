@@ -1,11 +1,11 @@
-//! The checks behind a definition, with Kafka's sentences.
+//! Config validators, with Kafka's error messages.
 
 use super::{Check, Definition};
 use crate::config::error::ConfigError;
 use crate::config::listener::{host_port, voter};
 use crate::config::value::Value;
 
-/// Refuses a value that the definition does not take. A list loses its doubled entries.
+/// Validates a value against its definition, and removes duplicates from a list.
 pub(super) fn run(definition: &Definition, value: &mut Value) -> Result<(), ConfigError> {
     let name = definition.name;
     let refuse =

@@ -39,7 +39,7 @@ fn line(table: &Table, definition: &Definition) -> String {
     parts.join(" | ")
 }
 
-/// A config without default shows none where the recorded node had it set.
+/// Configs that were set on the recorded node, so that the recording shows no default for them.
 const SET_ON_THE_RECORDED_NODE: [&str; 2] = ["advertised.listeners", "log.dirs"];
 
 #[test]

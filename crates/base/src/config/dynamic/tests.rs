@@ -1,4 +1,4 @@
-//! What Apache Kafka 4.3.0 answered to the same changes.
+//! The expected results are Apache Kafka 4.3.0's responses to the same updates.
 
 use super::*;
 

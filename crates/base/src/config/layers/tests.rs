@@ -9,7 +9,7 @@ fn set(pairs: &[(&str, &str)]) -> Properties {
     pairs.iter().map(|&(name, value)| (name.to_owned(), value.to_owned())).collect()
 }
 
-/// The layers that `Record.java resolution` sets, and what an empty cluster has by itself.
+/// The layers that `Record.java resolution` sets, plus those of a new cluster.
 fn layers() -> Layers {
     let node = NodeConfig::parse(properties::parse(STATIC).unwrap()).unwrap();
     Layers {

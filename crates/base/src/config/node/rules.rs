@@ -1,4 +1,4 @@
-//! What configs mean together: Kafka's rules and its sentences.
+//! Validation across configs, with Kafka's rules and messages.
 
 use super::NodeConfig;
 use crate::config::definition::Values;
@@ -17,7 +17,7 @@ pub(super) fn check(node: &NodeConfig, values: &Values, protocols: &ProtocolMap)
     logs(node, values)
 }
 
-/// The name of the listener between brokers.
+/// Returns the name of the inter-broker listener.
 pub(super) fn inter_broker_listener(
     broker: &BrokerConfig,
     properties: &Properties,
@@ -41,7 +41,7 @@ pub(super) fn inter_broker_listener(
     Ok(name)
 }
 
-/// The warning about a name that is no config; nothing for one that is, or that a plugin may know.
+/// Returns a warning for an unknown config name; `None` if it is known or may belong to a plugin.
 pub(super) fn warning(name: &str) -> Option<String> {
     const REMOVED: [&str; 11] = [
         "broker.id.generation.enable",
@@ -71,7 +71,7 @@ pub(super) fn warning(name: &str) -> Option<String> {
     ];
     let is_known =
         |name: &str| BROKER.index(name).is_some() || PLUGINS.iter().any(|prefix| name.starts_with(prefix));
-    // The name of a listener, and perhaps of a SASL mechanism, comes first.
+    // The prefix holds a listener name and optionally a SASL mechanism.
     let is_for_listener = name.starts_with("listener.name.")
         && name.match_indices('.').any(|(at, _)| is_known(&name[at + 1..]));
     if is_known(name) || is_for_listener {

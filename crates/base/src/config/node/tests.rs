@@ -13,7 +13,7 @@ const BASE: [(&str, &str); 5] = [
     ("controller.quorum.voters", "1@127.0.0.1:9093"),
 ];
 
-/// Where the answer here is not Kafka's, and why. May only shrink.
+/// Known differences from Kafka, with reasons. This list may only shrink.
 const DIFFERENT: &[(&str, &str, &str)] = &[
     (
         "node.id=x",
