@@ -1,12 +1,12 @@
-//! How many records queries take in a second of processor time, how soon rows are found, and what a hundred queries need.
+//! Measures query throughput per CPU-second, lookup latency, and the memory of a hundred queries.
 //! `tests/speed/streams.py` runs it beside the same topologies in Kafka Streams.
 //! `cargo build --release -p sql --bench queries` builds it as `target/release/deps/queries-…`.
 //!
 //! ```text
 //! queries SERVERS fill               writes the sales, once
-//! queries SERVERS WHAT STATE_DIR     filter or sum: records, seconds of processor time, seconds, MiB at most
-//! queries SERVERS rows STATE_DIR     rows by their key, while updates come in: queries, ms for half of them, ms for 99 %, ms at most
-//! queries SERVERS hundred STATE_DIR  a hundred queries: queries that run, MiB
+//! queries SERVERS WHAT STATE_DIR     filter or sum: records, CPU seconds, seconds, peak MiB
+//! queries SERVERS rows STATE_DIR     key lookups during updates: queries, p50 ms, p99 ms, max ms
+//! queries SERVERS hundred STATE_DIR  a hundred queries: running queries, MiB
 //! ```
 
 use std::error::Error;
@@ -31,7 +31,7 @@ type Outcome<T> = Result<T, Box<dyn Error + Send + Sync>>;
 const SALES: u64 = 1_000_000;
 const STORES: u64 = 10_000;
 
-/// Updates and queries a second, while rows are looked for.
+/// Updates and queries per second in the lookup benchmark.
 const UPDATES: u64 = 30_000;
 const QUERIES: u64 = 2_000;
 const CONNECTIONS: u64 = 20;
@@ -53,7 +53,7 @@ async fn fill(servers: &str) -> Outcome<()> {
     write(servers, 0..SALES, None).await
 }
 
-/// Writes sales, so many a second.
+/// Writes sales, at `rate` per second if given.
 async fn write(servers: &str, sales: std::ops::Range<u64>, rate: Option<u64>) -> Outcome<()> {
     let producer = Producer::builder(servers).linger(Duration::from_millis(5)).build().await?;
     let (begun, first) = (Instant::now(), sales.start);
@@ -102,7 +102,7 @@ impl Asker {
     }
 }
 
-/// How many records stand in a topic of one partition.
+/// Returns the record count of a single-partition topic.
 async fn count(admin: &Admin, topic: &str) -> u64 {
     let partition = TopicPartition::new(topic, 0);
     let ends = admin.list_offsets(&[(partition, OffsetSpec::Latest)]).await;
@@ -121,7 +121,7 @@ async fn all_written(admin: &Admin, sink: &str, results: u64) -> Outcome<()> {
     Ok(())
 }
 
-/// Runs one query over all sales, until it has written all that it has to.
+/// Runs one query over all sales until it has written all its results.
 async fn query(server: &Beside, servers: &str, name: &str) -> Outcome<()> {
     let (statement, sink, results) = match name {
         "filter" => (
@@ -149,7 +149,7 @@ async fn query(server: &Beside, servers: &str, name: &str) -> Outcome<()> {
     Ok(())
 }
 
-/// Looks for rows by their keys while updates come in.
+/// Looks up rows by key during updates.
 async fn rows(server: &Beside, servers: &str) -> Outcome<()> {
     let statement =
         "CREATE TABLE totals AS SELECT store, SUM(cents) AS cents FROM sales GROUP BY store EMIT CHANGES;";
@@ -171,7 +171,7 @@ async fn rows(server: &Beside, servers: &str) -> Outcome<()> {
             let mut took = Vec::new();
             let begun = Instant::now() + every.mul_f64(connection as f64 / CONNECTIONS as f64);
             for number in 0..QUERIES * SPAN.as_secs() / CONNECTIONS {
-                // What waits behind a slow answer is late itself.
+                // Measure from the scheduled time, to avoid coordinated omission.
                 let due = begun + every * u32::try_from(number)?;
                 tokio::time::sleep_until(due.into()).await;
                 let answer = asker.ask("/query-stream", one((number * 31 + connection) % STORES)).await?;

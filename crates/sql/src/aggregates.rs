@@ -1,6 +1,6 @@
-//! Functions that make one value of many rows, and those that make many rows of one value.
+//! Aggregate functions and table functions.
 //!
-//! Invariant: a state is a [`Value`], so that it lies in a state store like any row.
+//! Invariant: an aggregate's state is a [`Value`], so a state store holds it like any row.
 
 mod collect;
 mod numbers;
@@ -19,7 +19,7 @@ use crate::functions::signature::{Signature, parse, resolve};
 pub(crate) use table_functions::TableFunction;
 pub(crate) use table_functions::{is_table_function, table_function, table_functions};
 
-/// An aggregate at work. `arguments` are the values of the columns, without the literals behind them.
+/// An instantiated aggregate function. `arguments` are the column values, without the trailing literals.
 pub(crate) trait Aggregate: Send + Sync {
     fn initial(&self) -> Value {
         Value::Null
@@ -32,12 +32,12 @@ pub(crate) trait Aggregate: Send + Sync {
         *state = self.add(std::mem::take(state), arguments);
     }
 
-    /// Takes a row out again that was added before; only those have it that can stand over tables.
+    /// Retracts a row that was added before. Only aggregates that support tables implement it.
     fn undo(&self, state: Value, _arguments: &[Value]) -> Value {
         state
     }
 
-    /// Joins the states of two sessions, the earlier one first.
+    /// Merges the states of two sessions.
     fn merge(&self, earlier: Value, later: Value) -> Value;
 
     fn result(&self, state: &Value) -> Value {
@@ -45,14 +45,14 @@ pub(crate) trait Aggregate: Send + Sync {
     }
 }
 
-/// What an aggregate is made with.
+/// The parameters for instantiating an aggregate.
 pub(crate) struct Made<'a> {
     /// The types of the columns, and that of the result.
     pub(crate) kinds: &'a [SqlType],
     pub(crate) result: &'a SqlType,
-    /// The literals behind the columns.
+    /// The literal arguments that follow the columns.
     pub(crate) literals: &'a [Value],
-    /// How many items a list may have.
+    /// The maximum length of a collected list.
     pub(crate) limit: usize,
 }
 
@@ -62,7 +62,7 @@ pub(crate) struct Definition {
     /// How many of the arguments are columns at most; the rest are literals.
     pub(crate) columns: usize,
     pub(crate) about: &'static str,
-    /// Whether rows can be taken out again.
+    /// Whether rows can be retracted.
     pub(crate) undoes: bool,
     pub(crate) make: fn(&Made<'_>) -> Box<dyn Aggregate>,
 }
@@ -91,7 +91,7 @@ pub(crate) fn find(name: &str) -> Option<&'static Definition> {
     known().get(name).map(|(definition, _)| *definition)
 }
 
-/// The types of the columns as the aggregate wants them, and that of its result. `TOPK` with more columns than one has structs.
+/// Returns the parameter types and the result type. `TOPK` with several columns returns structs.
 pub(crate) fn resolved(name: &str, kinds: &[Option<SqlType>]) -> Result<(Vec<SqlType>, SqlType)> {
     let (_, signatures) = &known()[name];
     if name == "TOPK" && kinds.len() > 2 {
@@ -111,7 +111,7 @@ mod tests {
         assert_eq!(names().count(), 18);
     }
 
-    /// Adds the values one by one, takes out the last one, and shows all results.
+    /// Adds the values one by one, retracts the last, and checks all intermediate results.
     fn check(name: &str, kind: &str, literals: &[Value], values: &[Value], expect: &str) {
         let kind = crate::text::parser::kind(kind).unwrap();
         let mut kinds = vec![Some(kind)];

@@ -1,7 +1,7 @@
-//! What is there: streams, tables and types, by name.
+//! The catalog of streams, tables and types.
 //!
-//! Invariant: a source in the catalog is sound: its formats hold its columns. Changing the catalog gives another one, so that a
-//! statement that fails leaves nothing behind.
+//! Invariant: the formats of every source support its columns. Statements change a copy of the catalog, so a
+//! failed one has no effect.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use crate::settings::{Properties, With};
 use crate::text::print::quoted;
 use crate::text::statement::{Constraint, Create, Element, Kind};
 
-/// The windows that a source's keys have.
+/// The window type of a source's keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Windowing {
     Session,
@@ -34,7 +34,7 @@ impl Windowing {
     }
 }
 
-/// The column that records take their time from.
+/// The column that supplies record timestamps.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct TimestampColumn {
     pub(crate) column: String,
@@ -59,23 +59,23 @@ pub(crate) struct Source {
     pub(crate) topic_configs: Vec<(&'static str, String)>,
     /// `CREATE SOURCE …`: nothing may write to it.
     pub(crate) is_read_only: bool,
-    /// Whether a query fills it.
+    /// Whether a persistent query writes it.
     pub(crate) is_filled_by_query: bool,
     /// Whether its columns were guessed from some of its records. A record that does not fit them fails a query.
     pub(crate) is_sampled: bool,
-    /// The statement that made it.
+    /// The statement that created it.
     pub(crate) sql: String,
-    /// Where the schemas of its formats are.
+    /// The schema registry for its formats.
     pub(crate) schemas: SchemasRef,
 }
 
 impl Source {
-    /// Whether rows can be looked up before anybody has asked for one.
+    /// Whether it is materialized for pull queries in advance.
     pub(crate) fn is_queryable(&self) -> bool {
         self.kind == Kind::Table && (self.is_filled_by_query || self.is_read_only)
     }
 
-    /// Reads and writes its keys or values.
+    /// Returns the codec for its keys or values.
     pub(crate) fn codec(&self, is_key: bool) -> Result<Box<dyn Codec>> {
         let (encoding, columns) =
             if is_key { (&self.key, self.schema.keys()) } else { (&self.value, self.schema.values()) };
@@ -91,7 +91,7 @@ pub(crate) struct Catalog {
     pub(crate) schemas: SchemasRef,
     /// The offset of the statement that is being executed.
     pub(crate) offset: i64,
-    /// How many partitions topics have, as far as it is known.
+    /// The known partition counts of topics.
     pub(crate) partitions: BTreeMap<String, i32>,
     /// The log format of the statement that is being replayed, if there is one.
     pub(crate) replayed_format: Option<u32>,
@@ -125,7 +125,7 @@ impl Catalog {
         self.sources.get(name).map_or(self.offset, |source| source.id)
     }
 
-    /// The source of this name, or a hint at another one.
+    /// Returns the named source, or an error that suggests a similar name.
     pub(crate) fn source(&self, name: &str) -> Result<&Arc<Source>> {
         self.sources.get(name).ok_or_else(|| {
             let near = did_you_mean(name, self.sources.keys().map(String::as_str));
@@ -133,7 +133,7 @@ impl Catalog {
         })
     }
 
-    /// The type with all names that users gave replaced.
+    /// Expands the user-defined type names in a type.
     pub(crate) fn resolve(&self, kind: &SqlType) -> Result<SqlType> {
         Ok(match kind {
             SqlType::Named(name) => {
@@ -272,7 +272,7 @@ fn postgres_type(name: &str) -> Option<SqlType> {
     })
 }
 
-/// The format that the properties name where a statement names none.
+/// Returns the default format from the properties, for a statement that specifies none.
 pub(crate) fn default_format(properties: &Properties, is_key: bool) -> Result<Format> {
     let (config, missing) = if is_key {
         ("ksql.persistence.default.format.key", "KEY_FORMAT")
@@ -288,7 +288,7 @@ pub(crate) fn default_format(properties: &Properties, is_key: bool) -> Result<Fo
     }
 }
 
-/// A property can say how single columns stand where the statement does not.
+/// Applies the properties' default for single-value wrapping if the statement does not specify it.
 pub(crate) fn wrapped_by_default(
     mut encoding: Encoding,
     values: &[Field],

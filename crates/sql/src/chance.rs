@@ -1,4 +1,4 @@
-//! The clock and the dice, for the few functions that ask for them.
+//! The clock and randomness, for non-deterministic functions.
 
 use std::hash::{BuildHasher, Hasher};
 use std::time::{SystemTime, UNIX_EPOCH};

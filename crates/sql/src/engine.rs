@@ -1,7 +1,7 @@
-//! What is there and what runs: statements change it, one after the other.
+//! The engine: the catalog and the persistent queries, changed by one statement at a time.
 //!
-//! Invariant: a statement takes effect whole or not at all. What must be done outside (a topic, a running topology, a record) is told
-//! as an [`Effect`].
+//! Invariant: a statement is atomic. External actions (creating a topic, starting a topology, producing a
+//! record) are returned to the caller as an [`Effect`].
 
 mod guards;
 
@@ -23,7 +23,7 @@ use crate::text::parser::{Parsed, statements};
 use crate::text::statement::{Constraint, Create, Kind, Query, Settings, Statement};
 use crate::text::variables::substitute;
 
-/// A query that writes a topic, for as long as nobody ends it.
+/// A persistent query, which writes a topic until it is terminated.
 #[derive(Clone)]
 pub(crate) struct Persistent {
     pub(crate) id: String,
@@ -32,20 +32,20 @@ pub(crate) struct Persistent {
     pub(crate) planned: Arc<Planned>,
     /// The internal topics of this plan and of those that it replaced, without the application id.
     pub(crate) internal_topics: BTreeSet<String>,
-    /// As they were when it was made.
+    /// The properties at its creation.
     pub(crate) properties: Properties,
     pub(crate) is_paused: bool,
 }
 
-/// What must happen outside.
+/// An action that the caller must perform for a statement.
 #[expect(clippy::large_enum_variant, reason = "there is one at a time")]
 pub(crate) enum Effect {
-    /// Nothing but the answer.
+    /// No action; only a response message.
     Done(String),
     Created(Arc<Source>),
-    /// A query begins; one of the same id ends before.
+    /// Start a query, replacing any with the same id.
     Started(String),
-    /// The source is gone, and so are the queries that filled it.
+    /// A source was dropped, along with the queries that wrote it.
     Dropped {
         source: Arc<Source>,
         delete_topic: bool,
@@ -58,7 +58,7 @@ pub(crate) enum Effect {
         value: String,
     },
     Insert(Record),
-    /// The engine has no answer of its own: queries of clients, SHOW and the like.
+    /// The caller must execute the statement: a client query, SHOW and the like.
     Ask(
         #[cfg_attr(not(test), expect(dead_code, reason = "the server looks at the statement itself"))]
         Statement,
@@ -75,14 +75,14 @@ pub(crate) struct Engine {
 }
 
 impl Engine {
-    /// Reads statements, with variables replaced. Each comes with its own text.
+    /// Substitutes variables and parses the statements. Returns each with its text.
     pub(crate) fn prepare(&self, sql: &str) -> Result<Vec<(Statement, String)>> {
         let sql = substitute(sql, &self.variables);
         let one = |Parsed { statement, text }: Parsed| (statement, sql[text].to_owned() + ";");
         Ok(statements(&sql)?.into_iter().map(one).collect())
     }
 
-    /// Carries out a statement. `now` is the clock's time.
+    /// Executes a statement. `now` is the wall-clock time.
     pub(crate) fn execute(&mut self, statement: &Statement, sql: &str, now: i64) -> Result<Effect> {
         self.check_statement(statement)?;
         match statement {
@@ -374,7 +374,7 @@ impl Engine {
     }
 }
 
-/// A source can be replaced by one that has all its columns still, in their places.
+/// Checks that a replacement keeps all of a source's columns in their positions.
 fn replaceable(known: Option<&Source>, new: &Source) -> Result<()> {
     let Some(known) = known else { return Ok(()) };
     let refused = |why: &str| {

@@ -1,30 +1,30 @@
-//! What is wrong with a statement, and where.
+//! Statement errors and their positions.
 
 use std::fmt;
 
-/// What kind of mistake it is; clients of the REST API see it in the error code.
+/// The category of an error. It determines the REST API's error code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ErrorKind {
-    /// The text is no statement.
+    /// A syntax error.
     Syntax,
-    /// The statement contradicts itself, or what is there.
+    /// The statement is invalid, or conflicts with the catalog.
     Statement,
-    /// The statement is fine, but the server cannot do it now.
+    /// The statement is valid, but the server cannot execute it now.
     Server,
 }
 
-/// A refused statement.
+/// The error of a statement.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Error {
     /// Its kind.
     pub kind: ErrorKind,
-    /// What is wrong, in words.
+    /// The error message.
     pub message: String,
-    /// Where in the text, in bytes; nothing when it is no single place.
+    /// The byte offset in the statement's text, if the error has a position.
     pub offset: Option<usize>,
 }
 
-/// The result of nearly everything here.
+/// The crate's result type.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
 impl Error {
@@ -40,13 +40,13 @@ impl Error {
         Self { kind: ErrorKind::Server, message: message.into(), offset: None }
     }
 
-    /// The same at this place, unless a nearer one is known.
+    /// Sets the position, unless the error already has one.
     pub(crate) fn at(mut self, offset: usize) -> Self {
         self.offset = self.offset.or(Some(offset));
         self
     }
 
-    /// The message with the line and a caret below the place.
+    /// Returns the message with the offending line and a caret under the position.
     ///
     /// ```text
     /// line 1:8: column NAEM is unknown; did you mean NAME?
@@ -65,7 +65,7 @@ impl Error {
     }
 }
 
-/// Line and column, both from one.
+/// Returns the 1-based line and column of an offset.
 pub(crate) fn place(sql: &str, offset: usize) -> (usize, usize) {
     let before = &sql[..offset.min(sql.len())];
     let line_start = before.rfind('\n').map_or(0, |at| at + 1);
@@ -80,7 +80,7 @@ impl fmt::Display for Error {
 
 impl std::error::Error for Error {}
 
-/// ` Did you mean NAME?` when one of the names is near.
+/// Returns ` Did you mean NAME?` if one of the names is similar.
 pub(crate) fn did_you_mean<'a>(name: &str, known: impl IntoIterator<Item = &'a str>) -> String {
     let near = known
         .into_iter()

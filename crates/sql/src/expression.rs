@@ -1,9 +1,9 @@
-//! Expressions at work: types are checked once, and what is left is a closure from a row to a value.
+//! Compiles expressions: types are checked once, and the result is a closure from a row to a value.
 //!
 //! ```text
-//! syntax tree with slots ──► compile (types, literals that adapt) ──► Compiled ──► evaluate(row)
+//! syntax tree with slots ──► compile (type check, literal coercion) ──► Compiled ──► evaluate(row)
 //! ```
-//! Invariant: evaluating never fails. What cannot be computed is null, and the reason stands in the [`problems`].
+//! Invariant: evaluation never fails. An error yields null, and its reason is recorded in [`problems`].
 
 mod arithmetic;
 mod calls;
@@ -26,7 +26,7 @@ use crate::data::zone::Zone;
 use crate::error::{Error, Result, did_you_mean};
 use crate::text::expression::Expression;
 
-/// What an expression sees: the row, and the arguments of the lambdas around it.
+/// The evaluation environment: the row, and the arguments of enclosing lambdas.
 #[derive(Clone, Copy)]
 pub(crate) struct Env<'a> {
     pub(crate) row: &'a [Value],
@@ -35,10 +35,10 @@ pub(crate) struct Env<'a> {
 
 pub(crate) type Evaluate = Arc<dyn Fn(&Env<'_>) -> Result<Value, String> + Send + Sync>;
 
-/// An expression that is ready.
+/// A compiled expression.
 #[derive(Clone)]
 pub(crate) struct Compiled {
-    /// Nothing for a bare NULL.
+    /// The result type; `None` for an untyped NULL.
     pub(crate) kind: Option<SqlType>,
     pub(crate) run: Evaluate,
     operand: Option<Operand>,
@@ -82,7 +82,7 @@ impl Compiled {
         }
     }
 
-    /// The value for a row.
+    /// Evaluates the expression for a row.
     pub(crate) fn evaluate(&self, row: &[Value]) -> Value {
         (self.run)(&Env { row, variables: &[] }).unwrap_or_else(|error| {
             problem(error);
@@ -90,7 +90,7 @@ impl Compiled {
         })
     }
 
-    /// Whether the condition holds; unknown is no.
+    /// Returns whether the condition is true. Null counts as false.
     pub(crate) fn holds(&self, row: &[Value]) -> bool {
         matches!(self.evaluate(row), Value::Boolean(true))
     }
@@ -100,10 +100,10 @@ thread_local! {
     static PROBLEMS: RefCell<Vec<String>> = const { RefCell::new(Vec::new()) };
 }
 
-/// More than a few in each row of a batch say nothing new.
+/// The most errors kept per thread: a few for each row of a batch.
 const PROBLEMS_MAX: usize = 4000;
 
-/// Notes why a value is null.
+/// Records an evaluation error.
 pub(crate) fn problem(text: String) {
     PROBLEMS.with_borrow_mut(|problems| {
         if problems.len() < PROBLEMS_MAX {
@@ -112,7 +112,7 @@ pub(crate) fn problem(text: String) {
     });
 }
 
-/// What went wrong on this thread since the last call.
+/// Returns the evaluation errors on this thread since the last call.
 pub(crate) fn problems() -> Vec<String> {
     PROBLEMS.take()
 }
@@ -128,7 +128,7 @@ pub(crate) fn compile_constant(expression: &Expression) -> Result<Compiled> {
     compile(expression, &[])
 }
 
-/// The same as a value of this type; literals adapt to it.
+/// Like [`compile`], but coerces the expression to this type.
 pub(crate) fn compile_as(expression: &Expression, slots: &[SqlType], kind: &SqlType) -> Result<Compiled> {
     Compiler::of(expression, slots).compile_as(expression, kind)
 }
@@ -139,7 +139,8 @@ struct Compiler<'a> {
     slots: &'a [SqlType],
     /// The arguments of lambdas, outer ones first.
     variables: Variables,
-    /// What became of each part of the tree. Many are asked for twice, for their type first: the work would double with each level.
+    /// Memoizes compiled subexpressions. Many are compiled twice, first for their type, which would take
+    /// exponential time.
     known: HashMap<*const Expression, Option<(Variables, Compiled)>>,
 }
 
@@ -279,7 +280,7 @@ impl<'a> Compiler<'a> {
         })
     }
 
-    /// Something that is true or false.
+    /// Compiles a boolean expression.
     fn condition(&mut self, expression: &Expression) -> Result<Evaluate> {
         let compiled = self.compile(expression)?;
         match &compiled.kind {

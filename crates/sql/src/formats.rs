@@ -1,6 +1,6 @@
-//! How rows stand in topics: one file a format.
+//! The serialization formats of topics, one per file.
 //!
-//! Invariant: a codec reads what it wrote. What it cannot read is an error with a reason, never a wrong value.
+//! Invariant: a codec reads back what it wrote. Unreadable data gives an error, never a wrong value.
 
 pub(crate) mod delimited;
 pub(crate) mod json;
@@ -29,11 +29,11 @@ pub(crate) enum Format {
     Kafka,
     Delimited,
     Json,
-    /// These have their schemas in a registry.
+    /// Avro, Protobuf and JSON_SR use a schema registry.
     Avro,
     Protobuf,
     JsonSr,
-    /// The columns are the schema.
+    /// Protobuf without a registry: the schema is derived from the columns.
     ProtobufNosr,
 }
 
@@ -61,7 +61,7 @@ impl Format {
         NAMES.iter().find(|(_, format)| *format == self).expect("the table has all formats").0
     }
 
-    /// Whether a single column can stand alone, and whether it can stand in an object.
+    /// Returns whether a single column can be unwrapped, and whether it can be wrapped.
     fn wraps(self) -> (bool, bool) {
         match self {
             Self::None | Self::Kafka | Self::Delimited => (true, false),
@@ -70,7 +70,7 @@ impl Format {
         }
     }
 
-    /// The language of its schemas, for a format that keeps them in a registry.
+    /// Returns the schema type, if the format uses a registry.
     pub(crate) fn registers(self) -> Option<Kind> {
         match self {
             Self::Avro => Some(Kind::Avro),
@@ -108,19 +108,19 @@ impl Format {
     }
 }
 
-/// A format with what was said about it.
+/// A format with its options.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Encoding {
     pub(crate) format: Format,
-    /// Of DELIMITED.
+    /// The delimiter of DELIMITED.
     pub(crate) delimiter: char,
-    /// Whether a single column stands in an object; nothing leaves it to the default.
+    /// Whether a single column is wrapped in an object; `None` uses the default.
     pub(crate) wrap: Option<bool>,
-    /// The registered schema that data is written with, in place of one made of the columns.
+    /// The id of the registered schema to write with, instead of one derived from the columns.
     pub(crate) schema_id: Option<i32>,
     /// The name of the schema's record or message.
     pub(crate) full_name: Option<String>,
-    /// Of Protobuf.
+    /// The representation of nulls in Protobuf.
     pub(crate) nulls: Nulls,
     /// Whether an Avro value that is only `bytes` starts with its length. Confluent's serializers omit it, and so do sources
     /// created since format 4 of the command topic.
@@ -140,20 +140,20 @@ impl Encoding {
         }
     }
 
-    /// What the result of a query takes over from its source.
+    /// Returns the encoding that a query's result inherits from its source.
     pub(crate) fn inherited(&self) -> Self {
         Self { delimiter: self.delimiter, nulls: self.nulls, ..Self::new(self.format) }
     }
 
-    /// Whether the columns stand in a record, not a single one alone.
+    /// Returns whether the columns are wrapped in a record.
     pub(crate) fn is_wrapped(&self, columns: usize, is_key: bool) -> bool {
         columns != 1 || self.wrap.unwrap_or(!is_key || !self.format.wraps().0)
     }
 }
 
-/// Turns the columns of a row into bytes and back.
+/// Serializes and deserializes the columns of a row.
 pub(crate) trait Codec: Send + Sync {
-    /// Nothing is a null.
+    /// Serializes the values; `None` is a null key or value.
     fn write(&self, values: &[Value]) -> Result<Option<Bytes>, String>;
 
     fn read(&self, bytes: &Bytes) -> Result<Vec<Value>, String>;
@@ -251,7 +251,7 @@ pub(crate) fn codec(
     })
 }
 
-/// Whatever is there is ignored.
+/// The codec without columns, which ignores any data.
 struct Nothing;
 
 impl Codec for Nothing {

@@ -1,6 +1,6 @@
-//! The functions of SQL, as data: a name, signatures, a sentence, and the Rust function that does it.
+//! The scalar function registry: each entry has a name, signatures, a description and an implementation.
 //!
-//! Invariant: a function depends on its arguments alone, but for the clock and the dice where its name says so.
+//! Invariant: a function is deterministic, except for those that return the current time or random values.
 
 mod arrays;
 mod dates;
@@ -24,10 +24,10 @@ use crate::error::{Error, Result, did_you_mean};
 pub(crate) use maps::map;
 use signature::{Signature, resolve};
 
-/// What a function is called with.
+/// The arguments of a call.
 pub(crate) struct Call<'a> {
     pub(crate) arguments: &'a [Value],
-    /// Nothing for a bare NULL.
+    /// The argument types; `None` for an untyped NULL.
     pub(crate) kinds: &'a [Option<SqlType>],
     pub(crate) result: &'a SqlType,
 }
@@ -68,12 +68,12 @@ impl Call<'_> {
 
 pub(crate) type Evaluate = fn(&Call<'_>) -> Result<Value, String>;
 
-/// What becomes of nulls among the arguments.
+/// How a function treats null arguments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Nulls {
     /// The result is null.
     Spread,
-    /// The function deals with them.
+    /// The function handles them itself.
     Seen,
 }
 
@@ -94,7 +94,7 @@ const fn f(
     Function { name, signatures, about, nulls: Nulls::Spread, evaluate }
 }
 
-/// A function that sees nulls.
+/// Defines a function that handles nulls itself.
 const fn n(
     name: &'static str,
     signatures: &'static str,
@@ -117,7 +117,7 @@ pub(crate) const CATEGORIES: &[(&str, &[Function])] = &[
     ("URL", urls::FUNCTIONS),
 ];
 
-/// Those that take lambdas; the compiler of expressions knows them itself.
+/// The functions that take lambdas, which the expression compiler implements.
 pub(crate) const LAMBDAS: &[(&str, &str, &str)] = &[
     (
         "FILTER",
@@ -136,7 +136,7 @@ pub(crate) const LAMBDAS: &[(&str, &str, &str)] = &[
     ),
 ];
 
-/// A function with its signatures read.
+/// A function with its parsed signatures.
 pub(crate) struct Known {
     pub(crate) function: &'static Function,
     pub(crate) signatures: Vec<Signature>,
@@ -174,7 +174,7 @@ pub(crate) struct Resolved {
     pub(crate) result: SqlType,
 }
 
-/// Finds the signature that fits.
+/// Resolves the overload for these argument types.
 pub(crate) fn resolved(name: &str, arguments: &[Option<SqlType>]) -> Result<Resolved> {
     let Some(Known { function, signatures }) = find(name) else {
         let all = names().chain(crate::aggregates::names());

@@ -1,4 +1,4 @@
-//! The little HTTP that the prompt needs, and the server for Kafka Connect.
+//! A minimal HTTP client, for the prompt and for the server's requests to Kafka Connect.
 
 use std::fmt;
 
@@ -53,24 +53,24 @@ impl Address {
         whole(self.ask(Method::GET, path, String::new()).await?).await
     }
 
-    /// The status and the answer.
+    /// Sends a POST request, and returns the status and body.
     pub(crate) async fn post(&self, path: &str, body: &Json) -> Result<(u16, Json), String> {
         self.call(Method::POST, path, body.to_string()).await
     }
 
-    /// The status and the answer, which is null when there is none.
+    /// Sends a request, and returns the status and body. An empty body is null.
     pub(crate) async fn call(&self, method: Method, path: &str, body: String) -> Result<(u16, Json), String> {
         let response = self.ask(method, path, body).await?;
         let status = response.status().as_u16();
         Ok((status, if status == 204 { Json::Null } else { whole(response).await? }))
     }
 
-    /// An answer that comes line by line.
+    /// Sends a request and streams the response's lines.
     pub(crate) async fn stream(&self, path: &str, body: &Json) -> Result<Lines, String> {
         self.text(path, body.to_string()).await
     }
 
-    /// The same for a body that is no JSON as a whole.
+    /// Like `stream`, with a request body that is not a single JSON value.
     pub(crate) async fn text(&self, path: &str, body: String) -> Result<Lines, String> {
         let response = self.ask(Method::POST, path, body).await?;
         if !response.status().is_success() {
@@ -92,7 +92,7 @@ pub(crate) struct Lines {
 }
 
 impl Lines {
-    /// The next line; what came of it stays when the wait is given up.
+    /// Returns the next line. Cancel safe.
     pub(crate) async fn line(&mut self) -> Result<Option<String>, String> {
         loop {
             if let Some(end) = self.rest.iter().position(|byte| *byte == b'\n') {

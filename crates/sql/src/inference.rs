@@ -1,6 +1,6 @@
-//! Columns that a statement leaves out, since a registered schema says them.
+//! Schema inference: derives undeclared columns from registered schemas.
 //!
-//! Keys and values are found each for themselves, so that one can be declared and the other one found.
+//! Key and value are inferred independently, so one can be declared and the other inferred.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -145,7 +145,7 @@ fn found(encoding: &Encoding, is_key: bool, topic: &str, schemas: &SchemasRef) -
             subject(topic, is_key)
         ))
     })?;
-    // Names in SQL are upper-case unless they are quoted; a schema that somebody chose is taken as it is.
+    // Unquoted SQL names are upper case. A schema selected by id keeps its field names.
     let kind = if encoding.schema_id.is_some() { kind } else { upper(&kind) };
     let alone = if is_key { "ROWKEY" } else { "ROWVAL" };
     let is_record = if is_key { encoding.format == Format::Protobuf } else { encoding.wrap != Some(false) };
@@ -167,7 +167,7 @@ fn upper(kind: &SqlType) -> SqlType {
     }
 }
 
-/// Refuses the result of a query that does not fit the schema which it shall be written with.
+/// Rejects a query whose result is incompatible with the schema that it must be written with.
 pub(crate) fn check_registered(
     encoding: &Encoding,
     columns: &[Field],

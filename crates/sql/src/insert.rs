@@ -16,7 +16,7 @@ use crate::text::parser::identifier;
 use crate::text::print::quoted;
 use crate::text::statement::Kind;
 
-/// The source to insert into; messages hint at other spellings of its name.
+/// Returns the source to insert into, or an error that suggests a similar name.
 pub(crate) fn target<'a>(catalog: &'a Catalog, name: &str) -> Result<&'a Source> {
     if let Some(source) = catalog.sources.get(name) {
         return Ok(source);
@@ -35,7 +35,7 @@ pub(crate) fn target<'a>(catalog: &'a Catalog, name: &str) -> Result<&'a Source>
     )))
 }
 
-/// The record that the values are. `now` is its time unless ROWTIME says another one.
+/// Builds a record from the values. Its timestamp is ROWTIME if given, and otherwise `now`.
 pub(crate) fn record(source: &Source, columns: &[String], values: &[Expression], now: i64) -> Result<Record> {
     let name = &source.name;
     if source.is_read_only {
@@ -86,7 +86,7 @@ pub(crate) fn record(source: &Source, columns: &[String], values: &[Expression],
             Error::statement(format!("Failed to insert into {}: {}", quoted(column), error.message))
         })?;
         let stored = compiled.evaluate(&[]);
-        // A literal that adapts to its column may lose its fraction, and no more.
+        // Coercing a literal to its column's type may drop its fraction, but nothing else.
         if matches!(value, Expression::Bigint(_) | Expression::Decimal(_) | Expression::Double(_))
             && matches!(kind, SqlType::Integer | SqlType::Bigint)
             && let (Some(stored), Some(meant)) =
@@ -108,7 +108,7 @@ pub(crate) fn record(source: &Source, columns: &[String], values: &[Expression],
     })
 }
 
-/// The record that a JSON object is. Names in it are quoted where their case counts.
+/// Builds a record from a JSON object. Quoted names in it are case-sensitive.
 pub(crate) fn from_json(
     source: &Source,
     fields: &serde_json::Map<String, serde_json::Value>,

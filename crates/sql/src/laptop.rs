@@ -1,4 +1,4 @@
-//! A schema registry and a SQL server inside of another process, beside a node.
+//! A schema registry and a SQL server embedded in a node's process.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -14,10 +14,11 @@ use tokio::net::TcpListener;
 use crate::error::{Error, Result};
 use crate::server::{Options, Server};
 
-/// The stack that threads need which run a server or a prompt: statements are trees, and may be deep.
+/// The stack size for threads that run a server or a prompt. Syntax trees are processed recursively and may
+/// be deep.
 pub const STACK_BYTES: usize = 64 << 20;
 
-/// What runs, and where.
+/// The running services and their addresses.
 #[derive(Clone)]
 pub struct Beside {
     /// The SQL server's address.
@@ -28,7 +29,7 @@ pub struct Beside {
 }
 
 impl Beside {
-    /// Ends the queries, before the cluster does.
+    /// Stops the queries. Call it before the cluster shuts down.
     pub async fn close(&self) {
         self.server.close().await;
     }
@@ -41,10 +42,11 @@ async fn bind(address: SocketAddr) -> Result<(TcpListener, SocketAddr, Access)> 
     Ok((listener, address, Access::default().local_names_only(address.ip().is_loopback())))
 }
 
-/// Starts both against the cluster at `cluster`, on these addresses; queries keep their state in `folder`. They end with the runtime.
+/// Starts both services on these addresses, for the cluster at `cluster`. Queries keep their state in
+/// `folder`. The services stop with the Tokio runtime.
 ///
 /// # Errors
-/// When the cluster does not answer, or an address is taken.
+/// The cluster is unreachable, or an address is in use.
 pub async fn beside_node(
     cluster: &str,
     folder: &Path,
@@ -54,7 +56,7 @@ pub async fn beside_node(
     beside_node_with(cluster, folder, sql, registry, &[]).await
 }
 
-/// The same with properties of the server, by ksqlDB's names.
+/// Like [`beside_node`], with server properties under ksqlDB's names.
 ///
 /// # Errors
 /// Those of [`beside_node`].
@@ -72,7 +74,7 @@ pub async fn beside_node_with(
     tokio::spawn(service::http::serve(listener, registry::router(schemas.clone()), access));
     let mut options = Options::new(client);
     options.state_dir = folder.to_owned();
-    // Whoever tries things out wants to see what is there.
+    // In local development, queries should include existing records.
     options.properties = vec![("ksql.streams.auto.offset.reset".to_owned(), "earliest".to_owned())];
     let own = [format!("http://{registry}"), format!("http://localhost:{}", registry.port())];
     let is_own_registry = |name: &str, url: &str| {
@@ -90,10 +92,10 @@ pub async fn beside_node_with(
     Ok(Beside { sql, registry, server })
 }
 
-/// Serves a schema registry from its first client on: until then the cluster has no topic for it.
+/// Starts a schema registry when its first client connects. Its topic is not created before then.
 ///
 /// # Errors
-/// When the listener is of no use.
+/// The listener fails.
 pub async fn registry_on_demand(cluster: &str, listener: std::net::TcpListener) -> std::io::Result<()> {
     listener.set_nonblocking(true)?;
     let (client, routes) = (ClientOptions::new(cluster), Arc::new(tokio::sync::OnceCell::new()));

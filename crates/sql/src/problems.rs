@@ -1,4 +1,4 @@
-//! What a running query could not compute: counted, and the last few kept for people to see.
+//! Processing errors of a running query: all are counted, and the latest are kept for display.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -60,7 +60,7 @@ impl Problems {
         last.push_back(text);
     }
 
-    /// Takes what expressions noted on this thread.
+    /// Collects the evaluation errors recorded on this thread.
     pub(crate) fn collect(&self) {
         crate::expression::problems().into_iter().for_each(|text| self.add(text));
     }
@@ -69,7 +69,7 @@ impl Problems {
         self.count.load(Ordering::Relaxed)
     }
 
-    /// The last ones, oldest first.
+    /// Returns the latest errors, oldest first.
     pub(crate) fn last(&self) -> Vec<String> {
         self.last.lock().unwrap_or_else(PoisonError::into_inner).iter().cloned().collect()
     }

@@ -1,11 +1,11 @@
-//! From a query to a topology of `streams`.
+//! Translates a query into a `streams` topology.
 //!
 //! ```text
 //! FROM source ──► join ──► filter ──► table functions ──► group | partition ──► having ──► project ──► sink
 //! ```
-//! Each step takes a [`Relation`] and gives another one: records in flow, and what stands where in their rows.
+//! Each step maps a [`Relation`] to another: a stream or table, and the layout of its rows.
 //!
-//! Invariant: a query that is refused has changed nothing. A query that is accepted can only fail at the cluster.
+//! Invariant: a rejected query has no effect. An accepted query can fail only because of the cluster.
 
 pub(crate) mod aggregate;
 mod copartition;
@@ -36,7 +36,7 @@ use crate::text::statement::{Create, Emit, From, JoinKind, Kind, Query, Relation
 pub(crate) use scope::{Part, Scope, Slot};
 pub(crate) use source::{Columns, Place, TimeOf, key_serde, row_serde};
 
-/// Records on their way.
+/// The stream or table behind a relation.
 #[derive(Clone)]
 pub(crate) enum Flow {
     Stream(KStream<Key, Row>),
@@ -45,17 +45,17 @@ pub(crate) enum Flow {
     Windows(KTable<Windowed<Key>, Row>),
 }
 
-/// A column of the records' keys.
+/// A key column.
 #[derive(Clone, Debug)]
 pub(crate) struct KeyColumn {
-    /// The expressions that have its value; the first one that is selected names it.
+    /// The expressions that equal this column. The first that is selected gives it its name.
     pub(crate) candidates: Vec<Expression>,
-    /// Others that have its value, too, and never name it.
+    /// Further equal expressions, which never name it.
     pub(crate) equal: Vec<Expression>,
     pub(crate) kind: SqlType,
 }
 
-/// What a step of a query works on.
+/// The input or output of a query step.
 #[derive(Clone)]
 pub(crate) struct Relation {
     pub(crate) flow: Flow,
@@ -66,14 +66,14 @@ pub(crate) struct Relation {
     pub(crate) key: Encoding,
     pub(crate) value: Encoding,
     pub(crate) partitions: Option<i32>,
-    /// Whether PARTITION BY gave it other keys than its source has.
+    /// Whether PARTITION BY changed its key.
     pub(crate) is_partitioned: bool,
     /// How keys map to partitions, for joins. Unknown for the result of a subquery.
     pub(crate) placement: Option<copartition::Placement>,
 }
 
 impl Relation {
-    /// The keys that PARTITION BY gave it.
+    /// Returns the key columns set by PARTITION BY, if any.
     fn new_keys(&self) -> Option<&[KeyColumn]> {
         self.is_partitioned.then_some(&self.keys)
     }
@@ -83,13 +83,13 @@ impl Relation {
     }
 }
 
-/// Takes the results of a query that writes no topic.
+/// Receives the results of a query that writes no topic.
 pub(crate) type Deliver = Arc<dyn Fn(Delivered<'_>) + Send + Sync>;
 
-/// A result.
+/// A result row.
 pub(crate) struct Delivered<'a> {
     pub(crate) row: &'a Row,
-    /// Whether the row is gone; then only what belongs to its key is not null.
+    /// Whether the row was deleted. If so, only its key columns are non-null.
     pub(crate) is_gone: bool,
 }
 
@@ -106,14 +106,14 @@ pub(crate) struct Planned {
     pub(crate) topology: Topology,
     /// A stream that other queries read stays in timestamp order.
     pub(crate) output_order: streams::OutputOrder,
-    /// The source that the statement makes.
+    /// The source that the statement creates.
     pub(crate) creates: Option<Source>,
     /// The columns of the results.
     pub(crate) schema: Schema,
     pub(crate) windowing: Option<Windowing>,
     /// The sources that it reads.
     pub(crate) reads: Vec<Arc<Source>>,
-    /// What could not be computed since it runs.
+    /// Its processing errors.
     pub(crate) problems: Arc<Problems>,
     /// Describes what its stores hold. A query can take over the state of another one only if this is equal.
     pub(crate) state: Vec<String>,
@@ -128,7 +128,7 @@ struct Planner<'a> {
     is_client: bool,
     /// The value columns to decode, if the query reads one source directly. Empty for all columns.
     used_columns: Vec<bool>,
-    /// How many tables have a store by now.
+    /// The number of table stores allocated so far.
     stores: usize,
     state: Vec<String>,
     /// The steps whose output no other step reads yet.
@@ -237,7 +237,7 @@ impl Planner<'_> {
         self.steps.push(Step::new(operator, detail, inputs));
     }
 
-    /// All steps up to the columns of the result. `named` are the queries of WITH clauses around this one.
+    /// Plans all steps up to the projection. `named` holds the queries of enclosing WITH clauses.
     fn select(
         &mut self,
         query: &Query,
@@ -384,7 +384,7 @@ impl Planner<'_> {
             From::Source(name) => alias(name),
             _ => from.alias.clone().unwrap_or_else(|| "SUBQUERY".to_owned()),
         };
-        // A named query sees only those before it, so that none goes in circles.
+        // A named query sees only earlier ones, which rules out recursion.
         let before = match &from.from {
             From::Source(name) => named.iter().rposition(|(known, _)| known == name).unwrap_or(0),
             _ => named.len(),
@@ -394,13 +394,13 @@ impl Planner<'_> {
         project::as_relation(relation, projection, &name, store, problems)
     }
 
-    /// A name for the store of one more table.
+    /// Allocates a store name for a table.
     fn store(&mut self, name: &str) -> String {
         self.stores += 1;
         format!("{name}-{}", self.stores)
     }
 
-    /// Keeps what the condition is true for.
+    /// Adds a filter step.
     fn filtered(&self, relation: Relation, condition: &Expression, clause: &str) -> Result<Relation> {
         let (_, compiled) = relation.scope.condition(condition, clause, self.catalog)?;
         let flow = match relation.flow {

@@ -18,7 +18,7 @@ const DEPTH_MAX: usize = 16;
 /// A longer integer is text.
 const DIGITS_MAX: usize = 38;
 
-/// What the values at one place have in common.
+/// The inferred type of the values at one JSON path.
 #[derive(Default, PartialEq)]
 enum Guess {
     #[default]

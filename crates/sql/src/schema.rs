@@ -5,7 +5,7 @@ use std::fmt;
 use crate::data::types::{Field, SqlType};
 use crate::text::print::quoted;
 
-/// What a column is made of.
+/// The part of a record that a column comes from.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Role {
     Key,
@@ -26,7 +26,7 @@ pub(crate) struct Column {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Schema(pub(crate) Vec<Column>);
 
-/// Names that every source has besides its own.
+/// The pseudocolumns.
 pub(crate) static PSEUDO: [(&str, SqlType); 5] = [
     ("ROWTIME", SqlType::Bigint),
     ("ROWPARTITION", SqlType::Integer),
@@ -58,7 +58,7 @@ impl Schema {
         self.fields(|role| *role == Role::Key)
     }
 
-    /// What stands in the records' values.
+    /// Returns the value columns.
     pub(crate) fn values(&self) -> Vec<Field> {
         self.fields(|role| *role == Role::Value)
     }

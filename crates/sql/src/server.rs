@@ -5,7 +5,8 @@
 //!                      ├──► pull ──► scan (topics), tables (shards on disk, here or on peers)
 //!                      └──► push
 //! ```
-//! Invariant: a server starts whatever stands in the log. A statement that cannot be carried out is set aside and shown.
+//! Invariant: a server starts whatever the command topic contains. A statement that fails on replay is
+//! skipped and reported.
 
 mod clients;
 mod entities;
@@ -51,10 +52,10 @@ use tables::Tables;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
-/// How a server is set up.
+/// The configuration of a server.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Where the cluster is.
+    /// The connection options for the Kafka cluster.
     pub client: ClientOptions,
     /// Servers of the same id share their streams, tables and queries (`ksql.service.id`).
     pub service_id: String,
@@ -147,19 +148,19 @@ struct Inner {
     pull_permits: Arc<Semaphore>,
     pull_permits_max: usize,
     spilled_bytes: AtomicU64,
-    /// They end with the server.
+    /// Background tasks, which stop with the server.
     tasks: Mutex<JoinSet<()>>,
 }
 
-/// A running server; clones are the same one.
+/// A handle to a running server. Clones share it.
 #[derive(Clone)]
 pub struct Server(Arc<Inner>);
 
 impl Server {
-    /// Replays the log and starts the queries. Lives on the current runtime.
+    /// Replays the command topic and starts the queries on the current Tokio runtime.
     ///
     /// # Errors
-    /// When the cluster does not answer.
+    /// The cluster is unreachable.
     pub async fn open(options: Options, registry: SchemaRegistry) -> Result<Self> {
         Self::start(options, schemas::Registry::Embedded(registry), Vec::new()).await
     }
@@ -263,7 +264,7 @@ impl Server {
         rest::router(self.clone())
     }
 
-    /// Ends the queries that run here; other servers take their parts over.
+    /// Stops this server's queries. Other servers take over their tasks.
     pub async fn close(&self) {
         let mut tasks = std::mem::take(&mut *self.0.tasks.lock().unwrap_or_else(PoisonError::into_inner));
         tasks.shutdown().await;

@@ -1,4 +1,4 @@
-//! What people set: the properties of a session or server, and those of a WITH clause.
+//! The properties of a session or server, and those of a WITH clause.
 
 pub(crate) mod check;
 pub(crate) mod limits;
@@ -46,7 +46,7 @@ impl Properties {
     }
 }
 
-/// All names that a WITH clause knows.
+/// All valid property names of a WITH clause.
 const KNOWN: &[&str] = &[
     "KAFKA_TOPIC",
     "FORMAT",
@@ -74,7 +74,7 @@ const KNOWN: &[&str] = &[
     "SOURCED_BY_CONNECTOR",
 ];
 
-/// A WITH clause that was read.
+/// A parsed WITH clause.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct With(BTreeMap<&'static str, Setting>);
 
@@ -125,7 +125,7 @@ impl With {
         self.text(name).or_else(|| self.text("FORMAT")).map(|name| Format::of(&name)).transpose()
     }
 
-    /// The format with all that belongs to it; `otherwise` stands where the clause says nothing.
+    /// Returns the format and its options, with defaults from `otherwise`.
     pub(crate) fn encoding(
         &self,
         is_key: bool,
@@ -149,7 +149,7 @@ impl With {
         Ok(encoding)
     }
 
-    /// What the clause says about a registered schema.
+    /// Applies the clause's options for a registered schema.
     fn schema(&self, is_key: bool, encoding: &mut Encoding) -> Result<()> {
         let part = if is_key { "KEY" } else { "VALUE" };
         let format = encoding.format;

@@ -1,4 +1,4 @@
-//! SQL as text: words, syntax trees, and trees as text again.
+//! SQL syntax: the lexer, the parser, syntax trees and their printing.
 
 pub(crate) mod expression;
 pub(crate) mod lexer;

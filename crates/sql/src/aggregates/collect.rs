@@ -1,4 +1,4 @@
-//! Aggregates that remember values: lists, sets, counts by value.
+//! Aggregates that collect values: lists, sets and histograms.
 
 use std::sync::Arc;
 
@@ -82,7 +82,7 @@ impl Aggregate for List {
 
     fn undo(&self, state: Value, arguments: &[Value]) -> Value {
         let mut all = items(state);
-        // What is not there came when the list was full.
+        // The value is absent if it arrived when the list was full.
         if let Some(place) = all.iter().rposition(|item| *item == arguments[0]) {
             all.remove(place);
         }
@@ -94,7 +94,7 @@ impl Aggregate for List {
     }
 }
 
-/// Each value with its count.
+/// Adjusts a value's count in a histogram.
 fn counted(state: Value, value: &Value, by: i64, limit: usize) -> Value {
     let mut entries = match state {
         Value::Map(entries) => entries.to_vec(),

@@ -116,7 +116,7 @@ impl Sum {
             (Value::Decimal(a), b) => {
                 let Some(b) = b.as_decimal() else { return state };
                 let sum = if minus { a.minus(&b) } else { a.plus(&b) };
-                // What does not fit any more is unknown from now on.
+                // After an overflow the sum stays null.
                 let SqlType::Decimal { precision, scale } = self.0 else { return Value::decimal(sum) };
                 fitted(&sum, precision, scale).unwrap_or_else(|error| {
                     crate::expression::problem(error);

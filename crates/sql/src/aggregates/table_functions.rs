@@ -1,4 +1,4 @@
-//! Functions that make several rows of one.
+//! Table functions, which expand one row into several.
 
 use crate::data::types::SqlType;
 use crate::data::value::Value;
@@ -43,7 +43,7 @@ pub(crate) fn table_function(name: &str, arguments: &[Option<SqlType>]) -> Resul
 /// More columns would be more than a million rows.
 const COLUMNS_MAX: usize = 20;
 
-/// A null can only be left out.
+/// Returns all combinations of each element and null. A null element has only one variant.
 fn cube(value: &Value) -> Result<Vec<Value>, String> {
     let Some(items) = value.as_array() else { return Ok(Vec::new()) };
     if items.len() > COLUMNS_MAX {

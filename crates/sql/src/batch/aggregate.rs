@@ -235,7 +235,7 @@ pub(super) fn run<'a>(
     }
     match current {
         Some(group) => sink(&result(&group).0),
-        // The one group of all rows exists without any.
+        // A global aggregate returns one row even for empty input.
         None if aggregation.is_global && windows.is_none() => {
             sink(&totals.results(&Key::of(vec![Value::Integer(1)]), None, &totals.initial()).0)
         }

@@ -1,4 +1,4 @@
-//! The cases as their files have them: JSON with comments and commas too many.
+//! Parses the case files: JSON with comments and trailing commas.
 
 use std::collections::BTreeMap;
 
@@ -39,9 +39,9 @@ pub(super) struct Case {
     pub(super) topics: BTreeMap<String, Option<i32>>,
     /// The message of the expected error, or its type if the case gives no message.
     pub(super) error: Option<String>,
-    /// What clients' queries give, of REST cases.
+    /// The expected responses of a REST case.
     pub(super) answers: Vec<Json>,
-    /// Name and columns of sources that must be there in the end.
+    /// The name and columns of each source that must exist at the end.
     pub(super) sources: Vec<(String, String)>,
 }
 
@@ -165,7 +165,7 @@ fn header(header: &Json) -> (String, Option<Vec<u8>>) {
     )
 }
 
-/// The schemas that the topics of a test have from the beginning.
+/// The schemas that are registered before a test starts.
 fn schemas(topics: &Json, statements: &str) -> Vec<Registered> {
     let mut all = Vec::new();
     for topic in topics.as_array().into_iter().flatten() {

@@ -1,4 +1,4 @@
-//! Cases of the REST API: queries of clients, answered from the topics that the other statements have filled.
+//! REST API cases: client queries over the topics that the other statements have written.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -27,7 +27,7 @@ pub(super) fn attempt(case: &Case) -> Result<(), Failure> {
     for query in &world.asked {
         let (schema, rows, last) = answer(&world, query)?;
         let Some(expected) = expected.next() else { continue };
-        // Which rows of a table a LIMIT leaves is nowhere said.
+        // It is unspecified which rows of a table a LIMIT keeps.
         let are_some = query.emit.is_none() && query.limit.is_some() && last.is_none();
         compare(expected, &schema.to_string(), &rows, last, (query.emit.is_none(), are_some))?;
     }

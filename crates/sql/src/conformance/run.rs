@@ -24,7 +24,7 @@ use crate::text::statement::{Constraint, Query, Statement};
 
 pub(super) struct Failure {
     pub(super) text: String,
-    /// What the engine refused.
+    /// The engine's error, if it rejected a statement.
     pub(super) error: Option<Error>,
 }
 
@@ -40,15 +40,15 @@ impl From<String> for Failure {
     }
 }
 
-/// What the statements of a case have made, and the records in its topics.
+/// The sources and queries that a case has created, and the records in its topics.
 #[derive(Default)]
 pub(super) struct World {
     pub(super) engine: Engine,
     pub(super) topics: BTreeMap<String, Vec<Record>>,
-    /// Sources that a case drops still say how its records are written.
+    /// Includes dropped sources, whose formats are still needed to encode the case's records.
     pub(super) sources: Vec<Arc<Source>>,
     pub(super) started: Vec<Persistent>,
-    /// Queries of clients, in their order.
+    /// The client queries, in order.
     pub(super) asked: Vec<Query>,
 }
 
@@ -96,12 +96,12 @@ impl World {
         found.ok_or_else(|| format!("no source has the topic {topic}").into())
     }
 
-    /// The records of a case as their sources have them.
+    /// Serializes a case's input records in their sources' formats.
     pub(super) fn inputs(&self, case: &Case) -> Result<Vec<Record>, Failure> {
         case.inputs.iter().map(|message| written(message, self.source(&message.topic)?)).collect()
     }
 
-    /// Runs the queries one after the other: what one has written, the next one reads.
+    /// Runs the queries in sequence, each reading the output of the earlier ones.
     pub(super) fn flow(&mut self, inputs: &[Record]) -> Result<(), Failure> {
         for query in &self.started {
             let mut driver = driver(&query.planned.topology)?;
@@ -140,7 +140,7 @@ impl World {
     }
 }
 
-/// A driver that leaves out what cannot be read, as a server does.
+/// Returns a driver that skips unreadable records, as a server does.
 pub(super) fn driver(topology: &Topology) -> Result<TestDriver, String> {
     let driver = TestDriver::new(topology).map_err(|error| error.to_string())?;
     Ok(driver.on_error(|_: &streams::Failed<'_>| OnError::Continue))
@@ -188,7 +188,7 @@ fn format(source: &Source, is_key: bool) -> Result<Encoding, Failure> {
     Ok((encoding.format, columns, source.codec(is_key)?))
 }
 
-/// The data as its schema has it: that of the topic if there is one, else that of the columns.
+/// Serializes data with the topic's schema if it has one, and otherwise with the schema of the columns.
 fn with_schema(data: &Json, source: &Source, is_key: bool) -> Result<Option<Bytes>, Failure> {
     let (encoding, columns) =
         if is_key { (&source.key, source.schema.keys()) } else { (&source.value, source.schema.values()) };
@@ -224,7 +224,7 @@ fn with_schema(data: &Json, source: &Source, is_key: bool) -> Result<Option<Byte
     } else {
         vec![json::read_value(&text(data), &columns[0].kind)?]
     };
-    // A single column in a record goes by the name of that record's field.
+    // A single wrapped column takes the name of the record's field.
     let codec = codec(&encoding, &columns, is_key, &source.topic, &source.schemas)?;
     Ok(codec.write(&values)?)
 }
@@ -267,7 +267,7 @@ fn written(message: &Message, source: &Source) -> Result<Record, Failure> {
     Ok(record)
 }
 
-/// The data as the cases have it.
+/// Deserializes data into the JSON form that the cases use.
 fn shown(data: Option<&Bytes>, source: &Source, is_key: bool) -> Result<Json, Failure> {
     let Some(data) = data else { return Ok(Json::Null) };
     let (format, columns, codec) = format(source, is_key)?;

@@ -1,4 +1,5 @@
-//! Keys and rows as state stores and repartition topics have them. Each value says what it is, so that no schema is needed.
+//! The encoding of keys and rows in state stores and repartition topics. Values are tagged, so no schema is
+//! needed.
 //!
 //! ```text
 //! row   n values                key   window flag (0 none, 1 with start i64 and end i64) | n values
@@ -108,7 +109,7 @@ pub(crate) fn put(out: &mut Vec<u8>, value: &Value) {
     }
 }
 
-/// So many values, but no more memory than the bytes can fill.
+/// Reads a number of values, without allocating more than the remaining bytes could fill.
 fn take_many<T>(
     bytes: &mut Bytes,
     one: impl Fn(&mut Bytes) -> Result<T, BoxError>,
@@ -228,7 +229,7 @@ mod tests {
         let bytes = Row::default_serde().serialize("t", &row).unwrap();
         assert_eq!(Row::default_serde().deserialize("t", &bytes).unwrap(), row);
         for end in 0..bytes.len() {
-            // Whatever is cut off is an error or a shorter row, never a panic.
+            // Truncated input gives an error or a shorter row, never a panic.
             let _ = Row::default_serde().deserialize("t", &bytes.slice(..end));
         }
         let key = Key { columns: row.0, window: Some(Span { start: 5, end: 6 }) };

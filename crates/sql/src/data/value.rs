@@ -2,11 +2,11 @@
 
 pub(crate) use formats::data::value::Value;
 
-/// The values of a record, by place.
+/// The column values of a record, by position.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Row(pub(crate) Vec<Value>);
 
-/// The window that a key belongs to; both ends as Kafka has them.
+/// The window of a key, with Kafka Streams' start and end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Span {
     pub(crate) start: i64,

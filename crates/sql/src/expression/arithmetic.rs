@@ -1,6 +1,6 @@
 //! `+ - * / %` and `||`.
 //!
-//! Whole numbers wrap around as Java's do; exact numbers get a type that holds the result.
+//! Integers wrap on overflow, as in Java. Decimals get a type wide enough for the result.
 
 use std::borrow::Cow;
 
@@ -60,7 +60,7 @@ impl Compiler<'_> {
         }))
     }
 
-    /// `||` takes everything as text.
+    /// `||` converts both operands to strings.
     pub(super) fn concat(&mut self, a: &Expression, b: &Expression) -> Result<Compiled> {
         let mut text = |one: &Expression| -> Result<Evaluate> {
             let compiled = self.compile(one)?;
@@ -86,7 +86,7 @@ fn joined(left: Evaluate, right: Evaluate) -> Compiled {
     })
 }
 
-/// The type of the result; nothing for what is no number.
+/// Returns the result type, or `None` for non-numeric operands.
 fn result(how: Arithmetic, a: &SqlType, b: &SqlType) -> Option<SqlType> {
     let wider = a.wider_number(b)?;
     if !matches!(wider, SqlType::Decimal { .. }) {

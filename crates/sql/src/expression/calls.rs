@@ -1,4 +1,4 @@
-//! Calls of functions.
+//! Function calls.
 
 use std::sync::Arc;
 
@@ -74,7 +74,7 @@ impl Compiler<'_> {
         }
         let arguments = if arguments == [Expression::Star] { &[] } else { arguments };
         let mut compiled = arguments.iter().map(|one| self.compile(one)).collect::<Result<Vec<_>>>()?;
-        // Texts beside times are times.
+        // Strings are coerced to the temporal type of another argument.
         let time = compiled.iter().filter_map(|one| one.kind.clone()).find(SqlType::is_time);
         if let Some(time) = time.filter(|_| matches!(name, "GREATEST" | "LEAST" | "COALESCE" | "IFNULL")) {
             for (one, expression) in compiled.iter_mut().zip(arguments) {
@@ -108,7 +108,7 @@ impl Compiler<'_> {
                 });
             }
             let call = Call { arguments: &values, kinds: &kinds, result: &result };
-            // What a function cannot do is null, so that COALESCE and IFNULL can go on.
+            // A function error yields null, so that COALESCE and IFNULL can handle it.
             Ok((function.evaluate)(&call).unwrap_or_else(|error| {
                 problem(format!("{}: {error}", function.name));
                 Value::Null

@@ -1,4 +1,4 @@
-//! Literals that adapt to what stands beside them, and types that hold all of a list.
+//! Coercion of literals, and the common type of a list of expressions.
 
 use super::{Compiled, Compiler};
 use crate::data::cast::{self, cast, parse};
@@ -9,7 +9,7 @@ use crate::functions;
 use crate::text::expression::Expression;
 
 impl Compiler<'_> {
-    /// The type that all of these have or can have; nothing when they are all NULL.
+    /// Returns the common type of the expressions, or `None` if all are NULL.
     pub(super) fn common(&mut self, all: &[&Expression]) -> Result<Option<SqlType>> {
         let mut common: Option<SqlType> = None;
         for one in all {
@@ -95,7 +95,7 @@ pub(super) fn is_literal(expression: &Expression) -> bool {
     }
 }
 
-/// A type for both. `next` is the expression that has the second one: literals among it may still change.
+/// Returns a common type of both. `kind` is the type of `next`, whose literals may still be coerced.
 fn merged(known: &SqlType, kind: &SqlType, next: &Expression) -> Option<SqlType> {
     if let Some(wider) = known.wider_number(kind) {
         return Some(wider);

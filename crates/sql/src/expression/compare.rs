@@ -52,7 +52,7 @@ impl Compiler<'_> {
         }))
     }
 
-    /// Both sides as values that can be compared.
+    /// Compiles both operands to comparable types.
     fn comparable(
         &mut self,
         how: Comparison,

@@ -113,7 +113,7 @@ impl Compiler<'_> {
     }
 }
 
-/// The state keeps the type that it begins with.
+/// The accumulator keeps the type of the initial value.
 fn reduce(all: Evaluate, initial: Compiled, body: Compiled) -> Result<Compiled> {
     let kind = initial.kind.clone().or_else(|| body.kind.clone());
     let kind = kind.ok_or_else(|| Error::statement("the state of REDUCE has no type; CAST it"))?;

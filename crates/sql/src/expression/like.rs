@@ -31,7 +31,7 @@ enum Part {
     Char(char),
 }
 
-/// In one pass with one place to come back to, so that no pattern takes more than the product of both lengths.
+/// Matches with a single backtracking point, so the time is bounded by the product of both lengths.
 pub(crate) fn matches(text: &str, pattern: &str, escape: Option<char>) -> bool {
     let mut parts = Vec::new();
     let mut chars = pattern.chars();

@@ -1,7 +1,7 @@
-//! Values with a delimiter between them.
+//! The DELIMITED format.
 //!
-//! The first value is quoted unless it begins with a letter or digit, others only where they must be: Java's library does so, and
-//! people compare lines.
+//! The first value is quoted unless it begins with a letter or digit, and others only if necessary. This
+//! matches ksqlDB's Java library, so that output lines are identical.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -97,7 +97,7 @@ fn parse(text: &str, quoted: bool, kind: &SqlType) -> Result<Value, String> {
     })
 }
 
-/// The fields of a line, and whether they stood in quotes.
+/// Splits a line into fields, each with whether it was quoted.
 fn split(line: &str, delimiter: char) -> Result<Vec<(String, bool)>, String> {
     let mut fields = Vec::new();
     let mut chars = line.chars().peekable();

@@ -1,4 +1,4 @@
-//! JSON: an object of all columns, or a single column alone.
+//! The JSON format: an object with all columns, or a single unwrapped value.
 
 use bytes::Bytes;
 use formats::codec::json::{read_fields, write_fields};

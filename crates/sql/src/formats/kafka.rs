@@ -1,4 +1,4 @@
-//! Kafka's own formats: one number, text or bytes.
+//! The KAFKA format: a single number, string or byte array, as written by Kafka's serializers.
 
 use bytes::Bytes;
 

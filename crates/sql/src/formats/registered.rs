@@ -1,10 +1,9 @@
-//! Formats whose schemas stand in a registry.
+//! Formats that use a schema registry.
 //!
-//! The codecs are in `formats`.
-//! A language says which SQL type its schema is, and reads and writes values of just that type; what differs from the declared
-//! columns is adapted here, for all languages alike.
+//! The codecs are in `formats`. Each maps its schema to a SQL type, and reads and writes values of exactly
+//! that type. This module converts between that type and the declared columns.
 //!
-//! Invariant: data is read with the schema that it was written with.
+//! Invariant: data is always decoded with its writer schema.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
@@ -22,24 +21,24 @@ use crate::data::types::{Field, SqlType};
 use crate::data::value::Value;
 use crate::error::{Error, Result};
 
-/// The way to a schema registry.
+/// Access to a schema registry.
 pub(crate) trait Schemas: Send + Sync {
-    /// The schema with this number.
+    /// Returns the schema with this id.
     fn schema(&self, id: i32) -> Result<Arc<Schema>>;
 
-    /// The newest one of a subject.
+    /// Returns the id and schema of a subject's latest version.
     fn latest(&self, subject: &str) -> Result<Option<(i32, Arc<Schema>)>>;
 
-    /// The newest one now, even where `latest` repeats what a replayed statement once saw.
+    /// Like `latest`, but always queries the registry, even during the replay of a statement.
     fn current(&self, subject: &str) -> Result<Option<(i32, Arc<Schema>)>> {
         self.latest(subject)
     }
 
-    /// Gives a schema its number.
+    /// Registers a schema and returns its id.
     fn register(&self, subject: &str, kind: Kind, text: &str) -> Result<(i32, Arc<Schema>)>;
 }
 
-/// Without a registry its formats are refused.
+/// Used when no registry is configured: rejects the formats that need one.
 struct Nowhere;
 
 fn nowhere<T>() -> Result<T> {
@@ -60,7 +59,7 @@ impl Schemas for Nowhere {
     }
 }
 
-/// A registry that is shared. All are equal: a source is the same wherever its schemas are kept.
+/// A shared registry handle. All handles compare equal, so that they do not affect the equality of sources.
 #[derive(Clone)]
 pub(crate) struct SchemasRef(pub(crate) Arc<dyn Schemas>);
 
@@ -82,7 +81,7 @@ impl std::fmt::Debug for SchemasRef {
     }
 }
 
-/// Where the schemas of a topic are registered.
+/// Returns the subject of a topic's keys or values.
 pub(crate) fn subject(topic: &str, is_key: bool) -> String {
     format!("{topic}-{}", if is_key { "key" } else { "value" })
 }
@@ -138,7 +137,7 @@ pub(crate) fn covers(source: &Source, is_key: bool, schema: &Arc<Schema>) -> boo
     Registered::of(source, is_key).is_some_and(|format| format.can_write(schema))
 }
 
-/// The schema that a source's records have to be registered with, unless that is somebody else's matter.
+/// Returns the schema to register for a source, or `None` if it is not derived from the columns.
 pub(crate) fn definition(source: &Source, is_key: bool) -> Result<Option<(Kind, String)>> {
     let Some(format) = Registered::of(source, is_key) else { return Ok(None) };
     // A key's schema id is part of its bytes, so its schema never changes form.
@@ -152,7 +151,7 @@ pub(super) struct Registered {
     encoding: Encoding,
     schemas: SchemasRef,
     subject: String,
-    /// What is written, once the registry knows it.
+    /// The writer schema and its id, resolved on first use.
     writer: OnceLock<(i32, Prepared)>,
     readers: Readers,
 }

@@ -121,7 +121,7 @@ fn known<'a>(call: &Call<'a>) -> impl Iterator<Item = &'a Value> {
     items.iter().filter(|item| !item.is_null())
 }
 
-/// Each value once, in the order in which they come.
+/// Removes duplicates, keeping the order of first occurrence.
 fn distinct<'a>(items: impl IntoIterator<Item = &'a Value>) -> Vec<Value> {
     let mut seen = std::collections::BTreeSet::new();
     items.into_iter().filter(|item| seen.insert(*item)).cloned().collect()

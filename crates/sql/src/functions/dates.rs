@@ -119,7 +119,7 @@ fn parse(call: &Call<'_>) -> Result<i64, String> {
     Pattern::of(call.text(1))?.read(call.text(0))?.moment(zone(call, 2)?)
 }
 
-/// A moment that is so many units later, by the calendar where the unit wants it.
+/// Adds a number of units to a timestamp, with calendar arithmetic for units of variable length.
 fn moved(millis: i64, call: &Call<'_>, sign: i64) -> Result<i64, String> {
     let unit = Unit::of(call.text(0)).ok_or("there is no such unit")?;
     let by = sign * call.i64(1);

@@ -1,4 +1,4 @@
-//! Functions of JSON that stands in text.
+//! Functions of JSON strings.
 
 use std::collections::HashMap;
 
@@ -71,7 +71,7 @@ fn read<'a, T: Deserialize<'a>>(text: &'a str) -> Result<T, String> {
     serde_json::from_str(text).map_err(|error| format!("Invalid JSON format: {error}"))
 }
 
-/// Text without its quotes, everything else as it is.
+/// Returns a JSON string without its quotes, and any other value as JSON text.
 fn plain(value: &Json) -> Value {
     match value {
         Json::Null => Value::Null,

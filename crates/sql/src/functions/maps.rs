@@ -40,7 +40,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     }),
 ];
 
-/// A map; the last one of equal keys counts.
+/// Builds a map. The last of duplicate keys wins.
 pub(crate) fn map(entries: impl IntoIterator<Item = (Value, Value)>) -> Value {
     let mut all: Vec<(Value, Value)> = Vec::new();
     let mut places = std::collections::BTreeMap::<Value, usize>::new();

@@ -128,7 +128,7 @@ fn rounded(call: &Call<'_>, rounding: Rounding) -> Result<Value, String> {
     })
 }
 
-/// By the haversine formula, on a ball.
+/// Computes the great-circle distance with the haversine formula.
 fn geo_distance(call: &Call<'_>) -> Result<Value, String> {
     let radius = match if call.has(4) { call.text(4).to_uppercase() } else { "KM".to_owned() }.as_str() {
         unit if unit.starts_with("KM") || unit.starts_with("KILO") => 6371.0,

@@ -72,7 +72,7 @@ fn split(call: &Call<'_>) -> Result<Value, String> {
     Ok(text_array(pieces))
 }
 
-/// The last patterns are remembered.
+/// Compiles a pattern, with a cache of recent ones.
 pub(super) fn regex(pattern: &str) -> Result<Rc<Regex>, String> {
     thread_local! {
         static KNOWN: RefCell<HashMap<String, Rc<Regex>>> = RefCell::default();

@@ -1,7 +1,7 @@
-//! Signatures: which types a function takes, and what it gives for them.
+//! Function signatures and overload resolution.
 //!
 //! ```text
-//! (INT, STRING...) -> T; …       a type, DECIMAL for any exact number, one letter for any type, UNIT, … repeated
+//! (INT, STRING...) -> T; …       a type, DECIMAL for any decimal, a letter for a type variable, UNIT, ... variadic
 //! ```
 
 use std::collections::BTreeMap;
@@ -13,17 +13,17 @@ use crate::error::{Error, Result};
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Pattern {
     Exactly(SqlType),
-    /// Any exact number; as a result, the type of the first one among the arguments.
+    /// Any decimal. As a result: the type of the first decimal argument.
     Decimal,
-    /// As a result: the first exact number without what stands behind the point.
+    /// As a result: the type of the first decimal argument, with scale 0.
     Whole,
-    /// Any type, the same wherever the letter stands.
+    /// A type variable.
     Any(char),
     Array(Box<Pattern>),
     Map(Box<Pattern>, Box<Pattern>),
     /// `DAYS`
     Unit,
-    /// A struct of a key K and a value V; results alone have it.
+    /// A struct of a key K and a value V. Only valid as a result.
     Entry(Box<Pattern>),
 }
 
@@ -35,7 +35,7 @@ pub(crate) struct Signature {
     pub(crate) result: Pattern,
 }
 
-/// Reads the signatures of the table, which are known to be right.
+/// Parses built-in signatures, which must be well-formed.
 pub(crate) fn parse(text: &str) -> Vec<Signature> {
     text.split(';')
         .map(|one| {
@@ -49,7 +49,7 @@ pub(crate) fn parse(text: &str) -> Vec<Signature> {
         .collect()
 }
 
-/// Cuts at the commas outside of brackets.
+/// Splits at the commas outside brackets.
 fn split(text: &str) -> Vec<&str> {
     let (mut parts, mut depth, mut start) = (Vec::new(), 0, 0);
     for (at, c) in text.char_indices() {
@@ -88,10 +88,10 @@ fn pattern(text: &str) -> Pattern {
     }
 }
 
-/// What the letters stand for.
+/// The bindings of type variables.
 type Bound = BTreeMap<char, SqlType>;
 
-/// How far an argument is from a parameter; nothing when it does not fit.
+/// Returns the cost of converting an argument to a parameter, or `None` if it does not match.
 fn distance(pattern: &Pattern, argument: Option<&SqlType>, bound: &mut Bound) -> Option<u32> {
     let Some(argument) = argument else { return (*pattern != Pattern::Unit).then_some(0) };
     match (pattern, argument) {
@@ -129,7 +129,7 @@ fn distance(pattern: &Pattern, argument: Option<&SqlType>, bound: &mut Bound) ->
     }
 }
 
-/// The type that a pattern comes to; nothing for a letter that no argument has bound.
+/// Returns the concrete type of a pattern, or `None` if a type variable is unbound.
 fn build(pattern: &Pattern, bound: &Bound, arguments: &[Option<SqlType>]) -> Option<SqlType> {
     Some(match pattern {
         Pattern::Exactly(kind) => kind.clone(),
@@ -162,10 +162,10 @@ fn build(pattern: &Pattern, bound: &Bound, arguments: &[Option<SqlType>]) -> Opt
     })
 }
 
-/// The types of the arguments as the function wants them, and that of its result.
+/// The resolved parameter types and result type.
 pub(crate) type Fit = (Vec<Option<SqlType>>, SqlType);
 
-/// Finds the nearest signature.
+/// Returns the best matching signature.
 pub(crate) fn resolve(name: &str, signatures: &[Signature], arguments: &[Option<SqlType>]) -> Result<Fit> {
     let mut best: Option<(u32, Fit)> = None;
     let mut is_ambiguous = false;

@@ -196,7 +196,8 @@ fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02X}")).collect()
 }
 
-/// Text in an encoding as bytes. What ASCII cannot say is a question mark when texts are converted.
+/// Converts text in the given encoding to bytes. In `ascii`, other characters become `?`. With `lenient`, hex
+/// may be written as `0x…` or `X'…'`.
 fn to_bytes(text: &str, encoding: &str, lenient: bool) -> Result<Vec<u8>, String> {
     match encoding.to_lowercase().as_str() {
         "utf8" => Ok(text.as_bytes().to_vec()),
@@ -340,8 +341,8 @@ fn padded(call: &Call<'_>, left: bool) -> Result<Value, String> {
     Ok(text.map_or(Value::Null, |text| Value::text(text.into_iter().collect::<String>())))
 }
 
-/// Masks where the function says so. The masks for capitals, small letters, digits and the rest may be given; null keeps
-/// the character.
+/// Masks the characters that `is_masked` selects. The masks for upper case, lower case, digits and other
+/// characters are optional arguments; null keeps the character.
 fn masked(call: &Call<'_>, masks: usize, is_masked: impl Fn(i64, i64) -> bool) -> Value {
     let Some(text) = call.arguments[0].as_str() else { return Value::Null };
     let mask = |kind: usize, default: char| match call.arguments.get(masks + kind) {

@@ -52,7 +52,7 @@ impl Binder<'_> {
         self.check_clauses(query, is_grouped)?;
         let mut plan = self.joined(query, &named.iter().copied().chain(&query.named).collect::<Vec<_>>())?;
         let reads_stream = plan.reads_stream();
-        // Where a table's row lies changes with every update.
+        // The position of a table's row changes with every update.
         let hides_position = query.emit.is_none() && query.joins.is_empty();
         if let Some(condition) = &query.filter {
             let (condition, _) = plan.scope.condition(condition, "WHERE", self.catalog)?;

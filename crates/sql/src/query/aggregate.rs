@@ -3,7 +3,8 @@
 //! ```text
 //! row ──► group key | arguments of all aggregates ──► a state for each aggregate ──► results | window | group columns
 //! ```
-//! What SELECT and HAVING say is rewritten: an aggregate is the slot of its result, a grouping expression that of its column.
+//! SELECT and HAVING are rewritten, so that aggregates and grouping expressions refer to slots of the
+//! aggregated row.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -46,15 +47,15 @@ fn ms(millis: i64) -> Duration {
 const ONLY_SELECT: &str =
     "Window bounds column WINDOWSTART can only be used in the SELECT clause of windowed aggregations";
 
-/// Windows that say nothing wait for late records so long, unless they speak but once.
+/// The default grace period of windows, except with EMIT FINAL.
 const GRACE: i64 = 86_400_000;
 
-/// What a query with aggregates computes, whether its rows flow or are all there.
+/// The aggregation of a query, shared by streaming and batch execution.
 pub(crate) struct Grouping {
-    /// Over the rows that come in.
+    /// The grouping expressions, over the input rows.
     pub(crate) groups: Vec<Expression>,
     pub(crate) totals: Totals,
-    /// Over the rows of [`Totals::results`], as all that follows.
+    /// Over the rows of [`Totals::results`], like the following fields.
     pub(crate) having: Option<Expression>,
     pub(crate) items: Vec<Item>,
     pub(crate) scope: Scope,
@@ -84,7 +85,7 @@ impl Grouping {
         properties: &Properties,
         is_client: bool,
     ) -> Result<Self> {
-        // For a client all rows together are a group, too.
+        // A client query without GROUP BY aggregates all rows as one group.
         let all = [Expression::Integer(1)];
         let groups = query.group_by.as_deref().unwrap_or(if is_client { &all } else { &[] });
         items.iter().filter(|_| !is_client).try_for_each(|item| check_not_reserved(&item.name, item.at))?;
@@ -120,7 +121,7 @@ impl Grouping {
             })?;
         }
         if used.is_empty() {
-            // One may be misspelt.
+            // Report a misspelt function name first.
             items.iter().try_for_each(|item| compile(&item.value, &kinds).map(drop))?;
             return Err(Error::statement(if is_client && query.emit.is_none() {
                 "Pull queries don't support GROUP BY clauses without aggregate functions. Use SELECT DISTINCT."
@@ -132,7 +133,7 @@ impl Grouping {
             return Err(Error::statement(ONLY_SELECT));
         }
 
-        // What the rows of the aggregate have.
+        // The columns of the aggregated rows.
         let slot = |name: &str, kind: &SqlType, part| Slot {
             source: None,
             name: name.to_owned(),
@@ -342,7 +343,7 @@ fn in_windows(
     (Flow::Windows(results), Some(windowing))
 }
 
-/// A row that changes leaves its old group and enters the new one.
+/// Groups a table. An updated row is retracted from its old group and added to its new one.
 fn grouped_table(
     table: &streams::KTable<Key, Row>,
     groups: &[Expression],

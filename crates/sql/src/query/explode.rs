@@ -1,4 +1,4 @@
-//! Table functions: a row becomes as many as the longest of its lists.
+//! Table functions. Each input row produces as many rows as the longest function result.
 
 use super::{Flow, Part, Relation, Scope, Slot};
 use crate::aggregates::{is_table_function, table_function};

@@ -1,4 +1,4 @@
-//! Joins. The rows of both sides stand side by side in the result.
+//! Joins. A result row is the concatenation of both sides' rows.
 //!
 //! | left | right | how |
 //! |---|---|---|
@@ -20,7 +20,7 @@ use crate::expression::{Compiled, compile};
 use crate::text::expression::{Comparison, Expression};
 use crate::text::statement::{Join, JoinKind, Within};
 
-/// Old Kafka Streams' time for late records, where WITHIN says none.
+/// The grace period if WITHIN specifies none: the former default of Kafka Streams.
 const GRACE: i64 = 86_400_000;
 
 fn ms(millis: i64) -> Duration {
@@ -32,7 +32,7 @@ fn ms(millis: i64) -> Duration {
 struct Pair {
     left: usize,
     right: usize,
-    /// Where no column has the key: how either side computes it.
+    /// Each side's expression for the key, if no column holds it.
     synthetic: Option<(Compiled, Compiled)>,
 }
 
@@ -65,7 +65,7 @@ struct Criteria {
     kind: SqlType,
 }
 
-/// The expression with other places for its slots.
+/// Shifts the slots of an expression.
 fn moved(expression: &Expression, by: isize) -> Expression {
     let moved = expression.rewrite::<std::convert::Infallible>(&mut |part| {
         Ok(match part {
@@ -149,7 +149,7 @@ fn criteria(
     }
 }
 
-/// A name for a key that no column has: ROWKEY, or with a number where sources have such columns.
+/// Returns the name of a synthetic key column: ROWKEY, with a numeric suffix if a source has that name.
 fn synthetic_name(scope: &Scope) -> String {
     let taken: Vec<usize> = scope
         .0
@@ -236,7 +236,7 @@ pub(super) fn join(
         }
         _ => return Err(Error::statement("Can not join windowed source to non-windowed source.")),
     }
-    // Which columns have the key of the result.
+    // Determine which columns hold the result's key.
     let border = left.scope.0.len();
     let keys = if is_foreign {
         left.keys.clone()
@@ -261,14 +261,14 @@ pub(super) fn join(
                 kind: on.kind.clone(),
                 part: Part::Synthetic,
             };
-            // Either side may be absent, so that none of their columns is the key.
+            // Either side may be null, so neither side's column is the key.
             equal = Vec::new();
             candidates = vec![Expression::Slot(scope.0.len())];
             scope.0.push(slot);
         }
         vec![KeyColumn { candidates, equal, kind: on.kind.clone() }]
     };
-    // The key that an earlier join made is no column any more.
+    // The synthetic key of an earlier join is no longer a column.
     for place in old_synthetic {
         if !keys[0].candidates.contains(&Expression::Slot(place)) {
             scope.0[place].part = Part::Pseudo;

@@ -1,4 +1,4 @@
-//! PARTITION BY, and the other keys that joins and groups want.
+//! Rekeying for PARTITION BY, joins and GROUP BY.
 
 use std::sync::Arc;
 
@@ -11,10 +11,10 @@ use crate::error::{Error, Result};
 use crate::expression::{Compiled, compile};
 use crate::text::expression::Expression;
 
-/// What becomes of records whose new key is null.
+/// How to treat records whose new key is null.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum NullKeys {
-    /// They go on without a key.
+    /// They are forwarded with a null key.
     Kept,
     /// They have no key for a join.
     Removed,
@@ -22,17 +22,17 @@ pub(super) enum NullKeys {
     Dropped,
 }
 
-/// Gives records the key that the expressions make.
+/// The processor that sets each record's key from expressions.
 struct Rekey {
     keys: Vec<(Compiled, bool)>,
-    /// Where the old key's columns stand in a row, and how long that is.
+    /// The slots of the old key columns, in a row of `length` slots.
     old: Vec<usize>,
     length: usize,
     nulls: NullKeys,
 }
 
 impl Rekey {
-    /// The row of a record without a value: its key is all that is known.
+    /// Builds the row of a tombstone, in which only the key columns are set.
     fn key_alone(&self, key: Option<&Key>) -> Row {
         let mut row = vec![Value::Null; self.length];
         if let Some(key) = key {
@@ -80,7 +80,7 @@ impl Processor<Key, Row, Key, Row> for Rekeying {
     }
 }
 
-/// The stream under other keys.
+/// Returns the stream with new keys.
 pub(super) fn rekeyed(
     stream: &KStream<Key, Row>,
     relation: &Relation,
@@ -103,7 +103,7 @@ fn old_keys(relation: &Relation) -> Vec<usize> {
     relation.keys.iter().filter_map(place).collect()
 }
 
-/// Whether the records have these keys already.
+/// Returns whether the relation is already keyed by these expressions.
 pub(super) fn has_keys(relation: &Relation, keys: &[Expression]) -> bool {
     relation.keys.len() == keys.len()
         && relation
@@ -155,7 +155,7 @@ pub(super) fn partitioned(relation: Relation, keys: &[Expression], catalog: &Cat
     })
 }
 
-/// What a join made for its key is no column any more; its place stays.
+/// Hides a join's synthetic key column, but keeps its slot.
 fn without_synthetic(mut scope: Scope) -> Scope {
     for slot in &mut scope.0 {
         if slot.part == Part::Synthetic {

@@ -1,4 +1,4 @@
-//! SELECT: which columns the result has, which of them are its key, and what they are called.
+//! The projection of SELECT: the result's columns, their names, and which of them form the key.
 
 use std::sync::Arc;
 
@@ -21,14 +21,14 @@ use crate::text::statement::{Kind, SelectItem};
 /// Stands for an alias that must be generated. No user can write it.
 pub(super) const GENERATED: &str = "\u{0}generated";
 
-/// A column of the result before it is known which are keys.
+/// A result column, before key columns are determined.
 pub(crate) struct Item {
     pub(crate) name: String,
     pub(crate) value: Expression,
     pub(crate) at: usize,
 }
 
-/// A part of a record's key; it stays when the row is gone.
+/// A part of a record's key, which is still known for a tombstone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum OfKey {
     Column(usize),
@@ -41,7 +41,7 @@ pub(crate) struct Projection {
     /// Names and types, in the order of the records' keys.
     pub(super) keys: Vec<Field>,
     pub(super) values: Vec<(Field, Compiled)>,
-    /// For clients: what of the record's key each value is.
+    /// For client queries: the part of the key that each value comes from, if any.
     marks: Vec<Option<OfKey>>,
 }
 
@@ -59,7 +59,7 @@ impl Projection {
 }
 
 impl Projection {
-    /// What a client sees of a row that is gone.
+    /// Builds the row that a client receives for a tombstone.
     pub(super) fn tombstone(marks: &[Option<OfKey>], key: &Key) -> Row {
         let bound =
             |take: fn(Span) -> i64| key.window.map_or(Value::Null, |window| Value::Bigint(take(window)));
@@ -77,7 +77,7 @@ impl Projection {
     }
 }
 
-/// Generates `KSQL_COL_0` and the like, past names that are taken.
+/// Generates aliases such as `KSQL_COL_0`, skipping names in use.
 struct Names<'a> {
     scope: &'a Scope,
     next: usize,
@@ -170,7 +170,7 @@ pub(crate) fn items(
     Ok(items)
 }
 
-/// A column keeps its name unless another source has one like it.
+/// Returns a column's name, which is qualified if another source has the same one.
 fn column_name(scope: &Scope, place: usize) -> String {
     let Slot { source, name, .. } = &scope.0[place];
     match source {
@@ -179,7 +179,7 @@ fn column_name(scope: &Scope, place: usize) -> String {
     }
 }
 
-/// What a star stands for.
+/// Expands `*`.
 fn star(
     scope: &Scope,
     new_keys: Option<&[KeyColumn]>,
@@ -333,7 +333,7 @@ pub(super) fn project(
     assemble(items, &relation.keys, &relation.scope.kinds(), &relation.scope, is_client)
 }
 
-/// Puts the window of a key where SQL has it.
+/// Moves the window of a `Windowed` key into the SQL key.
 struct Unwindow;
 
 impl Processor<Windowed<Key>, Row, Key, Row> for Unwindow {
@@ -354,7 +354,7 @@ impl Processor<Windowed<Key>, Row, Key, Row> for Unwindow {
     }
 }
 
-/// The records with the columns of the result alone.
+/// Applies the projection to the records.
 pub(super) fn finished(
     relation: Relation,
     projection: &Projection,
@@ -373,7 +373,7 @@ pub(super) fn finished(
     }
 }
 
-/// The result of a query as something to select from.
+/// Converts a query's result to a relation, for use as a subquery.
 pub(super) fn as_relation(
     relation: Relation,
     projection: Projection,

@@ -1,4 +1,4 @@
-//! Where a query ends: in a topic, or at a client.
+//! The sink of a query: a topic or a client.
 
 use std::sync::Arc;
 
@@ -18,7 +18,7 @@ use crate::schema::Schema;
 use crate::settings::With;
 use crate::text::statement::{Create, Kind};
 
-/// Gives records the time that one of their columns says, and drops those without.
+/// Sets each record's timestamp from a column, and drops records without one.
 struct Timed(Arc<TimeOf>);
 
 impl Processor<Key, Row, Key, Row> for Timed {
@@ -39,7 +39,7 @@ impl Processor<Key, Row, Key, Row> for Timed {
 
 struct Delivering {
     deliver: Deliver,
-    /// What of the key each column is.
+    /// The part of the key that each column comes from, if any.
     marks: Arc<[Option<OfKey>]>,
 }
 
@@ -61,7 +61,7 @@ impl Processor<Key, Row, Key, Row> for Delivering {
 }
 
 impl Planner<'_> {
-    /// Adds the last steps. Gives the source that the statement makes.
+    /// Adds the sink steps. Returns the source that the statement creates, if any.
     pub(super) fn sink(
         &self,
         relation: Relation,
@@ -70,7 +70,7 @@ impl Planner<'_> {
     ) -> Result<Option<Source>> {
         match target {
             Target::Client(deliver) => {
-                // A stream has no rows that could go.
+                // Only a table has deletions.
                 let is_table = relation.is_table();
                 let marks: Arc<[_]> = projection.marks().into();
                 let stream = finished(relation, &projection, self.problems.clone());
@@ -119,7 +119,7 @@ impl Planner<'_> {
         }
     }
 
-    /// The source that `CREATE … AS SELECT` makes.
+    /// Returns the source that `CREATE … AS SELECT` creates.
     fn created(&self, relation: &Relation, schema: Schema, create: &Create, sql: &str) -> Result<Source> {
         let with = With::read(&create.settings)?;
         let key = with.encoding(true, || match relation.key.format {
@@ -185,7 +185,7 @@ fn write(stream: &KStream<Key, Row>, source: &Source) -> Result<()> {
     Ok(())
 }
 
-/// How the columns of a query become those of the stream that it is inserted into.
+/// Returns the casts from a query's columns to those of the stream that it inserts into.
 fn adapted(result: &Schema, sink: &Schema) -> Result<Vec<Option<Cast>>> {
     let refused = || {
         Error::statement(format!(

@@ -1,4 +1,4 @@
-//! Where a query begins: the records of a topic, each with all that SQL knows about it.
+//! The source of a query: converts a topic's records to rows, including headers and pseudocolumns.
 //!
 //! ```text
 //! row   values … | headers … | ROWTIME ROWPARTITION ROWOFFSET [WINDOWSTART WINDOWEND] | keys …
@@ -24,11 +24,11 @@ use crate::schema::{PSEUDO, Role, Schema};
 use crate::text::expression::Expression;
 use crate::text::statement::{Kind, Query, SelectItem};
 
-/// Keys as they stand in a topic, with their windows behind them.
+/// The serde for a topic's keys, including any window suffix.
 pub(crate) struct KeySerde {
     codec: Box<dyn Codec>,
     windowing: Option<Windowing>,
-    /// What a window of the same start counts as, so that windows of two sizes meet in a join.
+    /// Overrides the window size, so that windows of different sizes with the same start match in a join.
     size: Option<i64>,
 }
 
@@ -98,18 +98,18 @@ impl Serde<Row> for RowSerde {
     }
 }
 
-/// The format of a source's keys.
+/// Returns the serde for a source's keys.
 pub(crate) fn key_serde(source: &Source, size: Option<i64>) -> Result<SerdeRef<Key>> {
     let codec = source.codec(true)?;
     Ok(Arc::new(KeySerde { codec, windowing: source.windowing, size }))
 }
 
-/// The format of a source's values.
+/// Returns the serde for a source's values.
 pub(crate) fn row_serde(source: &Source) -> Result<SerdeRef<Row>> {
     Ok(Arc::new(RowSerde(source.codec(false)?, Vec::new())))
 }
 
-/// Finds a record's time in one of its columns.
+/// Extracts a record's timestamp from one of its columns.
 pub(crate) struct TimeOf {
     format: Option<String>,
     place: usize,
@@ -128,7 +128,7 @@ impl TimeOf {
         Ok(Self { format: column.format.clone(), place, is_key })
     }
 
-    /// Negative when there is none.
+    /// Returns the timestamp, or a negative number if there is none.
     pub(crate) fn find(&self, key: Option<&Key>, row: Option<&Row>) -> i64 {
         let columns = if self.is_key { key.map(|key| &key.columns) } else { row.map(|row| &row.0) };
         match (columns.and_then(|columns| columns.get(self.place)), &self.format) {
@@ -144,14 +144,14 @@ impl TimeOf {
 
 /// How a record becomes a row with all columns.
 pub(crate) struct Columns {
-    /// Of each column that is no key: from the value, or from the headers.
+    /// The origin of each non-key column: the value or the headers.
     roles: Vec<Role>,
     window_size: Option<i64>,
     is_windowed: bool,
     keys: usize,
 }
 
-/// Where a record is, besides its key and value.
+/// A record's metadata.
 #[derive(Clone, Copy)]
 pub(crate) struct Place<'a> {
     pub(crate) timestamp: i64,
@@ -161,7 +161,7 @@ pub(crate) struct Place<'a> {
 }
 
 impl Columns {
-    /// The columns of a source, with the places that they have in its rows.
+    /// Returns a source's columns and their slots.
     pub(crate) fn of(source: &Source, alias: &str) -> (Self, Scope, Vec<KeyColumn>) {
         let others = source.schema.0.iter().filter(|column| column.role != Role::Key);
         let slot = |name: &str, kind: &crate::data::types::SqlType, part: Part| Slot {
@@ -282,7 +282,8 @@ pub(super) fn used_columns(query: &Query, source: &Source) -> Vec<bool> {
     source.schema.values().iter().map(|column| is_used(&column.name)).collect()
 }
 
-/// The records of a source under an alias; a table lies in the store. `window_size` is that of the source which it will be joined with.
+/// Returns the relation of an aliased source. A table is materialized in the store. `window_size` is that of
+/// the source that it will be joined with.
 pub(super) fn relation(
     builder: &streams::StreamsBuilder,
     source: &Source,

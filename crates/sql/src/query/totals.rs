@@ -11,7 +11,7 @@ use crate::expression::{Compiled, compile};
 use crate::settings::Properties;
 use crate::text::expression::Expression;
 
-/// An aggregate with the columns that it takes.
+/// An aggregate function bound to its argument columns.
 pub(crate) struct Used {
     pub(crate) call: Expression,
     pub(crate) aggregate: Arc<dyn Aggregate>,
@@ -27,7 +27,7 @@ impl Used {
         let compiled = arguments.iter().map(|one| compile(one, kinds)).collect::<Result<Vec<_>>>()?;
         let given: Vec<Option<SqlType>> = compiled.iter().map(|one| one.kind.clone()).collect();
         let (wanted, result) = aggregates::resolved(name, &given).map_err(|error| error.at(at.0))?;
-        // The literals stand at the end; TOPK has one of them.
+        // Literal arguments come last; TOPK has one.
         let columns = if definition.columns == usize::MAX {
             arguments.len().saturating_sub(1)
         } else {

@@ -1,4 +1,4 @@
-//! The queries of clients that go on, so that they can be ended by their ids, in whatever case.
+//! The running push queries, so that they can be terminated by case-insensitive id.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
@@ -19,7 +19,7 @@ impl Clients {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).len()
     }
 
-    /// Ends a query; false when there is none.
+    /// Terminates a query. Returns `false` if it does not exist.
     pub(super) fn remove(&self, id: &str) -> bool {
         let stop = self.0.lock().unwrap_or_else(PoisonError::into_inner).remove(&id.to_uppercase());
         stop.is_some_and(|stop| {

@@ -1,4 +1,4 @@
-//! Answers to statements, as ksqlDB's clients read them: objects that say their type in `@type`.
+//! Statement responses in ksqlDB's format: entities tagged with `@type`.
 
 mod connectors;
 mod describe;
@@ -15,7 +15,7 @@ use crate::data::types::SqlType;
 use crate::error::{Error, Result};
 use crate::text::statement::{Assert, Statement};
 
-/// The answer to a statement that changed something.
+/// Returns the command status entity of a statement that changed something.
 pub(super) fn status(statement: &Statement, text: &str, outcome: &Outcome) -> Json {
     if let Statement::Terminate(_) = statement {
         return entity(
@@ -54,7 +54,7 @@ pub(super) fn entity(kind: &str, text: &str, fields: &[(&str, Json)]) -> Json {
     all
 }
 
-/// A type as clients take it apart.
+/// Returns the structured description of a type.
 pub(super) fn schema(kind: &SqlType) -> Json {
     let (name, fields, member) = match kind {
         SqlType::Array(item) => ("ARRAY", Json::Null, schema(item)),
@@ -72,7 +72,7 @@ pub(super) fn schema(kind: &SqlType) -> Json {
     json!({"type": name, "fields": fields, "memberSchema": member})
 }
 
-/// Answers a statement that asks for something.
+/// Executes a read-only statement and returns its entity.
 pub(super) async fn answer(
     server: &Server,
     statement: &Statement,
@@ -105,7 +105,7 @@ pub(super) async fn answer(
     }
 }
 
-/// Waits for something to be there, or to be gone.
+/// Executes ASSERT: waits until a topic or schema exists, or no longer exists.
 async fn assert(
     server: &Server,
     what: &Assert,

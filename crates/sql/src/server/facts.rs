@@ -1,6 +1,6 @@
-//! What a statement depends on besides its text: which schema was the newest, how many partitions a topic has.
+//! The external inputs of a statement: the latest schema ids and the partition counts of topics.
 //!
-//! They are written into the log with the statement, so that it means the same to every server that replays it.
+//! They are stored with the statement in the command topic, so that every server replays it identically.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -10,10 +10,10 @@ use registry::{Kind, Schema};
 use crate::error::Result;
 use crate::formats::registered::{Schemas, SchemasRef};
 
-/// The number of the schema that a subject had, or none.
+/// The latest schema id of each subject, if it had one.
 pub(super) type Subjects = BTreeMap<String, Option<i32>>;
 
-/// Notes what it is asked, and answers the same question always alike.
+/// A registry wrapper that records lookups, and returns the recorded result when one is repeated.
 pub(super) struct Facts {
     inner: SchemasRef,
     subjects: Mutex<Subjects>,

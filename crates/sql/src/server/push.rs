@@ -1,4 +1,4 @@
-//! Push queries: they go on until the client has enough or is gone.
+//! Push queries, which run until their LIMIT is reached or the client disconnects.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -19,7 +19,8 @@ use crate::text::statement::Query;
 /// How often a query looks for new partitions.
 const PARTITION_CHECK: Duration = Duration::from_secs(5);
 
-/// No other query has it, on no server and after no restart: they would share offsets and state.
+/// Returns an id that is unique across servers and restarts. Queries with the same id would share offsets and
+/// state.
 fn name(query: &Query) -> String {
     let source = match &query.from.from {
         crate::text::statement::From::Source(name) => name.as_str(),
@@ -87,7 +88,7 @@ impl Server {
         }
     }
 
-    /// Runs a query as an application of its own, whose topics go with it.
+    /// Runs a query as its own streams application, whose topics are deleted when it ends.
     async fn application(
         &self,
         id: &str,

@@ -10,7 +10,7 @@ use crate::error::Result;
 use crate::problems::Problems;
 use crate::schema::Schema;
 
-/// Rows that wait for a slow client; then the query waits, too.
+/// The number of rows buffered for a slow client before the query blocks.
 pub(super) const WAITING: usize = 256;
 
 /// A row of the results.

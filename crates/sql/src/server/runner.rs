@@ -1,8 +1,9 @@
-//! Runs what the engine says should run: one application of `streams` for each query.
+//! Runs the engine's persistent queries, each as a `streams` application.
 //!
-//! Servers of a service have the same applications, so that each does its part of every query, and the part of one that is gone.
+//! All servers of a service run the same applications, so they share each query's tasks and take over from a
+//! failed server.
 //!
-//! Invariant: what a query keeps and writes is deleted only when no server runs it any more.
+//! Invariant: a query's state and topics are deleted only after every server has stopped it.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, PoisonError, RwLock};
@@ -22,7 +23,7 @@ use crate::engine::Persistent;
 use crate::query::Planned;
 use crate::settings::Properties;
 
-/// How a query fares.
+/// The status of a query.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Health {
     pub(super) state: &'static str,
@@ -32,13 +33,13 @@ pub(super) struct Health {
 #[derive(Clone)]
 pub(super) struct Queries {
     health: Arc<RwLock<BTreeMap<String, Health>>>,
-    /// The runner ends when this is true, or gone.
+    /// The runner stops when this is set or dropped.
     stop: Arc<watch::Sender<bool>>,
-    /// Up to which change of the state everything was ended that has to.
+    /// The last state change whose terminated queries have all been stopped.
     ended: watch::Receiver<u64>,
 }
 
-/// How long the servers may take to end a query.
+/// How long to wait for all servers to stop a query.
 const END_WITHIN: Duration = Duration::from_secs(20);
 
 impl Queries {
@@ -125,7 +126,7 @@ struct Runner {
     ends: watch::Sender<u64>,
 }
 
-/// How often the applications are looked after, besides when something changes.
+/// The interval between reconciliations, which also run on every state change.
 const ROUND: Duration = Duration::from_secs(2);
 
 impl Runner {
@@ -193,7 +194,7 @@ impl Runner {
         *self.health.write().unwrap_or_else(PoisonError::into_inner) = health;
     }
 
-    /// Starts a query that does not run, and tells how it fares.
+    /// Starts a query if it is not running, and returns its status.
     async fn looked_after(&mut self, query: &Persistent) -> Health {
         if query.is_paused {
             return Health { state: "PAUSED", error: None };
@@ -231,7 +232,7 @@ impl Runner {
     }
 }
 
-/// Properties that concern SQL alone.
+/// Returns whether a property is for the SQL layer and not for `streams`.
 fn is_own(name: &str) -> bool {
     name.starts_with("ksql.") && !name.starts_with("ksql.streams.")
         || matches!(crate::settings::check::bare(name), "auto.offset.reset" | "application.id")
@@ -269,7 +270,7 @@ pub(super) async fn skip_history(
     commit.await.map_err(super::unreachable)
 }
 
-/// Starts a topology. What cannot be read is counted and left out: a query goes on.
+/// Starts a topology. Unreadable records are counted and skipped.
 pub(super) async fn start(
     options: &Secured<Options>,
     id: &str,

@@ -1,4 +1,4 @@
-//! Reads the committed records of a topic: a range of each partition, or on and on.
+//! Reads the committed records of a topic: a range of each partition, or continuously.
 
 use std::collections::BTreeMap;
 use std::ops::{Range, RangeInclusive};

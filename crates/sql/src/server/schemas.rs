@@ -95,7 +95,7 @@ fn refused(error: registry::Error) -> Error {
     Error::statement(error.message)
 }
 
-/// A record can be read a moment before the registry has heard of its schema.
+/// Retries for an unknown id: a record can arrive just before its schema reaches this server's registry.
 const TRIES: u32 = 20;
 
 impl Local {

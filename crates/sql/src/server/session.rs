@@ -1,4 +1,4 @@
-//! The statements of a request, one after the other.
+//! Executes the statements of a request in order.
 
 use std::collections::BTreeMap;
 
@@ -14,13 +14,13 @@ use crate::functions::user::Function;
 use crate::settings::check;
 use crate::text::statement::Statement;
 
-/// What a client has set. Each request brings its own.
+/// A client's session state. Each request supplies its own.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Session {
     pub(super) properties: BTreeMap<String, String>,
     pub(super) variables: BTreeMap<String, String>,
     pub(super) caller: Caller,
-    /// Those that only its protocol has.
+    /// Additional functions of the client's protocol.
     pub(super) functions: Vec<Function>,
     /// The server executes its own statements.
     pub(super) is_startup: bool,
@@ -45,7 +45,7 @@ impl Session {
     }
 }
 
-/// A statement that was refused, and the answers to those before it.
+/// The error of a statement, with the responses to the statements before it.
 pub(super) struct Refused {
     pub(super) error: Rejection,
     pub(super) statement: String,
@@ -64,7 +64,7 @@ impl Server {
         engine
     }
 
-    /// Carries out all statements of a text.
+    /// Executes all statements of a script.
     pub(super) async fn execute(&self, sql: &str, session: &mut Session) -> Result<Vec<Json>, Refused> {
         let whole =
             |error: Error| Refused { error: error.into(), statement: sql.to_owned(), before: Vec::new() };
@@ -140,13 +140,13 @@ impl Server {
         Ok(None)
     }
 
-    /// Writes a record and waits until it is safe.
+    /// Produces a record and waits for its acknowledgement.
     async fn insert(&self, record: client::Record) -> Result<()> {
         let delivery = self.0.producer.send(record).await.map_err(unreachable)?;
         delivery.await.map(drop).map_err(unreachable)
     }
 
-    /// Carries out a statement that changes something for all servers.
+    /// Executes a statement through the command topic, so that it applies to all servers.
     async fn change(
         &self,
         statement: &Statement,
@@ -166,7 +166,7 @@ impl Server {
             properties: session.properties.clone(),
             ..Entry::default()
         };
-        // What must be there before the statement counts: topics and schemas.
+        // Topics and schemas must exist before the statement is written.
         let ((engine, effects), before) = self
             .read(|state| Ok::<_, Error>((state.attempt_new(&mut entry)?, state.engine.queries.clone())))?;
         let mut dropped = None;

@@ -1,4 +1,4 @@
-//! What the log says: an engine, and the statements that it could not carry out.
+//! The state replayed from the command topic: an engine, and the statements that failed on replay.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use crate::settings::Properties;
 /// without its length.
 pub(super) const FORMAT: u32 = 4;
 
-/// A statement of the log, with all that it depends on.
+/// A statement in the command topic, with all inputs needed to replay it.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Entry {
     /// [`FORMAT`] when it was written. Format 1 did not have this field.
@@ -30,14 +30,14 @@ pub(super) struct Entry {
     pub(super) properties: BTreeMap<String, String>,
     #[serde(default)]
     pub(super) subjects: Subjects,
-    /// Of topics.
+    /// Partition counts by topic.
     #[serde(default)]
     pub(super) partitions: BTreeMap<String, i32>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) plan: Option<StoredPlan>,
 }
 
-/// A statement that cannot be carried out.
+/// A statement that failed on replay.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct SetAside {
     pub(super) offset: i64,
@@ -45,7 +45,7 @@ pub(super) struct SetAside {
     pub(super) why: String,
 }
 
-/// What became of a statement.
+/// The result of a statement.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Outcome {
     pub(super) message: String,
@@ -58,7 +58,7 @@ pub(super) struct State {
     /// The latest announcement of each server.
     pub(super) servers: BTreeMap<u64, Arc<Announcement>>,
     schemas: SchemasRef,
-    /// Of this many statements the outcome is remembered, for those who wait.
+    /// The outcomes of recent statements, for the requests that wait for them.
     outcomes: VecDeque<(String, Result<Outcome>)>,
     changed: watch::Sender<u64>,
 }
@@ -79,7 +79,7 @@ impl State {
         }
     }
 
-    /// Tells of every change.
+    /// Returns a receiver that is notified of every change.
     pub(super) fn changes(&self) -> watch::Receiver<u64> {
         self.changed.subscribe()
     }
@@ -89,7 +89,8 @@ impl State {
         self.servers.insert(announcement.id, Arc::new(announcement));
     }
 
-    /// Executes an entry on a copy. The facts that it asked for and its plan are completed in it; a plan that it has must still hold.
+    /// Executes an entry on a copy of the engine, and records its facts and plan in the entry. A stored plan
+    /// must still be compatible.
     pub(super) fn attempt(&self, entry: &mut Entry) -> Result<(Engine, Vec<Effect>)> {
         let mut engine = self.engine.clone();
         let queries_before = entry.plan.as_ref().map_or(engine.next_query, |plan| plan.queries_before);
@@ -137,7 +138,7 @@ impl State {
         Ok((engine, effects))
     }
 
-    /// Makes an entry of the log true, or sets it aside.
+    /// Applies an entry of the command topic, or records it as skipped if it fails.
     pub(super) fn apply(&mut self, offset: i64, id: &str, mut entry: Entry) {
         self.engine.catalog.offset = offset;
         let outcome = match self.attempt(&mut entry) {
@@ -167,7 +168,7 @@ impl State {
     }
 }
 
-/// An effect in words.
+/// Converts an effect to the outcome reported to the client.
 pub(super) fn told(effect: &Effect) -> Outcome {
     let (message, query) = match effect {
         Effect::Done(text) => (text.clone(), None),

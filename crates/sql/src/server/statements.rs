@@ -1,4 +1,4 @@
-//! The log of statements: a topic that all servers of a service replay.
+//! The command topic: the log of statements that all servers of a service replay.
 
 use std::hash::{BuildHasher, Hasher};
 use std::sync::PoisonError;
@@ -16,10 +16,10 @@ pub(super) struct Statements {
     state: Shared<State>,
 }
 
-/// The key of records that are no statements. Older versions skip them, so announcements use it too.
+/// The key of records that are not statements. Older versions skip them, so announcements use it too.
 const MARK: &str = "mark";
 
-/// What can keep a write from happening: the statement, or the cluster.
+/// A write failure, caused by the statement or by the cluster.
 struct Refused(Error);
 
 impl From<client::Error> for Refused {

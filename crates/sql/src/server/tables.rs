@@ -3,7 +3,8 @@
 //! A table is cut into shards by key, independently of its topic's partitions. Each shard has an owner and standbys, which
 //! follow the topic and keep the shard on disk. Any server reads any shard page by page, locally or from a peer.
 //!
-//! Invariant: a replica serves rows only once it has all that its topic had when it was opened.
+//! Invariant: a replica serves rows only after it has reached the end offsets that its topic had when it was
+//! opened.
 
 mod follower;
 pub(super) mod peers;
@@ -54,7 +55,7 @@ pub(super) struct PageRequest {
 pub(super) enum Miss {
     /// It has no replica, or cannot be reached.
     Absent,
-    /// With what holds it up, if that is known.
+    /// It is still loading; with the cause of the delay, if known.
     Loading(Option<String>),
 }
 

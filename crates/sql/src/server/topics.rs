@@ -17,7 +17,7 @@ pub(super) async fn config(admin: &Admin, topic: &str, name: &str) -> Result<Str
     Ok(entries.into_iter().find(|entry| entry.name == name).and_then(|entry| entry.value).unwrap_or_default())
 }
 
-/// A topic as it is, if it is there.
+/// Describes a topic, or returns `None` if it does not exist.
 pub(super) async fn describe(admin: &Admin, topic: &str) -> Result<Option<TopicDescription>> {
     let found = admin.describe_topics(&[Arc::from(topic)]).await.map_err(unreachable)?;
     match found.into_iter().next() {
@@ -27,9 +27,9 @@ pub(super) async fn describe(admin: &Admin, topic: &str) -> Result<Option<TopicD
     }
 }
 
-/// Makes the topic of a source where it is missing, and gives the number of its partitions.
-/// A new topic keeps records for at least `retention` milliseconds, unless the WITH clause says otherwise.
-/// Unless that `names_partitions`, the source only has the number that the topic had earlier.
+/// Creates a source's topic if it is missing, and returns its partition count. A new topic keeps records for
+/// at least `retention` milliseconds, unless the WITH clause says otherwise. Without `names_partitions`, the
+/// source's count is only the topic's earlier one and is not enforced.
 pub(super) async fn ensure(
     admin: &Admin,
     source: &Source,
@@ -81,7 +81,7 @@ pub(super) async fn ensure(
             .map(|ms| ("retention.ms", ms.to_string())),
     );
     if source.kind == Kind::Table {
-        // Windows that are over go with time; the rows of other tables stay.
+        // Expired windows are deleted by retention; other tables are only compacted.
         let policy = if matches!(source.windowing, Some(Windowing::Session | Windowing::Time { .. })) {
             "compact,delete"
         } else {
@@ -110,7 +110,7 @@ pub(super) async fn delete(admin: &Admin, topics: &[String]) -> Result<()> {
         .map_or(Ok(()), |error| Err(unreachable(error)))
 }
 
-/// Deletes all topics whose names begin so.
+/// Deletes all topics with this prefix.
 pub(super) async fn delete_prefixed(admin: &Admin, prefix: &str) -> Result<()> {
     let all = admin.list_topics(true).await.map_err(unreachable)?;
     let found: Vec<String> =

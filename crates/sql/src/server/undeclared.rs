@@ -17,7 +17,7 @@ use crate::sampling;
 use crate::schema::is_pseudo;
 use crate::text::statement::{Constraint, Create, Element, Kind, Query, Setting};
 
-/// So many of the oldest and of the newest records are sampled, spread over the partitions.
+/// This many of the oldest and of the newest records are sampled, spread over the partitions.
 const SAMPLE_RECORDS: i64 = 1000;
 const SAMPLE_BYTES: usize = 8 << 20;
 

@@ -10,7 +10,7 @@ use super::{Cursor, Merge, Run, RunWriter, is_merge_due};
 const BLOCK_SIZE: usize = 64 << 10;
 const FAN_IN: usize = 16;
 
-/// Where a query spills, and how much it still may.
+/// A query's spill directory and remaining quota.
 pub(crate) struct Spill {
     directory: PathBuf,
     limit: u64,
@@ -113,7 +113,7 @@ pub(crate) struct Sorter<'a> {
     buffer: Buffer,
     /// Oldest first, each with the number of merges that it went through.
     runs: Vec<(u8, Arc<Run>)>,
-    /// Only so many of the first entries are read.
+    /// Only the first `limit` entries are read.
     limit: usize,
     /// No entry with this key or a greater one is among them.
     cutoff: Option<Vec<u8>>,

@@ -1,6 +1,6 @@
 //! The syntax tree of expressions. After names are resolved the same tree has slots of a row instead of columns.
 //!
-//! Invariant: two expressions are equal when they say the same, wherever they stand in the text.
+//! Invariant: equality of expressions ignores their position in the text.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use crate::data::function::UserFunction;
 use crate::data::sort_key::Order;
 use crate::data::types::SqlType;
 
-/// A place in the text. All places are equal.
+/// A position in the text. All positions compare equal.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct At(pub(crate) usize);
 
@@ -67,7 +67,7 @@ impl Comparison {
     }
 }
 
-/// A span of time by the calendar or the clock.
+/// A time unit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Unit {
     Milliseconds,
@@ -95,7 +95,7 @@ impl Unit {
         })
     }
 
-    /// Nothing for units without a fixed length.
+    /// Returns the length in milliseconds, or `None` for units without a fixed length.
     pub(crate) fn millis(self) -> Option<i64> {
         Some(match self {
             Self::Milliseconds => 1,
@@ -165,7 +165,7 @@ pub(crate) enum Expression {
         name: String,
         at: At,
     },
-    /// A place of the row; only resolved expressions have it.
+    /// A position in the row. It occurs only in resolved expressions.
     Slot(usize),
     /// `$1` while its type is being inferred. It has none, like NULL.
     Parameter(usize),
@@ -214,7 +214,7 @@ pub(crate) enum Expression {
 }
 
 impl Expression {
-    /// The expressions that it is made of, in the order of the text.
+    /// Returns the direct subexpressions, in source order.
     pub(crate) fn parts(&self) -> Vec<&Expression> {
         match self {
             Self::Null
@@ -259,7 +259,8 @@ impl Expression {
         }
     }
 
-    /// The same with other parts. `change` sees each part before its own parts and may replace it whole.
+    /// Rewrites the tree top-down. `change` sees each node before its children and may replace the whole
+    /// subtree.
     pub(crate) fn rewrite<E>(
         &self,
         change: &mut dyn FnMut(&Expression) -> Result<Option<Expression>, E>,
@@ -334,7 +335,7 @@ impl Expression {
         })
     }
 
-    /// The same with other slots.
+    /// Returns the expression with its slots remapped.
     pub(crate) fn map_slots(&self, change: impl Fn(usize) -> usize) -> Expression {
         let Ok(changed) = self.rewrite::<std::convert::Infallible>(&mut |part| {
             Ok(if let Self::Slot(slot) = part { Some(Self::Slot(change(*slot))) } else { None })
@@ -355,7 +356,7 @@ impl Expression {
         found
     }
 
-    /// Whether the function is true for it or any of its parts.
+    /// Returns whether the predicate holds for the expression or any subexpression.
     pub(crate) fn any(&self, test: &dyn Fn(&Expression) -> bool) -> bool {
         test(self) || self.parts().into_iter().any(|part| part.any(test))
     }

@@ -1,19 +1,19 @@
-//! Cuts SQL into words.
+//! The SQL lexer.
 //!
-//! Invariant: tokens stand in the order of the text, and each knows where it begins.
+//! Invariant: tokens are in source order, and each has its start offset.
 
 use crate::error::{Error, Result};
 
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Token {
-    /// A word as it was written.
+    /// A keyword or unquoted identifier, as written.
     Word(String),
-    /// A name in quotes: it is never a keyword, and its case counts.
+    /// A quoted identifier. It is case-sensitive and never a keyword.
     Quoted(String),
     String(String),
-    /// Digits alone.
+    /// An integer literal.
     Integer(String),
-    /// Digits with a point.
+    /// A number with a decimal point.
     Decimal(String),
     /// A number with an exponent.
     Float(String),
@@ -37,7 +37,7 @@ const SYMBOLS: &[&str] = &[
     "/", "%", "=", "<", ">", "{", "}", ":",
 ];
 
-/// All words of the text, and an end behind them.
+/// Returns all tokens of the text, followed by an end token.
 pub(crate) fn tokens(sql: &str) -> Result<Vec<Placed>> {
     let mut lexer = Lexer { sql, at: 0 };
     let mut tokens = Vec::new();
@@ -120,7 +120,7 @@ impl Lexer<'_> {
         word
     }
 
-    /// The quote itself stands twice inside.
+    /// Reads quoted text, in which a doubled quote is an escaped quote.
     fn quoted(&mut self, quote: char, unfinished: &str) -> Result<String> {
         let start = self.at;
         let mut text = String::new();

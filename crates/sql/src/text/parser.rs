@@ -1,4 +1,4 @@
-//! From words to syntax trees, by recursive descent: a file for expressions, queries, statements and types each.
+//! A recursive-descent parser, with submodules for expressions, queries, statements and types.
 
 mod depth;
 mod expressions;
@@ -13,7 +13,7 @@ use super::lexer::{Placed, Token, tokens};
 use super::statement::Statement;
 use crate::error::{Error, ErrorKind, Result};
 
-/// Words that are no names unless they stand in quotes.
+/// Reserved words, which are identifiers only if quoted.
 const RESERVED: &[&str] = &[
     "ALTER", "AND", "AS", "BETWEEN", "BY", "CASE", "CAST", "CREATE", "CROSS", "DELETE", "DESCRIBE",
     "DISTINCT", "DROP", "ELSE", "END", "EXISTS", "FALSE", "FROM", "FULL", "GROUP", "HAVING", "IN", "INNER",
@@ -21,10 +21,10 @@ const RESERVED: &[&str] = &[
     "SELECT", "THEN", "TRUE", "VALUES", "WHEN", "WHERE", "WITH", "WITHIN",
 ];
 
-/// Words that begin the next clause, where an alias without AS could stand.
+/// Words that start a clause, and so cannot be an alias without AS.
 const CLAUSES: &[&str] = &["WINDOW", "EMIT", "PARTITION", "GRACE"];
 
-/// A statement with the part of the text that it stands in, without its semicolon.
+/// A statement and its range in the text, without its semicolon.
 #[derive(Clone, Debug)]
 pub(crate) struct Parsed {
     pub(crate) statement: Statement,
@@ -55,27 +55,27 @@ pub(crate) fn statements_with(sql: &str, parameters: Vec<Expression>) -> Result<
     }
 }
 
-/// The places of a text's statements, without parsing them.
+/// Returns the ranges of a text's statements, without parsing them.
 pub(crate) fn split(sql: &str) -> Result<Vec<Range<usize>>> {
     let tokens = tokens(sql)?;
     let pieces = tokens.split(|placed| matches!(placed.token, Token::Symbol(";") | Token::End));
     Ok(pieces.filter_map(|piece| Some(piece.first()?.start..piece.last()?.end)).collect())
 }
 
-/// One expression alone.
+/// Parses a standalone expression.
 pub(crate) fn expression(sql: &str) -> Result<Expression> {
     let mut parser = Parser::new(sql)?;
     let expression = parser.expression()?;
     if parser.is_end() { Ok(expression) } else { Err(parser.unexpected("the end")) }
 }
 
-/// A name as it stands in JSON or a setting: in capitals, unless it is quoted.
+/// Normalizes an identifier from JSON or a setting: upper case, unless it is quoted.
 pub(crate) fn identifier(text: &str) -> String {
     let quoted = |quote: char| text.strip_prefix(quote)?.strip_suffix(quote);
     quoted('`').or_else(|| quoted('"')).map_or_else(|| text.to_uppercase(), str::to_owned)
 }
 
-/// A type alone, as in `ARRAY<INT>`.
+/// Parses a standalone type, such as `ARRAY<INT>`.
 pub(crate) fn kind(sql: &str) -> Result<crate::data::types::SqlType> {
     let mut parser = Parser::new(sql)?;
     let kind = parser.kind()?;
@@ -103,7 +103,7 @@ pub(crate) fn needs_quotes(name: &str) -> bool {
 pub(crate) struct Parser {
     tokens: Vec<Placed>,
     at: usize,
-    /// Where the token before this one ends.
+    /// The end offset of the previous token.
     before_end: usize,
     parameters: Vec<Expression>,
 }
@@ -131,7 +131,7 @@ impl Parser {
         self.peek().token == Token::End
     }
 
-    /// Takes the next token; the end is never passed.
+    /// Consumes the next token, but never advances past the end token.
     fn advance(&mut self) -> Token {
         let Placed { token, end, .. } = self.peek().clone();
         self.before_end = end;
@@ -177,7 +177,7 @@ impl Parser {
         })
     }
 
-    /// Takes the words if they all come next.
+    /// Consumes the keywords if they all come next.
     fn words(&mut self, words: &str) -> bool {
         let found = self.is_words(words);
         if found {
@@ -195,7 +195,7 @@ impl Parser {
         words.iter().copied().find(|word| self.words(word))
     }
 
-    /// A name: in capitals unless it is quoted.
+    /// Parses an identifier, and upper-cases it unless it is quoted.
     fn name(&mut self, what: &str) -> Result<String> {
         match &self.peek().token {
             Token::Word(word) if !RESERVED.contains(&word.to_uppercase().as_str()) => {
@@ -212,7 +212,7 @@ impl Parser {
         }
     }
 
-    /// A name where one may stand without AS.
+    /// Parses an optional alias, with or without AS.
     fn alias(&mut self) -> Result<Option<String>> {
         if self.words("AS") {
             return self.name("an alias").map(Some);
@@ -246,7 +246,7 @@ impl Parser {
         Ok(Some(value))
     }
 
-    /// At least one, with commas between them.
+    /// Parses a non-empty, comma-separated list.
     fn list<T>(&mut self, item: impl Fn(&mut Self) -> Result<T>) -> Result<Vec<T>> {
         let mut items = vec![item(self)?];
         while self.symbol(",") {
@@ -266,7 +266,7 @@ impl Parser {
         }
     }
 
-    /// A whole number, perhaps with a sign.
+    /// Parses an optionally signed integer.
     fn integer(&mut self, what: &str) -> Result<i64> {
         let at = self.offset();
         let negative = self.symbol("-");
@@ -282,7 +282,7 @@ impl Parser {
         }
     }
 
-    /// Tries to read something; nothing is taken when it is not there.
+    /// Tries to parse something, and backtracks on a syntax error.
     fn attempt<T>(&mut self, read: impl Fn(&mut Self) -> Result<T>) -> Result<Option<T>> {
         let (at, before_end) = (self.at, self.before_end);
         match read(self) {

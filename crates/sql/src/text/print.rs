@@ -1,4 +1,4 @@
-//! Syntax trees as text again: for messages, descriptions and plans.
+//! Prints syntax trees as SQL, for messages, descriptions and plans.
 
 use std::fmt;
 

@@ -3,7 +3,7 @@
 use super::expression::{At, Expression, SortKey};
 use crate::data::types::{Field, SqlType};
 
-/// What a source is.
+/// Whether a source is a stream or a table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
     Stream,
@@ -101,7 +101,7 @@ pub(crate) struct Join {
     pub(crate) on: Expression,
 }
 
-/// Something to select from, under its alias.
+/// An aliased relation in a FROM or JOIN clause.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Relation {
     pub(crate) from: From,

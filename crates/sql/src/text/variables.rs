@@ -1,11 +1,11 @@
-//! `${name}` in statements, replaced before they are read.
+//! Substitution of `${name}` variables before parsing.
 
 use std::collections::BTreeMap;
 
 use super::parser::statements;
 use super::statement::Statement;
 
-/// The statements with the values of their variables. What one of them defines holds for those behind it.
+/// Substitutes variables. A definition applies to the statements after it.
 pub(crate) fn substitute(sql: &str, variables: &BTreeMap<String, String>) -> String {
     if !sql.contains("${") {
         return sql.to_owned();
@@ -25,7 +25,7 @@ pub(crate) fn substitute(sql: &str, variables: &BTreeMap<String, String>) -> Str
     out
 }
 
-/// Where the first statement ends: behind the first semicolon that is in no quotes and no comment.
+/// Returns the end of the first statement: after the first semicolon outside quotes and comments.
 fn first_end(sql: &str) -> usize {
     const AROUND: [(&str, &str); 5] = [("'", "'"), ("\"", "\""), ("`", "`"), ("--", "\n"), ("/*", "*/")];
     let mut rest = sql;
@@ -41,7 +41,7 @@ fn first_end(sql: &str) -> usize {
     sql.len() - rest.len()
 }
 
-/// The text with the values of all variables that are known; others stay as they are. `$${name}` is `${name}` itself.
+/// Substitutes known variables and leaves others unchanged. `$${name}` is a literal `${name}`.
 fn replaced(sql: &str, variables: &BTreeMap<String, String>) -> String {
     let mut out = String::with_capacity(sql.len());
     let mut rest = sql;

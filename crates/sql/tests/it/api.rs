@@ -1,4 +1,4 @@
-//! ksqlDB's REST API, exchange by exchange, as its clients speak it.
+//! Tests ksqlDB's REST API as its clients use it.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -12,7 +12,7 @@ use tokio::net::TcpStream;
 
 use crate::node::Node;
 
-/// One request over HTTP/1: the status and the whole answer.
+/// Sends an HTTP/1 request, and returns the status and body.
 pub(crate) async fn ask(address: SocketAddr, method: &str, path: &str, body: &str) -> (u16, String) {
     let stream = TokioIo::new(TcpStream::connect(address).await.unwrap());
     let (mut sender, connection) = hyper::client::conn::http1::handshake(stream).await.unwrap();
@@ -24,7 +24,7 @@ pub(crate) async fn ask(address: SocketAddr, method: &str, path: &str, body: &st
     (status, String::from_utf8(answer.into_body().collect().await.unwrap().to_bytes().to_vec()).unwrap())
 }
 
-/// The same over HTTP/2, with which ksqlDB's Java client begins; it says what it accepts.
+/// Sends an HTTP/2 request with an Accept header, as ksqlDB's Java client does.
 async fn ask_http2(address: SocketAddr, path: &str, accepts: &str, body: String) -> (u16, String) {
     let stream = TokioIo::new(TcpStream::connect(address).await.unwrap());
     let (mut sender, connection) =
@@ -133,7 +133,7 @@ async fn rows_follow_their_header_at_once() {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     }
-    // A connection that is new acknowledges everything at once; later on 40 ms may pass.
+    // A new TCP connection acknowledges immediately; later, delayed ACKs can add 40 ms.
     let fastest = took[20..].iter().min().unwrap();
     assert!(*fastest < Duration::from_millis(30), "{took:?}");
 }

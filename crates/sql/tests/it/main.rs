@@ -1,4 +1,4 @@
-//! The server from outside: the manual's examples, and the API as clients use it.
+//! Integration tests of the server: the manual's examples, and the API as clients use it.
 
 mod api;
 mod corpus;

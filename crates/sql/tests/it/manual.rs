@@ -1,4 +1,4 @@
-//! What the manual shows is what happens: its examples run in their order, and each answer is the one that stands there.
+//! Runs the manual's examples in order, and checks each result against the documented output.
 
 use std::time::{Duration, Instant};
 
@@ -18,7 +18,7 @@ fn blocks(text: &str) -> Vec<(&str, String)> {
     blocks
 }
 
-/// How long what a query computes may take to be there.
+/// How long to wait for a query's results.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 #[tokio::test(flavor = "multi_thread")]
@@ -39,7 +39,7 @@ async fn the_manual_of_sql_is_right() {
             if found == *expect {
                 break;
             }
-            // What a query fills is there a moment later; other statements count once.
+            // Query results are eventually consistent, so retry queries. Other statements run once.
             let is_query = statements.starts_with("SELECT");
             let errors = String::from_utf8_lossy(&answer.stderr).into_owned();
             assert!(

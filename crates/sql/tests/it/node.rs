@@ -13,7 +13,7 @@ pub(crate) struct Node {
 }
 
 impl Node {
-    /// Nothing, with a word about it, where there is no binary.
+    /// Starts a node. Returns `None` and prints a notice if the binary is missing.
     pub(crate) async fn start() -> Option<Self> {
         let program = testkit::ottla_binary()?;
         let data = tempfile::tempdir().unwrap();

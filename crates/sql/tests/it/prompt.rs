@@ -1,4 +1,4 @@
-//! Statements as people type them, and what they see.
+//! Tests the prompt's input and output.
 
 use std::process::Stdio;
 use std::time::Duration;
@@ -34,7 +34,7 @@ impl<'a> Prompt<'a> {
         command
     }
 
-    /// All that is printed, in one line.
+    /// Runs statements and returns the output as one line.
     async fn say(&self, sql: &str) -> String {
         let said = tokio::time::timeout(PATIENCE, self.command(sql).output()).await.expect(sql).unwrap();
         let said = String::from_utf8([said.stdout, said.stderr].concat()).unwrap();

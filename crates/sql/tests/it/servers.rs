@@ -1,4 +1,4 @@
-//! Three servers of one service: whichever dies, the others answer at once, and the tables are right in the end.
+//! Three servers of one service. If any is killed, the others keep responding and the tables end up correct.
 
 use std::net::SocketAddr;
 use std::process::{Child, Command, Stdio};
@@ -16,7 +16,7 @@ const KEYS: usize = 20;
 const RECORDS: usize = 400;
 const ROW: &str = "SELECT * FROM totals WHERE store = 'store 7';";
 
-/// How long a table may take to be right on a loaded machine.
+/// How long a table may take to converge on a loaded machine.
 const PATIENCE: Duration = Duration::from_secs(120);
 
 pub(crate) struct Server {
@@ -43,7 +43,7 @@ impl Server {
         command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap()
     }
 
-    /// kill -9; it is away until it is started again.
+    /// Sends SIGKILL, without restarting the server.
     fn kill(&mut self) {
         self.child.kill().unwrap();
         self.child.wait().unwrap();
@@ -137,7 +137,7 @@ async fn whichever_server_dies_the_others_answer() {
         }
         producer.flush().await;
         if kill == 0 {
-            // Until the table is there at all.
+            // Wait until the table exists.
             expect(&servers, 1).await;
         }
         if kill < KILLS {
@@ -195,7 +195,7 @@ async fn servers_share_the_rows_of_a_table_and_take_over_from_a_dead_one() {
     assert_eq!(servers[2].rows(sum).await, Ok(total.to_vec()));
 }
 
-/// Waits until all servers have counted so many rounds, each record once.
+/// Waits until all servers have counted this many rounds, each record once.
 async fn expect(servers: &[Server], rounds: usize) {
     let count = rounds * RECORDS / KEYS;
     let right =

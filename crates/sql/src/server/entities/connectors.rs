@@ -1,6 +1,6 @@
 //! Statements about connectors, passed on to the REST API of Kafka Connect.
 //!
-//! Invariant: where that is says the server's own `ksql.connect.url`, never a request.
+//! Invariant: the Connect URL comes only from the server's `ksql.connect.url`, never from a request.
 
 use std::time::Duration;
 
@@ -13,10 +13,10 @@ use crate::error::{Error, Result};
 use crate::http::Address;
 use crate::text::statement::{Setting, Settings};
 
-/// How long a worker may take to answer.
+/// The timeout of a request to a Connect worker.
 const PATIENCE: Duration = Duration::from_secs(90);
 
-/// What a worker answers; nothing for the status that is `tolerated`.
+/// Sends a request to Connect. Returns `None` for the `tolerated` status.
 async fn ask(
     server: &Server,
     method: Method,
@@ -42,7 +42,7 @@ async fn get(server: &Server, path: &str) -> Result<Json> {
     ask(server, Method::GET, path, String::new(), None).await.map(Option::unwrap_or_default)
 }
 
-/// Whatever is in the name stays a part of it.
+/// Returns a connector's URL path, with its name escaped.
 fn path_of(name: &str) -> String {
     format!("/connectors/{}", service::http::encode_segment(name))
 }
@@ -81,7 +81,7 @@ pub(super) async fn describe(server: &Server, name: &str, text: &str) -> Result<
     let path = path_of(name);
     let class = get(server, &path).await?["config"]["connector.class"].clone();
     let status = get(server, &format!("{path}/status")).await?;
-    // A worker need not keep them.
+    // The worker may not track active topics.
     let topics =
         get(server, &format!("{path}/topics")).await.map_or(json!([]), |all| all[name]["topics"].clone());
     let fields = [("connectorClass", class), ("status", status), ("sources", json!([])), ("topics", topics)];

@@ -169,7 +169,7 @@ pub(super) fn function(server: &Server, name: &str, text: &str) -> Result<Json> 
     Ok(entity("describe_function", text, &fields))
 }
 
-/// A running query with all that is known about it.
+/// Returns the full description of a running query.
 pub(super) fn running(server: &Server, id: &str) -> Result<Json> {
     let health = server.0.queries.health(id);
     server.read(|state| {
@@ -214,7 +214,7 @@ pub(super) fn query(server: &Server, id: &str, text: &str) -> Result<Json> {
     Ok(entity("queryDescription", text, &[("queryDescription", running(server, id)?)]))
 }
 
-/// What a statement would run.
+/// Returns the description of the query that a statement would start.
 pub(super) fn planned(server: &Server, inner: &Statement, text: &str, session: &Session) -> Result<Json> {
     let mut engine = server.engine(session);
     let Effect::Started(id) = engine.execute(inner, text, 0)? else {

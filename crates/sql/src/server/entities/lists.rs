@@ -104,7 +104,7 @@ pub(super) async fn show(server: &Server, show: &Show, text: &str, session: &Ses
     }
 }
 
-/// A query that writes a topic, in a line.
+/// Returns the summary of a persistent query.
 fn query(server: &Server, id: &str) -> Result<Json> {
     let state = server.0.queries.health(id).state;
     server.read(|known| {

@@ -1,4 +1,4 @@
-//! What answers look like, and bodies that are written bit by bit.
+//! Response formats, and streamed response bodies.
 
 use std::convert::Infallible;
 use std::pin::Pin;
@@ -15,7 +15,7 @@ use tokio::sync::mpsc;
 use super::super::permissions::Rejection;
 use crate::error::{Error, ErrorKind};
 
-/// A refused request.
+/// An error response.
 pub(super) struct Failure {
     status: u16,
     body: Json,
@@ -33,7 +33,7 @@ impl Failure {
         }
     }
 
-    /// An error of a statement, with the place in its text.
+    /// Creates the response for a statement error, including its position.
     pub(super) fn statement(error: &Error, sql: &str, before: Vec<Json>) -> Self {
         let code = match error.kind {
             ErrorKind::Server => 50000,
@@ -82,7 +82,7 @@ pub(super) fn json(value: &Json) -> Response {
     ([(header::CONTENT_TYPE, JSON)], value.to_string()).into_response()
 }
 
-/// The body of a request.
+/// Parses a request body.
 pub(super) fn read<T: DeserializeOwned>(bytes: &Bytes) -> Result<T, Failure> {
     // A null field is an absent one.
     serde_json::from_slice(bytes)
@@ -93,7 +93,7 @@ pub(super) fn read<T: DeserializeOwned>(bytes: &Bytes) -> Result<T, Failure> {
         .map_err(|error| Failure::generic(400, format!("the body cannot be read: {error}")))
 }
 
-/// Properties can be numbers or truths as well as text.
+/// Converts property values to strings. They may also be JSON numbers or booleans.
 pub(super) fn texts(values: serde_json::Map<String, Json>) -> std::collections::BTreeMap<String, String> {
     let text = |value: Json| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
     values.into_iter().map(|(name, value)| (name, text(value))).collect()
@@ -107,7 +107,7 @@ pub(super) async fn no_such_method() -> Failure {
     Failure::generic(405, "HTTP 405 Method Not Allowed")
 }
 
-/// The pieces of a body that somebody else writes.
+/// A response body whose chunks come from a channel.
 struct Pieces(mpsc::Receiver<Bytes>);
 
 impl Stream for Pieces {
@@ -118,7 +118,7 @@ impl Stream for Pieces {
     }
 }
 
-/// A body that goes on, and the way to write it. Writing fails when the client is gone.
+/// Returns a sender of chunks and the streamed response. Sending fails once the client disconnects.
 pub(super) fn streamed(content_type: &str) -> (mpsc::Sender<Bytes>, Response) {
     let (sender, pieces) = mpsc::channel(16);
     let headers = [(header::CONTENT_TYPE, content_type.to_owned())];

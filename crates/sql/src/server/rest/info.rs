@@ -1,4 +1,4 @@
-//! What the server says about itself.
+//! The server information, health check and status endpoints.
 
 use axum::extract::{Path, State};
 use axum::response::{IntoResponse, Redirect, Response};
@@ -8,7 +8,7 @@ use service::http::{Caller, Operation};
 use super::super::Server;
 use super::answers::{Answer, Failure, json};
 
-/// The version of ksqlDB whose API this is; its clients ask.
+/// The ksqlDB version reported to clients.
 const VERSION: &str = "0.29.0";
 
 pub(super) async fn home() -> Redirect {
@@ -24,7 +24,7 @@ pub(super) async fn info(State(server): State<Server>) -> Response {
     }}))
 }
 
-/// Healthy is a server that answers; statements that it set aside are shown besides.
+/// Reports healthy if the cluster is reachable. Skipped statements are listed, but do not affect health.
 pub(super) async fn health(State(server): State<Server>, caller: Caller) -> Response {
     let reached = server.0.admin.describe_cluster().await.is_ok();
     let aside = server.read(|state| {
@@ -54,7 +54,7 @@ pub(super) async fn statuses(State(server): State<Server>, caller: Caller) -> An
     Ok(json(&json!({"commandStatuses": all})))
 }
 
-/// Statements are answered when they were carried out, so that what is there has succeeded.
+/// Statements execute synchronously, so any known command has succeeded.
 pub(super) async fn status(
     State(server): State<Server>,
     caller: Caller,

@@ -1,4 +1,5 @@
-//! `/inserts-stream`: a line that names the stream, then a row a line. Each row is answered when it is safe, in their order.
+//! `/inserts-stream`: the first line names the stream, and each further line is a row. Rows are acknowledged
+//! in order, once the broker has acknowledged them.
 
 use axum::body::{Body, Bytes};
 use axum::extract::State;
@@ -13,20 +14,20 @@ use crate::catalog::Source;
 use crate::insert;
 use crate::text::parser::identifier;
 
-/// A row on its way, or why it is not.
+/// The pending delivery of a row, or its error.
 type Sent = Result<client::Delivery, String>;
 
-/// How many rows of one request may wait for their answers.
+/// The maximum number of unacknowledged rows per request.
 const UNANSWERED_MAX: usize = 1024;
 
-/// The lines of a body that comes bit by bit.
+/// Splits a streamed request body into lines.
 struct Lines {
     body: Body,
     rest: Vec<u8>,
     is_over: bool,
 }
 
-/// A line without an end is no reason to fill the memory.
+/// The maximum line length, which bounds memory.
 const LINE_MAX: usize = 16 * 1024 * 1024;
 
 impl Lines {

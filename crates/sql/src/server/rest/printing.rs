@@ -1,4 +1,4 @@
-//! PRINT: the records of a topic as people read them.
+//! PRINT: the records of a topic in readable form.
 
 use std::time::Duration;
 
@@ -20,7 +20,8 @@ use crate::text::statement::Statement;
 /// Decodes records by their registered schemas.
 struct Decoder {
     readers: Readers,
-    /// If present, the only schemas that may be used: a caller who can write the topic could otherwise read any schema by its id.
+    /// If present, the only schemas that may be used. Otherwise a caller with write access to the topic could
+    /// read any schema by its id.
     ids: Option<Vec<i32>>,
 }
 

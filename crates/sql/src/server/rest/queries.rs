@@ -1,4 +1,4 @@
-//! Queries: `/query` with an array of rows, `/query-stream` with a row a line.
+//! Queries: `/query` returns an array of rows, and `/query-stream` one row per line.
 
 use std::time::Duration;
 
@@ -66,11 +66,11 @@ pub(super) async fn begin(
     server.query(query, session).await.map_err(|rejection| Failure::rejected(rejection, sql, Vec::new()))
 }
 
-/// How often a query that goes on tells what it left out.
+/// How often a running query reports skipped records.
 pub(super) const WARN_EVERY: Duration = Duration::from_secs(5);
 
-/// Writes the results until they end or the client is gone. What was left out is logged; ksqlDB's clients would stumble over a line
-/// that says so, so that only those get one who ask (`warns`).
+/// Writes the results until they end or the client disconnects. Skipped records are logged, and reported in
+/// the response only if `warns` is set, because ksqlDB's clients cannot parse such lines.
 async fn write(
     mut results: Results,
     sender: mpsc::Sender<Bytes>,
@@ -123,7 +123,7 @@ pub(super) async fn query(State(server): State<Server>, caller: Caller, bytes: B
     Ok(objects(results, JSON).await)
 }
 
-/// An array of objects: the columns, the rows, and how it ended.
+/// Responds with a JSON array of the header, the rows and a final message.
 async fn objects(results: Results, content_type: &str) -> Response {
     let (sender, response) = streamed(content_type);
     let id = if results.id.is_empty() { "none".to_owned() } else { results.id.clone() };
@@ -157,7 +157,7 @@ struct StreamRequest {
 
 pub(super) const DELIMITED: &str = "application/vnd.ksqlapi.delimited.v1";
 
-/// What ksqlDB's newer clients ask for.
+/// The media type that ksqlDB's newer clients request.
 const OBJECTS: &str = "application/vnd.ksql.v1+json";
 
 pub(super) async fn query_stream(

@@ -1,4 +1,4 @@
-//! `/ksql`: statements that end.
+//! `/ksql`: statements other than queries.
 
 use axum::body::Bytes;
 use axum::extract::State;
@@ -40,7 +40,7 @@ pub(super) async fn execute(State(server): State<Server>, caller: Caller, bytes:
     }
 }
 
-/// Ends all queries and drops everything; topics go whose names fit one of the patterns.
+/// Terminates all queries, drops all sources, and deletes the topics that match one of the patterns.
 pub(super) async fn terminate(State(server): State<Server>, caller: Caller, bytes: Bytes) -> Answer {
     #[derive(Debug, Default, Deserialize)]
     #[serde(rename_all = "camelCase", default)]
@@ -56,7 +56,7 @@ pub(super) async fn terminate(State(server): State<Server>, caller: Caller, byte
         .map_err(|error| Failure::generic(400, format!("a pattern of deleteTopicList is none: {error}")))?;
     let sources: Vec<_> = server.read(|state| state.engine.catalog.sources.values().cloned().collect());
     let mut left = sources;
-    // What others are made of goes last.
+    // Drop dependent sources before the sources that they read.
     while !left.is_empty() {
         let before = left.len();
         let mut refused = None;

@@ -1,7 +1,7 @@
 //! The other servers of the service. Each announces its address in the command topic, and is a member while it responds.
 //!
-//! An announcement has two secrets, so only those who can read that topic take part: requests carry the first, and responses
-//! the second.
+//! An announcement has two secrets, so only servers that can read that topic take part. Requests carry the
+//! first, and responses the second.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};

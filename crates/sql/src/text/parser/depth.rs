@@ -1,24 +1,25 @@
-//! Refuses statements whose trees would take more stack than a thread has, before any is built.
+//! Rejects statements that are nested deeply enough to overflow the stack, before parsing them.
 //!
 //! Invariant: each level of a tree has a token that is counted here.
 
 use crate::error::{Error, Result};
 use crate::text::lexer::{Placed, Token};
 
-/// Of parentheses, brackets, types and CASE in each other; also of the queries and joins of a statement.
+/// The maximum nesting of parentheses, brackets, types and CASE. Also the maximum number of queries and joins
+/// in a statement.
 const NESTING_MAX: usize = 400;
 
-/// Of operators on the way from an expression down to one of its values.
+/// The maximum number of operators on a path from an expression's root to a leaf.
 const HEIGHT_MAX: usize = 2000;
 
-/// What stands between two brackets.
+/// The contents of one pair of brackets.
 #[derive(Default)]
 struct Level {
     is_type: bool,
-    /// Of the item of the list that is being read: its operators, and the highest level in it.
+    /// The number of operators in the current list item, and the height of its deepest nested level.
     operators: usize,
     inner: usize,
-    /// Of the highest item.
+    /// The height of the deepest item.
     height: usize,
 }
 

@@ -1,4 +1,5 @@
-//! Expressions, loosest first: OR, AND, NOT, comparisons, `+ - ||`, `* / %`, signs, `-> [] AT TIME ZONE`.
+//! Expressions, lowest precedence first: OR, AND, NOT, comparisons, `+ - ||`, `* / %`, signs,
+//! `-> [] AT TIME ZONE`.
 
 use super::Parser;
 use crate::data::decimal::Decimal;
@@ -107,7 +108,7 @@ impl Parser {
         Ok(Expression::Like { value: Box::new(value), pattern, escape })
     }
 
-    /// Everything that binds closer than a comparison: what GROUP BY and PARTITION BY take.
+    /// Parses an expression that binds tighter than a comparison, as in GROUP BY and PARTITION BY.
     pub(crate) fn value(&mut self) -> Result<Expression> {
         let mut left = self.product()?;
         loop {

@@ -233,7 +233,7 @@ impl Parser {
     }
 
     fn window(&mut self) -> Result<WindowClause> {
-        // A name for the window says nothing.
+        // A window's name is accepted and ignored.
         let kinds = ["TUMBLING", "HOPPING", "SESSION"];
         if !kinds.iter().any(|kind| self.is_words(kind)) {
             self.name("TUMBLING, HOPPING or SESSION")?;

@@ -1,4 +1,4 @@
-//! Everything that ends in a semicolon.
+//! Parses statements.
 
 use super::Parser;
 use crate::data::types::Field;
@@ -248,7 +248,7 @@ impl Parser {
                 return Ok(Statement::DescribeAll { kind, extended: self.words("EXTENDED") });
             }
         }
-        // An old form has the word in front.
+        // The older syntax has EXTENDED before the name.
         let before = self.words("EXTENDED");
         let name = self.name("a stream or table")?;
         Ok(Statement::Describe { name, extended: self.words("EXTENDED") || before })

@@ -8,7 +8,7 @@ use crate::text::lexer::Token;
 use crate::text::statement::{Constraint, Element};
 
 impl Parser {
-    /// A type, or the name of one that the user made.
+    /// Parses a built-in type or the name of a user-defined one.
     pub(crate) fn kind(&mut self) -> Result<SqlType> {
         let at = self.offset();
         if let Token::Quoted(name) = &self.peek().token {
@@ -57,7 +57,7 @@ impl Parser {
             }
             name => {
                 let Some(simple) = SqlType::simple(name) else { return Ok(SqlType::Named(name.to_owned())) };
-                // VARCHAR(255) and VARCHAR(STRING) are accepted, and what they say means nothing.
+                // The argument of VARCHAR(255) and VARCHAR(STRING) is accepted and ignored.
                 if self.symbol("(") {
                     if !self.words("STRING") {
                         self.integer("a length")?;
