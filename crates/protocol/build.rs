@@ -5,7 +5,7 @@ use std::path::Path;
 use codegen::messages::Definitions;
 use codegen::output::write;
 
-/// Runs in the folder of the crate.
+/// Runs in the crate's directory.
 fn main() {
     let defs = Path::new("../../defs");
     let read = |folder: &str| match Definitions::read(&defs.join(folder)) {

@@ -1,7 +1,7 @@
 //! `defs/configs/*.def` → the static tables of `base::config` and the structs made from them.
 //!
-//! The notation is explained in `defs/configs/broker.def`. A table is read whole and checked before anything is emitted:
-//! defaults fit their types, a config's stand-ins exist and have a type that fits, names occur once.
+//! `defs/configs/broker.def` explains the notation. Each table is validated before anything is emitted:
+//! defaults match their types, synonyms exist and have compatible types, and names are unique.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -36,7 +36,7 @@ struct Config {
     section: String,
     name: String,
     kind: Kind,
-    /// As Kafka prints it. Nothing: the config is required.
+    /// The default, as Kafka prints it.
     default: Default,
     check: Check,
     mode: Mode,
@@ -46,11 +46,11 @@ struct Config {
     /// The type of the field, where it is not the plain one.
     field: Option<String>,
     built: bool,
-    /// What is set while running has no effect yet.
+    /// Whether dynamic updates have no effect.
     at_start: bool,
     /// Why it has no use in Ottla.
     not_applicable: Option<String>,
-    /// `or`: other configs of the same table that stand in for this one.
+    /// `or`: the config's synonyms in the same table.
     stand_ins: Vec<String>,
     /// `from`: configs of the broker table, with the factor that turns their unit into this one's.
     inherits: Vec<(String, i64)>,
@@ -141,7 +141,7 @@ pub fn generate(folder: &Path) -> Result<String, Error> {
     Ok(source)
 }
 
-/// Whether the configs that stand behind `or` and `from` exist and have a type that fits.
+/// Checks that the configs named by `or` and `from` exist and have compatible types.
 fn check_references(file: &Path, table: &Table, broker: &Table) -> Result<(), Error> {
     for config in &table.configs {
         let stand_ins = config.stand_ins.iter().map(|name| (name, table));

@@ -1,21 +1,21 @@
-//! What is wrong in a table, and where.
+//! Errors in definition files, with their positions.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
 
-/// One mistake in a table.
+/// An error in a definition file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Error {
     /// The table's file.
     pub file: PathBuf,
     /// The line, from 1; 0 when the whole file is meant.
     pub line: usize,
-    /// What is wrong, in one sentence.
+    /// The error message.
     pub message: String,
 }
 
 impl Error {
-    /// A mistake on a line.
+    /// Creates an error at a line.
     pub fn new(file: &Path, line: usize, message: impl Into<String>) -> Self {
         Self { file: file.to_owned(), line, message: message.into() }
     }

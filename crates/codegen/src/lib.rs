@@ -1,8 +1,8 @@
 //! Reads the tables of `defs/` and emits Rust source.
 //!
-//! Runs at build time only: a crate's `build.rs` calls one `generate` and hands its result to [`output::write`]. What is
-//! wrong in a table is reported as `file:line: what`, and the build stops there. Invariant: the emitted text depends on
-//! the tables alone, so that the same tables give the same bytes.
+//! Runs only at build time: a crate's `build.rs` calls a `generate` function and passes the result to
+//! [`output::write`]. An error in a table is reported as `file:line: message` and fails the build. Invariant:
+//! the output is deterministic and depends only on the tables.
 
 pub mod configs;
 pub mod error;

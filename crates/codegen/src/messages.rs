@@ -1,7 +1,7 @@
 //! `defs/messages` and `defs/records` → structs, codecs and tables.
 //!
-//! One struct per message serves all its versions. What is emitted leans on `protocol::codec` for everything that is the
-//! same for many fields, so that the generated part stays small and cheap to compile.
+//! One struct per message serves all its versions. The generated code calls `protocol::codec` for common
+//! operations, so that it stays small and compiles quickly.
 
 mod emit_api;
 mod emit_read;
@@ -31,7 +31,7 @@ impl Definitions {
     /// Reads every `.def` file of `folder`.
     ///
     /// # Errors
-    /// The first mistake, with its file and line.
+    /// The first error, with its file and line.
     pub fn read(folder: &Path) -> Result<Self, Error> {
         let mut messages: Vec<Message> = Vec::new();
         for file in output::tables(folder)? {

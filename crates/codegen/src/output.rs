@@ -1,4 +1,4 @@
-//! The two things every `build.rs` does: read a table, write a source file.
+//! File access for build scripts: reading tables and writing generated source.
 
 use std::path::{Path, PathBuf};
 use std::{env, fs, process};
@@ -32,7 +32,7 @@ pub fn tables(folder: &Path) -> Result<Vec<PathBuf>, Error> {
     Ok(files)
 }
 
-/// Writes `source` as `name` into the build's output folder, or prints the mistake and ends the build.
+/// Writes `source` as `name` in the build's output directory, or prints the error and fails the build.
 pub fn write(name: &str, source: Result<String, Error>) {
     let source = source.unwrap_or_else(|error| fail(&error.to_string()));
     let folder = env::var_os("OUT_DIR").unwrap_or_else(|| fail("OUT_DIR is not set: not in a build script"));

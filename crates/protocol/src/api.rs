@@ -1,15 +1,15 @@
-//! The apis: which there are, in which versions, and how their headers look.
+//! The API keys, their version ranges and their header versions.
 //!
-//! The table is what Apache Kafka 4.3.0 accepts. What a listener advertises is less: only what is built, see the caller.
+//! The table lists what Apache Kafka 4.3.0 accepts. The caller decides which subset a listener advertises.
 
 use std::fmt;
 
-/// The number of an api, as it stands in a request's header.
+/// The API key in a request header.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ApiKey(pub i16);
 
 impl ApiKey {
-    /// What is known of the api; nothing when there is no such api.
+    /// Returns the API's definition, or `None` for an unknown key.
     pub fn api(self) -> Option<&'static Api> {
         APIS.binary_search_by_key(&self, |api| api.key).ok().map(|place| &APIS[place])
     }
@@ -19,7 +19,7 @@ impl ApiKey {
         self.api().map(|api| api.name)
     }
 
-    /// All apis, lowest key first.
+    /// Returns all APIs in key order.
     pub fn all() -> &'static [Api] {
         &APIS
     }
@@ -40,10 +40,10 @@ impl fmt::Debug for ApiKey {
     }
 }
 
-/// What is known of an api.
+/// The definition of an API.
 #[derive(Debug)]
 pub struct Api {
-    /// Its number.
+    /// Its key.
     pub key: ApiKey,
     /// Kafka's name.
     pub name: &'static str,
@@ -67,19 +67,19 @@ impl Api {
         (self.min..=self.max).contains(&version)
     }
 
-    /// The version of the header before a request of `version`: 2 when it is flexible, else 1.
+    /// Returns the request header version for an API version: 2 if it is flexible, otherwise 1.
     pub fn request_header_version(&self, version: i16) -> i16 {
         if version >= self.flexible { 2 } else { 1 }
     }
 
-    /// The version of the header before a response of `version`: 1 when it is flexible, else 0. ApiVersions has 0 always,
-    /// because a client reads its answer before it knows what the broker understands.
+    /// Returns the response header version for an API version: 1 if it is flexible, otherwise 0. ApiVersions
+    /// always uses 0, because a client reads that response before it knows the broker's versions.
     pub fn response_header_version(&self, version: i16) -> i16 {
         if version >= self.flexible && self.key != ApiKey::API_VERSIONS { 1 } else { 0 }
     }
 
-    /// The first version that ApiVersions names. Produce claims 0 although it begins at 3: librdkafka before 2.6 would
-    /// otherwise not compress (KAFKA-18659).
+    /// Returns the minimum version advertised in ApiVersions. Produce advertises 0 although it starts at 3,
+    /// because librdkafka before 2.6 would otherwise not compress (KAFKA-18659).
     pub fn advertised_min(&self) -> i16 {
         if self.key == ApiKey::PRODUCE { 0 } else { self.min }
     }

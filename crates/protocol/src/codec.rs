@@ -1,4 +1,4 @@
-//! What generated codecs share: lengths, arrays, nullable values, tagged fields.
+//! Helpers for the generated codecs: lengths, arrays, nullable values and tagged fields.
 //!
 //! `flex` chooses between the two forms of a length: classic (i16 before strings, i32 before everything else, -1 is null)
 //! and compact (uvarint of length plus one, 0 is null). Invariant: before anything is allocated for a collection its count
@@ -20,7 +20,7 @@ const MAX_ELEMENTS: usize = 1_000_000;
 /// The most tagged fields of one struct.
 const MAX_TAGS: u32 = 10_000;
 
-/// Asks for `count` elements of `size` bytes each out of the message's allowance.
+/// Charges `count` elements of `size` bytes each to the message's memory allowance.
 pub(crate) fn charge(
     input: &mut Reader,
     field: &'static str,
@@ -35,7 +35,8 @@ pub(crate) fn charge(
     Ok(())
 }
 
-/// Reads the count of an array whose elements take at least `minimum` bytes each here and `size` bytes in memory.
+/// Reads an array's count. Each element takes at least `minimum` bytes on the wire and `size` bytes in
+/// memory.
 fn count(
     input: &mut Reader,
     flex: bool,
@@ -144,12 +145,12 @@ pub(crate) fn records(input: &mut Reader, flex: bool, field: &'static str) -> Re
     Ok(Piece::Memory(bytes(input, flex, field)?))
 }
 
-/// Reads a struct that may be null: a byte below 0 is null, any other stands before the struct.
+/// Reads a nullable struct. A negative marker byte means null; any other is followed by the struct.
 pub(crate) fn nullable_struct<T: Struct>(input: &mut Reader, v: i16) -> Result<Option<T>, DecodeError> {
     if input.i8()? < 0 { Ok(None) } else { T::read(input, v).map(Some) }
 }
 
-/// The same in a tagged field, where the mark is a uvarint: 0 is null.
+/// Reads a nullable struct in a tagged field, where the marker is a uvarint and 0 means null.
 pub(crate) fn nullable_tagged_struct<T: Struct>(
     input: &mut Reader,
     v: i16,
@@ -162,7 +163,7 @@ pub(crate) fn required<T>(value: Option<T>, field: &'static str) -> Result<T, De
     value.ok_or(DecodeError::UnexpectedNull(field))
 }
 
-/// Refuses null in versions that have none.
+/// Rejects null in versions where the field is not nullable.
 pub(crate) fn null_only_if<T>(
     allowed: bool,
     value: Option<T>,
@@ -184,23 +185,23 @@ pub(crate) fn tag_count(input: &mut Reader) -> Result<u32, DecodeError> {
     Ok(count)
 }
 
-/// Reads a tag and the size of its field; gives the tag and the position at which the field ends.
+/// Reads a tag and its field's size. Returns the tag and the field's end position.
 pub(crate) fn tag(input: &mut Reader) -> Result<(u32, usize), DecodeError> {
     let tag = input.uvarint()?;
     let size = input.uvarint()? as usize;
     if size > input.remaining() {
-        // Asking for that many bytes gives the error with its position.
+        // Fails with the usual truncation error, which includes the position.
         input.skip(size)?;
     }
     Ok((tag, input.position() + size))
 }
 
-/// Passes over a tagged field that is not known.
+/// Skips an unknown tagged field.
 pub(crate) fn skip_to(input: &mut Reader, end: usize) -> Result<(), DecodeError> {
     input.skip(end - input.position())
 }
 
-/// Passes over all tagged fields.
+/// Skips all tagged fields.
 pub(crate) fn skip_tags(input: &mut Reader) -> Result<(), DecodeError> {
     for _ in 0..tag_count(input)? {
         let (_, end) = tag(input)?;
@@ -209,7 +210,7 @@ pub(crate) fn skip_tags(input: &mut Reader) -> Result<(), DecodeError> {
     Ok(())
 }
 
-/// A tagged field must take exactly the bytes that it said.
+/// Checks that a tagged field consumed exactly its declared size.
 pub(crate) fn end_of_tag(input: &Reader, tag: u32, end: usize) -> Result<(), DecodeError> {
     if input.position() == end { Ok(()) } else { Err(wrong_size(input.position(), tag, end)) }
 }
@@ -219,13 +220,13 @@ fn wrong_size(position: usize, tag: u32, end: usize) -> DecodeError {
     DecodeError::Invalid(format!("tagged field {tag} should end at position {end}, but ends at {position}"))
 }
 
-/// A tag that exists, but not in this version.
+/// Returns the error for a known tag that is not valid in this version.
 #[cold]
 pub(crate) fn misplaced_tag(tag: u32, v: i16) -> DecodeError {
     DecodeError::Invalid(format!("tag {tag} does not exist in version {v}"))
 }
 
-/// Writes a length or count; nothing stands for null.
+/// Writes a length or count; `None` writes null.
 pub(crate) fn put_count(
     out: &mut Output,
     count: Option<usize>,
@@ -303,7 +304,7 @@ pub(crate) fn put_bytes(
     Ok(())
 }
 
-/// Writes record batches or null, wherever they are.
+/// Writes record batches, from memory or a file, or null.
 pub(crate) fn put_records(
     out: &mut Output,
     value: Option<&Piece>,
@@ -353,7 +354,7 @@ pub(crate) fn absent(
     if differs { Err(EncodeError::FieldAbsent { message, field, version }) } else { Ok(()) }
 }
 
-/// Refuses null in a version without it.
+/// Rejects null in a version where the field is not nullable.
 pub(crate) fn not_null(
     good: bool,
     message: &'static str,
@@ -363,13 +364,13 @@ pub(crate) fn not_null(
     if good { Ok(()) } else { Err(EncodeError::UnexpectedNull { message, field, version }) }
 }
 
-/// Writes a tag and gives the position at which its field starts.
+/// Writes a tag and returns its field's start position.
 pub(crate) fn begin_tag(out: &mut Output, tag: u32) -> usize {
     out.put_uvarint(tag);
     out.begin_sized()
 }
 
-/// Puts the size of the field that starts at `start` before it.
+/// Inserts the size of the field that starts at `start` before it.
 pub(crate) fn finish_tag(out: &mut Output, start: usize) {
     out.finish_sized(start);
 }
@@ -384,7 +385,7 @@ pub(crate) fn put_frame(out: &mut Output, record_type: i16, version: i16) {
     out.put_uvarint(version as u32);
 }
 
-/// Reads a frame and with `read` the record in it, which must be the whole rest.
+/// Reads a frame, and its record with `read`. The record must consume all remaining bytes.
 pub(crate) fn decode_framed<T>(
     value: Bytes,
     read: fn(i16, i16, &mut Reader) -> Result<T, DecodeError>,

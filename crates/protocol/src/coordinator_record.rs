@@ -1,8 +1,8 @@
-//! Records of the coordinators' logs: which definitions a record's type stands for.
+//! Maps the record types of the coordinators' logs to their key and value schemas.
 //!
 //! ```text
 //! key      | type i16 | key in its only version |
-//! value    | version i16 | value |                       no value: what the key names is gone
+//! value    | version i16 | value |                       a null value is a tombstone
 //! ```
 
 use crate::message::Message;
@@ -23,13 +23,13 @@ pub enum CoordinatorLog {
 /// A type of record with the definitions of its key and value.
 #[derive(Clone, Copy, Debug)]
 pub struct CoordinatorRecord {
-    /// The log that has it.
+    /// The log that contains it.
     pub log: CoordinatorLog,
-    /// The number that its keys begin with.
+    /// The record type, which prefixes each key.
     pub record_type: i16,
-    /// The key behind that number.
+    /// The schema of the key, after the record type.
     pub key: &'static Schema,
-    /// The value behind its version.
+    /// The schema of the value, after its version.
     pub value: &'static Schema,
 }
 

@@ -1,13 +1,13 @@
-//! Error codes that older versions of a request do not know, and what they get instead.
+//! Replaces error codes that older API versions do not support.
 //!
-//! A client takes an unknown code for a fatal one; the replacement makes an older one do the right thing. Applied when an
-//! answer is written, so that no handler needs to think of versions.
+//! Clients treat an unknown code as fatal; the replacement makes an older client react correctly. It is
+//! applied when a response is encoded, so handlers need not consider versions.
 
 use base::error_code::ErrorCode;
 
 use crate::api::ApiKey;
 
-/// One rule: answers of `api` below `version` say `instead`.
+/// A rule: responses of `api` below `version` carry `instead`.
 struct Downgrade {
     api: ApiKey,
     code: ErrorCode,
@@ -20,12 +20,13 @@ const fn rule(api: ApiKey, code: ErrorCode, version: i16, instead: ErrorCode) ->
 }
 
 static DOWNGRADES: [Downgrade; 13] = [
-    // A concurrent transaction ends by itself: before the client retries such errors, a retriable one (KIP-890).
+    // Older clients do not retry CONCURRENT_TRANSACTIONS on Produce, so send a code that they do retry
+    // (KIP-890).
     rule(ApiKey::PRODUCE, ErrorCode::CONCURRENT_TRANSACTIONS, 12, ErrorCode::NOT_ENOUGH_REPLICAS),
-    // Before there was an error that only asks for an abort (KIP-890).
+    // These versions predate TRANSACTION_ABORTABLE (KIP-890).
     rule(ApiKey::PRODUCE, ErrorCode::TRANSACTION_ABORTABLE, 11, ErrorCode::INVALID_TXN_STATE),
     rule(ApiKey::TXN_OFFSET_COMMIT, ErrorCode::TRANSACTION_ABORTABLE, 4, ErrorCode::INVALID_TXN_STATE),
-    // Producers before 2.0 fall over a coordinator that is loading.
+    // Producers before 2.0 treat COORDINATOR_LOAD_IN_PROGRESS as fatal here.
     rule(
         ApiKey::TXN_OFFSET_COMMIT,
         ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
@@ -35,7 +36,7 @@ static DOWNGRADES: [Downgrade; 13] = [
     rule(ApiKey::FETCH, ErrorCode::KAFKA_STORAGE_ERROR, 6, ErrorCode::NOT_LEADER_OR_FOLLOWER),
     rule(ApiKey::LIST_OFFSETS, ErrorCode::OFFSET_NOT_AVAILABLE, 5, ErrorCode::LEADER_NOT_AVAILABLE),
     rule(ApiKey::METADATA, ErrorCode::LISTENER_NOT_FOUND, 6, ErrorCode::LEADER_NOT_AVAILABLE),
-    // Fenced producers had the name of an invalid epoch before KIP-588.
+    // Before KIP-588, fencing was reported as INVALID_PRODUCER_EPOCH.
     rule(ApiKey::INIT_PRODUCER_ID, ErrorCode::PRODUCER_FENCED, 4, ErrorCode::INVALID_PRODUCER_EPOCH),
     rule(ApiKey::ADD_PARTITIONS_TO_TXN, ErrorCode::PRODUCER_FENCED, 2, ErrorCode::INVALID_PRODUCER_EPOCH),
     rule(ApiKey::ADD_OFFSETS_TO_TXN, ErrorCode::PRODUCER_FENCED, 2, ErrorCode::INVALID_PRODUCER_EPOCH),
@@ -44,7 +45,7 @@ static DOWNGRADES: [Downgrade; 13] = [
     rule(ApiKey::OFFSET_COMMIT, ErrorCode::GROUP_ID_NOT_FOUND, 9, ErrorCode::ILLEGAL_GENERATION),
 ];
 
-/// The code that an answer of `api` in `version` carries for `code`.
+/// Returns the code to send for `code` in a response of `api` at `version`.
 pub fn downgrade(api: ApiKey, version: i16, code: ErrorCode) -> ErrorCode {
     let rule = DOWNGRADES.iter().find(|rule| rule.api == api && rule.code == code && version < rule.version);
     rule.map_or(code, |rule| rule.instead)

@@ -1,8 +1,8 @@
-//! Records of `__consumer_offsets` as values: what a key names, and what is said of it.
+//! Typed records of `__consumer_offsets`.
 //!
 //! ```text
 //! key      | type i16 | key |
-//! value    | version i16 | value |          no value: what the key names is gone
+//! value    | version i16 | value |          a null value is a tombstone
 //! ```
 
 use bytes::Bytes;
@@ -15,17 +15,17 @@ use crate::records::*;
 include!(concat!(env!("OUT_DIR"), "/group_record.rs"));
 
 impl GroupRecord {
-    /// Reads a record; `None` for a type that this version of Kafka does not know, which readers pass over.
+    /// Decodes a record. Returns `None` for an unknown record type, which readers skip.
     ///
     /// # Errors
-    /// When the bytes are no such record, or its value has an unknown version.
+    /// The bytes are malformed, or the value has an unknown version.
     pub fn decode(key: Bytes, value: Option<Bytes>) -> Result<Option<Self>, DecodeError> {
         let mut key = Reader::new(key);
         let record_type = key.i16()?;
         Self::read(record_type, &mut key, value)
     }
 
-    /// Writes the key and behind it the value, as `version`; where the value begins, if there is one.
+    /// Encodes the key, then the value at `version`. Returns the position of the value, if there is one.
     ///
     /// # Errors
     /// When the version is unknown or cannot carry the value.

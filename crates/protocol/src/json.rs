@@ -1,11 +1,11 @@
-//! The JSON form of a message: what Kafka's tools print and read.
+//! The JSON form of a message, as Kafka's tools print and read it.
 //!
 //! ```text
 //! message  ── encode ──►  bytes  ── walk the definition ──►  {"topicData":[{"name":"a", …}], …}
 //! ```
-//! It goes through the bytes of one version, so it holds exactly the fields that version carries: tagged fields only when
-//! they are not the default, all others always. Names are Kafka's with a small first letter; bytes are base64, ids as
-//! Kafka prints them, error codes numbers. Unknown tagged fields have no JSON form and are lost.
+//! Conversion goes through the encoding of one version, so the JSON has exactly that version's fields. Tagged
+//! fields appear only if they differ from the default. Names are Kafka's in lower camel case, bytes are
+//! Base64, UUIDs are in Kafka's format, and error codes are numbers. Unknown tagged fields are dropped.
 
 pub mod base64;
 mod read;
@@ -21,12 +21,12 @@ use wire::reader::{DecodeError, Reader};
 use crate::message::Message;
 use crate::schema::{Field, Kind, Schema};
 
-/// Why a message has no JSON form, or JSON is no message.
+/// An error in converting between a message and JSON.
 #[derive(Debug)]
 pub enum JsonError {
     /// The version cannot carry the message.
     Encode(EncodeError),
-    /// The bytes are no such message.
+    /// The bytes are malformed.
     Decode(DecodeError),
     /// Record batches could not be read from their file.
     Records(io::Error),
@@ -34,7 +34,7 @@ pub enum JsonError {
     Shape {
         /// The field, by Kafka's name in JSON.
         field: String,
-        /// What it should be.
+        /// The expected type.
         expected: &'static str,
     },
 }
@@ -50,7 +50,7 @@ pub fn to_json<M: Message>(message: &M, version: i16) -> Result<Value, JsonError
     bytes_to_json(M::SCHEMA, version, &mut input).map_err(JsonError::Decode)
 }
 
-/// The message that a JSON form of `version` stands for. Fields that have no place in it are ignored.
+/// Parses a message from its JSON form at `version`. Unknown fields are ignored.
 ///
 /// # Errors
 /// When a field that is not tagged is missing, or a value does not fit its field.
@@ -64,7 +64,7 @@ pub fn from_json<M: Message>(value: &Value, version: i16) -> Result<M, JsonError
 /// The JSON form of the bytes of a message.
 ///
 /// # Errors
-/// When the bytes are no such message.
+/// The bytes are malformed.
 pub fn bytes_to_json(schema: &Schema, version: i16, input: &mut Reader) -> Result<Value, DecodeError> {
     if !schema.has_version(version) {
         return Err(DecodeError::UnsupportedVersion { message: schema.name, version });
@@ -88,7 +88,7 @@ pub fn json_to_bytes(
     write::fields(schema.fields, version, schema.is_flexible(version), value, out)
 }
 
-/// The field's name in JSON: Kafka's with a small first letter.
+/// Returns the field's JSON name: Kafka's name in lower camel case.
 pub fn name(field: &Field) -> String {
     let mut letters = field.name.chars();
     letters.next().map(|first| first.to_ascii_lowercase()).into_iter().chain(letters).collect()

@@ -1,16 +1,16 @@
 //! Every message of Kafka's protocol and every record of its internal logs, in all versions of Apache Kafka 4.3.0.
 //!
-//! The definitions stand in `defs/messages` and `defs/records`; the build emits one plain struct per message, which
-//! serves all versions, and its codec. What is written by hand here is what all of them share.
+//! The definitions are in `defs/messages` and `defs/records`. The build generates one struct per message, for
+//! all versions, and its codec. The hand-written code is what they share.
 //!
 //! ```text
 //! frame    | size i32 | RequestHeader | body |        request::RequestHeader, request::Request or messages::*
 //! record   | uvarint 1 | uvarint type | uvarint version | body |              metadata_record::MetadataRecord
 //! ```
 //!
-//! Invariants: decoding never panics and never allocates much more than the bytes it was given; what was decoded at a
-//! version encodes to a message of equal meaning at that version; a field that has a value is never dropped silently
-//! unless its definition says `ignorable`. Nothing here does I/O or knows what a message asks for.
+//! Invariants: decoding never panics, and its allocations are proportional to the input. A message decoded at
+//! a version re-encodes to an equivalent message at that version. A non-default field is never dropped
+//! silently unless it is `ignorable`. This crate does no I/O and does not interpret messages.
 
 pub mod api;
 mod codec;
@@ -32,7 +32,7 @@ pub use message::Message;
 pub use wire::output::EncodeError;
 pub use wire::reader::DecodeError;
 
-/// Requests, responses, headers and data that travels inside them: one module per message.
+/// Requests, responses, headers and embedded data, one module per message.
 #[allow(missing_docs, unused_variables, clippy::all, clippy::pedantic)]
 pub mod messages {
     include!(concat!(env!("OUT_DIR"), "/messages.rs"));

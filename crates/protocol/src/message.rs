@@ -1,4 +1,4 @@
-//! What every message can do.
+//! The traits of all generated messages.
 
 use wire::output::{EncodeError, Output};
 use wire::reader::{DecodeError, Reader};
@@ -7,13 +7,13 @@ use crate::schema::Schema;
 
 /// A struct that is part of a message, or the message itself.
 pub trait Struct: Sized {
-    /// The fewest bytes that one takes in any version.
+    /// The minimum encoded size in any version.
     const MIN: usize;
 
-    /// Reads the struct as it stands in a message of version `v`, which the message is known to have.
+    /// Reads the struct at version `v`, which must be a valid version of its message.
     fn read(input: &mut Reader, v: i16) -> Result<Self, DecodeError>;
 
-    /// Writes the struct as it stands in a message of version `v`, which the message is known to have.
+    /// Writes the struct at version `v`, which must be a valid version of its message.
     fn write(&self, out: &mut Output, v: i16) -> Result<(), EncodeError>;
 }
 
@@ -22,10 +22,10 @@ pub trait Message: Struct {
     /// The definition.
     const SCHEMA: &'static Schema;
 
-    /// Reads a message of `version`. Bytes behind it are left alone.
+    /// Decodes a message at `version`. Trailing bytes are not consumed.
     ///
     /// # Errors
-    /// When the message has no such version or the bytes are no such message.
+    /// The version is unsupported, or the bytes are malformed.
     fn decode(input: &mut Reader, version: i16) -> Result<Self, DecodeError> {
         if !Self::SCHEMA.has_version(version) {
             return Err(DecodeError::UnsupportedVersion { message: Self::SCHEMA.name, version });
@@ -36,7 +36,7 @@ pub trait Message: Struct {
     /// Writes the message as `version`.
     ///
     /// # Errors
-    /// When the message has no such version, or when it says something that the version cannot carry.
+    /// The version is unsupported, or cannot represent a field's value.
     fn encode(&self, version: i16, out: &mut Output) -> Result<(), EncodeError> {
         if !Self::SCHEMA.has_version(version) {
             return Err(EncodeError::UnsupportedVersion { message: Self::SCHEMA.name, version });

@@ -1,9 +1,9 @@
-//! Values of the metadata log: any metadata record in its frame.
+//! Framed records of the metadata log.
 //!
 //! ```text
 //! | frame version uvarint = 1 | type uvarint | version uvarint | record |
 //! ```
-//! The record is the whole rest of the value.
+//! The record takes the rest of the value.
 
 use bytes::Bytes;
 use wire::output::{EncodeError, Output};
@@ -17,10 +17,10 @@ use crate::schema::Schema;
 include!(concat!(env!("OUT_DIR"), "/metadata_record.rs"));
 
 impl MetadataRecord {
-    /// Reads a value; gives the record and the version it was written in.
+    /// Decodes a value. Returns the record and its version.
     ///
     /// # Errors
-    /// When the frame, the type or the version is unknown, or the bytes are no such record, or more than one.
+    /// The frame version, type or version is unknown, the record is malformed, or bytes follow it.
     pub fn decode(value: Bytes) -> Result<(Self, i16), DecodeError> {
         codec::decode_framed(value, Self::read)
     }

@@ -1,4 +1,4 @@
-//! Values of the topic `__remote_log_metadata`: the same frame as in the metadata log, records of its own.
+//! Records of `__remote_log_metadata`, framed like those of the metadata log.
 
 use bytes::Bytes;
 use wire::output::{EncodeError, Output};
@@ -12,10 +12,10 @@ use crate::schema::Schema;
 include!(concat!(env!("OUT_DIR"), "/remote_log_record.rs"));
 
 impl RemoteLogRecord {
-    /// Reads a value; gives the record and the version it was written in.
+    /// Decodes a value. Returns the record and its version.
     ///
     /// # Errors
-    /// When the frame, the type or the version is unknown, or the bytes are no such record, or more than one.
+    /// The frame version, type or version is unknown, the record is malformed, or bytes follow it.
     pub fn decode(value: Bytes) -> Result<(Self, i16), DecodeError> {
         codec::decode_framed(value, Self::read)
     }

@@ -1,11 +1,11 @@
-//! Requests and responses as they travel: header, then body.
+//! The wire format of requests and responses: a header, then a body.
 //!
 //! ```text
 //! request   | key i16 | version i16 | correlation id i32 | client id | tags (v2) | body |
 //! response  | correlation id i32 | tags (v1) | body |
 //! ```
-//! The four bytes of size before either belong to the frame (crate `net`). A header of an unknown key or version is read
-//! as far as it can be: the caller decides between an answer (ApiVersions) and closing the connection.
+//! The four-byte size prefix is handled by `net`. A header with an unknown key or version is decoded as far
+//! as possible; the caller either responds (ApiVersions) or closes the connection.
 
 use wire::output::{EncodeError, Output};
 use wire::reader::{DecodeError, Reader};
@@ -15,24 +15,25 @@ use crate::codec;
 use crate::message::Message;
 use crate::messages::*;
 
-/// What stands before a request's body.
+/// A request header.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RequestHeader {
-    /// Which api.
+    /// The API key.
     pub api_key: ApiKey,
-    /// Which version of it.
+    /// The API version.
     pub api_version: i16,
-    /// Comes back with the response.
+    /// The correlation id, which the response echoes.
     pub correlation_id: i32,
-    /// What the client calls itself; only quotas and logs look at it.
+    /// The client id, used for quotas and logging.
     pub client_id: Option<String>,
 }
 
 impl RequestHeader {
-    /// Reads a header. One of an unknown api or version ends after the client id, and what follows cannot be read.
+    /// Decodes a header. For an unknown API or version it stops after the client id, and the body cannot be
+    /// decoded.
     ///
     /// # Errors
-    /// When the bytes are no header.
+    /// The header is malformed.
     pub fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
         let api_key = ApiKey(input.i16()?);
         let api_version = input.i16()?;
@@ -44,7 +45,7 @@ impl RequestHeader {
         Ok(Self { api_key, api_version, correlation_id, client_id })
     }
 
-    /// Writes the header in the form that its api and version ask for.
+    /// Encodes the header in the header version that its API and version require.
     ///
     /// # Errors
     /// When the client id is longer than 32,767 bytes.
@@ -60,10 +61,10 @@ impl RequestHeader {
     }
 }
 
-/// Reads a response's header and gives the correlation id. Key and version are those of the request.
+/// Decodes a response header and returns the correlation id. `key` and `version` are the request's.
 ///
 /// # Errors
-/// When the bytes are no header.
+/// The header is malformed.
 pub fn decode_response_header(key: ApiKey, version: i16, input: &mut Reader) -> Result<i32, DecodeError> {
     let correlation_id = input.i32()?;
     if key.api().is_some_and(|api| api.response_header_version(version) > 0) {

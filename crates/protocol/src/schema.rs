@@ -1,4 +1,4 @@
-//! Definitions as data: what a message is made of, for code that treats all messages alike.
+//! Message schemas as data, for code that handles all messages generically.
 
 /// The definition of a message.
 #[derive(Debug)]
@@ -42,9 +42,9 @@ pub enum MessageKind {
     Request,
     /// A response's body.
     Response,
-    /// What stands before a body.
+    /// A request or response header.
     Header,
-    /// Something that travels inside a field of type bytes.
+    /// Data embedded in a bytes field.
     Data,
     /// A record's value in the metadata log, in a control batch, or a small file.
     Record,

@@ -1,7 +1,7 @@
-//! Tests over all messages and records at once, led by their definitions.
+//! Schema-driven tests of all messages and records.
 //!
-//! The expectation never comes from the generated code: values are made, projected to other versions and written to bytes
-//! by walking the definition (`json`), and the generated codecs must agree byte for byte.
+//! Expected values never come from the generated code. They are generated, projected to other versions and
+//! encoded by walking the schema (`json`), and the generated codecs must agree byte for byte.
 
 mod bounds;
 mod hand_made;
@@ -23,10 +23,10 @@ use crate::schema::Schema;
 pub(crate) trait Codec {
     fn schema(&self) -> &'static Schema;
 
-    /// Reads a message; gives what was left over: bytes, and allowance for collections.
+    /// Decodes a message. Returns the remaining bytes and the remaining memory allowance.
     fn decode(&self, bytes: Bytes, version: i16) -> Result<(usize, usize), DecodeError>;
 
-    /// Reads the bytes of `version`, which must be good, and writes the message as `to`.
+    /// Decodes valid bytes at `version`, and encodes the message at `to`.
     fn recode(&self, bytes: Bytes, version: i16, to: i16) -> Result<Bytes, EncodeError>;
 }
 

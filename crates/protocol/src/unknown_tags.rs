@@ -23,7 +23,7 @@ impl UnknownTags {
         self.0.as_ref().map_or(&[], |tags| &tags.0)
     }
 
-    /// Adds a field, which must not be known by definition; a second one of the same tag takes the place of the first.
+    /// Adds a field whose tag must not be in the schema. It replaces an earlier field with the same tag.
     pub fn set(&mut self, tag: u32, bytes: Bytes) {
         let fields = &mut self.0.get_or_insert_default().0;
         match fields.binary_search_by_key(&tag, |(tag, _)| *tag) {
@@ -45,7 +45,7 @@ impl UnknownTags {
         Ok(())
     }
 
-    /// Writes the fields whose tags lie in `tags`.
+    /// Writes the fields whose tags are in `tags`.
     pub(crate) fn put(&self, out: &mut Output, tags: RangeInclusive<u32>) {
         for (tag, bytes) in self.fields().iter().filter(|(tag, _)| tags.contains(tag)) {
             out.put_uvarint(*tag);

@@ -1,8 +1,8 @@
-//! Avro schemas in the form in which Java writes them.
+//! Avro schemas in the form that the Java library prints.
 
 use serde_json::{Map, Value as Json};
 
-/// What stands first in a schema of each type, in this order; everything else follows as it came.
+/// The keys that come first, in this order. Other keys keep their original order.
 const ORDER: &[&str] = &["type", "name", "namespace", "doc", "fields", "symbols", "items", "values", "size"];
 const FIELD_ORDER: &[&str] = &["name", "type", "doc", "default", "order"];
 const PRIMITIVES: &[&str] = &["null", "boolean", "int", "long", "float", "double", "bytes", "string"];

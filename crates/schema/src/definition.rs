@@ -1,4 +1,4 @@
-//! Schemas: their text, the others that it names, and what it means.
+//! Schema definitions, their references, and their parsed form.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use serde_json::Value as Json;
 use crate::canonical;
 use crate::error::{Error, Result};
 
-/// The language of a schema.
+/// The schema type.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Kind {
     /// Avro.
@@ -26,7 +26,7 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// Its name, as clients write it.
+    /// Returns the name used in `schemaType`.
     pub fn name(self) -> &'static str {
         match self {
             Self::Avro => "AVRO",
@@ -40,46 +40,46 @@ impl Kind {
     }
 }
 
-/// Another schema that a text needs.
+/// A reference to another registered schema.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Reference {
-    /// What the text calls it: a type of Avro, a file of Protobuf, a URL of JSON Schema.
+    /// The name used in the referring schema: an Avro type, a Protobuf file or a JSON Schema URL.
     pub name: String,
-    /// Where it is registered.
+    /// The subject of the referenced schema.
     pub subject: String,
-    /// In which version.
+    /// Its version in that subject.
     pub version: i32,
 }
 
 /// A schema as clients send it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Definition {
-    /// The language; Avro where nothing is said.
+    /// The schema type; Avro by default.
     #[serde(rename = "schemaType", default, skip_serializing_if = "Kind::is_avro")]
     pub kind: Kind,
-    /// The others that it needs.
+    /// The schemas that it references.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub references: Vec<Reference>,
     /// The text.
     pub schema: String,
 }
 
-/// A schema that was understood.
+/// A parsed schema.
 #[derive(Clone, Debug)]
 pub enum Schema {
-    /// With all that it names.
+    /// An Avro schema, and the schemas that it references.
     Avro(Box<Avro>, Vec<Avro>),
     /// A file and those that it imports.
     Protobuf(FileDescriptor),
-    /// With the documents that it refers to, by their names.
+    /// A JSON Schema, and its referenced documents by name.
     Json(Json, BTreeMap<String, Json>),
 }
 
 impl Schema {
-    /// Reads a text. `named` are the referenced texts, by the names that it has for them, those first that others need.
+    /// Parses a schema. `named` holds the name and text of each reference, dependencies first.
     ///
     /// # Errors
-    /// What is wrong with the text.
+    /// The schema is invalid.
     pub fn parse(kind: Kind, text: &str, named: &[(String, String)]) -> Result<Self> {
         match kind {
             Kind::Avro => {
@@ -103,10 +103,10 @@ impl Schema {
 }
 
 impl Definition {
-    /// The same schema in the form in which it is kept: equal schemas have equal texts, whatever their blanks.
+    /// Returns the canonical form that is stored. Schemas that differ only in whitespace have the same one.
     ///
     /// # Errors
-    /// A text that is no JSON where it should be.
+    /// An Avro or JSON schema is not valid JSON.
     pub fn canonical(&self) -> Result<Self> {
         let schema = match self.kind {
             Kind::Protobuf => self.schema.trim().to_owned(),

@@ -54,7 +54,7 @@ fn definition(out: &mut String, config: &Config, table: &Table) {
     );
 }
 
-/// The configs that give one value between them, first one first: every member of such a family has the same list.
+/// Returns a config's synonym chain in order of precedence. All members of a chain have the same list.
 fn chain<'a>(config: &'a Config, table: &'a Table) -> Vec<&'a str> {
     let head = table.configs.iter().find(|head| {
         head.name == config.name && !head.stand_ins.is_empty() || head.stand_ins.contains(&config.name)

@@ -43,7 +43,7 @@ fn record(rest: &str) -> Result<(String, Fields), String> {
     }
 }
 
-/// A line below a config's first: stand-ins, what it inherits, or a line of its text.
+/// Parses a continuation line of a config: synonyms, inherited configs, or documentation.
 fn below(config: &mut Config, line: &str) -> Result<(), String> {
     if config.doc.is_empty() && line.starts_with("or ") {
         config.stand_ins = line[3..].split(',').map(|name| name.trim().to_owned()).collect();

@@ -1,4 +1,4 @@
-//! What is known of all messages together: the table of apis, and the closed enums.
+//! Emits the API table and the enums over all messages.
 
 use std::fmt::Write;
 
@@ -49,14 +49,14 @@ pub(crate) fn emit_enum(messages: &[Message], kind: Kind, name: &str) -> String 
         let _ = writeln!(keys, "            Self::{base}(_) => ApiKey({key}),");
     }
     format!(
-        "/// Any {lower} that there is.\n#[derive(Clone, Debug, PartialEq)]\npub enum {name} {{\n{variants}}}\n\n\
-         impl {name} {{\n    /// Reads the body of a {lower}, which stands after the header.\n    ///\n    /// # Errors\n    \
-         /// When the key or version is unknown or the bytes are no such message.\n    \
+        "/// Any {lower}.\n#[derive(Clone, Debug, PartialEq)]\npub enum {name} {{\n{variants}}}\n\n\
+         impl {name} {{\n    /// Reads the body of a {lower}, which follows the header.\n    ///\n    /// # Errors\n    \
+         /// The key or version is unknown, or the bytes are malformed.\n    \
          pub fn decode(key: ApiKey, version: i16, input: &mut Reader) -> Result<Self, DecodeError> {{\n        \
          Ok(match key.0 {{\n{read}            _ => return Err(DecodeError::UnknownKey {{ kind: \"api key\", key: key.0.into() }}),\n        }})\n    }}\n\n    \
          /// Writes the body of the {lower}.\n    ///\n    /// # Errors\n    /// When the version cannot carry it.\n    \
          pub fn encode(&self, version: i16, out: &mut Output) -> Result<(), EncodeError> {{\n        match self {{\n{write}        }}\n    }}\n\n    \
-         /// Which api it belongs to.\n    pub fn api_key(&self) -> ApiKey {{\n        match self {{\n{keys}        }}\n    }}\n}}\n",
+         /// Returns its API key.\n    pub fn api_key(&self) -> ApiKey {{\n        match self {{\n{keys}        }}\n    }}\n}}\n",
         lower = name.to_lowercase(),
     )
 }
@@ -91,7 +91,7 @@ pub(crate) fn emit_records(messages: &[Message], family: &str, name: &str) -> St
          impl {name} {{\n    fn read(key: i16, version: i16, input: &mut Reader) -> Result<Self, DecodeError> {{\n        \
          Ok(match key {{\n{read}            _ => return Err(DecodeError::UnknownKey {{ kind: \"record type\", key: key.into() }}),\n        }})\n    }}\n\n    \
          fn write(&self, version: i16, out: &mut Output) -> Result<(), EncodeError> {{\n        match self {{\n{write}        }}\n    }}\n\n    \
-         /// The number that stands for its type.\n    pub fn record_type(&self) -> i16 {{\n        match self {{\n{kinds}        }}\n    }}\n\n    \
+         /// Returns its record type.\n    pub fn record_type(&self) -> i16 {{\n        match self {{\n{kinds}        }}\n    }}\n\n    \
          /// Its definition: name, versions and fields.\n    pub fn schema(&self) -> &'static Schema {{\n        match self {{\n{visit}        }}\n    }}\n}}\n\n{from}"
     )
 }
@@ -117,7 +117,7 @@ pub(crate) fn emit_coordinator_records(messages: &[Message]) -> String {
     format!("const ALL: &[CoordinatorRecord] = &[\n{rows}];\n")
 }
 
-/// One enum over the keyed records of a log: what each key names, with its value if there is one.
+/// Emits an enum over the keyed records of a log: each key with its optional value.
 pub(crate) fn emit_keyed_records(messages: &[Message], family: &str, name: &str) -> String {
     let mut keys: Vec<&Message> =
         messages.iter().filter(|message| message.kind == Kind::Key && message.family == family).collect();

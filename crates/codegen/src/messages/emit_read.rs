@@ -63,7 +63,7 @@ fn read_tags(message: &Message, one: &Struct) -> String {
         let (name, tag) = (snake(&field.name), field.tag.unwrap_or_default());
         let value = value(message, one, field);
         let condition = within(field.versions, one.versions).filter(|condition| {
-            // Being here at all already means that the version is flexible.
+            // Tagged fields are read only in flexible versions, so that condition is redundant.
             message.flexible.is_none_or(|first| *condition != format!("v >= {first}"))
         });
         let condition = condition.map(|condition| format!(" if {condition}")).unwrap_or_default();
@@ -84,7 +84,7 @@ fn read_tags(message: &Message, one: &Struct) -> String {
     source
 }
 
-/// The expression that reads a field that is there.
+/// Returns the expression that reads a field that is present.
 fn value(message: &Message, one: &Struct, field: &Field) -> String {
     let flex = if field.classic { "false" } else { flexible(message, one) };
     let name = &field.name;
@@ -117,7 +117,7 @@ fn value(message: &Message, one: &Struct, field: &Field) -> String {
     }
 }
 
-/// The part of a function's name that stands for a type.
+/// Returns a type's name as used in reader and writer function names.
 pub(crate) fn primitive(r#type: &Type) -> &'static str {
     match r#type {
         Type::Bool => "bool",

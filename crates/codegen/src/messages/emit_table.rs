@@ -1,4 +1,4 @@
-//! The same definitions as data: what the JSON form and the tests walk through.
+//! Emits the schemas as data, for the JSON conversion and the tests.
 
 use std::fmt::Write;
 

@@ -82,7 +82,7 @@ fn write_tags(message: &Message, one: &Struct) -> String {
     source
 }
 
-/// The statements that write a field that is there.
+/// Returns the statements that write a field that is present.
 fn value(message: &Message, one: &Struct, field: &Field) -> String {
     let flex = if field.classic { "false" } else { flexible(message, one) };
     let name = &field.name;

@@ -1,17 +1,17 @@
-//! What a message is, after parsing.
+//! The parsed model of a message definition.
 
 /// Versions from `.0` to `.1`, both inclusive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Versions(pub(crate) i16, pub(crate) i16);
 
 impl Versions {
-    /// Whether all of `other` lies in these.
+    /// Returns whether this range contains all of `other`.
     pub(crate) fn contains(self, other: Self) -> bool {
         self.0 <= other.0 && other.1 <= self.1
     }
 }
 
-/// What stands in the head line, and with it how the message is framed.
+/// The kind of a definition, which determines its framing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
     Request,
@@ -47,7 +47,7 @@ pub(crate) struct Message {
     pub(crate) flexible: Option<i16>,
     pub(crate) listeners: Vec<String>,
     pub(crate) family: String,
-    /// A value that stands in its record itself and not in a box.
+    /// Whether the value is stored inline in its enum variant, instead of boxed.
     pub(crate) inline: bool,
     /// The first one is the message itself.
     pub(crate) structs: Vec<Struct>,
@@ -57,7 +57,7 @@ pub(crate) struct Message {
 #[derive(Clone, Debug)]
 pub(crate) struct Struct {
     pub(crate) name: String,
-    /// The versions in which it can be met.
+    /// The versions in which it occurs.
     pub(crate) versions: Versions,
     pub(crate) fields: Vec<Field>,
     pub(crate) line: usize,

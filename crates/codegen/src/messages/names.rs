@@ -1,10 +1,10 @@
-//! Names as Rust wants them, and conditions on versions.
+//! Rust identifiers and version conditions for generated code.
 
 use super::model::{Message, Struct, Versions};
 
-/// `TopicId` → `topic_id`; words that Rust keeps for itself get `r#`.
+/// Converts `TopicId` to `topic_id`. Rust keywords get `r#`.
 pub(crate) fn snake(name: &str) -> String {
-    // The one word of Kafka's with an inner capital that is no word boundary.
+    // In "KRaft", the inner capital is not a word boundary.
     let name = name.replace("KRaft", "Kraft");
     let mut snake = String::with_capacity(name.len() + 4);
     for (place, letter) in name.chars().enumerate() {
@@ -19,7 +19,7 @@ pub(crate) fn snake(name: &str) -> String {
     }
 }
 
-/// The condition that holds in `versions` but not in all of `context`; nothing when it always holds.
+/// Returns the condition that selects `versions` within `context`, or `None` if it always holds.
 pub(crate) fn within(versions: Versions, context: Versions) -> Option<String> {
     let from = versions.0 > context.0;
     let to = versions.1 < context.1;

@@ -1,7 +1,7 @@
 //! The notation of `defs/messages` and `defs/records` → [`Message`]s. `defs/README.md` describes it.
 //!
-//! A file is read line by line; a field belongs to the closest line above that stands further left. Versions that a line
-//! leaves out are those of what it stands in, so every [`Field`] comes out with its own.
+//! A file is parsed line by line. A field belongs to the closest less-indented line above it, and inherits
+//! that line's versions unless it specifies its own.
 
 use std::path::Path;
 
@@ -27,7 +27,8 @@ struct Parser {
     about: Vec<String>,
     head: Option<Message>,
     current: Option<Message>,
-    /// The lines that are open, outermost first: their column, and the place of the struct that they open, if any.
+    /// The enclosing lines, outermost first: their column, and the index of the struct that they open, if
+    /// any.
     open: Vec<(usize, Option<usize>)>,
     messages: Vec<Message>,
 }
@@ -112,7 +113,7 @@ impl Parser {
             _ => return Err(format!("no `{section}` here")),
         };
         if message.kind == Kind::Key {
-            // What Kafka writes before a key is the record type; the key itself has one form.
+            // Kafka prefixes a key with the record type, not a version, so a key has a single version.
             (message.versions, message.stable, message.flexible) = (Versions(0, 0), 0, None);
         }
         // `record` opens a message of its own, which the first section replaces.

@@ -1,4 +1,4 @@
-//! The notation: what it means and what is said about mistakes.
+//! Tests of the notation and its error messages.
 
 use std::path::Path;
 

@@ -1,4 +1,4 @@
-//! Bytes → JSON, led by the definition.
+//! Converts bytes to JSON, driven by the schema.
 
 use bytes::Bytes;
 use serde_json::{Map, Value};
@@ -51,7 +51,7 @@ fn value(field: &Field, v: i16, flex: bool, input: &mut Reader) -> Result<Value,
             Err(DecodeError::UnexpectedNull(field.name))
         };
     };
-    // An element takes a byte at least, and a good deal of memory as JSON: no space is set aside.
+    // Do not preallocate: an element may take one byte on the wire but much more as JSON.
     let mut elements = Vec::new();
     for _ in 0..count {
         elements.push(one(field, v, flex, compact, input)?);

@@ -1,4 +1,4 @@
-//! JSON → bytes, led by the definition.
+//! Converts JSON to bytes, driven by the schema.
 
 use base::uuid::Uuid;
 use serde_json::Value;

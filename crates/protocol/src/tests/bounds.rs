@@ -1,4 +1,4 @@
-//! Broken input: every cut is an error, nothing panics, and memory stays in proportion.
+//! Malformed input: every truncation is an error, nothing panics, and memory stays proportional to the input.
 
 use bytes::{Bytes, BytesMut};
 use wire::output::Output;
@@ -46,13 +46,13 @@ fn broken_bytes_never_panic() {
                     broken[place] = [0, 1, 0x7f, 0x80, 0xff, random.next() as u8][random.below(6)];
                 }
             }
-            // Whatever comes out, it came out.
+            // Any result is acceptable, as long as it does not panic.
             let _ = codec.decode(broken.freeze(), version);
         }
     });
 }
 
-/// A count that lies: the message ends after `prefix`, which ends in a count.
+/// The message ends after `prefix`, which ends in a count that exceeds the input.
 #[test]
 fn a_count_is_checked_before_memory_is_taken() {
     let check = |version, prefix: &[u8], filler: usize, expect: &str| {

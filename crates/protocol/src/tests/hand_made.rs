@@ -1,5 +1,5 @@
-//! Bytes written out by hand from the protocol guide: what the definition-led tests cannot see, because a wrong
-//! definition would mislead both sides.
+//! Encodings written by hand from the protocol guide. They catch a wrong definition, which the schema-driven
+//! tests cannot.
 
 use base::error_code::ErrorCode;
 use base::uuid::Uuid;

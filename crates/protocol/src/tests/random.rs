@@ -6,11 +6,11 @@ use serde_json::{Map, Value};
 use crate::json;
 use crate::schema::{Field, Kind, Schema};
 
-/// A small generator of numbers (splitmix64): same seed, same numbers.
+/// A deterministic random number generator (SplitMix64).
 pub(crate) struct Random(u64);
 
 impl Random {
-    /// The generator for a seed and what it is used for.
+    /// Creates the generator for a seed, message name and version.
     pub(crate) fn new(seed: u64, name: &str, version: i16) -> Self {
         let start = name.bytes().fold(seed, |state, byte| state.wrapping_mul(31).wrapping_add(byte.into()));
         Self(start.wrapping_mul(1_000_003).wrapping_add(version as u64))

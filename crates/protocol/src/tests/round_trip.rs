@@ -1,4 +1,4 @@
-//! What a codec reads it writes again: at the same version byte for byte, at another as the definition says.
+//! Decoding and re-encoding: byte for byte at the same version, and as the schema specifies at another.
 
 use bytes::Bytes;
 use serde_json::{Map, Value};
@@ -63,7 +63,7 @@ fn pairs(schema: &Schema) -> Vec<(i16, i16)> {
     pairs.filter(|(from, to)| from != to).collect()
 }
 
-/// What version `to` makes of an object; nothing when a value would be lost.
+/// Projects an object to version `to`. Returns `None` if a value would be lost.
 fn project(fields: &[Field], object: &Value, to: i16) -> Option<Value> {
     let mut projected = Map::new();
     for field in fields {
@@ -89,7 +89,7 @@ fn project(fields: &[Field], object: &Value, to: i16) -> Option<Value> {
     Some(Value::Object(projected))
 }
 
-/// The default of a field that `to` has; nothing when it is null and `to` has no null.
+/// Returns a field's default at `to`, or `None` if it is null and `to` is not nullable.
 fn default(field: &Field, to: i16) -> Option<Value> {
     if field.default == "null" {
         return field.is_nullable_in(to).then_some(Value::Null);

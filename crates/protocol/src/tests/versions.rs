@@ -1,4 +1,4 @@
-//! The table of apis against what Apache Kafka 4.3.0 advertises.
+//! Compares the API table with what Apache Kafka 4.3.0 advertises.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use crate::{Message, messages};
 use wire::output::Output;
 use wire::reader::Reader;
 
-/// What is recorded of an api: its name, if that was printed, and its versions, unless it was off.
+/// A recorded API: its name, if printed, and its versions, unless it was disabled.
 type Row = (Option<String>, Option<(i16, i16)>);
 
 /// Lines `Name(key): MIN to MAX`, `Name(key): VERSION` or `Name(key): UNSUPPORTED`, or `key MIN MAX`.
