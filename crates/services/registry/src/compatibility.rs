@@ -1,6 +1,7 @@
-//! Which changes of a schema are allowed.
+//! Compatibility checks for schema evolution.
 //!
-//! Backward: the new schema reads what the old one wrote. Forward: the old one reads what the new one writes.
+//! Backward: the new schema can read data written with the old one. Forward: the old schema can read data
+//! written with the new one.
 
 mod avro;
 mod json;
@@ -10,24 +11,24 @@ use serde::{Deserialize, Serialize};
 
 use schema::Schema;
 
-/// What a new version must get along with.
+/// A compatibility level.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
 pub enum Level {
     /// Nothing is checked.
     None,
-    /// It reads data of the last version.
+    /// The new schema can read data of the latest version.
     #[default]
     Backward,
-    /// It reads data of all versions.
+    /// The new schema can read data of all versions.
     BackwardTransitive,
-    /// The last version reads its data.
+    /// The latest version can read data of the new schema.
     Forward,
-    /// All versions read its data.
+    /// All versions can read data of the new schema.
     ForwardTransitive,
-    /// Both, with the last version.
+    /// Backward and forward compatible with the latest version.
     Full,
-    /// Both, with all versions.
+    /// Backward and forward compatible with all versions.
     FullTransitive,
 }
 
@@ -46,11 +47,11 @@ impl Level {
     }
 }
 
-/// What stands in the way of a new schema; nothing when it may come. `older` begins with the oldest version.
+/// Returns the incompatibilities of a new schema; empty if it is compatible. `older` is ordered oldest first.
 pub(crate) fn check(level: Level, new: &Schema, older: &[&Schema]) -> Vec<String> {
     let (backward, forward) = level.directions();
     let checked = if level.is_transitive() { older } else { &older[older.len().saturating_sub(1)..] };
-    // The newest version comes first: that is the one that people think of.
+    // Report the newest version first, because it is the most relevant.
     for old in checked.iter().rev() {
         let mut problems = Vec::new();
         if backward {
@@ -66,7 +67,7 @@ pub(crate) fn check(level: Level, new: &Schema, older: &[&Schema]) -> Vec<String
     Vec::new()
 }
 
-/// Why one schema cannot read what the other one writes.
+/// Returns the reasons why `reader` cannot read data written with `writer`.
 fn reads(reader: &Schema, writer: &Schema) -> Vec<String> {
     match (reader, writer) {
         (Schema::Avro(reader, new), Schema::Avro(writer, old)) => {

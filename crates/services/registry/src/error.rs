@@ -1,4 +1,4 @@
-//! The errors for what is not found, with the codes that clients know.
+//! The not-found errors, with Confluent's error codes.
 
 pub use schema::{Error, Result};
 

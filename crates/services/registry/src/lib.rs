@@ -1,14 +1,15 @@
-//! A schema registry: serialisers ask it which schema a message was written with, and it refuses schemas that old readers cannot take.
+//! A schema registry. It stores schemas by id and subject for serializers, and rejects incompatible versions.
 //!
 //! ```text
-//! rest ──► registry (subjects, versions, ids: a value) ──► records ──► log (the topic `_schemas`)
-//!              │                                             ▲ replayed: the registry is what its records say
+//! rest ──► registry (subjects, versions, ids in memory) ──► records ──► log (the topic `_schemas`)
+//!              │                                             ▲ the state is replayed from the records
 //!              └──► schema (Avro, Protobuf, JSON Schema) ──► compatibility
 //! ```
-//! Paths, answers, error codes and the topic's records are those of Confluent's registry, so that its clients work, and a registry
-//! that was filled by one is read by the other.
+//! Routes, responses, error codes and the topic's records match Confluent Schema Registry, so its clients
+//! work and either registry can read the other's topic.
 //!
-//! Invariant: an answer never says what could still be lost. A schema has its id once the record is acknowledged and read again.
+//! Invariant: a response reports only durable state. A schema's id is returned after its record is
+//! acknowledged and read back.
 
 mod compatibility;
 mod error;

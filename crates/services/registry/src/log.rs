@@ -1,4 +1,4 @@
-//! The registry in its topic: reads come from memory, writes go through the journal.
+//! The topic-backed registry: reads come from memory, and writes go through the journal.
 
 use std::sync::{Arc, PoisonError};
 
@@ -10,25 +10,25 @@ use crate::record::{Change, Key};
 use crate::registry::Registry;
 use crate::{Entry, Journal, JournalOptions, Shared};
 
-/// Where the schemas are.
+/// The configuration of the registry's storage.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Where the cluster is.
+    /// The connection options for the Kafka cluster.
     pub client: ClientOptions,
     /// The topic of schemas (`kafkastore.topic`).
     pub topic: String,
-    /// Its replicas; the cluster's default when absent.
+    /// The topic's replication factor; `None` uses the cluster's default.
     pub replication_factor: Option<i16>,
 }
 
 impl Options {
-    /// Confluent's topic, `_schemas`.
+    /// Creates options with Confluent's default topic, `_schemas`.
     pub fn new(client: ClientOptions) -> Self {
         Self { client, topic: "_schemas".to_owned(), replication_factor: None }
     }
 }
 
-/// A running registry; clones are the same one.
+/// A handle to a running registry. Clones share it.
 #[derive(Clone)]
 pub struct SchemaRegistry {
     state: Shared<Registry>,
@@ -36,10 +36,10 @@ pub struct SchemaRegistry {
 }
 
 impl SchemaRegistry {
-    /// Reads the topic. Lives on the current runtime.
+    /// Replays the topic, and follows it on the current Tokio runtime.
     ///
     /// # Errors
-    /// When the cluster does not answer.
+    /// The cluster is unreachable.
     pub async fn open(options: impl Into<Secured<Options>>) -> Result<Self> {
         let state = Shared::<Registry>::default();
         let told = state.clone();
@@ -69,19 +69,19 @@ impl SchemaRegistry {
         self.state.write().unwrap_or_else(PoisonError::into_inner).default_level = level;
     }
 
-    /// Asks the registry as it is.
+    /// Reads the current in-memory state.
     pub fn read<T>(&self, ask: impl FnOnce(&Registry) -> T) -> T {
         ask(&self.state.read().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Reads, and reads again at the end of the topic if something is not found.
+    /// Like [`Self::read`], but catches up with the topic and retries if something is not found.
     ///
     /// # Errors
     /// Those of `ask`.
     pub async fn read_soon<T>(&self, ask: impl Fn(&Registry) -> Result<T>) -> Result<T> {
         match self.read(&ask) {
             Err(error) if error.status() == 404 => {
-                // A client skips a record whose schema is not found, so a stale replica must not say so.
+                // A client skips a record whose schema is not found, so a stale replica must not report that.
                 self.journal.catch_up().await?;
                 self.read(&ask)
             }
@@ -89,7 +89,7 @@ impl SchemaRegistry {
         }
     }
 
-    /// Makes the changes true that `decide` gives, and gives its answer.
+    /// Writes the changes that `decide` returns, and returns its result.
     pub(crate) async fn write<T>(&self, decide: impl Fn(&Registry) -> Result<(T, Vec<Change>)>) -> Result<T> {
         let decide = || {
             let (answer, changes) = self.read(&decide)?;
@@ -98,10 +98,10 @@ impl SchemaRegistry {
         self.journal.write(decide).await
     }
 
-    /// Registers a schema and gives its number.
+    /// Registers a schema and returns its id.
     ///
     /// # Errors
-    /// What is wrong with it, or with the cluster.
+    /// The schema is invalid or incompatible, or the write fails.
     pub async fn register(&self, subject: &str, definition: &schema::Definition) -> Result<i32> {
         self.write(|registry| {
             let (value, changes) = registry.register(subject, &definition.into())?;

@@ -71,7 +71,7 @@ pub(crate) struct DeleteValue {
     pub(crate) version: i32,
 }
 
-/// What may be written.
+/// The mode, which determines the allowed writes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Mode {
     #[default]
@@ -81,12 +81,12 @@ pub(crate) enum Mode {
     ReadOnly,
     #[serde(rename = "READONLY_OVERRIDE")]
     ReadOnlyOverride,
-    /// Clients say ids and versions themselves.
+    /// Clients supply ids and versions themselves.
     #[serde(rename = "IMPORT")]
     Import,
 }
 
-/// A record to write; without a value it deletes what its key names.
+/// A record to write. Without a value it is a tombstone.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Change {
     pub(crate) key: Key,

@@ -1,6 +1,7 @@
-//! The registry as a value: what its records say, and which records a request makes.
+//! The registry's in-memory state, and the records that each request produces.
 //!
-//! Invariant: asking changes nothing. A request that is granted gives [`Change`]s, and only [`Registry::apply`] makes them true.
+//! Invariant: handling a request does not change the state. An accepted request returns [`Change`]s, which
+//! take effect only through [`Registry::apply`].
 
 mod config;
 mod json_types;
@@ -19,15 +20,15 @@ use schema::{Definition, Schema};
 /// A version of a subject.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Registered {
-    /// Where it is registered.
+    /// The subject name.
     pub subject: String,
-    /// Its number there, from one.
+    /// The version number, starting at 1.
     pub version: i32,
-    /// The number of the schema, the same in every subject.
+    /// The schema id, which is the same in every subject.
     pub id: i32,
     /// The schema.
     pub definition: Arc<Definition>,
-    /// Whether it was deleted, so that only those see it who ask for it.
+    /// Whether it is soft-deleted, and so listed only on request.
     pub(crate) deleted: bool,
     pub(crate) contract: Contract,
 }
@@ -79,7 +80,7 @@ impl Version {
 }
 
 impl Registry {
-    /// Makes a record of the topic true.
+    /// Applies a record of the topic.
     pub(crate) fn apply(&mut self, key: Key, value: Option<&str>) -> serde_json::Result<()> {
         match (key, value) {
             (Key::Schema { subject, version, .. }, None) => {
@@ -188,10 +189,10 @@ impl Registry {
         self.versions(subject, false).last().copied()
     }
 
-    /// The schema with this number.
+    /// Returns the schema with this id.
     ///
     /// # Errors
-    /// When there is none.
+    /// The id is unknown.
     pub fn schema(&self, id: i32) -> Result<&Arc<Definition>> {
         Ok(&self.stored(id, "")?.1.definition)
     }
@@ -281,7 +282,7 @@ impl Registry {
         ))
     }
 
-    /// The numbers of the schemas that refer to a version.
+    /// Returns the ids of the schemas that reference a version.
     pub(crate) fn referenced_by(&self, subject: &str, version: i32) -> Vec<i32> {
         let refers = |one: &&Registered| {
             !one.deleted
@@ -299,7 +300,7 @@ impl Registry {
         ids
     }
 
-    /// Deletes one version: first so that it can come back, then for good.
+    /// Soft-deletes a version, or permanently deletes a soft-deleted one.
     pub(crate) fn delete_version(
         &self,
         subject: &str,
@@ -335,7 +336,7 @@ impl Registry {
         }
     }
 
-    /// Deletes a subject: first so that it can come back, then for good.
+    /// Soft-deletes a subject, or permanently deletes a soft-deleted one.
     pub(crate) fn delete_subject(&self, subject: &str, permanent: bool) -> Result<(Vec<i32>, Vec<Change>)> {
         let all = self.all(subject, permanent)?;
         all.iter().try_for_each(|one| self.check_deletable(one))?;
@@ -358,7 +359,7 @@ impl Registry {
         Ok((numbers, changes))
     }
 
-    /// Sets a level in memory alone, of a subject or of all.
+    /// Sets the compatibility level of a subject or of the registry, in memory only.
     pub fn set_level(&mut self, subject: Option<String>, level: Level) {
         self.configs
             .entry(subject)
@@ -366,10 +367,10 @@ impl Registry {
             .insert("compatibilityLevel".to_owned(), serde_json::json!(level));
     }
 
-    /// Registers a schema in memory alone, for tests and tools without a cluster.
+    /// Registers a schema in memory only, for tests and tools without a cluster.
     ///
     /// # Errors
-    /// As a registry refuses it.
+    /// The same errors as a registration over the REST API.
     pub fn add(&mut self, subject: &str, definition: &Definition, id: Option<i32>) -> Result<i32> {
         let (value, changes) = match id {
             Some(id) => {

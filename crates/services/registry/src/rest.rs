@@ -1,4 +1,4 @@
-//! Confluent's REST API, route by route. Answers are those of its public documentation.
+//! The routes of Confluent's REST API. Responses follow its public documentation.
 
 mod answers;
 mod lookups;

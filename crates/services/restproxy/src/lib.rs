@@ -79,7 +79,7 @@ pub fn router(options: Options) -> Router {
         .with_state(Users::start(options))
 }
 
-/// The user who sent a request.
+/// The authenticated user of a request.
 struct Caller(Arc<User>);
 
 impl FromRequestParts<Arc<Users>> for Caller {

@@ -1,4 +1,4 @@
-//! Who is logged in. A login is a Kafka session with the user's own credentials, which stay in memory.
+//! The active logins. A login is a Kafka session with the user's own credentials, which stay in memory.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -1,4 +1,5 @@
-//! Avro's own rules of resolution. What can be read but for some values cannot be relied on.
+//! Avro's schema resolution rules. Partial compatibility, where only some values are readable, counts as
+//! incompatible.
 
 use std::collections::BTreeMap;
 
@@ -29,7 +30,7 @@ pub(super) fn reads(reader: &Schema, writer: &Schema) -> Vec<String> {
     }
 }
 
-/// What types have been called before, with their names of today.
+/// Maps type aliases to current names.
 type Names = BTreeMap<String, Name>;
 
 /// Finds the aliases of all types in a schema.
@@ -52,7 +53,7 @@ fn collect(schema: &Schema, names: &mut Names) {
     }
 }
 
-/// The schema with the names of today.
+/// Returns the schema with aliases replaced by current names.
 fn renamed(schema: &Schema, names: &Names) -> Schema {
     let mut schema = schema.clone();
     let rename = |name: &mut Name| {
@@ -72,7 +73,7 @@ fn renamed(schema: &Schema, names: &Names) -> Schema {
         Schema::Map(map) => *map.types = renamed(&map.types, names),
         Schema::Union(union) => {
             let variants = union.variants().iter().map(|variant| renamed(variant, names)).collect();
-            // Two types that have become one stay as they were.
+            // If renaming makes two variants equal, keep the original union.
             if let Ok(new) = UnionSchema::new(variants) {
                 *union = new;
             }

@@ -1,6 +1,6 @@
-//! JSON Schema: everything that the writer's schema allows, the reader's must allow, too.
+//! JSON Schema compatibility: the reader's schema must accept everything that the writer's accepts.
 //!
-//! The rules are those of the keywords, one by one; what no rule knows counts as a change of meaning only when it differs.
+//! Keywords are compared one by one. Keywords without a rule, such as `if` and `format`, are ignored.
 
 mod content;
 
@@ -91,7 +91,7 @@ fn has_type(types: &[&str], wanted: &str) -> bool {
     types.contains(&wanted) || wanted == "integer" && types.contains(&"number")
 }
 
-/// Whether a schema takes everything.
+/// Returns whether a schema accepts every value.
 fn is_open(schema: &Json) -> bool {
     schema == &Json::Bool(true) || schema.as_object().is_some_and(Map::is_empty)
 }
@@ -187,7 +187,7 @@ fn combined(schema: &Map<String, Json>) -> Option<(&'static str, &Vec<Json>)> {
         .find_map(|keyword| Some((keyword, schema.get(keyword)?.as_array()?)))
 }
 
-/// Each choice that the writer has must be one of the reader's.
+/// Checks that each of the writer's alternatives matches one of the reader's.
 fn combinations(
     new: &Map<String, Json>,
     old: &Map<String, Json>,

@@ -1,4 +1,4 @@
-//! Protocol Buffers: fields are their numbers, and kinds may change only where their bytes are the same.
+//! Protobuf compatibility. Fields are matched by number, and a type may change only to a wire-compatible one.
 
 use std::collections::BTreeSet;
 
@@ -62,7 +62,7 @@ fn is_gone(oneof: &OneofDescriptor, new: &MessageDescriptor) -> bool {
         && oneof.fields().all(|field| new.get_field(field.number()).is_none())
 }
 
-/// What a field is labelled with; without a label it says nothing.
+/// Returns a field's explicit label, if it has one.
 fn label(field: &FieldDescriptor) -> Option<Cardinality> {
     let is_labelled = field.cardinality() != Cardinality::Optional
         || field.field_descriptor_proto().proto3_optional()
@@ -97,7 +97,8 @@ fn message(new: &MessageDescriptor, old: &MessageDescriptor, path: &str, problem
             problems.push(format!("REQUIRED_FIELD_ADDED at {path}/{}", new.number()));
         }
     }
-    // Of the fields of a oneof only one survives: those that were there must have been one, or of one oneof.
+    // Only one field of a oneof is retained, so the existing fields in it must be a single field or come from
+    // one oneof.
     for oneof in new.oneofs().filter(|oneof| !oneof.is_synthetic()) {
         let known: Vec<_> = oneof.fields().filter_map(|field| old.get_field(field.number())).collect();
         let origins: BTreeSet<_> = known.iter().map(real_oneof).collect();

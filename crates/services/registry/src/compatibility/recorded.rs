@@ -1,16 +1,16 @@
-//! What public implementations answer: Apache Avro and Confluent's registry for pairs of our own (`testdata/`), the registry for those of
-//! its own tests as well.
+//! Compares verdicts with those recorded from Apache Avro and Confluent's registry for the pairs in
+//! `testdata/`, and with the registry's own test cases.
 //!
-//! The latter are no part of the project. `REGISTRY_CASES` names a folder with them: `protobuf-….json` and `json-….json`, each a list of
-//! `original_schema`, `update_schema` and `compatible`.
+//! The latter are not part of the project. `REGISTRY_CASES` names their directory: `protobuf-….json` and
+//! `json-….json`, each a list of `original_schema`, `update_schema` and `compatible`.
 
 use serde_json::Value;
 
 use super::{Level, check};
 use schema::{Kind, Schema};
 
-/// Compares each pair of schemas with the answer: a line for each reader, in it a 1 for each writer whose data it reads. Gives how many
-/// differ.
+/// Checks each pair of schemas against a recorded matrix with a line per reader, and a 1 for each writer that
+/// it can read. Returns the number of mismatches.
 fn differing(kind: Kind, schemas: &str, answers: &str) -> usize {
     let schemas: Vec<_> = schemas.lines().collect();
     let parsed: Vec<_> = schemas.iter().map(|text| Schema::parse(kind, text, &[]).unwrap()).collect();
@@ -41,7 +41,7 @@ fn json_and_protobuf_schemas_read_what_confluents_registry_lets_them_read() {
     assert_eq!(differing(Kind::Protobuf, schemas, include_str!("../../testdata/protobuf-answers.txt")), 0);
 }
 
-/// Their files have commas too many.
+/// Removes trailing commas.
 fn strict(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     let (mut is_text, mut escaped) = (false, false);

@@ -1,4 +1,4 @@
-//! What answers look like: `application/vnd.schemaregistry.v1+json`, errors with `error_code` and `message`.
+//! Response bodies: `application/vnd.schemaregistry.v1+json`, and errors with `error_code` and `message`.
 
 use axum::response::{IntoResponse, Response};
 use serde::Serialize;

@@ -50,7 +50,7 @@ pub(super) async fn rewrite(mut request: axum::extract::Request) -> axum::extrac
     request
 }
 
-/// What every handler gets.
+/// The request context of every handler.
 pub(super) struct Call {
     pub(super) registry: SchemaRegistry,
     pub(super) caller: Caller,

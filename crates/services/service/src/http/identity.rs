@@ -17,10 +17,10 @@ use super::{Access, Caller, Credentials, error};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
-/// All that decides who sent a request.
+/// The inputs for authenticating a request.
 pub(super) struct Sender {
     pub(super) access: Arc<Access>,
-    /// That of a private listener.
+    /// The password of a private listener.
     pub(super) password: Option<Arc<str>>,
     pub(super) peer: Peer,
     pub(super) authorization: Option<HeaderValue>,
@@ -43,7 +43,7 @@ impl Sender {
     }
 }
 
-/// Who a client claims to be.
+/// A client's unverified identity.
 #[derive(Clone)]
 #[non_exhaustive]
 pub struct Identity(pub(super) Arc<Sender>);

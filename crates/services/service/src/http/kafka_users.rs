@@ -21,12 +21,13 @@ use super::{Caller, Credentials, Pending, Permissions, Users};
 const ACL_TTL: Duration = Duration::from_secs(1);
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// See the module.
+/// Authenticates and authorizes HTTP users against a remote Kafka cluster.
 pub struct KafkaUsers {
     own: Secured,
-    /// The own settings without a login and without config providers, which must not see a user's text.
+    /// The service's client settings without a login and without config providers, which must not see a
+    /// user's text.
     for_users: Secured,
-    /// Those that take a password, the service's own first.
+    /// The SASL mechanisms that take a password, the service's own first.
     mechanisms: Vec<&'static str>,
     /// Applies if the brokers do not reveal theirs.
     policy: Policy,

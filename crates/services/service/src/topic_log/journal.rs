@@ -1,9 +1,10 @@
-//! A topic that several processes decide on: each of them reads all of it, and writes in the knowledge of all that was written.
+//! A replicated log in a topic, with several potential writers. Each process replays the whole topic, and
+//! bases its writes on the latest state.
 //!
-//! The writer is a transactional producer whose id all processes share. Who writes first after another one takes the id over, reads up
-//! to there and only then decides; the one before is fenced and does the same when its turn comes.
+//! All processes share one transactional id. To write, a process takes over the id, which fences the previous
+//! writer, and reads to the end of the topic before it decides what to write.
 //!
-//! Invariant: what was decided on an older state is never written.
+//! Invariant: a write that was decided on stale state is never committed.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,28 +19,28 @@ use tokio::sync::Mutex;
 
 use super::Reader;
 
-/// A key and its value; nothing deletes it.
+/// A key and its value; `None` is a tombstone.
 pub type Entry = (Bytes, Option<Bytes>);
 
-/// Is given every record, in order.
+/// The callback that receives every record in order.
 pub type Replay = Box<dyn FnMut(i64, &Bytes, Option<&Bytes>) + Send>;
 
-/// Which topic, and how it is made.
+/// The configuration of a journal's topic.
 #[derive(Clone, Debug)]
 pub struct JournalOptions {
-    /// Where the cluster is.
+    /// The connection options for the Kafka cluster.
     pub client: ClientOptions,
-    /// The topic, made with one partition where it is missing.
+    /// The topic. If it is missing, it is created with one partition.
     pub topic: String,
-    /// Its replicas; the cluster's default when absent.
+    /// The topic's replication factor; `None` uses the cluster's default.
     pub replication_factor: Option<i16>,
-    /// Whether only the last value of each key stays.
+    /// Whether the topic is compacted.
     pub compacted: bool,
-    /// A record that means nothing. It is written to know that everything before it was read.
+    /// A no-op record. A writer appends it and waits to read it back, to know that it has caught up.
     pub mark: (Bytes, Bytes),
 }
 
-/// The way to the topic. Lives on the runtime that opened it.
+/// A handle to the journal. It runs on the Tokio runtime that opened it.
 pub struct Journal {
     options: JournalOptions,
     client: Secured,
@@ -50,14 +51,14 @@ pub struct Journal {
 
 const ALREADY_EXISTS: i16 = 36;
 
-/// How often others may come first before a write gives up.
+/// The maximum number of attempts of a write, which is retried when another writer fences it.
 const ATTEMPTS_MAX: usize = 20;
 
 impl Journal {
     /// Opens the topic and begins to read it.
     ///
     /// # Errors
-    /// When the cluster does not answer, or the topic cannot be made.
+    /// The cluster is unreachable, or the topic cannot be created.
     pub async fn open(options: impl Into<Secured<JournalOptions>>, replay: Replay) -> Result<Self, Error> {
         let Secured { options, security, .. } = options.into();
         let client = security.attach(options.client.clone());
@@ -90,7 +91,8 @@ impl Journal {
         (self.options.mark.0.clone(), Some(self.options.mark.1.clone()))
     }
 
-    /// Writes what `decide` makes of the state, and gives its answer once the state has it. It may be asked several times.
+    /// Writes the entries that `decide` returns, and returns its result once they are replayed. `decide` may
+    /// be called several times.
     ///
     /// # Errors
     /// Those of `decide` on the newest state, and of the cluster.
@@ -99,7 +101,7 @@ impl Journal {
         decide: impl Fn() -> Result<(T, Vec<Entry>), E>,
     ) -> Result<T, E> {
         let mut writer = self.writer.lock().await;
-        // Only a state that nobody else has changed since is good enough to refuse something.
+        // Reject a request only on state that is known to be current.
         let mut is_newest = false;
         let mut last = Error::Closed;
         for _ in 0..ATTEMPTS_MAX {
@@ -146,7 +148,7 @@ impl Journal {
         })
     }
 
-    /// Commits the entries and waits until they were read. A writer that fails is given up.
+    /// Commits the entries and waits until they are replayed. The producer is discarded after a failure.
     async fn append(
         &self,
         writer: &mut Option<TransactionalProducer>,
@@ -185,7 +187,7 @@ impl Journal {
         Ok(())
     }
 
-    /// Waits a moment for something new, for those who miss what another process may just have written.
+    /// Waits up to `most` for a new record, for callers that expect a recent write of another process.
     pub async fn changed(&self, most: Duration) {
         let mut read = self.reader.positions.clone();
         read.mark_unchanged();
@@ -238,7 +240,7 @@ async fn commit(
     for delivery in deliveries {
         end = delivery.await?.offset.0 + 1;
     }
-    // Whether a commit without an answer counts is unknown: the next writer reads it, or does not.
+    // The outcome of an unacknowledged commit is unknown. The next writer finds out by reading the topic.
     while let Err(error) = transaction.commit().await {
         if !matches!(error, TransactionError::Retriable(_)) {
             return Err(error);
@@ -247,5 +249,5 @@ async fn commit(
     Ok(end)
 }
 
-/// Shares a journal's state between its replay and those who decide.
+/// A journal's state, shared between the replay callback and writers.
 pub type Shared<T> = Arc<std::sync::RwLock<T>>;

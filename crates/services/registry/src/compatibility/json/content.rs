@@ -1,5 +1,5 @@
-//! What objects and arrays may hold. A schema names some properties and items, and says of all others whether they are free, forbidden,
-//! or what they look like: two schemas are compared over everything that either of them names.
+//! Compatibility of object and array contents. A schema lists some properties and items, and allows, forbids
+//! or constrains all others. Two schemas are compared over everything that either lists.
 
 use regex::Regex;
 use serde_json::{Map, Value as Json};
@@ -27,21 +27,21 @@ pub(super) fn compare(
 /// Compares the schemas of one part.
 type Compare<'a> = &'a mut dyn FnMut(&Json, &Json, &str, &mut Vec<String>);
 
-/// What is free before anybody says something of it.
+/// The default for unlisted properties and items: any value.
 const FREE: Json = Json::Bool(true);
 
 fn map<'a>(schema: &'a Schema, keyword: &str) -> impl Iterator<Item = (&'a String, &'a Json)> + use<'a> {
     schema.get(keyword).and_then(Json::as_object).into_iter().flatten()
 }
 
-/// What a schema says of those that it does not name.
+/// Returns the subschema for unlisted properties or items.
 fn rest(schema: &Schema, keywords: [&str; 2]) -> Json {
     keywords.iter().find_map(|keyword| schema.get(*keyword)).cloned().unwrap_or(FREE)
 }
 
 const OTHER_PROPERTIES: [&str; 2] = ["additionalProperties", "unevaluatedProperties"];
 
-/// What a schema says of a property that it does not name.
+/// Returns the subschema that applies to an unlisted property.
 fn other(schema: &Schema, name: &str) -> Json {
     let fits = |pattern: &str| Regex::new(pattern).is_ok_and(|pattern| pattern.is_match(name));
     let found = map(schema, "patternProperties").find(|(pattern, _)| fits(pattern));
@@ -78,7 +78,7 @@ fn properties(new: &Schema, old: &Schema, path: &str, both: Compare<'_>, problem
     others(&rest(new, OTHER_PROPERTIES), &rest(old, OTHER_PROPERTIES), path, both, problems);
 }
 
-/// The writer names something that the reader does not.
+/// Checks a property or item that only the writer lists.
 fn removed(other: &Json, old: &Json, path: &str, both: Compare<'_>, problems: &mut Vec<String>) {
     match other {
         Json::Bool(false) if old != &Json::Bool(false) => {
@@ -89,10 +89,10 @@ fn removed(other: &Json, old: &Json, path: &str, both: Compare<'_>, problems: &m
     }
 }
 
-/// The reader names something that the writer does not.
+/// Checks a property or item that only the reader lists.
 fn added(new: &Json, other: &Json, path: &str, both: Compare<'_>, problems: &mut Vec<String>) {
     match other {
-        // What was free before could have been anything.
+        // Under an open content model, the writer may have written any value here.
         other if is_open(other) && !is_open(new) => {
             problems.push(format!("ADDED_TO_OPEN_CONTENT_MODEL at {path}"));
         }
@@ -101,7 +101,7 @@ fn added(new: &Json, other: &Json, path: &str, both: Compare<'_>, problems: &mut
     }
 }
 
-/// What nobody names.
+/// Compares the subschemas for properties or items that neither side lists.
 fn others(new: &Json, old: &Json, path: &str, both: Compare<'_>, problems: &mut Vec<String>) {
     match (new, old) {
         (new, old) if is_open(new) || old == &Json::Bool(false) => {}
@@ -110,7 +110,7 @@ fn others(new: &Json, old: &Json, path: &str, both: Compare<'_>, problems: &mut 
     }
 }
 
-/// What must be there when something else is.
+/// Compares property dependencies.
 fn dependencies(new: &Schema, old: &Schema, path: &str, both: Compare<'_>, problems: &mut Vec<String>) {
     for keyword in ["dependencies", "dependentRequired", "dependentSchemas"] {
         for (name, wanted) in map(new, keyword) {
@@ -128,7 +128,7 @@ fn dependencies(new: &Schema, old: &Schema, path: &str, both: Compare<'_>, probl
     }
 }
 
-/// The items that have a schema of their own, and what holds for the others.
+/// Returns the schemas of positional items, and the schema of additional items.
 fn positions(schema: &Schema) -> (&[Json], Json) {
     match (schema.get("prefixItems"), schema.get("items")) {
         (Some(Json::Array(named)), _) => (named, rest(schema, ["items", "unevaluatedItems"])),
@@ -142,7 +142,7 @@ fn items(new: &Schema, old: &Schema, path: &str, both: Compare<'_>, problems: &m
     let is_uniform = |schema: &Schema| {
         !schema.contains_key("prefixItems") && schema.get("items").is_some_and(|items| !items.is_array())
     };
-    // A schema for all items says nothing of single ones, nor do those of it.
+    // A uniform item schema cannot be compared with positional ones.
     if is_uniform(new) && !known.is_empty() {
         return problems.push(format!("ITEMS_CHANGED at {path}"));
     }
