@@ -49,7 +49,7 @@ fn parse<'a>(file: &Path, text: &'a str) -> Result<Vec<Row<'a>>, Error> {
             return Err(Error::new(
                 file,
                 index + 1,
-                format!("code {} stands after a code that is not lower", row.code),
+                format!("code {} is not greater than the previous code", row.code),
             ));
         }
         rows.push(row);
@@ -58,7 +58,7 @@ fn parse<'a>(file: &Path, text: &'a str) -> Result<Vec<Row<'a>>, Error> {
 }
 
 fn parse_row(line: &str) -> Result<Row<'_>, String> {
-    let (head, message) = line.split_once('"').ok_or("the message must stand in double quotes")?;
+    let (head, message) = line.split_once('"').ok_or("the message must be in double quotes")?;
     let message = message.strip_suffix('"').ok_or("the closing quote of the message is missing")?;
     let mut words = head.split_whitespace();
     let code = words.next().unwrap_or_default();
@@ -88,11 +88,11 @@ mod tests {
             assert_eq!(emit(Path::new("e.def"), text).unwrap_err().to_string(), expect, "{text}");
         };
         check("# a\nx NONE \"\"", "e.def:2: `x` is not an error code");
-        check("0 NONE", "e.def:1: the message must stand in double quotes");
+        check("0 NONE", "e.def:1: the message must be in double quotes");
         check("0 NONE \"a", "e.def:1: the closing quote of the message is missing");
         check("0 none \"a\"", "e.def:1: `none` is not a name in capitals");
         check("0 NONE maybe \"a\"", "e.def:1: `maybe` is not `retriable`");
-        check("1 A \"\"\n1 B \"\"", "e.def:2: code 1 stands after a code that is not lower");
+        check("1 A \"\"\n1 B \"\"", "e.def:2: code 1 is not greater than the previous code");
     }
 
     #[test]

@@ -402,7 +402,7 @@ pub(crate) fn decode_framed<T>(
     let (record_type, version) = (small("record type")?, small("record version")?);
     let record = read(record_type, version, &mut input)?;
     if input.remaining() > 0 {
-        return Err(DecodeError::Invalid(format!("{} bytes stand behind the record", input.remaining())));
+        return Err(DecodeError::Invalid(format!("{} trailing bytes after the record", input.remaining())));
     }
     Ok((record, version))
 }

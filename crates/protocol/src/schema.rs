@@ -91,7 +91,7 @@ impl Field {
 
 /// The type of a field or of its elements.
 #[derive(Clone, Copy, Debug)]
-#[allow(missing_docs, reason = "the names say it all")]
+#[allow(missing_docs, reason = "the variant names are self-explanatory")]
 pub enum Kind {
     Bool,
     I8,

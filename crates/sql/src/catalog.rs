@@ -223,7 +223,7 @@ impl Catalog {
         let value = wrapped_by_default(value, &schema.values(), properties);
         if schema.0.is_empty() {
             return Err(Error::statement(format!(
-                "No columns supplied. Please define the columns of {name}: the format {} cannot say them.",
+                "No columns supplied. Please define the columns of {name}: the format {} does not support schema inference.",
                 value.format.name()
             )));
         }

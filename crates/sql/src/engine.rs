@@ -142,9 +142,7 @@ impl Engine {
                 let mut changed = (*source).clone();
                 for element in added {
                     if element.constraint != Constraint::None {
-                        return Err(
-                            Error::statement("ALTER can only add columns that are no keys").at(element.at.0)
-                        );
+                        return Err(Error::statement("ALTER can only add non-key columns").at(element.at.0));
                     }
                     if changed.schema.find(&element.name).is_some() {
                         return Err(Error::statement(format!(
@@ -214,7 +212,7 @@ impl Engine {
     fn sql_function(&self, name: &str) -> Result<bool> {
         match self.catalog.functions.get(name) {
             Some(function) if function.sql.is_none() => {
-                Err(Error::statement(format!("{name} is a function of the server's program.")))
+                Err(Error::statement(format!("{name} is a Rust function of the server.")))
             }
             found => Ok(found.is_some()),
         }

@@ -272,10 +272,10 @@ impl<'a> Compiler<'a> {
             Expression::Map(entries) => self.map(entries)?,
             Expression::Struct(fields) => self.structure(fields)?,
             Expression::Star => {
-                return Err(Error::statement("* stands for all columns in SELECT and COUNT alone"));
+                return Err(Error::statement("* is allowed only in SELECT and COUNT"));
             }
             Expression::Lambda(..) => {
-                return Err(Error::statement("a lambda stands in TRANSFORM, FILTER and REDUCE alone"));
+                return Err(Error::statement("a lambda is allowed only in TRANSFORM, FILTER and REDUCE"));
             }
         })
     }
@@ -285,7 +285,9 @@ impl<'a> Compiler<'a> {
         let compiled = self.compile(expression)?;
         match &compiled.kind {
             None | Some(SqlType::Boolean) => Ok(compiled.run),
-            Some(kind) => Err(Error::statement(format!("{expression} is no condition but {kind}"))),
+            Some(kind) => {
+                Err(Error::statement(format!("{expression} is not a condition: its type is {kind}")))
+            }
         }
     }
 
@@ -424,7 +426,7 @@ mod tests {
             "STRUCT(name:=1)->naem",
             "Could not find field 'NAEM' in 'STRUCT(NAME:=1)'. Did you mean NAME?",
         );
-        check("1 AND TRUE", "1 is no condition but INTEGER");
+        check("1 AND TRUE", "1 is not a condition: its type is INTEGER");
         check("CAST('a' AS ARRAY<INT>)", "Cast of STRING to ARRAY<INTEGER> is not supported");
     }
 }

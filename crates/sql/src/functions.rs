@@ -127,12 +127,12 @@ pub(crate) const LAMBDAS: &[(&str, &str, &str)] = &[
     (
         "REDUCE",
         "(ARRAY<T>, S, (S, T) => S) -> S; (MAP<K, V>, S, (S, K, V) => S) -> S",
-        "One value made of all: the lambda gets what they came to so far, and the next one.",
+        "Folds a collection: the lambda receives the accumulator and the next element.",
     ),
     (
         "TRANSFORM",
         "(ARRAY<T>, T => R) -> ARRAY<R>; (MAP<K, V>, (K, V) => K2, (K, V) => V2) -> MAP<K2, V2>",
-        "Each item or entry turned into another one.",
+        "Maps each item or entry with a lambda.",
     ),
 ];
 

@@ -26,7 +26,7 @@ impl Address {
         let (scheme, host) =
             url.trim_end_matches('/').split_once("://").unwrap_or(("http", url.trim_end_matches('/')));
         if !["http", "https"].contains(&scheme) || host.is_empty() || host.contains('/') {
-            return Err(format!("'{url}' is no address of a server: http://127.0.0.1:8088 is one"));
+            return Err(format!("'{url}' is not a server URL such as http://127.0.0.1:8088"));
         }
         let port = if host.rsplit('@').next().is_some_and(|host| host.contains(':')) || scheme == "https" {
             ""

@@ -366,7 +366,7 @@ impl Planner<'_> {
         };
         let alias = |name: &str| from.alias.clone().unwrap_or_else(|| name.to_owned());
         let Some(query) = query else {
-            let From::Source(name) = &from.from else { unreachable!("a query was dealt with") };
+            let From::Source(name) = &from.from else { unreachable!("a subquery was handled above") };
             let source = self.catalog.source(name).map_err(|error| error.at(from.at.0))?.clone();
             if !self.reads.iter().any(|known| known.name == source.name) {
                 self.reads.push(source.clone());

@@ -170,7 +170,7 @@ fn fraction(raw: &str, kind: &SqlType) -> Option<String> {
             .parse::<f64>()
             .ok()
             .filter(|number| number.fract() != 0.0)
-            .map(|_| format!("{raw} is no {kind}")),
+            .map(|_| format!("{raw} is not a valid {kind}")),
         SqlType::Array(item) => items(raw).into_iter().find_map(|one| fraction(one.get(), item)),
         SqlType::Struct(fields) => fraction_in(raw, fields.iter().map(|field| (&*field.name, &field.kind))),
         _ => None,

@@ -100,9 +100,9 @@ impl With {
     pub(crate) fn number(&self, name: &str) -> Result<Option<i64>> {
         let Some(value) = self.0.get(name) else { return Ok(None) };
         let number = value.to_string().trim().parse::<i64>();
-        number
-            .map(Some)
-            .map_err(|_| Error::statement(format!("Configuration {name} is invalid: '{value}' is no number")))
+        number.map(Some).map_err(|_| {
+            Error::statement(format!("Configuration {name} is invalid: '{value}' is not a number"))
+        })
     }
 
     fn truth(&self, name: &str) -> Result<Option<bool>> {
@@ -237,7 +237,7 @@ fn delimiter(name: &str, text: &str) -> Result<char> {
         "TAB" => return Ok('\t'),
         "SPACE" => return Ok(' '),
         text if text.trim().is_empty() => {
-            return invalid("a delimiter cannot be empty; say TAB or SPACE for those");
+            return invalid("a delimiter cannot be empty; use TAB or SPACE for whitespace");
         }
         _ => {}
     }
@@ -254,8 +254,8 @@ fn duration(text: &str) -> Result<i64> {
         Error::syntax(0, format!("Configuration WINDOW_SIZE is invalid: Invalid duration: '{text}'. {why}"))
     };
     let (number, unit) =
-        text.trim().split_once(char::is_whitespace).ok_or_else(|| invalid("Say it as in '30 SECONDS'."))?;
-    let number: i64 = number.parse().map_err(|_| invalid("It begins with no number."))?;
+        text.trim().split_once(char::is_whitespace).ok_or_else(|| invalid("Use the form '30 SECONDS'."))?;
+    let number: i64 = number.parse().map_err(|_| invalid("It must begin with a number."))?;
     let unit = Unit::of(unit.trim()).and_then(Unit::millis).ok_or_else(|| invalid("Unknown time unit."))?;
     number.checked_mul(unit).ok_or_else(|| invalid("It is too long."))
 }

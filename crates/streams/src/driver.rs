@@ -29,7 +29,7 @@ pub trait TestData {
 
 fn bytes_of<T: DefaultSerde>(topic: &str, data: &T) -> Option<Bytes> {
     let bytes = crate::serdes::to_bytes(&*T::default_serde(), topic, Some(data));
-    bytes.expect("test data can be written in its own format")
+    bytes.expect("test data is serializable with its default serde")
 }
 
 impl TestData for &str {

@@ -142,7 +142,7 @@ impl Context<'_> {
     pub(crate) fn forward_to(&mut self, name: &str, flow: &Flow<'_>) -> Result<(), BoxError> {
         let plan = self.plan;
         let child = plan.children[self.node].iter().find(|child| &*plan.names[**child] == name);
-        let unknown = || format!("{name} is not below {}", plan.names[self.node]);
+        let unknown = || format!("{name} is not a child of {}", plan.names[self.node]);
         self.give(*child.ok_or_else(unknown)?, flow)
     }
 
@@ -163,7 +163,7 @@ impl Context<'_> {
         flow: &Flow<'_>,
         run: impl FnOnce(&mut dyn Node, &mut Context<'_>) -> Result<(), BoxError>,
     ) -> Result<(), BoxError> {
-        let mut node = self.nodes[index].take().expect("a topology has no circles");
+        let mut node = self.nodes[index].take().expect("a topology has no cycles");
         let mut context =
             Context { plan: self.plan, nodes: &mut *self.nodes, state: &mut *self.state, node: index };
         let result = run(&mut *node, &mut context);

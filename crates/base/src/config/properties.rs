@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   # comment, ! comment
-//!   key=value      key: value      key value        spaces around the separator are dropped, trailing ones kept
+//!   key=value      key: value      key value        only trailing spaces are kept
 //!   key = first \
 //!         second                                    an odd number of trailing backslashes continues the line
 //!   a\=b = \u00e9\t\n                              escapes, in keys as well
@@ -144,7 +144,7 @@ fn unit(rest: &mut Peekable<Chars<'_>>) -> Result<u32, String> {
     let mut unit = 0;
     for _ in 0..4 {
         let digit = rest.next().and_then(|c| c.to_digit(16));
-        unit = unit << 4 | digit.ok_or("\\u wants four hexadecimal digits behind it")?;
+        unit = unit << 4 | digit.ok_or("\\u must be followed by four hexadecimal digits")?;
     }
     Ok(unit)
 }
@@ -193,8 +193,8 @@ mod tests {
     fn a_wrong_escape_names_its_line() {
         let check =
             |text: &str, expect: &str| assert_eq!(parse(text).unwrap_err().to_string(), expect, "{text:?}");
-        check("a=1\n\nb=\\u12", "line 3: \\u wants four hexadecimal digits behind it");
-        check("a=1\r\nb=\\\r\n \\uxyzw", "line 2: \\u wants four hexadecimal digits behind it");
+        check("a=1\n\nb=\\u12", "line 3: \\u must be followed by four hexadecimal digits");
+        check("a=1\r\nb=\\\r\n \\uxyzw", "line 2: \\u must be followed by four hexadecimal digits");
         check("a=\\ud83d", "line 1: \\ud83d is half a character");
         check("a=\\ude00", "line 1: \\ude00 is half a character");
         check("a=\\ud83d\\u0041", "line 1: \\ud83d is half a character");

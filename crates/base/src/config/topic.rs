@@ -123,7 +123,7 @@ mod tests {
     const DIFFERENT: &[(&str, &str, &str)] = &[(
         "min.cleanable.dirty.ratio=0x1p-1",
         "INVALID_CONFIG: Invalid value 0x1p-1 for configuration min.cleanable.dirty.ratio: Not a number of type DOUBLE",
-        "nobody writes a ratio in hexadecimal",
+        "hexadecimal doubles are not supported",
     )];
 
     fn answer(input: &str) -> String {

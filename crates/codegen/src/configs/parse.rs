@@ -19,12 +19,12 @@ pub(super) fn table(file: &Path, text: &str) -> Result<Table, Error> {
             table.record = Some(record(rest).map_err(fail)?);
         } else if line.starts_with(' ') {
             let config = table.configs.last_mut();
-            below(config.ok_or_else(|| fail("no config stands above this line".into()))?, line.trim())
+            below(config.ok_or_else(|| fail("no config precedes this line".into()))?, line.trim())
                 .map_err(fail)?;
         } else {
             let config = head(index + 1, &section, line).map_err(fail)?;
             if table.configs.iter().any(|other| other.name == config.name) {
-                return Err(fail(format!("`{}` stands here twice", config.name)));
+                return Err(fail(format!("`{}` is defined twice", config.name)));
             }
             table.configs.push(config);
         }
@@ -201,7 +201,7 @@ fn integer(kind: Kind, text: &str) -> Result<i64, String> {
         Kind::Short => i64::from(i16::MAX),
         Kind::Int => i64::from(i32::MAX),
         Kind::Long => i64::MAX,
-        _ => return Err("a number stands where the type has none".into()),
+        _ => return Err("a number is not valid for this type".into()),
     };
     if text == "max" {
         return Ok(most);

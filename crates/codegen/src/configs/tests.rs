@@ -14,7 +14,7 @@ fn source(text: &str) -> Result<String, String> {
 #[test]
 fn mistakes_name_their_line() {
     let check = |text: &str, expect: &str| assert_eq!(source(text).unwrap_err(), expect, "{text}");
-    check("  text", "c.def:1: no config stands above this line");
+    check("  text", "c.def:1: no config precedes this line");
     check("a.b int = 1", "c.def:1: expected `name: type = default`");
     check("a.b: integer = 1", "c.def:1: `integer` is not a type");
     check("a.b: int 1", "c.def:1: expected `= default` or `required`");
@@ -24,11 +24,11 @@ fn mistakes_name_their_line() {
     check("a.b: long = 1 week", "c.def:1: `week` is not a unit");
     check("a.b: boolean = yes", "c.def:1: `yes` is not a boolean");
     check("a.b: int = 1; at most 5", "c.def:1: expected `at least`");
-    check("a.b: string = x; at least 5", "c.def:1: a number stands where the type has none");
+    check("a.b: string = x; at least 5", "c.def:1: a number is not valid for this type");
     check("a.b: int = 1; each of a", "c.def:1: `each of` is for lists");
     check("a.b: int = 1; sometimes", "c.def:1: `sometimes` is not a clause");
     check("a.b: int = 1", "c.def:1: `a.b` has no text");
-    check("# c\na: int = 1\n    x\na: int = 1\n    x", "c.def:4: `a` stands here twice");
+    check("# c\na: int = 1\n    x\na: int = 1\n    x", "c.def:4: `a` is defined twice");
     check("a: int = 1\n    or b\n    x", "c.def:1: `b` is not a config");
     check(
         "a: int = 1\n    from b\n    x\nb: string = q\n    x",

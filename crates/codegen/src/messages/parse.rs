@@ -153,7 +153,7 @@ impl Parser {
         }
         let message = self.current.as_mut().ok_or("a field before any message or section")?;
         let parent = self.open.last().and_then(|(_, parent)| *parent);
-        let parent = parent.ok_or("a field stands below one that is no struct")?;
+        let parent = parent.ok_or("a field is nested under one that is not a struct")?;
         let field = parse_field(line, words, message.structs[parent].versions)?;
         if let Type::Struct(name) = &field.r#type {
             // Whether fields follow below is not known yet: an empty one is dropped when the message ends.

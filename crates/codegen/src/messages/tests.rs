@@ -34,13 +34,13 @@ fn mistakes_name_their_line() {
     check("  Name  string  tag", "something is missing after `tag`");
     check("  Name  i32?", "Name has a type without null");
     check("  Name  string  = null", "Name is never null");
-    check("  Name  i8  = 128", "`128` is no default for Name");
+    check("  Name  i8  = 128", "`128` is not a valid default for Name");
     check("  Name  i32  3+  tag 0", "tagged field Name in versions that are not flexible");
     check("  Name  []Other", "no struct Other in AnyRequest");
-    check("  A  i32\n  A  i32", "A stands twice in AnyRequest");
+    check("  A  i32\n  A  i32", "A is defined twice in AnyRequest");
     check("value", "no `value` here");
     check("nonsense", "`nonsense` begins no message, section or family");
-    check("  A  i32\n    B  i32", "a field stands below one that is no struct");
+    check("  A  i32\n    B  i32", "a field is nested under one that is not a struct");
 }
 
 #[test]

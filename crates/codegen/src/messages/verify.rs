@@ -14,7 +14,7 @@ pub(crate) fn verify(file: &Path, message: &Message) -> Result<(), Error> {
             return Err(Error::new(
                 file,
                 one.line,
-                format!("struct {} stands twice in {}", one.name, message.name),
+                format!("struct {} is defined twice in {}", one.name, message.name),
             ));
         }
         verify_struct(message, one).map_err(|(line, text)| Error::new(file, line, text))?;
@@ -28,7 +28,7 @@ fn verify_struct(message: &Message, one: &Struct) -> Result<(), (usize, String)>
     for field in &one.fields {
         let fail = |text: String| Err((field.line, text));
         if !names.insert(&field.name) {
-            return fail(format!("{} stands twice in {}", field.name, one.name));
+            return fail(format!("{} is defined twice in {}", field.name, one.name));
         }
         if let Type::Struct(name) = &field.r#type
             && !message.structs[1..].iter().any(|other| other.name == *name)
@@ -37,7 +37,7 @@ fn verify_struct(message: &Message, one: &Struct) -> Result<(), (usize, String)>
         }
         if let Some(tag) = field.tag {
             if !tags.insert(tag) {
-                return fail(format!("tag {tag} stands twice in {}", one.name));
+                return fail(format!("tag {tag} is defined twice in {}", one.name));
             }
             if message.flexible.is_none_or(|flexible| field.versions.0 < flexible) {
                 return fail(format!("tagged field {} in versions that are not flexible", field.name));
@@ -73,5 +73,5 @@ fn verify_values(field: &Field) -> Result<(), String> {
             Type::U32 => default.parse::<u32>().is_ok(),
             _ => false,
         };
-    if good { Ok(()) } else { Err(format!("`{default}` is no default for {name}")) }
+    if good { Ok(()) } else { Err(format!("`{default}` is not a valid default for {name}")) }
 }

@@ -99,7 +99,7 @@ fn metadata_records_stand_in_a_frame() {
     check(vec![0, 2, 0], "unknown frame version 0");
     check(vec![1, 6, 0], "unknown record type 6");
     check(vec![1, 2, 1], "TopicRecord has no version 1");
-    check([&bytes[..], &[0]].concat(), "1 bytes stand behind the record");
+    check([&bytes[..], &[0]].concat(), "1 trailing bytes after the record");
 }
 
 #[test]

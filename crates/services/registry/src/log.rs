@@ -49,7 +49,7 @@ impl SchemaRegistry {
                 told.write().unwrap_or_else(PoisonError::into_inner).apply(key, text.as_deref())
             });
             if let Err(error) = applied {
-                tracing::warn!(offset, %error, "a record of the topic of schemas makes no sense and is left out");
+                tracing::warn!(offset, %error, "skipping a malformed record of the schemas topic");
             }
         };
         let mark = (r#"{"keytype":"NOOP","magic":0}"#.into(), "{}".into());

@@ -29,11 +29,11 @@ pub(super) const ALL: &[Definition] = &[
     nested(
         "COLLECT_SET",
         "(T) -> ARRAY<T>",
-        "Each value once, up to `ksql.functions.collect_set.limit` (1,000).",
+        "The distinct values, up to `ksql.functions.collect_set.limit` (1,000).",
         false,
         |made| Box::new(List { distinct: true, limit: made.limit }),
     ),
-    nested("COUNT_DISTINCT", "(T) -> BIGINT", "How many different values there are.", false, |_| {
+    nested("COUNT_DISTINCT", "(T) -> BIGINT", "The number of distinct values.", false, |_| {
         Box::new(Distinct)
     }),
     nested(

@@ -25,7 +25,7 @@ pub(super) const ALL: &[Definition] = &[
     plain(
         "COUNT",
         "() -> BIGINT; (T) -> BIGINT",
-        "How many rows there are, or values that are not null.",
+        "The number of rows, or of non-null values.",
         true,
         |made| Box::new(Count { rows: made.kinds.is_empty() }),
     ),

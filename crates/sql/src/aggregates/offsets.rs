@@ -17,14 +17,12 @@ const fn definition(
 pub(super) const ALL: &[Definition] = &[
     definition(
         "EARLIEST_BY_OFFSET",
-        "The first value, or the first few; nulls count only when FALSE is said.",
+        "The first value or first n values; pass FALSE to include nulls.",
         |made| Box::new(ByOffset::new(made, false)),
     ),
-    definition(
-        "LATEST_BY_OFFSET",
-        "The last value, or the last few; nulls count only when FALSE is said.",
-        |made| Box::new(ByOffset::new(made, true)),
-    ),
+    definition("LATEST_BY_OFFSET", "The last value or last n values; pass FALSE to include nulls.", |made| {
+        Box::new(ByOffset::new(made, true))
+    }),
 ];
 
 /// The state is an array of at most `count` values.

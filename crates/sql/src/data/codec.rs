@@ -36,7 +36,7 @@ fn take_length(bytes: &mut Bytes) -> Result<usize, BoxError> {
             return Ok(length);
         }
     }
-    Err("a length that does not end".into())
+    Err("unterminated length varint".into())
 }
 
 fn put_bytes(out: &mut Vec<u8>, tag: u8, bytes: &[u8]) {
@@ -148,7 +148,7 @@ pub(crate) fn take(bytes: &mut Bytes) -> Result<Value, BoxError> {
         12 => Value::Array(take_many(bytes, take)?.into()),
         13 => Value::Struct(take_many(bytes, take)?.into()),
         14 => Value::Map(take_many(bytes, |bytes| Ok((take(bytes)?, take(bytes)?)))?.into()),
-        tag => return Err(format!("a value of the unknown kind {tag}").into()),
+        tag => return Err(format!("unknown value tag {tag}").into()),
     })
 }
 

@@ -67,10 +67,10 @@ impl Compiler<'_> {
             return self.lambda_call(name, arguments);
         }
         if aggregates::is_aggregate(name) {
-            return Err(Error::statement(format!("the aggregate function {name} cannot stand here")));
+            return Err(Error::statement(format!("the aggregate function {name} is not allowed here")));
         }
         if aggregates::is_table_function(name) {
-            return Err(Error::statement(format!("the table function {name} stands in SELECT alone")));
+            return Err(Error::statement(format!("the table function {name} is allowed only in SELECT")));
         }
         let arguments = if arguments == [Expression::Star] { &[] } else { arguments };
         let mut compiled = arguments.iter().map(|one| self.compile(one)).collect::<Result<Vec<_>>>()?;

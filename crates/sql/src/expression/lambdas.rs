@@ -48,7 +48,7 @@ impl Compiler<'_> {
                 let kind = body
                     .kind
                     .clone()
-                    .ok_or_else(|| Error::statement("a lambda that gives NULL has no type"))?;
+                    .ok_or_else(|| Error::statement("a lambda that returns NULL has no type"))?;
                 Ok(Compiled::new(SqlType::array(kind), move |env| {
                     let Value::Array(items) = run(env)? else { return Ok(Value::Null) };
                     let items = items.iter().map(|item| apply(&body.run, env, &[item]));
@@ -59,7 +59,7 @@ impl Compiler<'_> {
                 let kinds = [Some((**key).clone()), Some((**value).clone())];
                 let (keys, values) = (self.lambda(name, keys, &kinds)?, self.lambda(name, values, &kinds)?);
                 let (Some(key), Some(value)) = (keys.kind.clone(), values.kind.clone()) else {
-                    return Err(Error::statement("a lambda that gives NULL has no type"));
+                    return Err(Error::statement("a lambda that returns NULL has no type"));
                 };
                 Ok(Compiled::new(SqlType::map(key, value), move |env| {
                     let Value::Map(entries) = run(env)? else { return Ok(Value::Null) };
@@ -118,7 +118,7 @@ fn reduce(all: Evaluate, initial: Compiled, body: Compiled) -> Result<Compiled> 
     let kind = initial.kind.clone().or_else(|| body.kind.clone());
     let kind = kind.ok_or_else(|| Error::statement("the state of REDUCE has no type; CAST it"))?;
     let same = body.kind.as_ref().and_then(|from| cast(from, &kind));
-    let same = same.ok_or_else(|| Error::statement(format!("the lambda of REDUCE must give {kind}")))?;
+    let same = same.ok_or_else(|| Error::statement(format!("the lambda of REDUCE must return {kind}")))?;
     Ok(Compiled::new(kind, move |env| {
         let mut state = (initial.run)(env)?;
         match all(env)? {

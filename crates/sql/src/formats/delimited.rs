@@ -83,7 +83,8 @@ fn parse(text: &str, quoted: bool, kind: &SqlType) -> Result<Value, String> {
     if text.is_empty() && !quoted {
         return Ok(Value::Null);
     }
-    let number = || text.trim().parse::<i64>().map_err(|_| format!("'{text}' is no {}", kind.base()));
+    let number =
+        || text.trim().parse::<i64>().map_err(|_| format!("'{text}' is not a valid {}", kind.base()));
     let small =
         || i32::try_from(number()?).map_err(|_| format!("'{text}' is out of range for {}", kind.base()));
     Ok(match kind {

@@ -6,7 +6,7 @@ use crate::data::types::SqlType;
 use crate::data::value::Value;
 
 pub(super) const FUNCTIONS: &[Function] = &[
-    n("ARRAY_CONCAT", "(ARRAY<T>, ARRAY<T>) -> ARRAY<T>", "All items of both.", |call| {
+    n("ARRAY_CONCAT", "(ARRAY<T>, ARRAY<T>) -> ARRAY<T>", "The concatenation of both arrays.", |call| {
         match call.arguments {
             [Value::Null, other] | [other, Value::Null] => Ok(other.clone()),
             _ => Ok(array([call.items(0), call.items(1)].concat())),
@@ -15,7 +15,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     n("ARRAY_CONTAINS", "(ARRAY<T>, T) -> BOOLEAN", "Whether the array has the item.", |call| {
         Ok(Value::Boolean(call.items(0).contains(&call.arguments[1])))
     }),
-    f("ARRAY_DISTINCT", "(ARRAY<T>) -> ARRAY<T>", "Each item once.", |call| {
+    f("ARRAY_DISTINCT", "(ARRAY<T>) -> ARRAY<T>", "The array without duplicates.", |call| {
         Ok(array(distinct(call.items(0))))
     }),
     f(
@@ -43,7 +43,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
             Ok(Value::text(items.join(separator)))
         },
     ),
-    f("ARRAY_LENGTH", "(ARRAY<T>) -> INT", "How many items it has.", |call| {
+    f("ARRAY_LENGTH", "(ARRAY<T>) -> INT", "The number of items.", |call| {
         Ok(Value::Integer(call.items(0).len() as i32))
     }),
     f("ARRAY_MAX", "(ARRAY<T>) -> T", "The greatest item.", |call| {
@@ -62,7 +62,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     f(
         "ARRAY_SORT",
         "(ARRAY<T>) -> ARRAY<T>; (ARRAY<T>, STRING) -> ARRAY<T>",
-        "The items in order, nulls last; 'DESC' turns it round.",
+        "The sorted array, nulls last; 'DESC' sorts descending.",
         |call| {
             let mut items: Vec<Value> = known(call).cloned().collect();
             items.sort();
@@ -73,7 +73,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
             Ok(array(items))
         },
     ),
-    f("ARRAY_UNION", "(ARRAY<T>, ARRAY<T>) -> ARRAY<T>", "Each item that one of them has, once.", |call| {
+    f("ARRAY_UNION", "(ARRAY<T>, ARRAY<T>) -> ARRAY<T>", "The distinct items of both arrays.", |call| {
         Ok(array(distinct(call.items(0).iter().chain(call.items(1)))))
     }),
     f(
@@ -85,7 +85,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     f(
         "SLICE",
         "(ARRAY<T>, INT, INT) -> ARRAY<T>",
-        "The items from one place to another, both counted from one.",
+        "The items between two 1-based positions, inclusive.",
         |call| {
             let items = call.items(0);
             let from = (call.i64(1).max(1) - 1) as usize;

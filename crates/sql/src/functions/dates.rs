@@ -15,14 +15,16 @@ pub(super) const FUNCTIONS: &[Function] = &[
     f(
         "CONVERT_TZ",
         "(TIMESTAMP, STRING, STRING) -> TIMESTAMP",
-        "What the clocks of the second zone show when those of the first show this.",
+        "Converts a timestamp from the first time zone to the second.",
         |call| {
             let moment = Zone::parse(call.text(1))?.at_local(call.i64(0));
             Ok(Value::Timestamp(Zone::parse(call.text(2))?.to_local(moment)))
         },
     ),
-    f("DATEADD", "(UNIT, INT, DATE) -> DATE", "The day so much later.", |call| date_moved(call, 1)),
-    f("DATESUB", "(UNIT, INT, DATE) -> DATE", "The day so much earlier.", |call| date_moved(call, -1)),
+    f("DATEADD", "(UNIT, INT, DATE) -> DATE", "Adds an interval to a date.", |call| date_moved(call, 1)),
+    f("DATESUB", "(UNIT, INT, DATE) -> DATE", "Subtracts an interval from a date.", |call| {
+        date_moved(call, -1)
+    }),
     f(
         "DATETOSTRING",
         "(INT, STRING) -> STRING",
@@ -41,20 +43,23 @@ pub(super) const FUNCTIONS: &[Function] = &[
         "A timestamp in this format, and in a time zone.",
         |call| format(call, call.i64(0), zone(call, 2)?),
     ),
-    f("FROM_DAYS", "(INT) -> DATE", "The date that is so many days after 1970 began.", |call| {
-        Ok(Value::Date(call.i64(0) as i32))
-    }),
+    f("FROM_DAYS", "(INT) -> DATE", "Days since 1970 as a date.", |call| Ok(Value::Date(call.i64(0) as i32))),
     f("FROM_UNIXTIME", "(BIGINT) -> TIMESTAMP", "Milliseconds since 1970 as a timestamp.", |call| {
         Ok(Value::Timestamp(call.i64(0)))
     }),
-    f("PARSE_DATE", "(STRING, STRING) -> DATE", "The date that a text in this format begins with.", |call| {
-        let found = Pattern::of(call.text(1))?.read_start(call.text(0))?;
-        if found.has_time() && !found.has_date() {
-            return Err("the text has no date".to_owned());
-        }
-        found.date().map(Value::Date)
-    }),
-    f("PARSE_TIME", "(STRING, STRING) -> TIME", "The time that a text in this format is.", |call| {
+    f(
+        "PARSE_DATE",
+        "(STRING, STRING) -> DATE",
+        "Parses a date in this format from the start of a string.",
+        |call| {
+            let found = Pattern::of(call.text(1))?.read_start(call.text(0))?;
+            if found.has_time() && !found.has_date() {
+                return Err("the text has no date".to_owned());
+            }
+            found.date().map(Value::Date)
+        },
+    ),
+    f("PARSE_TIME", "(STRING, STRING) -> TIME", "Parses a time in this format.", |call| {
         let found = Pattern::of(call.text(1))?.read(call.text(0))?;
         if found.has_date() {
             return Err("a time has no date".to_owned());
@@ -64,7 +69,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     f(
         "PARSE_TIMESTAMP",
         "(STRING, STRING) -> TIMESTAMP; (STRING, STRING, STRING) -> TIMESTAMP",
-        "The timestamp that a text in this format is, in a time zone if it names none.",
+        "Parses a timestamp in this format, with an optional default time zone.",
         |call| parse(call).map(Value::Timestamp),
     ),
     f(
@@ -79,20 +84,23 @@ pub(super) const FUNCTIONS: &[Function] = &[
         "Milliseconds since 1970 of a text; PARSE_TIMESTAMP gives a timestamp.",
         |call| parse(call).map(Value::Bigint),
     ),
-    f("TIMEADD", "(UNIT, INT, TIME) -> TIME", "The time of day so much later.", |call| time_moved(call, 1)),
-    f("TIMESTAMPADD", "(UNIT, INT, TIMESTAMP) -> TIMESTAMP", "The moment so much later.", |call| {
+    f("TIMEADD", "(UNIT, INT, TIME) -> TIME", "Adds an interval to a time.", |call| time_moved(call, 1)),
+    f("TIMESTAMPADD", "(UNIT, INT, TIMESTAMP) -> TIMESTAMP", "Adds an interval to a timestamp.", |call| {
         moved(call.i64(2), call, 1).map(Value::Timestamp)
     }),
-    f("TIMESTAMPSUB", "(UNIT, INT, TIMESTAMP) -> TIMESTAMP", "The moment so much earlier.", |call| {
-        moved(call.i64(2), call, -1).map(Value::Timestamp)
-    }),
+    f(
+        "TIMESTAMPSUB",
+        "(UNIT, INT, TIMESTAMP) -> TIMESTAMP",
+        "Subtracts an interval from a timestamp.",
+        |call| moved(call.i64(2), call, -1).map(Value::Timestamp),
+    ),
     f(
         "TIMESTAMPTOSTRING",
         TO_TEXT,
         "Milliseconds since 1970 as text; FORMAT_TIMESTAMP takes timestamps.",
         |call| format(call, call.i64(0), zone(call, 2)?),
     ),
-    f("TIMESUB", "(UNIT, INT, TIME) -> TIME", "The time of day so much earlier.", |call| {
+    f("TIMESUB", "(UNIT, INT, TIME) -> TIME", "Subtracts an interval from a time.", |call| {
         time_moved(call, -1)
     }),
     f("UNIX_DATE", "() -> INT; (DATE) -> INT", "Days since 1970 of a date, or of today.", |call| {

@@ -14,7 +14,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     f(
         "EXTRACTJSONFIELD",
         "(STRING, STRING) -> STRING",
-        "What stands at a path such as $.address.lines[0].",
+        "The value at a path such as $.address.lines[0].",
         |call| {
             let document: &RawValue = read(call.text(0))?;
             let Some(found) = at_path(document, call.text(1))? else { return Ok(Value::Null) };
@@ -39,11 +39,11 @@ pub(super) const FUNCTIONS: &[Function] = &[
     f(
         "JSON_CONCAT",
         "(STRING...) -> STRING",
-        "Objects as one object, or anything else as one array.",
+        "Merges JSON objects, or concatenates other values as an array.",
         concat,
     ),
     f("JSON_ITEMS", "(STRING) -> ARRAY<STRING>", "The items of the JSON array, each as text.", |call| {
-        let Json::Array(items) = read(call.text(0))? else { return Err("it is no JSON array".to_owned()) };
+        let Json::Array(items) = read(call.text(0))? else { return Err("it is not a JSON array".to_owned()) };
         Ok(text_array(items.iter().map(Json::to_string)))
     }),
     f("JSON_KEYS", "(STRING) -> ARRAY<STRING>", "The names of the JSON object's fields.", |call| {
@@ -86,7 +86,7 @@ fn at_path<'a>(mut value: &'a RawValue, path: &str) -> Result<Option<&'a RawValu
     let field =
         |value: &'a RawValue, name: &str| read::<HashMap<String, &RawValue>>(value.get()).ok()?.remove(name);
     let rest =
-        path.strip_prefix('$').ok_or_else(|| format!("Invalid JSON path '{path}': it begins with $"))?;
+        path.strip_prefix('$').ok_or_else(|| format!("Invalid JSON path '{path}': it must begin with $"))?;
     for step in rest.split(['.', '[']).filter(|step| !step.is_empty()) {
         let found = match step.strip_suffix(']') {
             Some(index) => match index.trim_matches(['\'', '"']).parse::<usize>() {

@@ -7,7 +7,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     f(
         "AS_MAP",
         "(ARRAY<K>, ARRAY<V>) -> MAP<K, V>",
-        "A map of keys and values that stand in two arrays.",
+        "A map from an array of keys and an array of values.",
         |call| Ok(map(call.items(0).iter().cloned().zip(call.items(1).iter().cloned()))),
     ),
     f(

@@ -39,7 +39,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     real!("SQRT", "The square root.", f64::sqrt),
     real!("TAN", "The tangent.", f64::tan),
     real!("TANH", "The hyperbolic tangent.", f64::tanh),
-    f("ABS", SAME, "The distance from zero.", |call| {
+    f("ABS", SAME, "The absolute value.", |call| {
         Ok(match &call.arguments[0] {
             Value::Integer(number) => Value::Integer(number.wrapping_abs()),
             Value::Bigint(number) => Value::Bigint(number.wrapping_abs()),
@@ -51,12 +51,12 @@ pub(super) const FUNCTIONS: &[Function] = &[
     f("ATAN2", "(DOUBLE, DOUBLE) -> DOUBLE", "The angle of a point, given y and x.", |call| {
         Ok(Value::Double(call.f64(0).atan2(call.f64(1))))
     }),
-    f("CEIL", SAME, "The next whole number above.", |call| Ok(whole(call, f64::ceil, Rounding::Ceiling))),
-    f("FLOOR", SAME, "The next whole number below.", |call| Ok(whole(call, f64::floor, Rounding::Floor))),
+    f("CEIL", SAME, "Rounds up to an integer.", |call| Ok(whole(call, f64::ceil, Rounding::Ceiling))),
+    f("FLOOR", SAME, "Rounds down to an integer.", |call| Ok(whole(call, f64::floor, Rounding::Floor))),
     f(
         "GEO_DISTANCE",
         "(DOUBLE, DOUBLE, DOUBLE, DOUBLE) -> DOUBLE; (DOUBLE, DOUBLE, DOUBLE, DOUBLE, STRING) -> DOUBLE",
-        "The distance of two places on earth, each as latitude and longitude, in KM or MILES.",
+        "The great-circle distance between two latitude-longitude pairs, in KM or MILES.",
         geo_distance,
     ),
     n("GREATEST", MOST, "The greatest of the arguments.", |call| {
@@ -68,7 +68,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     f(
         "LOG",
         "(DOUBLE) -> DOUBLE; (DOUBLE, DOUBLE) -> DOUBLE",
-        "The logarithm, to the base that comes first.",
+        "The logarithm; the base is the first of two arguments.",
         |call| {
             Ok(Value::Double(if !call.has(1) {
                 call.f64(0).ln()
@@ -88,12 +88,12 @@ pub(super) const FUNCTIONS: &[Function] = &[
     f("RANDOM", "() -> DOUBLE", "A number between zero and one.", |_| {
         Ok(Value::Double((crate::chance::bits() >> 11) as f64 / (1_u64 << 53) as f64))
     }),
-    f("ROUND", ROUNDING, "The nearest number with so many places behind the point.", ROUND),
+    f("ROUND", ROUNDING, "Rounds to a number of decimal places.", ROUND),
     f("SIGN", "(DOUBLE) -> INT", "-1, 0 or 1.", |call| {
         let number = call.f64(0);
         Ok(Value::Integer(i32::from(number > 0.0) - i32::from(number < 0.0)))
     }),
-    f("TRUNC", ROUNDING, "The number with what stands behind so many places cut off.", TRUNC),
+    f("TRUNC", ROUNDING, "Truncates to a number of decimal places.", TRUNC),
 ];
 
 const ROUND: Evaluate = |call| rounded(call, Rounding::HalfCeiling);

@@ -38,7 +38,7 @@ pub(crate) fn all(catalog: &Catalog) -> Vec<Entry> {
             (
                 &function.name,
                 &function.signature(),
-                function.sql.as_deref().unwrap_or("A function of the server's program."),
+                function.sql.as_deref().unwrap_or("A Rust function of the server."),
             ),
         )
     });

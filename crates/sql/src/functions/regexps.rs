@@ -36,7 +36,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     f(
         "REGEXP_SPLIT_TO_ARRAY",
         "(STRING, STRING) -> ARRAY<STRING>",
-        "The text cut at all matches of the pattern.",
+        "Splits the text at all matches of the pattern.",
         split,
     ),
 ];

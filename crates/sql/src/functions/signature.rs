@@ -1,7 +1,7 @@
 //! Function signatures and overload resolution.
 //!
 //! ```text
-//! (INT, STRING...) -> T; …       a type, DECIMAL for any decimal, a letter for a type variable, UNIT, ... variadic
+//! (INT, STRING...) -> T; …       a type, DECIMAL (any decimal), a type variable, UNIT; `...` is variadic
 //! ```
 
 use std::collections::BTreeMap;

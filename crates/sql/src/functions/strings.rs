@@ -48,7 +48,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
         "Eight bytes as a number.",
         |call| number_bytes(call).map(|bytes| Value::Double(f64::from_be_bytes(bytes))),
     ),
-    n("ELT", "(INT, STRING...) -> STRING", "The text at this place, counted from one.", |call| {
+    n("ELT", "(INT, STRING...) -> STRING", "The string at this 1-based position.", |call| {
         let place = call.i64(0);
         let found = usize::try_from(place)
             .ok()
@@ -69,7 +69,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     n(
         "FIELD",
         "(STRING, STRING...) -> INT",
-        "At which place the first text stands among the others; 0 if nowhere.",
+        "The 1-based position of the first string among the others, or 0.",
         |call| {
             let place =
                 call.arguments[1..].iter().position(|other| !other.is_null() && *other == call.arguments[0]);
@@ -82,7 +82,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
         "Bytes as text in an encoding: hex, utf8, ascii or base64.",
         |call| from_bytes(call.bytes(0), call.text(1)).map(Value::text),
     ),
-    f("INITCAP", "(STRING) -> STRING", "Each word with a capital and small letters behind it.", |call| {
+    f("INITCAP", "(STRING) -> STRING", "Capitalizes each word, and lower-cases its other letters.", |call| {
         let mut begins = true;
         let mut out = String::new();
         for c in call.text(0).chars() {
@@ -98,36 +98,36 @@ pub(super) const FUNCTIONS: &[Function] = &[
     n(
         "INSTR",
         "(STRING, STRING) -> INT; (STRING, STRING, INT) -> INT; (STRING, STRING, INT, INT) -> INT",
-        "Where the second text stands in the first, counted from one; 0 if nowhere.",
+        "The 1-based position of the second string in the first, or 0.",
         instr,
     ),
     f("INT_FROM_BYTES", "(BYTES) -> INT; (BYTES, STRING) -> INT", "Four bytes as a number.", |call| {
         number_bytes(call).map(|bytes| Value::Integer(i32::from_be_bytes(bytes)))
     }),
-    f("LCASE", "(STRING) -> STRING", "In small letters.", |call| {
+    f("LCASE", "(STRING) -> STRING", "Converts to lower case.", |call| {
         Ok(Value::text(call.text(0).to_lowercase()))
     }),
     f("LOWER", "(STRING) -> STRING", "Like LCASE.", |call| Ok(Value::text(call.text(0).to_lowercase()))),
-    f("LEN", "(STRING) -> INT; (BYTES) -> INT", "How many characters or bytes it has.", |call| {
+    f("LEN", "(STRING) -> INT; (BYTES) -> INT", "The length in characters or bytes.", |call| {
         Ok(Value::Integer(match &call.arguments[0] {
             Value::Bytes(bytes) => bytes.len(),
             _ => call.text(0).encode_utf16().count(),
         } as i32))
     }),
-    f("LPAD", PAD, "Filled up on the left, or cut, to this length.", |call| padded(call, true)),
-    n("MASK", MASK, "Letters, digits and the rest replaced by others.", |call| {
+    f("LPAD", PAD, "Pads on the left, or truncates, to this length.", |call| padded(call, true)),
+    n("MASK", MASK, "Replaces letters, digits and other characters by mask characters.", |call| {
         Ok(masked(call, 1, |_, _| true))
     }),
-    n("MASK_KEEP_LEFT", MASK_SOME, "Masked but for so many characters at the beginning.", |call| {
+    n("MASK_KEEP_LEFT", MASK_SOME, "Masks all but the first n characters.", |call| {
         Ok(masked(call, 2, |place, _| place >= call.i64(1)))
     }),
-    n("MASK_KEEP_RIGHT", MASK_SOME, "Masked but for so many characters at the end.", |call| {
+    n("MASK_KEEP_RIGHT", MASK_SOME, "Masks all but the last n characters.", |call| {
         Ok(masked(call, 2, |place, length| place < length - call.i64(1)))
     }),
-    n("MASK_LEFT", MASK_SOME, "Masked for so many characters at the beginning.", |call| {
+    n("MASK_LEFT", MASK_SOME, "Masks the first n characters.", |call| {
         Ok(masked(call, 2, |place, _| place < call.i64(1)))
     }),
-    n("MASK_RIGHT", MASK_SOME, "Masked for so many characters at the end.", |call| {
+    n("MASK_RIGHT", MASK_SOME, "Masks the last n characters.", |call| {
         Ok(masked(call, 2, |place, length| place >= length - call.i64(1)))
     }),
     f("MD5", "(STRING) -> STRING", "The MD5 digest in hexadecimal digits.", |call| {
@@ -137,20 +137,20 @@ pub(super) const FUNCTIONS: &[Function] = &[
     f(
         "REPLACE",
         "(STRING, STRING, STRING) -> STRING",
-        "Each place of the second text replaced by the third.",
+        "Replaces each occurrence of the second string by the third.",
         |call| Ok(Value::text(call.text(0).replace(call.text(1), call.text(2)))),
     ),
-    f("RPAD", PAD, "Filled up on the right, or cut, to this length.", |call| padded(call, false)),
+    f("RPAD", PAD, "Pads on the right, or truncates, to this length.", |call| padded(call, false)),
     f(
         "SPLIT",
         "(STRING, STRING) -> ARRAY<STRING>; (BYTES, BYTES) -> ARRAY<BYTES>",
-        "Cut at each separator.",
+        "Splits at each separator.",
         split,
     ),
     f(
         "SPLIT_TO_MAP",
         "(STRING, STRING, STRING) -> MAP<STRING, STRING>",
-        "Entries that are separated by the second text, each cut at the third.",
+        "Splits into entries at the second string, and into key and value at the third.",
         |call| {
             let entries = call.text(0).split(call.text(1)).filter_map(|entry| entry.split_once(call.text(2)));
             Ok(super::maps::map(entries.map(|(key, value)| (Value::text(key), Value::text(value)))))
@@ -159,7 +159,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     f(
         "SUBSTRING",
         "(STRING, INT) -> STRING; (STRING, INT, INT) -> STRING; (BYTES, INT) -> BYTES; (BYTES, INT, INT) -> BYTES",
-        "The part that begins at this place, counted from one or, negative, from the end; with a length.",
+        "The substring from a 1-based position (negative from the end), with an optional length.",
         substring,
     ),
     f(
@@ -168,28 +168,24 @@ pub(super) const FUNCTIONS: &[Function] = &[
         "The bytes of a text in an encoding: hex, utf8, ascii or base64.",
         |call| to_bytes(call.text(0), call.text(1), false).map(|bytes| Value::Bytes(bytes.into())),
     ),
-    f("TRIM", "(STRING) -> STRING", "Without blanks at either end.", |call| {
+    f("TRIM", "(STRING) -> STRING", "Removes leading and trailing whitespace.", |call| {
         Ok(Value::text(call.text(0).trim()))
     }),
     f("UPPER", "(STRING) -> STRING", "Like UCASE.", |call| Ok(Value::text(call.text(0).to_uppercase()))),
-    f("UCASE", "(STRING) -> STRING", "In capitals.", |call| Ok(Value::text(call.text(0).to_uppercase()))),
-    f(
-        "UUID",
-        "() -> STRING; (BYTES) -> STRING",
-        "A new random identifier, or the one that 16 bytes are.",
-        |call| {
-            let bytes: [u8; 16] = if call.has(0) {
-                call.bytes(0).try_into().map_err(|_| "a UUID has 16 bytes")?
-            } else {
-                let random = u128::from(crate::chance::bits()) << 64 | u128::from(crate::chance::bits());
-                (random & !(0xf000 << 64) & !(0xc << 60) | 0x4000 << 64 | 0x8 << 60).to_be_bytes()
-            };
-            let digits = hex(&bytes).to_lowercase();
-            let [a, b, c, d, e] =
-                [&digits[..8], &digits[8..12], &digits[12..16], &digits[16..20], &digits[20..]];
-            Ok(Value::text(format!("{a}-{b}-{c}-{d}-{e}")))
-        },
-    ),
+    f("UCASE", "(STRING) -> STRING", "Converts to upper case.", |call| {
+        Ok(Value::text(call.text(0).to_uppercase()))
+    }),
+    f("UUID", "() -> STRING; (BYTES) -> STRING", "A random UUID, or 16 bytes formatted as a UUID.", |call| {
+        let bytes: [u8; 16] = if call.has(0) {
+            call.bytes(0).try_into().map_err(|_| "a UUID has 16 bytes")?
+        } else {
+            let random = u128::from(crate::chance::bits()) << 64 | u128::from(crate::chance::bits());
+            (random & !(0xf000 << 64) & !(0xc << 60) | 0x4000 << 64 | 0x8 << 60).to_be_bytes()
+        };
+        let digits = hex(&bytes).to_lowercase();
+        let [a, b, c, d, e] = [&digits[..8], &digits[8..12], &digits[12..16], &digits[16..20], &digits[20..]];
+        Ok(Value::text(format!("{a}-{b}-{c}-{d}-{e}")))
+    }),
 ];
 
 fn hex(bytes: &[u8]) -> String {

@@ -6,16 +6,16 @@ use super::{Call, Function, f};
 use crate::data::value::Value;
 
 pub(super) const FUNCTIONS: &[Function] = &[
-    f("URL_DECODE_PARAM", "(STRING) -> STRING", "The text that was encoded for a URL.", |call| {
+    f("URL_DECODE_PARAM", "(STRING) -> STRING", "Decodes a URL-encoded string.", |call| {
         decode(call.text(0)).map(Value::text)
     }),
-    f("URL_ENCODE_PARAM", "(STRING) -> STRING", "The text as it may stand in a URL.", |call| {
+    f("URL_ENCODE_PARAM", "(STRING) -> STRING", "URL-encodes a string.", |call| {
         // Java's URLEncoder.
         const RESERVED: &AsciiSet =
             &NON_ALPHANUMERIC.remove(b'.').remove(b'-').remove(b'*').remove(b'_').remove(b' ');
         Ok(Value::text(utf8_percent_encode(call.text(0), RESERVED).to_string().replace(' ', "+")))
     }),
-    f("URL_EXTRACT_FRAGMENT", "(STRING) -> STRING", "What stands behind the #.", |call| {
+    f("URL_EXTRACT_FRAGMENT", "(STRING) -> STRING", "The fragment, after the #.", |call| {
         part(call, |url| url.fragment)
     }),
     f("URL_EXTRACT_HOST", "(STRING) -> STRING", "The host.", |call| part(call, |url| url.host)),
@@ -39,10 +39,10 @@ pub(super) const FUNCTIONS: &[Function] = &[
         let port = Url::read(call.text(0))?.port.and_then(|port| port.parse().ok());
         Ok(port.map_or(Value::Null, Value::Integer))
     }),
-    f("URL_EXTRACT_PROTOCOL", "(STRING) -> STRING", "What stands before the colon.", |call| {
+    f("URL_EXTRACT_PROTOCOL", "(STRING) -> STRING", "The scheme, such as https.", |call| {
         part(call, |url| url.scheme)
     }),
-    f("URL_EXTRACT_QUERY", "(STRING) -> STRING", "What stands behind the question mark.", |call| {
+    f("URL_EXTRACT_QUERY", "(STRING) -> STRING", "The query string, after the ?.", |call| {
         part(call, |url| url.query)
     }),
 ];

@@ -103,7 +103,7 @@ fn key_bounds(scope: &Scope, condition: &Expression) -> Result<Option<Vec<Bound>
         let (name, kind) = (&scope.0[slot].name, &scope.0[slot].kind);
         if matches!(expression, Expression::String(_)) && (kind.is_number() || *kind == SqlType::Boolean) {
             return Err(Error::statement(format!(
-                "{expression} is no value of the key column {name}, which is {kind}"
+                "{expression} is not a valid value for the key column {name}, which is {kind}"
             )));
         }
         let value = compile_as(expression, &[], kind)?.evaluate(&[]);
@@ -179,7 +179,7 @@ fn check_scan(scope: &Scope, conditions: &[Expression], properties: &Properties)
         return Ok(());
     }
     Err(Error::statement(format!(
-        "The query must look at every row, which ksql.query.pull.table.scan.enabled forbids. Say = or IN for each key column: {}.",
+        "The query needs a table scan, which ksql.query.pull.table.scan.enabled forbids. Use = or IN for each key column: {}.",
         keys.join(", ")
     )))
 }

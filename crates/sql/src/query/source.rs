@@ -124,7 +124,7 @@ impl TimeOf {
         let found = place(schema.values()).map(|place| (place, false));
         let found = found.or_else(|| place(schema.keys()).map(|place| (place, true)));
         let (place, is_key) =
-            found.ok_or_else(|| Error::statement("the timestamp column is no column of the records"))?;
+            found.ok_or_else(|| Error::statement("the timestamp column is not a key or value column"))?;
         Ok(Self { format: column.format.clone(), place, is_key })
     }
 

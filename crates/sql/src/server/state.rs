@@ -147,7 +147,7 @@ impl State {
                 Ok(effects.last().map_or_else(|| Outcome { message: String::new(), query: None }, told))
             }
             Err(error) => {
-                tracing::warn!(offset, sql = entry.sql, %error, "a statement of the log is set aside");
+                tracing::warn!(offset, sql = entry.sql, %error, "skipping a statement of the command topic");
                 self.set_aside(offset, &entry.sql, &error);
                 Err(error)
             }

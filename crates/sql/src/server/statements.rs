@@ -43,7 +43,7 @@ impl Statements {
             match serde_json::from_slice::<Entry>(value) {
                 Ok(entry) => state.apply(offset, &id, entry),
                 Err(error) => {
-                    let error = Error::statement(format!("it is no entry of the log: {error}"));
+                    let error = Error::statement(format!("malformed command topic record: {error}"));
                     state.set_aside(offset, &String::from_utf8_lossy(value), &error);
                 }
             }

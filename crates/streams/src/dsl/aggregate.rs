@@ -66,7 +66,7 @@ impl<K: 'static, V: 'static, A: 'static> Fold<K, V, A> {
     /// Returns the updated aggregate. The value must be accepted by `takes`.
     pub(crate) fn add(&self, key: &K, value: Option<&V>, aggregate: Option<A>) -> A {
         match &self.add {
-            Add::Value(add) => add(key, value.expect("a record that is taken has a value"), aggregate),
+            Add::Value(add) => add(key, value.expect("an accepted record has a value"), aggregate),
             Add::Record(add) => add(aggregate.expect(INITIAL)),
         }
     }

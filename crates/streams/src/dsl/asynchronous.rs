@@ -99,7 +99,7 @@ where
     /// record was ready.
     fn pass_on_one(&mut self, context: &mut Context<'_>, wait: bool) -> Result<bool, BoxError> {
         let Some(oldest) = self.under_way.front() else { return Ok(false) };
-        let ended = || Err(because("the future ended without a result: it panicked"));
+        let ended = || Err(because("the future panicked"));
         let value = match &oldest.value {
             None => None,
             Some(value) if wait => Some(value.recv().unwrap_or_else(|_| ended())),

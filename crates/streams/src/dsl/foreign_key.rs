@@ -42,7 +42,9 @@ enum Instruction {
 impl Instruction {
     fn read(byte: u8) -> Result<Self, BoxError> {
         let all = [Self::Unsubscribe, Self::UnsubscribeAndTell, Self::SubscribeAndTell, Self::Subscribe];
-        all.get(usize::from(byte)).copied().ok_or_else(|| format!("the unknown instruction {byte}").into())
+        all.get(usize::from(byte))
+            .copied()
+            .ok_or_else(|| format!("unknown subscription instruction {byte}").into())
     }
 }
 
@@ -78,7 +80,7 @@ fn take_hash(bytes: &mut Bytes, first: u8) -> Result<Hash, BoxError> {
     if first & NO_HASH != 0 {
         return Ok(None);
     }
-    let hash = *bytes.first_chunk().ok_or("a hash that is cut off")?;
+    let hash = *bytes.first_chunk().ok_or("truncated hash")?;
     bytes.advance(16);
     Ok(Some(hash))
 }
@@ -102,10 +104,10 @@ impl Serde<Subscription> for SubscriptionSerde {
         let partition = match first & !NO_HASH {
             0 => None,
             1 => {
-                let at = bytes.len().checked_sub(4).ok_or("a subscription that is cut off")?;
+                let at = bytes.len().checked_sub(4).ok_or("truncated subscription")?;
                 Some(bytes.split_off(at).get_i32())
             }
-            version => return Err(format!("a subscription of the unknown version {version}").into()),
+            version => return Err(format!("unknown subscription version {version}").into()),
         };
         Ok(Subscription { hash, instruction, key: bytes, partition })
     }
@@ -290,7 +292,7 @@ impl<K: DefaultSerde, V: DefaultSerde> KTable<K, V> {
                     |key: &Option<F>| key.as_ref().map(|key| foreign_keys.serialize(&keyed, key)).transpose();
                 let moved = old_key.is_some() && bytes(&old_key)? != bytes(&new_key)?;
                 if !is_left && new.is_some() && new_key.is_none() {
-                    context.drop_record("it names no foreign key");
+                    context.drop_record("its foreign key is null");
                 }
                 let primary = keys.serialize(&own, key)?;
                 let partition = Some(context.state.record.partition);
@@ -351,7 +353,7 @@ impl<K: 'static, F: 'static> Subscribers<K, F> {
                     if asked.instruction == Instruction::SubscribeAndTell {
                         return context.forward(flow);
                     }
-                    context.drop_record("it names no foreign key");
+                    context.drop_record("its foreign key is null");
                     return Ok(());
                 };
                 let mut place = subscribers_of(&foreign_keys.serialize(&keyed, foreign_key)?);
@@ -453,7 +455,7 @@ fn resolve_with<K: 'static, V: 'static, R: 'static, J: 'static>(
                 None => None,
             };
             if hash != response.hash {
-                context.drop_record("the left row has changed since it asked");
+                context.drop_record("the left row has changed since the subscription");
                 return Ok(());
             }
             let joined = row.as_ref().and_then(|row| join(row, response.value.as_ref()));

@@ -83,7 +83,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
                     Some(key) => rows.get(context, &rows.key(key)?, None)?,
                     None if is_left => None,
                     None => {
-                        context.drop_record("it names no key of the global table");
+                        context.drop_record("its join key for the global table is null");
                         return Ok(());
                     }
                 };

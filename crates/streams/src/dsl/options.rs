@@ -67,7 +67,7 @@ impl<K, V> TimestampExtractor<K, V> {
         Ok(match self {
             Self::FailOnInvalid if record.timestamp < 0 => {
                 return Err(format!(
-                    "the record has the invalid (negative) timestamp {}; another TimestampExtractor can deal with it",
+                    "the record has the invalid (negative) timestamp {}; use another TimestampExtractor to handle it",
                     record.timestamp
                 )
                 .into());

@@ -234,8 +234,7 @@ impl<'a, K: 'static, V: 'static> ProcessorContext<'a, K, V> {
     fn store(&self, name: &str) -> Result<(usize, Arc<str>), BoxError> {
         self.stores.get(name).cloned().ok_or_else(|| {
             let node = &self.context.plan.names[self.context.node];
-            format!("{node} has no access to the store {name}: it was not named when the processor was added")
-                .into()
+            format!("{node} has no access to the store {name}: it is not connected to the processor").into()
         })
     }
 
@@ -342,7 +341,11 @@ impl<K: DefaultSerde, V: DefaultSerde> WindowStore<'_, K, V> {
         let found = self.context.state.stores[self.store].window().fetch(&key, starts, Order::Ascending)?;
         let values = V::default_serde();
         let read = |one: crate::store::window::InWindow| {
-            Ok((one.start, from_bytes(&*values, &self.topic, Some(&one.value))?.expect("bytes are a value")))
+            Ok((
+                one.start,
+                from_bytes(&*values, &self.topic, Some(&one.value))?
+                    .expect("non-null bytes deserialize to a value"),
+            ))
         };
         found.into_iter().map(read).collect()
     }

@@ -170,7 +170,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
             let map = map.clone();
             Ok(step(move |context, flow| {
                 let Some(value) = flow.value::<V>() else {
-                    context.drop_record("it has no value to make a key of");
+                    context.drop_record("it has no value to derive a key from");
                     return Ok(());
                 };
                 let (key, value) = map(flow.key(), value)?;
@@ -190,7 +190,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
             let map = map.clone();
             Ok(step(move |context, flow| {
                 let Some(value) = flow.value::<V>() else {
-                    context.drop_record("it has no value to make records of");
+                    context.drop_record("it has no value to derive records from");
                     return Ok(());
                 };
                 map(flow.key(), value).into_iter().try_for_each(|(key, value)| {
@@ -327,7 +327,7 @@ pub(crate) fn rekey<K: 'static, V: 'static, K2: 'static>(
         let select = select.clone();
         Ok(step(move |context, flow| {
             let Some(value) = flow.value::<V>() else {
-                context.drop_record("it has no value to make a key of");
+                context.drop_record("it has no value to derive a key from");
                 return Ok(());
             };
             context.forward(&flow.with_key(Some(&select(flow.key(), value))))

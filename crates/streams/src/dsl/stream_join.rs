@@ -357,7 +357,7 @@ impl<K: 'static, T: 'static, O: 'static, J: 'static, L: 'static, R: 'static> Joi
 
     fn wait(&self, context: &mut Context<'_>, key: &[u8], value: &T, time: i64) -> Result<(), BoxError> {
         let Some((store, topic)) = &self.waiting else { return Ok(()) };
-        let waiting = self.side.waiting.as_ref().expect("there is a store for them");
+        let waiting = self.side.waiting.as_ref().expect("a left or outer join has an outer-join store");
         let value: &dyn std::any::Any = value;
         let bytes = if self.side.is_left {
             waiting.left_values.serialize(topic, value.downcast_ref().expect("it is the left value"))?
@@ -402,7 +402,7 @@ impl<K: 'static, T: 'static, O: 'static, J: 'static, L: 'static, R: 'static> Joi
         context.state.joins.entry(self.side.id.clone()).or_default().oldest = oldest;
         for (place, values) in alone {
             let (time, is_left, key) = parts(&place);
-            let waiting = self.side.waiting.as_ref().expect("there is a store for them");
+            let waiting = self.side.waiting.as_ref().expect("a left or outer join has an outer-join store");
             let key = waiting.keys.deserialize(topic, &key)?;
             for value in list(&values)? {
                 let joined = self.join_alone(waiting, topic, is_left, &value)?;
@@ -480,7 +480,7 @@ fn list(bytes: &Bytes) -> Result<Vec<Bytes>, BoxError> {
     for _ in 0..rest.try_get_i32()? {
         let length = usize::try_from(rest.try_get_i32()?)?;
         if length == 0 || length > rest.len() {
-            return Err("a list that is cut off".into());
+            return Err("truncated list".into());
         }
         values.push(rest.split_to(length).slice(1..));
     }

@@ -339,11 +339,11 @@ fn parts(bytes: &Bytes) -> Result<(Option<Bytes>, Option<Bytes>), BoxError> {
         2 => {
             let length = take_varint(&mut data)?;
             if length > data.len() {
-                return Err("a change that is cut off".into());
+                return Err("truncated change".into());
             }
             (Some(data.split_to(length)), Some(data))
         }
-        kind => return Err(format!("a change of the unknown kind {kind}").into()),
+        kind => return Err(format!("unknown change type {kind}").into()),
     })
 }
 

@@ -243,7 +243,7 @@ impl<K, A> TypedWindows<K, A> {
 
     fn value(&self, bytes: &Bytes) -> Result<A, BoxError> {
         let value = from_bytes(&*self.values, &self.topic, Some(bytes))?;
-        Ok(value.expect("bytes are a value"))
+        Ok(value.expect("non-null bytes deserialize to a value"))
     }
 
     fn failed(&self, source: BoxError) -> Error {

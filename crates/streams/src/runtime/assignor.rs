@@ -53,7 +53,7 @@ pub(crate) fn assign(
     // This many members get one extra task.
     let mut larger = tasks.len() % members.len();
     let mut give = |shares: &mut BTreeMap<String, Share>, id: &str, task: TaskId| {
-        let share = shares.get_mut(id).expect("every member has a share");
+        let share = shares.get_mut(id).expect("every member has an assignment");
         let has_room = share.active.len() < least || share.active.len() == least && larger > 0;
         if has_room {
             larger -= usize::from(share.active.len() == least);
@@ -76,7 +76,7 @@ pub(crate) fn assign(
         }
         let idlest = shares.iter().min_by_key(|(_, share)| share.active.len()).map(|(id, _)| id.clone());
         let given = idlest.is_some_and(|id| give(&mut shares, &id, task));
-        assert!(given, "whoever has the least has room");
+        assert!(given, "the least loaded member has capacity");
     }
     for task in stateful.intersection(tasks) {
         let owner = shares.iter().find(|(_, share)| share.active.contains(task));
@@ -89,7 +89,7 @@ pub(crate) fn assign(
             });
             let Some((id, info)) = best else { break };
             processes.insert(&info.process);
-            shares.get_mut(id).expect("every member has a share").standby.insert(*task);
+            shares.get_mut(id).expect("every member has an assignment").standby.insert(*task);
         }
     }
     let servers: BTreeSet<_> = members.values().filter_map(|info| info.server.clone()).collect();

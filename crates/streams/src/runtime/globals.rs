@@ -48,7 +48,7 @@ impl GlobalReader {
             read.map(|partition| (partition.topic.clone(), partition.partition.0)).collect()
         };
         let none = |spec: &crate::store::StoreSpec| {
-            Err(Error::store(&spec.name, "a global table has no store of a task"))
+            Err(Error::store(&spec.name, "a global table cannot use a task's store"))
         };
         let mut task = topology.task(
             TaskId { subtopology: 0, partition: 0 },

@@ -127,7 +127,7 @@ impl Membership {
                     Some(ErrorCode::INCONSISTENT_GROUP_PROTOCOL) if began.elapsed() < STRANGERS_GO_WITHIN => {
                         tracing::warn!(
                             group = shared.application_id(),
-                            "the group has members of another kind"
+                            "the group has members with another protocol"
                         );
                         tokio::time::sleep(Duration::from_secs(1)).await;
                     }
@@ -290,7 +290,7 @@ fn assignment_of(share: &Share, layout: &Layout) -> ConsumerProtocolAssignment {
 }
 
 fn json<T: Serialize>(data: &T) -> Bytes {
-    serde_json::to_vec(data).expect("these types have a form in JSON").into()
+    serde_json::to_vec(data).expect("these types are serializable as JSON").into()
 }
 
 /// Parses user data. Unreadable data, as from an older member, gives the default: no known tasks.

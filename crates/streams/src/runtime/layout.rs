@@ -123,9 +123,7 @@ fn count(
             found.map(|count| counts.insert(topic.clone(), count)).is_none()
         });
         if open.len() == before {
-            return Err(Error::Topology(format!(
-                "the number of partitions of {open:?} follows from nothing"
-            )));
+            return Err(Error::Topology(format!("cannot derive the number of partitions of {open:?}")));
         }
     }
     for group in joined {

@@ -248,7 +248,7 @@ impl Output {
             Ok(()) => {}
             Err(TransactionError::Retriable(error)) => return Err(error.into()),
             Err(error) => {
-                tracing::warn!(id, %error, "the thread's transactions begin anew");
+                tracing::warn!(id, %error, "recreating the thread's transactional producer");
                 *producer = options.clone().transactional(id.as_str()).await.map_err(plain)?;
             }
         }

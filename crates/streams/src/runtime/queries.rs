@@ -191,7 +191,7 @@ impl<K: DefaultSerde, V: DefaultSerde> ReadOnlyKeyValueStore<'_, K, V> {
     pub async fn all(&self) -> Result<Vec<(K, V)>> {
         let entries = self.0.ask(|store| match store {
             StateStore::KeyValue(store) => store.range(&[], None),
-            _ => Err("a store of versions answers for single keys alone".into()),
+            _ => Err("a versioned store supports only lookups by key".into()),
         });
         let typed = |(key, value)| Ok((self.0.read_key(&key)?, self.0.read_value(&value)?));
         entries.await?.into_iter().map(typed).collect()

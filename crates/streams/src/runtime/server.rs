@@ -105,7 +105,7 @@ pub(crate) async fn serve(listener: TcpListener, instance: Instance) {
 
     tokio::select! {
         served = service::http::serve(listener, router, Access::default()) => if let Err(error) = served {
-            tracing::error!(%error, "questions are no longer answered");
+            tracing::error!(%error, "the interactive query server failed");
         },
         _ = stop.wait_for(|stop| *stop) => {}
     }
@@ -179,7 +179,7 @@ async fn find(
         return Ok(found);
     }
     if shared.metrics.running_threads() < instance.threads.len() {
-        let text = "tasks are being shared out; ask again in a moment".to_owned();
+        let text = "a rebalance is in progress; retry shortly".to_owned();
         return Err(Refusal(StatusCode::SERVICE_UNAVAILABLE, text));
     }
     if wanted.instance.is_some() {
@@ -194,7 +194,7 @@ async fn find(
         let away = |why: String| {
             Refusal(
                 StatusCode::SERVICE_UNAVAILABLE,
-                format!("the instance at {other} does not answer: {why}"),
+                format!("the instance at {other} is not responding: {why}"),
             )
         };
         let answer = answer.map_err(|_| away(format!("not within {} s", PATIENCE.as_secs())))?;

@@ -137,7 +137,7 @@ impl Worker {
                 self.close_dirty().await;
                 break;
             }
-            tracing::warn!(thread = self.number, %error, "tasks begin again from their last commit");
+            tracing::warn!(thread = self.number, %error, "restarting tasks from their last commit");
             self.drop_tasks();
             self.membership.rejoin();
             tokio::time::sleep(TURN).await;
@@ -528,7 +528,7 @@ impl Worker {
             let failed =
                 deleted.and_then(|rows| rows.into_values().collect::<client::error::Result<Vec<_>>>());
             if let Err(error) = failed {
-                tracing::warn!(%error, "what was processed is still in the application's own topics");
+                tracing::warn!(%error, "cannot purge processed records from the repartition topics");
             }
         });
     }
@@ -538,7 +538,7 @@ impl Worker {
             if self.membership.standing() == Standing::Lost { Ok(()) } else { self.commit().await };
         self.drop_tasks();
         if let Err(error) = self.output.give_up().await {
-            tracing::debug!(%error, "the cluster aborts what is open");
+            tracing::debug!(%error, "cannot abort the transaction; it will time out");
         }
         let kept = self.restorer.commit();
         // A static member does not leave: it keeps its tasks until its session expires.

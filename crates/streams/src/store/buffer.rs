@@ -108,7 +108,7 @@ fn nullable(bytes: &mut Bytes) -> Result<Option<Bytes>, BoxError> {
 fn sized(bytes: &mut Bytes, length: i32) -> Result<Option<Bytes>, BoxError> {
     match usize::try_from(length) {
         Err(_) => Ok(None),
-        Ok(length) if length > bytes.remaining() => Err("a buffered record that is cut off".into()),
+        Ok(length) if length > bytes.remaining() => Err("truncated buffered record".into()),
         Ok(length) => Ok(Some(bytes.split_to(length))),
     }
 }

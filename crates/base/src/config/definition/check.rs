@@ -13,7 +13,7 @@ pub(super) fn run(definition: &Definition, value: &mut Value) -> Result<(), Conf
     match (definition.check, value) {
         (Check::Any, _) => Ok(()),
         (Check::Integer { least, most, or }, value) => {
-            let number = value.integer().expect("bounds stand at whole numbers");
+            let number = value.integer().expect("integer bounds apply to integer configs");
             match (most, or) {
                 (_, Some(or)) if number == or => Ok(()),
                 (Some(most), Some(or)) if !(least..=most).contains(&number) => {

@@ -88,7 +88,7 @@ fn line(record: &ConsumerRecord, schemas: &Decoder, source: Option<&Source>) -> 
 
 pub(super) async fn print(server: &Server, statement: &Statement, sql: &str, caller: &Caller) -> Answer {
     let Statement::Print { topic, from_beginning, interval, limit } = statement else {
-        return Err(Failure::generic(400, "that is no PRINT"));
+        return Err(Failure::generic(400, "expected a PRINT statement"));
     };
     let refused = |error: Error| Failure::statement(&error, sql, Vec::new());
     if topics::describe(&server.0.admin, topic).await.map_err(refused)?.is_none() {

@@ -53,7 +53,7 @@ pub(super) async fn terminate(State(server): State<Server>, caller: Caller, byte
         .iter()
         .map(|pattern| ::formats::regex::Regex::new(&format!("^(?:{pattern})$")))
         .collect::<Result<_, _>>()
-        .map_err(|error| Failure::generic(400, format!("a pattern of deleteTopicList is none: {error}")))?;
+        .map_err(|error| Failure::generic(400, format!("invalid pattern in deleteTopicList: {error}")))?;
     let sources: Vec<_> = server.read(|state| state.engine.catalog.sources.values().cloned().collect());
     let mut left = sources;
     // Drop dependent sources before the sources that they read.

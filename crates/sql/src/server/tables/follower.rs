@@ -445,7 +445,7 @@ impl Held {
     ) -> Option<&'static str> {
         let Checkpoint { topic_id: own, offsets, current_at } = &self.checkpoint;
         if !own.is_empty() && own != topic_id {
-            return Some("the topic was created anew");
+            return Some("the topic was recreated");
         }
         if self.ends.is_some() || offsets.is_empty() {
             return None;
