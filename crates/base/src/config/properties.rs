@@ -2,14 +2,14 @@
 //!
 //! ```text
 //!   # comment, ! comment
-//!   key=value      key: value      key value        blanks around the separator go, those at the end stay
+//!   key=value      key: value      key value        only trailing spaces are kept
 //!   key = first \
-//!         second                                    a line that ends in an odd number of backslashes goes on
+//!         second                                    an odd number of trailing backslashes continues the line
 //!   a\=b = \u00e9\t\n                              escapes, in keys as well
 //! ```
 //!
-//! A key that stands twice has its last value, as in Java. Java reads Latin-1 alone, where everything beyond that stands as
-//! `\uXXXX`; here files may be in any encoding that [`decode`] knows.
+//! The last of duplicate keys wins, as in Java. Java reads only Latin-1 with `\uXXXX` escapes; this parser
+//! accepts any encoding that [`decode`] detects.
 
 use std::collections::BTreeMap;
 use std::iter::Peekable;
@@ -21,10 +21,10 @@ use crate::text::decode;
 /// Configs by name, as text.
 pub type Properties = BTreeMap<String, String>;
 
-/// Reads a properties file as somebody saved it.
+/// Decodes and parses a properties file.
 ///
 /// # Errors
-/// When an escape is not one.
+/// An escape sequence is malformed.
 pub fn read(file: &[u8]) -> Result<Properties, ConfigError> {
     parse(&decode(file))
 }
@@ -32,7 +32,7 @@ pub fn read(file: &[u8]) -> Result<Properties, ConfigError> {
 /// Reads the text of a properties file.
 ///
 /// # Errors
-/// When an escape is not one.
+/// An escape sequence is malformed.
 pub fn parse(text: &str) -> Result<Properties, ConfigError> {
     let mut properties = Properties::new();
     let text = text.replace("\r\n", "\n");
@@ -81,7 +81,7 @@ pub fn parse_override(argument: &str) -> Result<(String, String), ConfigError> {
     }
 }
 
-/// Java does not know the last one, which comes with text that is copied from a web page.
+/// Unlike Java, also treats the no-break space as whitespace. It appears in text copied from web pages.
 fn is_blank(c: char) -> bool {
     matches!(c, ' ' | '\t' | '\u{c}' | '\u{a0}')
 }
@@ -107,7 +107,7 @@ fn pair(line: &str) -> Result<(String, String), String> {
     Ok((key, value))
 }
 
-/// The character that `c` stands for, with what follows it when it is a backslash.
+/// Returns `c`, or the escaped character if `c` is a backslash.
 fn unescape(c: char, rest: &mut Peekable<Chars<'_>>) -> Result<char, String> {
     if c != '\\' {
         return Ok(c);
@@ -123,7 +123,7 @@ fn unescape(c: char, rest: &mut Peekable<Chars<'_>>) -> Result<char, String> {
     })
 }
 
-/// The character behind `\u`: four hexadecimal digits, twice for one beyond the first 65,536.
+/// Parses the four hexadecimal digits after `\u`, and a second escape for a surrogate pair.
 fn unicode(rest: &mut Peekable<Chars<'_>>) -> Result<char, String> {
     let high = unit(rest)?;
     if !(0xd800..0xdc00).contains(&high) {
@@ -144,7 +144,7 @@ fn unit(rest: &mut Peekable<Chars<'_>>) -> Result<u32, String> {
     let mut unit = 0;
     for _ in 0..4 {
         let digit = rest.next().and_then(|c| c.to_digit(16));
-        unit = unit << 4 | digit.ok_or("\\u wants four hexadecimal digits behind it")?;
+        unit = unit << 4 | digit.ok_or("\\u must be followed by four hexadecimal digits")?;
     }
     Ok(unit)
 }
@@ -193,8 +193,8 @@ mod tests {
     fn a_wrong_escape_names_its_line() {
         let check =
             |text: &str, expect: &str| assert_eq!(parse(text).unwrap_err().to_string(), expect, "{text:?}");
-        check("a=1\n\nb=\\u12", "line 3: \\u wants four hexadecimal digits behind it");
-        check("a=1\r\nb=\\\r\n \\uxyzw", "line 2: \\u wants four hexadecimal digits behind it");
+        check("a=1\n\nb=\\u12", "line 3: \\u must be followed by four hexadecimal digits");
+        check("a=1\r\nb=\\\r\n \\uxyzw", "line 2: \\u must be followed by four hexadecimal digits");
         check("a=\\ud83d", "line 1: \\ud83d is half a character");
         check("a=\\ude00", "line 1: \\ude00 is half a character");
         check("a=\\ud83d\\u0041", "line 1: \\ud83d is half a character");

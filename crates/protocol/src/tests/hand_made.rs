@@ -1,5 +1,5 @@
-//! Bytes written out by hand from the protocol guide: what the definition-led tests cannot see, because a wrong
-//! definition would mislead both sides.
+//! Encodings written by hand from the protocol guide. They catch a wrong definition, which the schema-driven
+//! tests cannot.
 
 use base::error_code::ErrorCode;
 use base::uuid::Uuid;
@@ -99,7 +99,7 @@ fn metadata_records_stand_in_a_frame() {
     check(vec![0, 2, 0], "unknown frame version 0");
     check(vec![1, 6, 0], "unknown record type 6");
     check(vec![1, 2, 1], "TopicRecord has no version 1");
-    check([&bytes[..], &[0]].concat(), "1 bytes stand behind the record");
+    check([&bytes[..], &[0]].concat(), "1 trailing bytes after the record");
 }
 
 #[test]

@@ -7,7 +7,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     f(
         "AS_MAP",
         "(ARRAY<K>, ARRAY<V>) -> MAP<K, V>",
-        "A map of keys and values that stand in two arrays.",
+        "A map from an array of keys and an array of values.",
         |call| Ok(map(call.items(0).iter().cloned().zip(call.items(1).iter().cloned()))),
     ),
     f(
@@ -40,7 +40,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     }),
 ];
 
-/// A map; the last one of equal keys counts.
+/// Builds a map. The last of duplicate keys wins.
 pub(crate) fn map(entries: impl IntoIterator<Item = (Value, Value)>) -> Value {
     let mut all: Vec<(Value, Value)> = Vec::new();
     let mut places = std::collections::BTreeMap::<Value, usize>::new();

@@ -36,7 +36,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     f(
         "REGEXP_SPLIT_TO_ARRAY",
         "(STRING, STRING) -> ARRAY<STRING>",
-        "The text cut at all matches of the pattern.",
+        "Splits the text at all matches of the pattern.",
         split,
     ),
 ];
@@ -72,7 +72,7 @@ fn split(call: &Call<'_>) -> Result<Value, String> {
     Ok(text_array(pieces))
 }
 
-/// The last patterns are remembered.
+/// Compiles a pattern, with a cache of recent ones.
 pub(super) fn regex(pattern: &str) -> Result<Rc<Regex>, String> {
     thread_local! {
         static KNOWN: RefCell<HashMap<String, Rc<Regex>>> = RefCell::default();

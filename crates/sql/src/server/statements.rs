@@ -1,4 +1,4 @@
-//! The log of statements: a topic that all servers of a service replay.
+//! The command topic: the log of statements that all servers of a service replay.
 
 use std::hash::{BuildHasher, Hasher};
 use std::sync::PoisonError;
@@ -16,10 +16,10 @@ pub(super) struct Statements {
     state: Shared<State>,
 }
 
-/// The key of records that are no statements. Older versions skip them, so announcements use it too.
+/// The key of records that are not statements. Older versions skip them, so announcements use it too.
 const MARK: &str = "mark";
 
-/// What can keep a write from happening: the statement, or the cluster.
+/// A write failure, caused by the statement or by the cluster.
 struct Refused(Error);
 
 impl From<client::Error> for Refused {
@@ -43,7 +43,7 @@ impl Statements {
             match serde_json::from_slice::<Entry>(value) {
                 Ok(entry) => state.apply(offset, &id, entry),
                 Err(error) => {
-                    let error = Error::statement(format!("it is no entry of the log: {error}"));
+                    let error = Error::statement(format!("malformed command topic record: {error}"));
                     state.set_aside(offset, &String::from_utf8_lossy(value), &error);
                 }
             }

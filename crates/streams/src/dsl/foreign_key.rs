@@ -1,12 +1,12 @@
-//! Joins of two tables where the rows of one name keys of the other.
+//! Foreign-key table-table joins.
 //!
 //! ```text
-//! left row ──► subscription (foreign key → primary key, hash of the row) ──► right side's store of subscribers
-//! right row ─► each of its subscribers ──► response (primary key → right value, hash) ──► left side ──► result
+//! left row ──► subscription (foreign key → primary key, hash of the row) ──► subscription store (right)
+//! right row ─► each subscriber ──► response (primary key → right value, hash) ──► left side ──► result
 //! ```
-//! Both ways lead over topics, since equal foreign keys and equal primary keys lie in different partitions.
+//! Both directions use internal topics, because the two tables are partitioned by different keys.
 //!
-//! Invariant: a response counts only while the left row is the one that asked; its hash says so.
+//! Invariant: a response is discarded as stale unless its hash matches the current left row.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -30,11 +30,11 @@ type Hash = Option<[u8; 16]>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Instruction {
-    /// The row names another key now.
+    /// The row's foreign key changed.
     Unsubscribe = 0,
-    /// The row is gone, and with it the result.
+    /// The row was deleted, and its result must be deleted too.
     UnsubscribeAndTell = 1,
-    /// There is a result also without a right row.
+    /// Respond even if there is no right row.
     SubscribeAndTell = 2,
     Subscribe = 3,
 }
@@ -42,11 +42,13 @@ enum Instruction {
 impl Instruction {
     fn read(byte: u8) -> Result<Self, BoxError> {
         let all = [Self::Unsubscribe, Self::UnsubscribeAndTell, Self::SubscribeAndTell, Self::Subscribe];
-        all.get(usize::from(byte)).copied().ok_or_else(|| format!("the unknown instruction {byte}").into())
+        all.get(usize::from(byte))
+            .copied()
+            .ok_or_else(|| format!("unknown subscription instruction {byte}").into())
     }
 }
 
-/// What a left row asks of the right side.
+/// The subscription message from a left row to the right side.
 ///
 /// ```text
 /// version 1, highest bit: no hash | instruction | hash | primary key | partition of the left row i32
@@ -55,12 +57,12 @@ impl Instruction {
 struct Subscription {
     hash: Hash,
     instruction: Instruction,
-    /// The left row's own key.
+    /// The left row's primary key.
     key: Bytes,
     partition: Option<i32>,
 }
 
-/// What the right side answers.
+/// The right side's subscription response.
 ///
 /// ```text
 /// version 0, highest bit: no hash | hash | value
@@ -78,7 +80,7 @@ fn take_hash(bytes: &mut Bytes, first: u8) -> Result<Hash, BoxError> {
     if first & NO_HASH != 0 {
         return Ok(None);
     }
-    let hash = *bytes.first_chunk().ok_or("a hash that is cut off")?;
+    let hash = *bytes.first_chunk().ok_or("truncated hash")?;
     bytes.advance(16);
     Ok(Some(hash))
 }
@@ -102,10 +104,10 @@ impl Serde<Subscription> for SubscriptionSerde {
         let partition = match first & !NO_HASH {
             0 => None,
             1 => {
-                let at = bytes.len().checked_sub(4).ok_or("a subscription that is cut off")?;
+                let at = bytes.len().checked_sub(4).ok_or("truncated subscription")?;
                 Some(bytes.split_off(at).get_i32())
             }
-            version => return Err(format!("a subscription of the unknown version {version}").into()),
+            version => return Err(format!("unknown subscription version {version}").into()),
         };
         Ok(Subscription { hash, instruction, key: bytes, partition })
     }
@@ -132,7 +134,8 @@ impl<V> Serde<Response<V>> for ResponseSerde<V> {
     }
 }
 
-/// `length of the foreign key i32 | foreign key | primary key`: the subscribers of a key stand together.
+/// Returns the key prefix of a foreign key's subscriptions. Store keys are
+/// `length of the foreign key i32 | foreign key | primary key`.
 fn subscribers_of(foreign_key: &[u8]) -> Vec<u8> {
     let mut prefix = Vec::with_capacity(4 + foreign_key.len());
     prefix.put_i32(foreign_key.len() as i32);
@@ -144,7 +147,7 @@ type ForeignKey<K, V, F> = Arc<dyn Fn(&K, &V) -> Option<F> + Send + Sync>;
 type Join<V, R, J> = Arc<dyn Fn(&V, Option<&R>) -> Option<J> + Send + Sync>;
 
 impl<K: DefaultSerde, V: DefaultSerde> KTable<K, V> {
-    /// Each row with the row of the other table whose key it names; none without one.
+    /// Foreign-key inner join: joins each row with the row of `other` that its foreign key refers to.
     pub fn join_on<F: DefaultSerde, R: DefaultSerde + Clone, J: DefaultSerde>(
         &self,
         other: &KTable<F, R>,
@@ -155,7 +158,7 @@ impl<K: DefaultSerde, V: DefaultSerde> KTable<K, V> {
         self.join_foreign(other, Arc::new(foreign_key), Arc::new(join), false)
     }
 
-    /// Each row, with the row of the other table whose key it names if there is one.
+    /// Foreign-key left join: like [`join_on`](Self::join_on), but keeps rows without a match.
     pub fn left_join_on<F: DefaultSerde, R: DefaultSerde + Clone, J: DefaultSerde>(
         &self,
         other: &KTable<F, R>,
@@ -252,7 +255,7 @@ impl<K: DefaultSerde, V: DefaultSerde> KTable<K, V> {
         KTable::new(place, table, self.keys.clone(), J::default_serde())
     }
 
-    /// Tells the right side which of its rows are wanted.
+    /// Builds the node that sends subscriptions to the right side.
     fn subscribe<F: 'static>(
         &self,
         foreign_keys: &SerdeRef<F>,
@@ -289,7 +292,7 @@ impl<K: DefaultSerde, V: DefaultSerde> KTable<K, V> {
                     |key: &Option<F>| key.as_ref().map(|key| foreign_keys.serialize(&keyed, key)).transpose();
                 let moved = old_key.is_some() && bytes(&old_key)? != bytes(&new_key)?;
                 if !is_left && new.is_some() && new_key.is_none() {
-                    context.drop_record("it names no foreign key");
+                    context.drop_record("its foreign key is null");
                 }
                 let primary = keys.serialize(&own, key)?;
                 let partition = Some(context.state.record.partition);
@@ -325,7 +328,7 @@ impl<K: DefaultSerde, V: DefaultSerde> KTable<K, V> {
     }
 }
 
-/// The subscribers of each right row, with what they asked.
+/// The subscription store: the left rows that subscribe to each right row.
 struct Subscribers<K, F> {
     store: StoreSpec,
     foreign_keys: SerdeRef<F>,
@@ -334,7 +337,7 @@ struct Subscribers<K, F> {
 }
 
 impl<K: 'static, F: 'static> Subscribers<K, F> {
-    /// Keeps subscriptions up to date.
+    /// Builds the node that updates the subscription store.
     fn receive(&self) -> Make {
         let (name, foreign_keys, topic) =
             (self.store.name.clone(), self.foreign_keys.clone(), self.topic.clone());
@@ -350,7 +353,7 @@ impl<K: 'static, F: 'static> Subscribers<K, F> {
                     if asked.instruction == Instruction::SubscribeAndTell {
                         return context.forward(flow);
                     }
-                    context.drop_record("it names no foreign key");
+                    context.drop_record("its foreign key is null");
                     return Ok(());
                 };
                 let mut place = subscribers_of(&foreign_keys.serialize(&keyed, foreign_key)?);
@@ -365,7 +368,7 @@ impl<K: 'static, F: 'static> Subscribers<K, F> {
         })
     }
 
-    /// Tells all subscribers of a right row that it changed.
+    /// Builds the node that sends a response to every subscriber of a changed right row.
     fn fan_out<R: Clone + 'static>(&self) -> (Make, Role) {
         let (name, topic) = (self.store.name.clone(), self.topic.clone());
         let (foreign_keys, keys) = (self.foreign_keys.clone(), self.keys.clone());
@@ -403,7 +406,7 @@ impl<K: 'static, F: 'static> Subscribers<K, F> {
     }
 }
 
-/// Answers a new subscription with the right row as it is.
+/// Builds the node that responds to a new subscription with the current right row.
 fn answer_at_once<K: 'static, F: 'static, R: 'static>(
     rows: OpenView<F, R>,
     keys: SerdeRef<K>,
@@ -432,7 +435,7 @@ fn answer_at_once<K: 'static, F: 'static, R: 'static>(
     })
 }
 
-/// Joins the answer with the left row that asked.
+/// Builds the node that joins a response with its left row.
 fn resolve_with<K: 'static, V: 'static, R: 'static, J: 'static>(
     rows: OpenView<K, V>,
     values: SerdeRef<V>,
@@ -452,7 +455,7 @@ fn resolve_with<K: 'static, V: 'static, R: 'static, J: 'static>(
                 None => None,
             };
             if hash != response.hash {
-                context.drop_record("the left row has changed since it asked");
+                context.drop_record("the left row has changed since the subscription");
                 return Ok(());
             }
             let joined = row.as_ref().and_then(|row| join(row, response.value.as_ref()));

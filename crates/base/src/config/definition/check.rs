@@ -1,11 +1,11 @@
-//! The checks behind a definition, with Kafka's sentences.
+//! Config validators, with Kafka's error messages.
 
 use super::{Check, Definition};
 use crate::config::error::ConfigError;
 use crate::config::listener::{host_port, voter};
 use crate::config::value::Value;
 
-/// Refuses a value that the definition does not take. A list loses its doubled entries.
+/// Validates a value against its definition, and removes duplicates from a list.
 pub(super) fn run(definition: &Definition, value: &mut Value) -> Result<(), ConfigError> {
     let name = definition.name;
     let refuse =
@@ -13,7 +13,7 @@ pub(super) fn run(definition: &Definition, value: &mut Value) -> Result<(), Conf
     match (definition.check, value) {
         (Check::Any, _) => Ok(()),
         (Check::Integer { least, most, or }, value) => {
-            let number = value.integer().expect("bounds stand at whole numbers");
+            let number = value.integer().expect("integer bounds apply to integer configs");
             match (most, or) {
                 (_, Some(or)) if number == or => Ok(()),
                 (Some(most), Some(or)) if !(least..=most).contains(&number) => {

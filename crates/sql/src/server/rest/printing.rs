@@ -1,4 +1,4 @@
-//! PRINT: the records of a topic as people read them.
+//! PRINT: the records of a topic in readable form.
 
 use std::time::Duration;
 
@@ -20,7 +20,8 @@ use crate::text::statement::Statement;
 /// Decodes records by their registered schemas.
 struct Decoder {
     readers: Readers,
-    /// If present, the only schemas that may be used: a caller who can write the topic could otherwise read any schema by its id.
+    /// If present, the only schemas that may be used. Otherwise a caller with write access to the topic could
+    /// read any schema by its id.
     ids: Option<Vec<i32>>,
 }
 
@@ -87,7 +88,7 @@ fn line(record: &ConsumerRecord, schemas: &Decoder, source: Option<&Source>) -> 
 
 pub(super) async fn print(server: &Server, statement: &Statement, sql: &str, caller: &Caller) -> Answer {
     let Statement::Print { topic, from_beginning, interval, limit } = statement else {
-        return Err(Failure::generic(400, "that is no PRINT"));
+        return Err(Failure::generic(400, "expected a PRINT statement"));
     };
     let refused = |error: Error| Failure::statement(&error, sql, Vec::new());
     if topics::describe(&server.0.admin, topic).await.map_err(refused)?.is_none() {
