@@ -50,20 +50,8 @@ mod verifiable_producer;
 mod verifiable_share_consumer;
 mod wanted_offsets;
 
-use crate::console::Console;
-use crate::failure::Result;
-use crate::flags::{Arguments, Flags};
-pub(crate) use storage::SystemRandom;
-
-/// A tool.
-pub(crate) struct Tool {
-    /// Its name without `.sh`.
-    pub(crate) name: &'static str,
-    /// What it is for, in a line.
-    pub(crate) about: &'static str,
-    pub(crate) flags: Flags,
-    pub(crate) run: fn(&Arguments, &mut Console) -> Result<()>,
-}
+use commands::random::SystemRandom;
+use terminal::tool::Tool;
 
 /// All tools, by name.
 pub(crate) const ALL: &[Tool] = &[

@@ -1,198 +1,278 @@
-//! `ottla cluster balance`, `decommission` and `replicate`.
+//! `ottla cluster`: a cluster on this machine, a process for each node.
+//!
+//! ```text
+//!  ottla cluster 3 ─► formats ─► starts nodes 1, 2, 3 ─► shows who leads, until Ctrl-C ends them all
+//!                                      ▲
+//!  ottla cluster kill 2, start 2 ──────┘  by a socket in the cluster's directory
+//! ```
+//! Invariant: the nodes end with the process that started them; what they stored stays.
 
-use std::collections::BTreeSet;
+pub(crate) mod balance;
+mod control;
+mod nodes;
+
+use std::io::Write;
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use base::ids::NodeId;
-use clap::{Args, Subcommand};
-use client::Admin;
-use operations::balance::{self, Goal, Plan, Progress};
-use operations::{Error, Result, Session};
-use serde_json::{Value as Json, json};
-use terminal::progress::format_bytes;
+use client::{Admin, ClientOptions, Secured};
+use terminal::configuration::{block_on, read_properties, told_to_end};
+use terminal::console::Console;
+use terminal::failure::{Result, end, failed, usage};
+use tokio::sync::mpsc::unbounded_channel;
+use tokio::time::{sleep, timeout};
 
-use crate::output::{Output, table};
+use crate::status::{self, Node};
+use control::Order;
+#[doc(hidden)]
+pub use nodes::Nodes;
 
-/// Longer lists of moves are shown only as JSON.
-const MOVES_SHOWN: usize = 20;
-/// How often progress is printed when there is no terminal for a bar.
-const LOG_INTERVAL: Duration = Duration::from_secs(10);
+/// The distance from a node's broker port to its controller port.
+pub const TO_CONTROLLER: u16 = 100;
+/// `ottla demo node FILE` runs a node that ends when its standard input does.
+pub const NODE: &str = "node";
 
-#[derive(Subcommand)]
-pub(crate) enum Command {
-    /// Show or run a plan that evens out bytes, traffic, replicas and leaders
-    Balance {
-        /// Run the plan, or resume an interrupted one
-        #[arg(long)]
-        execute: bool,
-        /// Revert all reassignments in progress, and remove the throttle
-        #[arg(long, conflicts_with_all = ["execute", "throttle", "sample"])]
-        cancel: bool,
-        #[command(flatten)]
-        pace: Pace,
-    },
-    /// Move all replicas off brokers, and unregister them
-    Decommission {
-        /// The brokers, running or lost
-        #[arg(required = true, value_name = "ID", value_delimiter = ',')]
-        ids: Vec<i32>,
-        /// Only show the plan
-        #[arg(long)]
-        dry_run: bool,
-        #[command(flatten)]
-        pace: Pace,
-    },
-    /// Raise the replication factor of topics
-    Replicate {
-        /// The replication factor
-        #[arg(value_parser = clap::value_parser!(u16).range(1..))]
-        factor: u16,
-        /// The topics [default: all, internal ones included]
-        #[arg(value_name = "TOPIC")]
-        topics: Vec<String>,
-        /// Only show the plan
-        #[arg(long)]
-        dry_run: bool,
-        #[command(flatten)]
-        pace: Pace,
-    },
-    /// Show which offsets of each replica are remote and local, and why the rest is not uploaded
-    Tiers {
-        /// The topics [default: all tiered ones]
-        #[arg(value_name = "TOPIC")]
-        topics: Vec<String>,
-    },
+const USAGE: &str = "\
+ottla cluster [NUMBER]     start NUMBER nodes (default: 3); Ctrl-C stops them and keeps their data
+ottla cluster status       show leaders, in-sync replicas and lag
+ottla cluster kill ID      kill a node of the running cluster (kill -9)
+ottla cluster stop ID      stop a node with a controlled shutdown
+ottla cluster start ID     restart a node
+  --dir DIR                the cluster directory (default: ./ottla-cluster)
+  --secure                 create it with TLS, SASL and ACLs; the client files are in DIR/security
+  --port PORT              the first node's port (default: 9092); other nodes use the next ports, and controllers add 100
+
+For any cluster; see --help of each:
+ottla cluster balance      even out bytes, traffic and leaders
+ottla cluster decommission drain and unregister brokers
+ottla cluster replicate    raise replication factors";
+
+/// Where the cluster lies if nothing is said.
+const DIR: &str = "./ottla-cluster";
+/// How long the nodes may take to find each other.
+const PATIENCE: Duration = Duration::from_secs(60);
+
+/// What the command line asks for.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Wanted {
+    dir: PathBuf,
+    port: u16,
+    what: What,
+    is_secure: bool,
 }
 
-#[derive(Args)]
-pub(crate) struct Pace {
-    /// What each broker may send and receive for moves per second; 0 is no limit [default: 50MiB]
-    #[arg(long, value_name = "RATE", value_parser = balance::parse_rate)]
-    throttle: Option<u64>,
-    /// How long to measure traffic; 0 ignores it
-    #[arg(long, value_name = "SECONDS", default_value = "3")]
-    sample: u16,
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum What {
+    /// A cluster of so many nodes; as many as there are when nothing is said.
+    Run(Option<u16>),
+    /// Something of one that runs.
+    Tell(Order),
 }
 
-pub(crate) async fn run(command: Command, session: &Session, output: &Output) -> Result<()> {
-    let admin = session.admin().await?;
-    let (goal, executes, pace) = match command {
-        Command::Balance { cancel: true, .. } => {
-            let count = balance::cancel(admin).await?;
-            return output.done(json!({"cancelled": count}), &format!("Reassignments cancelled: {count}."));
+/// Runs a `kafka-*` tool by name and returns its exit code. The caller provides it: the tools are above this crate.
+pub type RunTool = fn(&str, &[String], &mut Console) -> u8;
+
+/// Starts something beside a cluster, given its bootstrap servers and directory. The result is dropped before the nodes stop.
+pub type Companion = dyn Fn(&str, &std::path::Path) -> std::result::Result<Box<dyn std::any::Any>, String>;
+
+/// Runs `ottla cluster …`, and starts `companion` once the nodes are ready. Returns the exit code.
+pub fn run(arguments: &[String], run_tool: RunTool, companion: &Companion) -> u8 {
+    let console = &mut Console::standard();
+    let outcome = match arguments {
+        [flag] if ["-h", "--help", "help"].contains(&flag.as_str()) => {
+            console.line(format_args!("{USAGE}"));
+            Ok(())
         }
-        Command::Tiers { topics } => return crate::tiers::status(&topics, session, output).await,
-        Command::Balance { execute, pace, .. } => (Goal::Balance, execute, pace),
-        Command::Decommission { ids, dry_run, pace } => {
-            (Goal::Drain(ids.into_iter().map(NodeId).collect()), !dry_run, pace)
-        }
-        Command::Replicate { factor, topics, dry_run, pace } => {
-            (Goal::Replicate { factor: factor.into(), topics: topics.into_iter().collect() }, !dry_run, pace)
-        }
+        arguments => parse(arguments).and_then(|wanted| carry_out(&wanted, run_tool, companion, console)),
     };
-    let plan = Plan::new(admin, &goal, Duration::from_secs(pace.sample.into())).await?;
-    output.print(plan.to_json(), describe)?;
-    if !executes {
-        if matches!(goal, Goal::Balance) && !plan.is_empty() {
-            eprintln!("Nothing was changed. Add --execute to run the plan and elect the preferred leaders.");
+    end(outcome, USAGE, console)
+}
+
+fn parse(arguments: &[String]) -> Result<Wanted> {
+    let mut wanted = Wanted { dir: DIR.into(), port: 9092, what: What::Run(None), is_secure: false };
+    let (mut words, mut rest) = (Vec::new(), arguments.iter());
+    while let Some(argument) = rest.next() {
+        let (flag, value) = match argument.split_once('=') {
+            Some((flag, value)) => (flag, Some(value.to_owned())),
+            None => (argument.as_str(), None),
+        };
+        let mut value = || value.clone().or_else(|| rest.next().cloned());
+        match flag {
+            "--secure" if argument == flag => wanted.is_secure = true,
+            "--dir" => match value() {
+                Some(dir) => wanted.dir = dir.into(),
+                None => return usage("--dir needs a directory."),
+            },
+            "--port" => match value().and_then(|port| port.parse().ok()) {
+                Some(port) => wanted.port = port,
+                None => return usage("--port needs a port."),
+            },
+            flag if flag.starts_with('-') => return usage(format!("{flag} is no flag of ottla cluster.")),
+            _ => words.push(argument.as_str()),
         }
-        return Ok(());
     }
-    if let Goal::Drain(ids) = &goal {
-        output.confirm(&format!("Drain and unregister {}?", name(ids)))?;
-    }
-    let result = tokio::select! {
-        result = execute(admin, &goal, plan, pace.throttle.unwrap_or(balance::DEFAULT_THROTTLE)) => result,
-        () = terminal::runtime::told_to_end() => Err(Error::invalid("Interrupted.")),
+    let id = |text: &str| match text.parse() {
+        Ok(id) => Ok(id),
+        Err(_) => usage(format!("{text} is no node: they are 1, 2, 3 …")),
     };
-    result.map_err(|error| {
-        let hint = "Moves in flight continue. Run the command again to resume, or ottla cluster balance --cancel to revert them.";
-        Error::new(error.kind, format!("{}\n{hint}", error.message))
-    })?;
-    let Goal::Drain(ids) = &goal else {
-        eprintln!("Done.");
-        return Ok(());
+    wanted.what = match words[..] {
+        [] => What::Run(None),
+        ["status"] => What::Tell(Order::Status),
+        ["kill", node] => What::Tell(Order::Kill(id(node)?)),
+        ["stop", node] => What::Tell(Order::Stop(id(node)?)),
+        ["start", node] => What::Tell(Order::Start(id(node)?)),
+        [count] => match count.parse() {
+            Ok(count @ 1..=100) => What::Run(Some(count)),
+            Ok(_) => return usage("A cluster has 1 to 100 nodes."),
+            Err(_) => return usage(format!("{count} is no command of ottla cluster.")),
+        },
+        _ => return usage(format!("{} is no command of ottla cluster.", words.join(" "))),
     };
-    eprintln!(
-        "Unregistered {}. Stop the process if it is running; a restart would register it again.",
-        name(ids)
-    );
-    for voter in admin.describe_quorum().await?.voters.iter().filter(|voter| ids.contains(&voter.id)) {
-        eprintln!(
-            "Node {} is still a controller. Remove it with kafka-metadata-quorum remove-controller first.",
-            voter.id
-        );
+    Ok(wanted)
+}
+
+fn carry_out(wanted: &Wanted, run_tool: RunTool, companion: &Companion, console: &mut Console) -> Result<()> {
+    match wanted.what {
+        What::Tell(order) => {
+            console.line(format_args!("{}", control::tell(&wanted.dir, order)?.trim_end()));
+            Ok(())
+        }
+        What::Run(count) => {
+            if control::is_served(&wanted.dir) {
+                return failed(format!("A cluster runs already in {}.", wanted.dir.display()));
+            }
+            if wanted.is_secure {
+                nodes::secure(&wanted.dir, wanted.port, count)?;
+            }
+            let mut nodes = Nodes::prepare(run_tool, &wanted.dir, count, wanted.port, &[])?;
+            block_on(serve(&mut nodes, wanted, companion, console))
+        }
     }
+}
+
+async fn serve(
+    nodes: &mut Nodes,
+    wanted: &Wanted,
+    companion: &Companion,
+    console: &mut Console,
+) -> Result<()> {
+    let (speaker, mut orders) = unbounded_channel();
+    let begin = Instant::now();
+    nodes.start_all()?;
+    let servers = nodes.servers();
+    let (mut options, admin_file) = (Secured::from(ClientOptions::new("")), admin_file(&wanted.dir));
+    for (name, value) in admin_file.as_deref().map(read_properties).transpose()?.unwrap_or_default() {
+        options.set(&name, &value)?;
+    }
+    options.set("bootstrap.servers", &servers)?;
+    let admin = tokio::select! { admin = ready_with(options, nodes.len()) => admin?,
+        () = told_to_end() => return Ok(()),
+        () = nodes.ended() => return failed(nodes.why_ended()),
+    };
+    let _control = control::serve(&wanted.dir, speaker)?;
+    console.line(format_args!(
+        "{} nodes on {servers}, ready after {:.1} s; data in {}",
+        nodes.len(),
+        begin.elapsed().as_secs_f64(),
+        wanted.dir.display()
+    ));
+    admin_file.iter().for_each(|file| {
+        console.line(format_args!("TLS, SASL and ACLs are on; tools need --command-config {file}"))
+    });
+    console.line(format_args!("ottla cluster kill 2, start 2, status; Ctrl-C ends them all\n"));
+    console.flush();
+    let companion = companion(&servers, &wanted.dir).or_else(failed)?;
+    let is_watched = std::io::IsTerminal::is_terminal(&std::io::stdout());
+    let (mut drawn, end) = (0, told_to_end());
+    tokio::pin!(end);
+    loop {
+        if is_watched {
+            drawn = redraw(&screen(&admin, nodes).await, drawn);
+        }
+        tokio::select! {
+            () = &mut end => break,
+            Some((order, answer)) = orders.recv() => {
+                let told = match order {
+                    Order::Status => Ok(screen(&admin, nodes).await),
+                    order => nodes.carry_out(order),
+                };
+                // Who asked may have gone.
+                let _ = answer.send(told);
+            }
+            () = sleep(Duration::from_secs(1)) => {}
+        }
+    }
+    drop(companion);
+    nodes.stop_all().await;
     Ok(())
 }
 
-async fn execute(admin: &Admin, goal: &Goal, plan: Plan, throttle: u64) -> Result<()> {
-    let (total, mut logged, mut waiting_for) = (plan.bytes(), Instant::now(), BTreeSet::new());
-    let bar = terminal::progress::byte_bar(total);
-    let report = |progress: &Progress| {
-        let moved = format!("{} of {} partitions", progress.moved, progress.total);
-        if progress.waiting_for != waiting_for {
-            waiting_for.clone_from(&progress.waiting_for);
-            if !waiting_for.is_empty() {
-                bar.suspend(|| eprintln!("Waiting for {} to come back.", name(&waiting_for)));
-            }
-        }
-        if bar.is_hidden() && logged.elapsed() > LOG_INTERVAL {
-            eprintln!("{moved}, {} of {}", format_bytes(progress.bytes), format_bytes(total));
-            logged = Instant::now();
-        }
-        bar.set_message(moved);
-        bar.set_position(progress.bytes);
-    };
-    let result = match goal {
-        Goal::Drain(ids) => balance::decommission(admin, ids, plan, throttle, report).await,
-        _ => plan.execute(admin, throttle, report).await,
-    };
-    bar.finish_and_clear();
-    result
+/// Waits until all nodes know each other.
+#[doc(hidden)]
+pub async fn ready(servers: &str, count: usize) -> Result<Admin> {
+    ready_with(ClientOptions::new(servers).into(), count).await
 }
 
-fn name(ids: &BTreeSet<NodeId>) -> String {
-    let list = ids.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
-    format!("broker{} {list}", if ids.len() == 1 { "" } else { "s" })
+/// The client file of the admin user, if the cluster in `dir` is secured.
+pub fn admin_file(dir: &std::path::Path) -> Option<String> {
+    Some(dir.join(nodes::SECURITY).join(crate::security::bundle::ADMIN_FILE))
+        .filter(|file| file.exists())
+        .map(|file| file.display().to_string())
 }
 
-fn describe(plan: &Json) -> String {
-    let (rows, bytes) = (
-        |name: &str| plan[name].as_array().cloned().unwrap_or_default(),
-        |value: &Json| format_bytes(value.as_u64().unwrap_or(0)),
-    );
-    let brokers = rows("brokers").into_iter().map(|broker| {
-        let change = |field: &str, show: &dyn Fn(&Json) -> String| match (
-            show(&broker["before"][field]),
-            show(&broker["after"][field]),
-        ) {
-            (before, after) if before == after => before,
-            (before, after) => format!("{before} -> {after}"),
+async fn ready_with(mut options: Secured, count: usize) -> Result<Admin> {
+    options.reconnect_backoff = Duration::from_millis(20);
+    options.reconnect_backoff_max = Duration::from_millis(100);
+    options.retry_backoff = Duration::from_millis(20);
+    let all_known = async {
+        let admin = options.admin().await?;
+        while admin.describe_cluster().await?.brokers.len() < count {
+            sleep(Duration::from_millis(10)).await;
+        }
+        Ok(admin)
+    };
+    match timeout(PATIENCE, all_known).await {
+        Ok(admin) => admin,
+        Err(_) => failed(format!("The nodes did not find each other within {} s.", PATIENCE.as_secs())),
+    }
+}
+
+async fn screen(admin: &Admin, nodes: &Nodes) -> String {
+    let node = |node: &nodes::Node| Node {
+        id: NodeId(node.id.into()),
+        address: format!("127.0.0.1:{}", node.port),
+        process: Some(node.pid().map_or_else(|| "-".to_owned(), |process| process.to_string())),
+    };
+    status::draw(admin, nodes.iter().map(node).collect()).await
+}
+
+/// Draws the screen over the last one; gives its lines.
+fn redraw(screen: &str, drawn: usize) -> usize {
+    let mut output = std::io::stdout().lock();
+    let up = if drawn == 0 { String::new() } else { format!("\x1b[{drawn}A") };
+    // Whoever closed the terminal does not miss it.
+    let _ = write!(output, "{up}\x1b[J{screen}").and_then(|()| output.flush());
+    screen.lines().count()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn command_lines() {
+        let check = |line: &str, expect: Option<(&str, u16, What)>| {
+            let arguments: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
+            let expect =
+                expect.map(|(dir, port, what)| Wanted { dir: dir.into(), port, what, is_secure: false });
+            assert_eq!(parse(&arguments).ok(), expect, "{line}");
         };
-        json!({
-            "broker": broker["id"], "rack": broker["rack"], "state": broker["state"],
-            "replicas": change("replicas", &Json::to_string), "leaders": change("leaders", &Json::to_string),
-            "size": change("bytes", &bytes), "writes/s": change("bytes_per_second", &bytes),
-        })
-    });
-    let mut text = table(&brokers.collect(), "broker rack state replicas leaders size writes/s");
-    let mut moves = rows("moves");
-    let count = moves.len();
-    if count == 0 {
-        return text + "\nNothing to move.\n";
+        check("", Some((DIR, 9092, What::Run(None))));
+        check("5 --dir /d --port=7000", Some(("/d", 7000, What::Run(Some(5)))));
+        check("--dir=/d kill 2", Some(("/d", 9092, What::Tell(Order::Kill(2)))));
+        for wrong in ["0", "101", "kill", "kill all", "frobnicate", "--port x", "--x"] {
+            check(wrong, None);
+        }
     }
-    moves.sort_by_key(|row| std::cmp::Reverse(row["bytes"].as_u64()));
-    moves.truncate(MOVES_SHOWN);
-    moves.iter_mut().for_each(|row| row["copies"] = bytes(&row["bytes"]).into());
-    text += &format!("\n{}", table(&moves.into(), "topic partition from to copies"));
-    if count > MOVES_SHOWN {
-        text += &format!("and {} more; --output json lists all\n", count - MOVES_SHOWN);
-    }
-    text + &format!(
-        "\nPartitions to reassign: {count} ({} in progress). New replicas: {}. To copy: {}.\n",
-        plan["in_progress"],
-        plan["new_replicas"],
-        bytes(&plan["bytes"])
-    )
 }

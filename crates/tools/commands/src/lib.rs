@@ -1,9 +1,12 @@
-//! Ottla's own command line. Each command is one call of [`operations`].
+//! Ottla's own command line. Each command of [`run`] is one call of [`operations`].
 //!
-//! Invariant: standard output carries data only. The exit code is 0 for success, 1 for a failure and 2 for wrong arguments.
+//! [`cluster`], [`connect`], [`security`] and [`status`] parse their own arguments, and exit with 1 for any failure.
+//!
+//! Invariant: standard output carries data only. The exit code of [`run`] is 0 for success, 1 for a failure and 2 for wrong arguments.
 
 mod access;
-mod cluster;
+pub mod cluster;
+pub mod connect;
 mod connector;
 mod consume;
 mod group;
@@ -11,7 +14,11 @@ mod output;
 mod produce;
 mod profile;
 mod queue;
+#[doc(hidden)]
+pub mod random;
 mod schema;
+pub mod security;
+pub mod status;
 mod tiers;
 mod topic;
 
@@ -43,7 +50,7 @@ pub const NAMES: [&str; 14] = [
     "restore",
 ];
 
-/// The commands after `ottla cluster` that are in this crate. The others run a local cluster.
+/// The commands after `ottla cluster` that [`run`] takes. The others are for [`cluster::run`].
 pub const CLUSTER_COMMANDS: [&str; 4] = ["balance", "decommission", "replicate", "tiers"];
 
 /// Runs the console or the proxy, by name, with these settings until a signal ends it.
@@ -106,7 +113,7 @@ enum Command {
     Restore(tiers::RestoreCommand),
     /// Balance a cluster, decommission brokers, raise replication factors and inspect tiered storage
     #[command(subcommand)]
-    Cluster(cluster::Command),
+    Cluster(cluster::balance::Command),
 }
 
 #[derive(Args)]
@@ -180,7 +187,7 @@ async fn on_cluster(command: Command, session: &Session, output: &Output) -> Res
         Command::Topic(command) => topic::run(command, session, output).await,
         Command::Group(command) => group::run(command, session, output).await,
         Command::Queue(command) => queue::run(command, session, output).await,
-        Command::Cluster(command) => cluster::run(command, session, output).await,
+        Command::Cluster(command) => cluster::balance::run(command, session, output).await,
         Command::Restore(command) => tiers::restore(command, session, output).await,
         Command::Produce(command) => produce::run(command, session, output).await,
         Command::Consume(command) => consume::run(command, session, output).await,

@@ -1,13 +1,12 @@
-//! The cluster that a demo runs on. The caller provides it, because formatting nodes is the job of the tools above this crate.
+//! The cluster that a demo runs on. The caller provides `kafka-storage`, which is in a crate above this one.
 
 use std::path::Path;
 
+pub use commands::cluster::TO_CONTROLLER;
+use commands::cluster::{Nodes, RunTool, ready};
 use terminal::failure::Result;
 
 use crate::Pending;
-
-/// The distance from a node's broker port to its controller port.
-pub const TO_CONTROLLER: u16 = 100;
 
 /// Node processes on this machine, which are killed when the value is dropped.
 pub trait LocalCluster {
@@ -21,3 +20,29 @@ pub trait LocalCluster {
 /// Starts a cluster and waits until it is ready. Takes the directory, the number of nodes, the first port and further settings.
 pub type StartCluster =
     for<'a> fn(&'a Path, u16, u16, &'a [(&'a str, &'a str)]) -> Pending<'a, Box<dyn LocalCluster>>;
+
+/// Starts the nodes of `ottla cluster`, as a [`StartCluster`] does. `run_tool` formats them.
+pub fn start_local_cluster<'a>(
+    run_tool: RunTool,
+    dir: &'a Path,
+    count: u16,
+    first_port: u16,
+    settings: &'a [(&'a str, &'a str)],
+) -> Pending<'a, Box<dyn LocalCluster>> {
+    Box::pin(async move {
+        let mut nodes = Nodes::prepare(run_tool, dir, Some(count), first_port, settings)?;
+        nodes.start_all()?;
+        ready(&nodes.servers(), count.into()).await?;
+        Ok(Box::new(nodes) as Box<dyn LocalCluster>)
+    })
+}
+
+impl LocalCluster for Nodes {
+    fn bootstrap_servers(&self) -> String {
+        self.servers()
+    }
+
+    fn kill_and_restart(&mut self, id: u16) -> Result<()> {
+        self.restart(id)
+    }
+}

@@ -38,15 +38,14 @@ use terminal::failure::{Failure, Result, failed, usage};
 use terminal::flags::{Arguments, Flag, Flags, switch, value};
 use terminal::runtime::{block_on, told_to_end};
 
-pub use cluster::{LocalCluster, StartCluster, TO_CONTROLLER};
+pub use cluster::{LocalCluster, StartCluster, TO_CONTROLLER, start_local_cluster};
+pub use commands::cluster::NODE;
 use host::Host;
 pub use host::StartConsole;
 
 /// The word after which a member's arguments stand: demos start `ottla demo member …` themselves.
 const MEMBER: &str = "member";
-/// The word before the configuration of a demo's own node, which ends when its standard input does.
-pub const NODE: &str = "node";
-/// The same before that of a worker of Kafka Connect.
+/// Like [`NODE`], for the configuration of a Connect worker.
 pub const WORKER: &str = "worker";
 /// A demo that is played elsewhere, since it needs SQL: its name, and what it is about.
 pub const SHOP: (&str, &str) =

@@ -11,10 +11,9 @@ use std::path::PathBuf;
 use base::config::{NodeConfig, properties};
 use base::ids::NodeId;
 use base::uuid::Uuid;
-use metadata::controller::Random;
 use metadata::format::draw_id;
 
-use super::Tool;
+use super::{SystemRandom, Tool};
 use crate::console::Console;
 use crate::failure::{Failure, Result, failed};
 use crate::flags::commands::Command;
@@ -122,21 +121,6 @@ const REPAIR: Command = Command {
     ],
     exclusive: &[],
 };
-
-/// Bits of the system's own generator.
-pub(crate) struct SystemRandom;
-
-impl Random for SystemRandom {
-    fn bits(&mut self) -> u128 {
-        let mut bytes = [0; 16];
-        let mut filled = 0;
-        while filled < bytes.len() {
-            let flags = rustix::rand::GetRandomFlags::empty();
-            filled += rustix::rand::getrandom(&mut bytes[filled..], flags).unwrap_or(0);
-        }
-        u128::from_ne_bytes(bytes)
-    }
-}
 
 fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
     match arguments.command.as_deref() {

@@ -2,11 +2,11 @@
 
 use std::hash::{BuildHasher, Hasher, RandomState};
 
+pub use crate::runtime::block_on;
+pub use crate::runtime::told_to_end;
 use base::text::decode;
 use client::{ClientOptions, Secured};
 use security::providers::{self, resolve_file};
-pub(crate) use terminal::runtime::block_on;
-pub use terminal::runtime::told_to_end;
 
 use crate::console::Console;
 use crate::failure::{Failure, Result, failed};
@@ -14,23 +14,19 @@ use crate::flags::{Arguments, Flag, value};
 use crate::hints::{client_config, hinted};
 
 /// `--bootstrap-controller`.
-pub(crate) const BOOTSTRAP_CONTROLLER: Flag =
+pub const BOOTSTRAP_CONTROLLER: Flag =
     value("bootstrap-controller", "String: host:port,…", "Controllers to connect to instead of brokers.");
 
 /// `--bootstrap-server`.
-pub(crate) const BOOTSTRAP: Flag =
+pub const BOOTSTRAP: Flag =
     value("bootstrap-server", "String: host:port,…", "Bootstrap brokers; one reachable broker is enough.");
 
 /// `--command-config`.
-pub(crate) const COMMAND_CONFIG: Flag =
+pub const COMMAND_CONFIG: Flag =
     value("command-config", "String: file", "A properties file with client configs.");
 
 /// The client configs of a command line: those of files first, those of single flags after them.
-pub(crate) fn properties(
-    arguments: &Arguments,
-    files: &[&str],
-    flags: &[&str],
-) -> Result<Vec<(String, String)>> {
+pub fn properties(arguments: &Arguments, files: &[&str], flags: &[&str]) -> Result<Vec<(String, String)>> {
     let mut all = Vec::new();
     for name in files {
         for file in arguments.each(name) {
@@ -51,7 +47,7 @@ pub(crate) fn properties(
 }
 
 /// `key=value`; without `=` the value is empty, as Kafka's tools take it.
-pub(crate) fn split_property(text: &str) -> Result<(String, String)> {
+pub fn split_property(text: &str) -> Result<(String, String)> {
     match text.split_once('=') {
         Some((key, value)) if !key.is_empty() => Ok((key.to_owned(), value.to_owned())),
         None if !text.is_empty() => Ok((text.to_owned(), String::new())),
@@ -60,7 +56,7 @@ pub(crate) fn split_property(text: &str) -> Result<(String, String)> {
 }
 
 /// A file of `key=value` lines.
-pub(crate) fn read_properties(file: &str) -> Result<Vec<(String, String)>> {
+pub fn read_properties(file: &str) -> Result<Vec<(String, String)>> {
     let bytes =
         std::fs::read(file).map_err(|error| Failure::Error(format!("{file} cannot be read: {error}")))?;
     let properties =
@@ -69,12 +65,12 @@ pub(crate) fn read_properties(file: &str) -> Result<Vec<(String, String)>> {
 }
 
 /// The text of a file that people write, however they saved it.
-pub(crate) fn read_text(file: &str) -> std::io::Result<String> {
+pub fn read_text(file: &str) -> std::io::Result<String> {
     std::fs::read(file).map(|bytes| decode(&bytes))
 }
 
 /// Hands properties to `set`, and names those that nobody knows.
-pub(crate) fn apply(
+pub fn apply(
     properties: &[(String, String)],
     console: &mut Console,
     mut set: impl FnMut(&str, &str) -> client::error::Result<bool>,
@@ -90,7 +86,7 @@ pub(crate) fn apply(
 }
 
 /// Options of an admin client.
-pub(crate) fn client_options(arguments: &Arguments, console: &mut Console) -> Result<Secured> {
+pub fn client_options(arguments: &Arguments, console: &mut Console) -> Result<Secured> {
     let mut options = Secured::from(ClientOptions::new(""));
     let properties = properties(arguments, &["command-config"], &[])?;
     // `add-controller` takes a node's own file, most of which is not meant for a client.
@@ -103,7 +99,7 @@ pub(crate) fn client_options(arguments: &Arguments, console: &mut Console) -> Re
 }
 
 /// Says that `--command-config` replaces a flag, where tools say that among their data.
-pub(crate) fn say_replaced(flag: &str, arguments: &Arguments, console: &mut Console) {
+pub fn say_replaced(flag: &str, arguments: &Arguments, console: &mut Console) {
     if arguments.has(flag) {
         console.line(format_args!(
             "Option --{flag} has been deprecated and will be removed in a future version. Use --command-config instead."
@@ -112,6 +108,6 @@ pub(crate) fn say_replaced(flag: &str, arguments: &Arguments, console: &mut Cons
 }
 
 /// A group that nobody else is in, most likely: `prefix-12345`.
-pub(crate) fn random_group(prefix: &str) -> String {
+pub fn random_group(prefix: &str) -> String {
     format!("{prefix}-{}", RandomState::new().build_hasher().finish() % 100_000)
 }

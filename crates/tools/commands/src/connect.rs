@@ -20,14 +20,14 @@ use connect::files::{read_connector, read_properties};
 use connect::rest::Levels;
 use connect::standalone::{self, Surroundings, Worker};
 use connect::{Properties, distributed};
-
-use crate::configuration::block_on;
-pub use crate::configuration::told_to_end;
-use crate::console::Console;
-use crate::failure::{Failure, Result, end, usage};
+use terminal::configuration::block_on;
+pub use terminal::configuration::told_to_end;
+use terminal::console::Console;
+use terminal::failure::{Failure, Result, end, usage};
 
 /// Names under which a worker is started, with what it is.
-pub(crate) const WORKERS: &[(&str, &str)] = &[
+#[doc(hidden)]
+pub const WORKERS: &[(&str, &str)] = &[
     ("connect-distributed", "Runs a Connect worker in distributed mode."),
     ("connect-mirror-maker", "Runs MirrorMaker 2 from an mm2.properties file."),
     ("connect-standalone", "Runs a Connect worker in standalone mode."),

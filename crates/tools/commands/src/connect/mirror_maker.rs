@@ -8,11 +8,11 @@ use client::Security;
 use connect::files::read_properties;
 use connect::rest::Levels;
 use connect::{Properties, distributed};
+use terminal::configuration::block_on;
+use terminal::console::Console;
+use terminal::failure::{Failure, Result, failed, usage};
 
 use super::{surroundings, told_to_end};
-use crate::configuration::block_on;
-use crate::console::Console;
-use crate::failure::{Failure, Result, failed, usage};
 
 const SOURCE: &str = "MirrorSourceConnector";
 const CHECKPOINT: &str = "MirrorCheckpointConnector";

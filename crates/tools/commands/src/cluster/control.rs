@@ -5,12 +5,11 @@ use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 
+use terminal::failure::{Failure, Result, failed};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::UnixListener;
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::oneshot;
-
-use crate::failure::{Failure, Result, failed};
 
 /// What a cluster is told to do, to a node by its id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

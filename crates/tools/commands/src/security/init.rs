@@ -4,12 +4,13 @@ use std::net::IpAddr;
 use std::path::Path;
 
 use base::config::properties;
+use terminal::console::Console;
+use terminal::failure::{Result, usage};
+use terminal::flags::{Arguments, Flags, value};
+use terminal::tool::Tool;
 
 use super::bundle::{ADMIN_FILE, Bundle};
-use crate::console::Console;
-use crate::failure::{Result, usage};
-use crate::flags::{Arguments, Flags, value};
-use crate::tools::{SystemRandom, Tool};
+use crate::random::SystemRandom;
 
 pub(super) const TOOL: Tool = Tool {
     name: "ottla security init",

@@ -16,8 +16,7 @@ use rcgen::{
 };
 use security::jaas::quote;
 use security::sasl::Mechanism;
-
-use crate::failure::{Result, failed};
+use terminal::failure::{Result, failed};
 
 /// The client file for Java and Ottla.
 pub(crate) const ADMIN_FILE: &str = "admin.properties";
@@ -110,7 +109,7 @@ impl Bundle {
         if !path.exists() {
             create_file(&path, &contents()?, name != "ca.pem")?;
         }
-        crate::configuration::read_text(&self.path(name))
+        terminal::configuration::read_text(&self.path(name))
             .or_else(|error| failed(format!("cannot read {}: {error}", path.display())))
     }
 
@@ -154,7 +153,8 @@ fn parameters(name: &str, hosts: &[&str], days: u32) -> Result<CertificateParams
         CertificateParams::new(hosts.iter().copied().map(str::to_owned).collect::<Vec<_>>())?;
     parameters.distinguished_name = DistinguishedName::new();
     parameters.distinguished_name.push(DnType::CommonName, name);
-    let now = rcgen::date_time_ymd(1970, 1, 1) + Duration::from_millis(crate::time::now_ms().unsigned_abs());
+    let now =
+        rcgen::date_time_ymd(1970, 1, 1) + Duration::from_millis(terminal::time::now_ms().unsigned_abs());
     (parameters.not_before, parameters.not_after) = (now - DAY, now + DAY * days);
     Ok(parameters)
 }

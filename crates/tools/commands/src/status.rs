@@ -6,21 +6,20 @@ use std::time::Duration;
 use base::ids::NodeId;
 use client::admin::Health;
 use client::{Admin, TopicPartition};
+use terminal::configuration::{BOOTSTRAP, COMMAND_CONFIG, block_on, client_options};
+use terminal::console::Console;
+use terminal::failure::{Failure, Result, usage};
+use terminal::flags::{Arguments, Flags, letter};
+use terminal::reach::connect;
+use terminal::tool::{Tool, run_tool};
 use tokio::time::timeout;
 
-use crate::configuration::{BOOTSTRAP, COMMAND_CONFIG, block_on, client_options};
-use crate::console::Console;
-use crate::failure::{Failure, Result, usage};
-use crate::flags::{Arguments, Flags, letter};
-use crate::reach::connect;
-use crate::tools::Tool;
-
 /// `ottla status`. Its exit code is that of the cluster's health.
-pub(crate) const TOOL: Tool = Tool {
+const TOOL: Tool = Tool {
     name: "status",
     about: "Shows a one-screen cluster summary, health first; exits with 0 if the cluster is healthy.",
     flags: Flags::asking_nothing(&[letter('b', BOOTSTRAP), COMMAND_CONFIG]),
-    run,
+    run: show,
 };
 
 /// Partitions without all of their replicas that are shown one by one.
@@ -44,7 +43,12 @@ struct Facts {
     cluster: Health,
 }
 
-fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
+/// Runs `ottla status …` and returns the exit code.
+pub fn run(arguments: &[String], console: &mut Console) -> u8 {
+    run_tool(&TOOL, arguments, console)
+}
+
+fn show(arguments: &Arguments, console: &mut Console) -> Result<()> {
     // Ignoring a misplaced address would report the health of another cluster.
     if let Some(word) = arguments.words.first() {
         return usage(format!("Unexpected argument '{word}'. Name the cluster with --bootstrap-server."));

@@ -28,7 +28,7 @@ const PAUSE: Duration = Duration::from_millis(200);
 ///
 /// # Errors
 /// Those of [`reach`], and what the client says.
-pub(crate) async fn connect(mut options: Secured, console: &mut Console) -> Result<Admin> {
+pub async fn connect(mut options: Secured, console: &mut Console) -> Result<Admin> {
     reach(&mut options, console).await?;
     Ok(options.admin().await?)
 }
@@ -37,7 +37,7 @@ pub(crate) async fn connect(mut options: Secured, console: &mut Console) -> Resu
 ///
 /// # Errors
 /// Those of [`connect`]; brokers and controllers are named.
-pub(crate) async fn connect_as_told(
+pub async fn connect_as_told(
     arguments: &Arguments,
     mut options: Secured,
     console: &mut Console,
@@ -57,7 +57,7 @@ pub(crate) async fn connect_as_told(
 ///
 /// # Errors
 /// All of them refuse for five seconds, or none of the names is one.
-pub(crate) async fn reach(options: &mut ClientOptions, console: &mut Console) -> Result<()> {
+pub async fn reach(options: &mut ClientOptions, console: &mut Console) -> Result<()> {
     assume_server(options, console);
     let patience = PATIENCE.min(options.api_timeout);
     wait_for(&options.bootstrap_servers, patience, console).await

@@ -6,10 +6,9 @@ use std::path::Path;
 use connect::files::read_connector;
 use connect::herder::judge;
 use connect::{Providers, Validation};
-
-use crate::configuration::block_on;
-use crate::console::Console;
-use crate::failure::{Failure, Result, usage};
+use terminal::configuration::block_on;
+use terminal::console::Console;
+use terminal::failure::{Failure, Result, usage};
 
 pub(super) fn run(files: &[String], console: &mut Console) -> Result<()> {
     if files.is_empty() {

@@ -6,10 +6,9 @@ use std::time::Duration;
 use connect::Providers;
 use connect::files::read_connector;
 use connect::preview::{PreviewOptions, preview};
-
-use crate::configuration::block_on;
-use crate::console::Console;
-use crate::failure::{Failure, Result, usage};
+use terminal::configuration::block_on;
+use terminal::console::Console;
+use terminal::failure::{Failure, Result, usage};
 
 pub(super) fn run(arguments: &[String], console: &mut Console) -> Result<()> {
     let mut options = PreviewOptions {

@@ -15,17 +15,16 @@ use std::time::Duration;
 
 use base::config::{Properties, properties};
 use base::uuid::Uuid;
-use demos::{NODE, TO_CONTROLLER};
 use metadata::format::draw_id;
 use rustix::process::{Pid, Signal, kill_process};
+use terminal::console::Console;
+use terminal::failure::{Failure, Result, failed};
 use tokio::time::sleep;
 
 use super::control::{Order, Told};
-use crate::console::Console;
-use crate::failure::{Failure, Result, failed};
-use crate::run_on;
-use crate::security_command::bundle::{Bundle, create_file};
-use crate::tools::SystemRandom;
+use super::{NODE, RunTool, TO_CONTROLLER};
+use crate::random::SystemRandom;
+use crate::security::bundle::{Bundle, create_file};
 
 /// How many nodes there are when nothing is said.
 const NODES: u16 = 3;
@@ -34,7 +33,8 @@ const CONTROLLERS: u16 = 3;
 /// The directory of a secured cluster's keys and client files.
 pub(super) const SECURITY: &str = "security";
 
-pub(crate) struct Nodes {
+/// The node processes of a local cluster.
+pub struct Nodes {
     dir: PathBuf,
     nodes: Vec<Node>,
 }
@@ -99,7 +99,8 @@ impl Node {
 
 impl Nodes {
     /// Writes and formats what is missing of `count` nodes, or of those that are there. New ones get these settings, too.
-    pub(crate) fn prepare(
+    pub fn prepare(
+        run_tool: RunTool,
         dir: &Path,
         count: Option<u16>,
         port: u16,
@@ -130,7 +131,7 @@ impl Nodes {
                 let text = configuration(dir, id, port, count, &quorum, settings, security.is_some());
                 create_file(&file, &(text + security.as_deref().unwrap_or_default()), security.is_some())?;
             }
-            format(&file, &cluster_id, quorum.first_voters(id, &cluster_id)?)?;
+            format(run_tool, &file, &cluster_id, quorum.first_voters(id, &cluster_id)?)?;
             nodes.push(Node { id, port: port_of(&file)?, process: None });
         }
         Ok(Self { dir: dir.to_owned(), nodes })
@@ -145,12 +146,13 @@ impl Nodes {
     }
 
     /// Where clients find them.
-    pub(crate) fn servers(&self) -> String {
+    pub fn servers(&self) -> String {
         let address = |node: &Node| format!("127.0.0.1:{}", node.port);
         self.nodes.iter().map(address).collect::<Vec<_>>().join(",")
     }
 
-    pub(crate) fn start_all(&mut self) -> Result<()> {
+    /// Starts a process for each node.
+    pub fn start_all(&mut self) -> Result<()> {
         (0..self.nodes.len()).try_for_each(|place| self.start(place))
     }
 
@@ -169,7 +171,7 @@ impl Nodes {
     }
 
     /// kill -9 of a node, and its next start.
-    pub(crate) fn restart(&mut self, id: u16) -> Result<()> {
+    pub fn restart(&mut self, id: u16) -> Result<()> {
         self.carry_out(Order::Kill(id))?;
         self.carry_out(Order::Start(id)).map(drop)
     }
@@ -341,13 +343,13 @@ fn configuration(
     text
 }
 
-fn format(file: &Path, cluster_id: &str, first_voters: Vec<String>) -> Result<()> {
+fn format(run_tool: RunTool, file: &Path, cluster_id: &str, first_voters: Vec<String>) -> Result<()> {
     let arguments = ["format", "--ignore-formatted", "--cluster-id", cluster_id, "--config"];
     let mut arguments: Vec<String> = arguments.into_iter().map(str::to_owned).collect();
     arguments.push(file.display().to_string());
     arguments.extend(first_voters);
     let mut quiet = Console::new(std::io::empty(), std::io::sink(), std::io::stderr());
-    if run_on("kafka-storage", &arguments, &mut quiet) == 0 { Ok(()) } else { Err(Failure::Said) }
+    if run_tool("kafka-storage", &arguments, &mut quiet) == 0 { Ok(()) } else { Err(Failure::Said) }
 }
 
 fn given(file: &Path) -> Result<Properties> {

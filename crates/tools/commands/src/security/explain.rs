@@ -4,13 +4,12 @@ use security::Principal;
 use security::acl::{
     AclFilter, AclIndex, CLUSTER, Decision, Operation, PatternType, Policy, ResourceType, Subject,
 };
-
-use crate::configuration::{BOOTSTRAP, COMMAND_CONFIG, block_on, client_options};
-use crate::console::Console;
-use crate::failure::{Failure, Result, usage};
-use crate::flags::{Arguments, Flags, value};
-use crate::reach::connect;
-use crate::tools::Tool;
+use terminal::configuration::{BOOTSTRAP, COMMAND_CONFIG, block_on, client_options};
+use terminal::console::Console;
+use terminal::failure::{Failure, Result, usage};
+use terminal::flags::{Arguments, Flags, value};
+use terminal::reach::connect;
+use terminal::tool::Tool;
 
 pub(super) const TOOL: Tool = Tool {
     name: "ottla security explain",
