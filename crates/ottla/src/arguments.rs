@@ -4,41 +4,57 @@ use std::path::Path;
 
 use base::text::nearest;
 
+/// Expands to the first text with the feature `services`, and otherwise to the second, if there is one.
+#[cfg(feature = "services")]
+macro_rules! by_feature {
+    ($with:literal $(, $without:literal)?) => {
+        $with
+    };
+}
+#[cfg(not(feature = "services"))]
+macro_rules! by_feature {
+    ($with:literal $(, $without:literal)?) => { concat!($($without)?) };
+}
+
 /// Printed by `ottla --help`.
-pub const USAGE: &str = "\
-Ottla: Apache Kafka in one binary.
-
-Servers:
-  ottla                                  start a broker, schema registry, Connect, SQL and the console, with data in ./ottla-data
-  ottla server [FILE] [OPTIONS]          start a node from server.properties or, without FILE, from KAFKA_* variables
-      --override NAME=VALUE              set a config; may be repeated
-      --print-config                     print the configuration, passwords included, and exit
-  ottla cluster [NUMBER]                 start a local cluster; see ottla cluster --help
-  ottla connect [FILE ...]               start a node with Kafka Connect and run the connectors in these files
-  ottla connect-standalone ...           start a Connect worker, like connect-standalone.sh; also connect-distributed
-  ottla registry [FILE | HOST:PORT]      start only a schema registry; --listen HOST:PORT, --set NAME=VALUE
-  ottla console | proxy [FILE]           start only the web console or the REST proxy; see --help of each
-  ottla kafka-server-start [-daemon] FILE [--override NAME=VALUE]...
-  ottla kafka-server-stop [--node-id=ID] [--process-role=ROLES]
-
-Tools:
-  ottla topic | group | queue | produce | consume | schema | connector | user | acl | profile | completion ...
-                                         work with a cluster; see --help of each
-  ottla cluster balance | decommission | replicate
-                                         move replicas between brokers; see --help of each
-  ottla cluster tiers [TOPIC ...]        show what is in tiered storage and what is local
-  ottla restore FILE                     rebuild an empty cluster from the tiered storage that server.properties names
-  ottla status                           show a cluster's health; --bootstrap-server HOST:PORT
-  ottla sql                              open the SQL prompt; see ottla sql --help
-  ottla connect validate FILE ...        validate connector configurations
-  ottla connect preview FILE             show the first records that a connector would produce
-  ottla connect new source|sink DIR      generate a connector in Python, or with --rust in Rust
-  ottla security init | explain          create certificates and an admin user; show which ACL decides
-  ottla kafka-topics ...                 run a Kafka command-line tool; `ottla tools` lists them
-  ottla install-aliases DIR              create links in DIR named like Kafka's scripts, with and without .sh
-  ottla demo meters | invoices | rides | orders | spam | pipeline | shop | jobs
-                                         run an example that verifies its results, also across kill -9
-  ottla --version | --help";
+#[rustfmt::skip]
+pub const USAGE: &str = concat!(
+               "Ottla: Apache Kafka in one binary.\n",
+               "\n",
+               "Servers:\n",
+    by_feature!("  ottla                                  start a broker, schema registry, Connect, SQL and the console, with data in ./ottla-data\n",
+                "  ottla                                  start a broker, with data in ./ottla-data\n"),
+               "  ottla server [FILE] [OPTIONS]          start a node from server.properties or, without FILE, from KAFKA_* variables\n",
+               "      --override NAME=VALUE              set a config; may be repeated\n",
+               "      --print-config                     print the configuration, passwords included, and exit\n",
+               "  ottla cluster [NUMBER]                 start a local cluster; see ottla cluster --help\n",
+    by_feature!("  ottla connect [FILE ...]               start a node with Kafka Connect and run the connectors in these files\n"),
+    by_feature!("  ottla connect-standalone ...           start a Connect worker, like connect-standalone.sh; also connect-distributed\n"),
+    by_feature!("  ottla registry [FILE | HOST:PORT]      start only a schema registry; --listen HOST:PORT, --set NAME=VALUE\n"),
+    by_feature!("  ottla console | proxy [FILE]           start only the web console or the REST proxy; see --help of each\n"),
+               "  ottla kafka-server-start [-daemon] FILE [--override NAME=VALUE]...\n",
+               "  ottla kafka-server-stop [--node-id=ID] [--process-role=ROLES]\n",
+               "\n",
+               "Tools:\n",
+    by_feature!("  ottla topic | group | queue | produce | consume | schema | connector | user | acl | profile | completion ...\n",
+                "  ottla topic | group | queue | produce | consume | user | acl | profile | completion ...\n"),
+               "                                         work with a cluster; see --help of each\n",
+               "  ottla cluster balance | decommission | replicate\n",
+               "                                         move replicas between brokers; see --help of each\n",
+               "  ottla cluster tiers [TOPIC ...]        show what is in tiered storage and what is local\n",
+               "  ottla restore FILE                     rebuild an empty cluster from the tiered storage that server.properties names\n",
+               "  ottla status                           show a cluster's health; --bootstrap-server HOST:PORT\n",
+    by_feature!("  ottla sql                              open the SQL prompt; see ottla sql --help\n"),
+    by_feature!("  ottla connect validate FILE ...        validate connector configurations\n"),
+    by_feature!("  ottla connect preview FILE             show the first records that a connector would produce\n"),
+    by_feature!("  ottla connect new source|sink DIR      generate a connector in Python, or with --rust in Rust\n"),
+               "  ottla security init | explain          create certificates and an admin user; show which ACL decides\n",
+               "  ottla kafka-topics ...                 run a Kafka command-line tool; `ottla tools` lists them\n",
+               "  ottla install-aliases DIR              create links in DIR named like Kafka's scripts, with and without .sh\n",
+    by_feature!("  ottla demo meters | invoices | rides | orders | spam | pipeline | shop | jobs\n"),
+    by_feature!("                                         run an example that verifies its results, also across kill -9\n"),
+               "  ottla --version | --help",
+);
 
 const PRINT_CONFIG: &str = "--print-config";
 
@@ -69,6 +85,8 @@ pub enum Command {
     Server(ServerArguments),
     /// Run a node in the background.
     Daemon(ServerArguments),
+    /// Run a node of a local cluster or a demo from this file, until standard input ends.
+    ChildNode(String),
     /// Print a node's configuration.
     PrintConfig(ServerArguments),
     /// Stop running nodes.
@@ -179,8 +197,15 @@ impl Command {
                 Ok(Self::Commands(arguments[1..].to_vec()))
             }
             "cluster" => Ok(Self::Cluster(rest.to_vec())),
-            "demo" => Ok(Self::Demo(rest.to_vec())),
-            "registry" if rest.iter().any(|flag| flag == "--help" || flag == "-h") => Ok(Self::Help),
+            "demo" => match rest {
+                [word, file] if word == commands::cluster::NODE => Ok(Self::ChildNode(file.clone())),
+                _ => Ok(Self::Demo(rest.to_vec())),
+            },
+            "registry"
+                if cfg!(feature = "services") && rest.iter().any(|flag| flag == "--help" || flag == "-h") =>
+            {
+                Ok(Self::Help)
+            }
             "registry" => Ok(Self::Registry(rest.to_vec())),
             name if commands::NAMES.contains(&name) => Ok(Self::Commands(arguments[1..].to_vec())),
             "sql" => Ok(Self::Sql(rest.to_vec())),

@@ -11,25 +11,35 @@
 //! ottla kafka-topics …           each of Kafka's tools; also under its own name: kafka-topics.sh …
 //! ottla install-aliases DIR      makes those names
 //! ```
+//! Without the feature `services` it has the broker and its tools only, and refuses the other commands.
 
 #![expect(unreachable_pub, reason = "a binary has no callers: pub says what a file shows to the others")]
 
 mod arguments;
+#[cfg(feature = "services")]
 mod connect;
+#[cfg(feature = "services")]
 mod demo;
 mod environment;
 mod node;
 mod server_scripts;
 mod services;
+#[cfg(feature = "services")]
 mod sql;
+#[cfg(not(feature = "services"))]
+mod without_services;
 
 use std::ffi::OsString;
-use std::io::Write;
+use std::io::{Read, Write};
 use std::os::unix::ffi::OsStrExt;
 use std::process::ExitCode;
 
 use arguments::{Command, ServerArguments};
 use base::text::decode;
+#[cfg(feature = "services")]
+use services::alone;
+#[cfg(not(feature = "services"))]
+use without_services::{alone, connect, demo, sql};
 
 fn main() -> ExitCode {
     service::panics::abort_by_default();
@@ -56,19 +66,29 @@ fn run(command: Command) -> ExitCode {
             ExitCode::SUCCESS
         }
         Command::Server(server) => node::run(&server),
+        Command::ChildNode(file) => {
+            std::thread::spawn(end_with_parent);
+            node::run(&ServerArguments { file: Some(file), ..ServerArguments::default() })
+        }
         Command::Cluster(arguments) => {
             ExitCode::from(cli::cluster::run_with(&arguments, &services::beside_cluster))
         }
         Command::Daemon(server) => exit_code(server_scripts::start_daemon(&server)),
         Command::Stop(filter) => exit_code(server_scripts::stop(&filter)),
         Command::PrintConfig(server) => exit_code(print_config(&server)),
-        Command::Registry(arguments) => exit_code(services::alone::registry(&arguments)),
+        Command::Registry(arguments) => exit_code(alone::registry(&arguments)),
         Command::Connect { name, arguments } => connect::run(&name, &arguments),
-        Command::Commands(arguments) => commands::run(&arguments, services::alone::web),
+        Command::Commands(arguments) => commands::run(&arguments, alone::web),
         Command::Sql(arguments) => sql::run(&arguments),
         Command::Demo(arguments) => demo::run(&arguments),
         Command::Tool { name, arguments } => ExitCode::from(cli::run(&name, &arguments)),
     }
+}
+
+/// Exits when standard input ends, which it does even if the parent process is killed.
+fn end_with_parent() {
+    let _ = std::io::stdin().read_to_end(&mut Vec::new());
+    std::process::exit(1);
 }
 
 fn print_config(server: &ServerArguments) -> Result<(), String> {

@@ -1,13 +1,23 @@
 //! The schema registry, Connect, SQL, the REST proxy and the console beside a node or a cluster, each under its own supervisor.
 //!
 //! Invariant: services use the broker as any client does, and stop before it.
+//!
+//! Without the feature `services` there is only the balancer, and the settings of the others are errors.
 
+#![cfg_attr(not(feature = "services"), expect(dead_code, reason = "the services use these helpers"))]
+
+#[cfg(feature = "services")]
 pub mod alone;
 mod balancer;
+#[cfg(feature = "services")]
 mod connect;
+#[cfg(feature = "services")]
 mod registry;
+#[cfg(feature = "services")]
 mod routes;
+#[cfg(feature = "services")]
 mod sql;
+#[cfg(feature = "services")]
 pub mod web;
 
 use std::net::{SocketAddr, TcpListener};
@@ -39,7 +49,10 @@ pub struct Kind {
 type Build = fn(&Context, Properties, Access) -> Result<Box<dyn Service>, String>;
 
 /// In start order: each may use those before it.
+#[cfg(feature = "services")]
 const KINDS: [&Kind; 5] = [&registry::KIND, &connect::KIND, &sql::KIND, &web::PROXY, &web::CONSOLE];
+#[cfg(not(feature = "services"))]
+const KINDS: [&Kind; 0] = [];
 
 /// Which services run, and their settings: `ottla.services` and `ottla.SERVICE.NAME`.
 #[derive(Default)]
@@ -54,8 +67,10 @@ impl Plan {
     /// Removes the settings of services from those of a node.
     ///
     /// # Errors
-    /// An unknown service.
+    /// An unknown service, or one that this build lacks.
     pub fn take(properties: &mut Properties, all_by_default: bool) -> Result<Self, String> {
+        #[cfg(not(feature = "services"))]
+        crate::without_services::refuse_settings(properties)?;
         let named = properties
             .remove("ottla.services")
             .unwrap_or_else(|| if all_by_default { "all" } else { "" }.to_owned())
@@ -87,6 +102,7 @@ impl Plan {
     }
 
     /// Enables Connect with these additional settings.
+    #[cfg(feature = "services")]
     pub fn add_connect(&mut self, properties: Properties) {
         match self.services.iter_mut().find(|(kind, _)| kind.name == connect::KIND.name) {
             Some((_, own)) => own.extend(properties),
@@ -99,6 +115,14 @@ impl Plan {
 pub fn take_prefixed(properties: &mut Properties, prefix: &str) -> Properties {
     let taken = properties.extract_if(.., |name, _| name.starts_with(prefix));
     taken.map(|(name, value)| (name[prefix.len()..].to_owned(), value)).collect()
+}
+
+/// Whether the service can run without giving its users the permissions of someone else. Its own `login` or `security.protocol` decides.
+fn can_identify_users(context: &Context, own: &Properties) -> bool {
+    let protocol = context.user_client.get("security.protocol").map_or("PLAINTEXT", |name| name.trim());
+    ["login", "security.protocol", "client.security.protocol"].iter().any(|name| own.contains_key(*name))
+        || protocol.to_uppercase().starts_with("SASL_")
+        || (protocol.eq_ignore_ascii_case("PLAINTEXT") && context.users.is_none())
 }
 
 /// The listener settings of services that use Confluent's names.
@@ -258,7 +282,7 @@ impl Services {
             supervisors: Vec::new(),
         };
         for (kind, properties) in plan.services {
-            if kind.acts_as_user && !web::can_identify_users(&services.context, &properties) {
+            if kind.acts_as_user && !can_identify_users(&services.context, &properties) {
                 tracing::warn!(
                     "{} is not started: the cluster is secured and has no SASL listener for its users to log in to",
                     kind.title

@@ -23,14 +23,6 @@ pub const CONSOLE: Kind = Kind {
 };
 pub const PROXY: Kind = Kind { name: "proxy", title: "REST proxy", port: 8082, build: proxy, ..CONSOLE };
 
-/// Whether the service can run without giving its users the permissions of someone else. Its own `login` or `security.protocol` decides.
-pub(super) fn can_identify_users(context: &Context, own: &Properties) -> bool {
-    let protocol = context.user_client.get("security.protocol").map_or("PLAINTEXT", |name| name.trim());
-    ["login", "security.protocol", "client.security.protocol"].iter().any(|name| own.contains_key(*name))
-        || protocol.to_uppercase().starts_with("SASL_")
-        || (protocol.eq_ignore_ascii_case("PLAINTEXT") && context.users.is_none())
-}
-
 fn console(context: &Context, properties: Properties, access: Access) -> Result<Box<dyn Service>, String> {
     let options = options(&CONSOLE, context, properties, webconsole::Options::take)?;
     Ok(routes::service(access, move || ready(Ok(webconsole::router(options.clone())))))

@@ -65,6 +65,11 @@ impl Error {
     }
 }
 
+/// Returns the error for a command, flag or setting that a build without the Cargo feature `services` lacks.
+pub fn needs_services(what: impl std::fmt::Display) -> Error {
+    Error::invalid(format!("{what} needs the Cargo feature `services`, which this build does not have."))
+}
+
 impl From<client::Error> for Error {
     fn from(error: client::Error) -> Self {
         let kind = match error.code() {
@@ -90,6 +95,7 @@ impl From<client::Error> for Error {
     }
 }
 
+#[cfg(feature = "services")]
 impl From<formats::Error> for Error {
     fn from(error: formats::Error) -> Self {
         let kind = match error {

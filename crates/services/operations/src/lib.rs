@@ -7,13 +7,17 @@
 pub mod access;
 pub mod balance;
 pub mod cluster;
+#[cfg(feature = "services")]
 pub mod connectors;
 mod error;
 pub mod groups;
+#[cfg(feature = "services")]
 pub mod lineage;
+#[cfg(feature = "services")]
 pub mod queries;
 pub mod queues;
 pub mod records;
+#[cfg(feature = "services")]
 pub mod schemas;
 mod session;
 pub mod snapshot;
@@ -21,5 +25,5 @@ pub mod tiers;
 pub mod time;
 pub mod topics;
 
-pub use error::{Error, ErrorKind, Result};
+pub use error::{Error, ErrorKind, Result, needs_services};
 pub use session::{Service, Session, Target, resolve_providers, take_flag};

@@ -3,11 +3,18 @@
 mod decode;
 mod encode;
 pub mod export;
+#[cfg(feature = "services")]
 pub mod files;
+#[cfg(feature = "services")]
+mod filter;
 mod reader;
+#[cfg(feature = "services")]
+mod registry;
 mod scan;
 mod search;
 mod watch;
+#[cfg(not(feature = "services"))]
+mod without_services;
 mod write;
 
 use std::collections::{BTreeMap, HashMap};
@@ -19,6 +26,8 @@ pub use encode::Encoder;
 pub(crate) use reader::Reader;
 pub use reader::Span;
 pub use scan::{Query, Scan, Start};
+#[cfg(not(feature = "services"))]
+use without_services::{filter, registry};
 pub use write::{Writer, replay};
 
 use crate::snapshot::Topic;

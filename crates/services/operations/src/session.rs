@@ -1,21 +1,20 @@
 //! Connections to a cluster and its HTTP services, as one principal.
 
-use std::sync::OnceLock;
+#[cfg(feature = "services")]
+mod http;
+
 use std::time::Duration;
 
 use base::config::Properties;
 use client::{Admin, ClientOptions, Producer, Secured, Security};
-use formats::RegistryClient;
-use serde_json::Value as Json;
-use service::http::{self, Method, Response};
 use tokio::sync::OnceCell;
 
-use crate::{Error, ErrorKind, Result};
+use crate::{Error, ErrorKind, Result, needs_services};
+#[cfg(feature = "services")]
+pub(crate) use http::{items, segment};
 
 /// A person waits for these operations, so they give up sooner than Kafka's 60 s.
 const API_TIMEOUT: Duration = Duration::from_secs(30);
-const HTTP_TIMEOUT: Duration = Duration::from_secs(90);
-const RESPONSE_MAX: usize = 64 << 20;
 /// The cluster's `max.message.bytes` decides, not the client.
 const RECORD_MAX: usize = 100 << 20;
 const USER_INFO: &str = "basic.auth.user.info";
@@ -40,14 +39,11 @@ impl Service {
     pub fn setting(self) -> &'static str {
         ["schema.registry.url", "connect.url", "sql.url"][self as usize]
     }
-
-    fn title(self) -> &'static str {
-        ["The schema registry", "Kafka Connect", "The SQL server"][self as usize]
-    }
 }
 
 /// Where a cluster and its services are, and the credentials for them.
 #[derive(Clone)]
+#[cfg_attr(not(feature = "services"), expect(dead_code, reason = "only HTTP requests read `credential`"))]
 pub struct Target {
     kafka: Secured,
     urls: [Option<String>; 3],
@@ -56,6 +52,7 @@ pub struct Target {
 
 /// What the HTTP services receive.
 #[derive(Clone)]
+#[cfg_attr(not(feature = "services"), expect(dead_code, reason = "only HTTP requests read it"))]
 enum Credential {
     /// `user:password`.
     Basic(String),
@@ -82,6 +79,13 @@ impl Target {
                 properties.remove(&name);
             }
         }
+        let mut for_services = Service::ALL.map(Service::setting).into_iter().chain([USER_INFO]);
+        if !cfg!(feature = "services")
+            && let Some(name) =
+                for_services.find(|name| properties.get(*name).is_some_and(|value| !value.trim().is_empty()))
+        {
+            return Err(needs_services(name));
+        }
         let urls = Service::ALL.map(|service| {
             let url = properties.remove(service.setting()).filter(|url| !url.trim().is_empty())?;
             let url = url.trim().trim_end_matches('/');
@@ -98,17 +102,6 @@ impl Target {
     /// The URL of a service, if there is one.
     pub fn url(&self, service: Service) -> Option<&str> {
         self.urls[service as usize].as_deref()
-    }
-
-    fn trust(&self, service: Service) -> impl Iterator<Item = (String, String)> {
-        let is_https = self.url(service).is_some_and(|url| url.starts_with("https:"));
-        let is_trust = move |name: &str| {
-            is_https
-                && ["ssl.truststore.", "ssl.ca.", "ssl.endpoint."]
-                    .iter()
-                    .any(|prefix| name.starts_with(prefix))
-        };
-        self.kafka.security.properties().clone().into_iter().filter(move |(name, _)| is_trust(name))
     }
 
     /// The `security.protocol`, in upper case.
@@ -212,14 +205,19 @@ impl Target {
 pub struct Session {
     target: Target,
     admin: OnceCell<Admin>,
-    http: [OnceLock<Result<http::Client>>; 3],
-    registry: OnceLock<Result<RegistryClient>>,
+    #[cfg(feature = "services")]
+    clients: http::Clients,
 }
 
 impl Session {
     /// Creates a session without connecting.
     pub fn new(target: Target) -> Self {
-        Self { target, admin: OnceCell::new(), http: Default::default(), registry: OnceLock::new() }
+        Self {
+            target,
+            admin: OnceCell::new(),
+            #[cfg(feature = "services")]
+            clients: http::Clients::default(),
+        }
     }
 
     /// What it connects to.
@@ -245,116 +243,6 @@ impl Session {
         (options.max_block, options.linger) = (2 * API_TIMEOUT, Duration::from_millis(1));
         Ok(options.build().await?)
     }
-
-    /// Returns the client that caches schemas.
-    ///
-    /// # Errors
-    /// No registry is configured.
-    pub fn registry(&self) -> Result<RegistryClient> {
-        let create = || {
-            let url = ("url".to_owned(), self.url(Service::Registry)?.to_owned());
-            let user = self.target.credential.clone().map(|credential| match credential {
-                Credential::Basic(user) => (USER_INFO.to_owned(), user),
-                Credential::Bearer(token) => ("bearer.auth.token".to_owned(), token),
-            });
-            let trust = self
-                .target
-                .trust(Service::Registry)
-                .map(|(name, value)| (format!("schema.registry.{name}"), value));
-            Ok(RegistryClient::from_properties(&trust.chain([url]).chain(user).collect())?
-                .retry_for(Duration::ZERO))
-        };
-        self.registry.get_or_init(create).clone()
-    }
-
-    fn url(&self, service: Service) -> Result<&str> {
-        self.target.url(service).ok_or_else(|| {
-            Error::new(
-                ErrorKind::Unavailable,
-                format!("{} is not configured. Set {}.", service.title(), service.setting()),
-            )
-        })
-    }
-
-    /// Sends a request to a service and returns a successful response, whose body may be a stream.
-    pub(crate) async fn send(
-        &self,
-        service: Service,
-        method: Method,
-        path: &str,
-        body: Option<&Json>,
-    ) -> Result<Response> {
-        let unavailable = |why: String| {
-            Error::new(ErrorKind::Unavailable, format!("{} does not respond: {why}", service.title()))
-        };
-        let url = self.url(service)?.split(',').next().unwrap_or_default();
-        let client = self.http[service as usize].get_or_init(|| {
-            match self.target.trust(service).collect::<Properties>() {
-                trust if trust.is_empty() => Ok(http::client()),
-                trust => http::client_for(&http::Settings::new(trust))
-                    .map_err(|error| Error::invalid(error.to_string())),
-            }
-        });
-        let mut request = client.clone()?.request(method, format!("{url}{path}"));
-        match &self.target.credential {
-            Some(Credential::Basic(info)) if let Some((user, password)) = info.split_once(':') => {
-                request = request.basic_auth(user, Some(password));
-            }
-            Some(Credential::Bearer(token)) => request = request.bearer_auth(token),
-            _ => {}
-        }
-        if let Some(body) = body {
-            request = request.header("content-type", "application/json").body(body.to_string());
-        }
-        let response = tokio::time::timeout(HTTP_TIMEOUT, request.send())
-            .await
-            .map_err(|error| unavailable(error.to_string()))?;
-        let response = response.map_err(|error| unavailable(http::describe(error)))?;
-        let status = response.status();
-        let kind = match status.as_u16() {
-            200..300 => return Ok(response),
-            // The Kafka login is still valid, so this is no reason to end it.
-            401 | 403 => ErrorKind::Denied,
-            404 => ErrorKind::NotFound,
-            409 => ErrorKind::Conflict,
-            400..500 => ErrorKind::Invalid,
-            _ => ErrorKind::Unavailable,
-        };
-        let body: Json =
-            serde_json::from_slice(&http::read_body(response, RESPONSE_MAX).await.unwrap_or_default())
-                .unwrap_or_default();
-        Err(Error::new(
-            kind,
-            body["message"]
-                .as_str()
-                .map_or_else(|| format!("{} responds with {status}", service.title()), str::to_owned),
-        ))
-    }
-
-    /// Sends a request to a service and returns the response's JSON, or null if it has no body.
-    pub(crate) async fn call(
-        &self,
-        service: Service,
-        method: Method,
-        path: &str,
-        body: Option<&Json>,
-    ) -> Result<Json> {
-        let invalid = |why: String| {
-            Error::new(ErrorKind::Unavailable, format!("{} sent an invalid response: {why}", service.title()))
-        };
-        let body = http::read_body(self.send(service, method, path, body).await?, RESPONSE_MAX)
-            .await
-            .map_err(invalid)?;
-        if body.is_empty() {
-            Ok(Json::Null)
-        } else {
-            serde_json::from_slice(&body).map_err(|error| invalid(error.to_string()))
-        }
-    }
-
-    pub(crate) async fn get(&self, service: Service, path: &str) -> Result<Json> {
-        self.call(service, Method::GET, path, None).await
-    }
 }
 
 /// Takes a boolean setting out of `properties`.
@@ -370,19 +258,6 @@ pub fn take_flag(properties: &mut Properties, name: &str) -> Result<Option<bool>
             .map_err(|_| Error::invalid(format!("{name} must be true or false, not '{value}'")))
     };
     properties.remove(name).map(parse).transpose()
-}
-
-/// Encodes a name as one segment of a URL's path.
-pub(crate) fn segment(name: &str) -> Result<String> {
-    if ["", ".", ".."].contains(&name) {
-        return Err(Error::invalid(format!("'{name}' is not a valid name.")));
-    }
-    Ok(http::encode_segment(name))
-}
-
-/// The items of a JSON array, or none if it is something else.
-pub(crate) fn items(array: &Json) -> &[Json] {
-    array.as_array().map_or(&[], Vec::as_slice)
 }
 
 /// Replaces the references to config providers in a properties file.

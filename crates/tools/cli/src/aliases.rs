@@ -3,9 +3,8 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use crate::connect;
 use crate::console::Console;
-use crate::tools;
+use crate::{WORKERS, tools};
 
 /// Scripts that the `ottla` binary implements itself.
 const SERVER_SCRIPTS: [&str; 2] = ["kafka-server-start", "kafka-server-stop"];
@@ -19,8 +18,8 @@ pub fn install_aliases(directory: &Path) -> io::Result<Vec<PathBuf>> {
     let program = std::env::current_exe()?;
     std::fs::create_dir_all(directory)?;
     let mut made = Vec::new();
-    let workers = connect::WORKERS.iter().map(|(name, _)| name);
-    let names = tools::ALL.iter().map(|tool| &tool.name).chain(workers).chain(&SERVER_SCRIPTS);
+    let workers = WORKERS.iter().map(|(name, _)| name);
+    let names = tools::all().map(|tool| &tool.name).chain(workers).chain(&SERVER_SCRIPTS);
     for link in names.flat_map(|name| [directory.join(format!("{name}.sh")), directory.join(name)]) {
         match std::fs::symlink_metadata(&link) {
             Ok(found) if found.is_symlink() => std::fs::remove_file(&link)?,

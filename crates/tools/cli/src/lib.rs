@@ -11,18 +11,25 @@
 
 mod aliases;
 pub mod cluster;
+#[cfg(feature = "services")]
 pub mod demo;
 mod statistics;
 mod tools;
 
 pub use aliases::install_aliases;
+#[cfg(feature = "services")]
 pub use commands::connect;
 pub use console::Console;
 
 use base::text::nearest;
+#[cfg(feature = "services")]
+use connect::WORKERS;
 use hints::hinted;
 use terminal::tool::run_tool;
 use terminal::{configuration, console, failure, flags, hints, progress, reach, time};
+
+#[cfg(not(feature = "services"))]
+const WORKERS: &[(&str, &str)] = &[];
 
 /// Runs the tool with this name (`kafka-topics`, with or without `.sh`), or one of ours: `install-aliases DIR`,
 /// `status` and `tools`.
@@ -36,10 +43,10 @@ pub fn run_on(name: &str, arguments: &[String], console: &mut Console) -> u8 {
     let code = match name {
         "install-aliases" => aliases::run(arguments, console),
         "tools" => {
-            for tool in tools::ALL {
+            for tool in tools::all() {
                 console.line(format_args!("{:<36}{}", tool.name, tool.about));
             }
-            for (name, about) in connect::WORKERS {
+            for (name, about) in WORKERS {
                 console.line(format_args!("{name:<36}{about}"));
             }
             0
@@ -47,13 +54,17 @@ pub fn run_on(name: &str, arguments: &[String], console: &mut Console) -> u8 {
         "security" => commands::security::run(arguments, console),
         "status" => commands::status::run(arguments, console),
         name => match tools::find(name.strip_suffix(".sh").unwrap_or(name)) {
+            Some(tool) if !tools::is_built(tool) => {
+                console.error(format_args!("{}", commands::needs_services(tool.name)));
+                1
+            }
             Some(tool) => run_tool(tool, arguments, console),
             None => {
-                let near = nearest(name, tools::ALL.iter().map(|tool| tool.name));
+                let near = nearest(name, tools::all().map(|tool| tool.name));
                 let hint = near.map(|near| format!("is {near} meant?"));
                 console.error(format_args!("{}", hinted(format!("There is no tool {name}."), hint)));
                 console.error(format_args!("There are:"));
-                for tool in tools::ALL {
+                for tool in tools::all() {
                     console.error(format_args!("  {}", tool.name));
                 }
                 1

@@ -54,7 +54,7 @@ use commands::random::SystemRandom;
 use terminal::tool::Tool;
 
 /// All tools, by name.
-pub(crate) const ALL: &[Tool] = &[
+const ALL: &[Tool] = &[
     acls::TOOL,
     broker_api_versions::TOOL,
     client_metrics::TOOL,
@@ -96,6 +96,16 @@ pub(crate) const ALL: &[Tool] = &[
     verifiable_producer::TOOL,
     verifiable_share_consumer::TOOL,
 ];
+
+/// Returns the tools that this build has.
+pub(crate) fn all() -> impl Iterator<Item = &'static Tool> {
+    ALL.iter().filter(|tool| is_built(tool))
+}
+
+/// Returns false for a tool that needs the feature `services` in a build without it.
+pub(crate) fn is_built(tool: &Tool) -> bool {
+    cfg!(feature = "services") || !schema_console::NAMES.contains(&tool.name)
+}
 
 /// The tool with this name.
 pub(crate) fn find(name: &str) -> Option<&'static Tool> {

@@ -31,7 +31,7 @@ pub(crate) struct Command {
     #[arg(short, long)]
     key: Option<String>,
     /// Only records that meet a SQL condition, such as "amount > 100"
-    #[arg(short = 'w', long = "where", value_name = "CONDITION")]
+    #[arg(short = 'w', long = "where", value_name = "CONDITION", hide = !crate::HAS_SERVICES)]
     filter: Option<String>,
     /// Include open and aborted transactions
     #[arg(long)]

@@ -6,7 +6,9 @@
 
 mod access;
 pub mod cluster;
+#[cfg(feature = "services")]
 pub mod connect;
+#[cfg(feature = "services")]
 mod connector;
 mod consume;
 mod group;
@@ -16,17 +18,20 @@ mod profile;
 mod queue;
 #[doc(hidden)]
 pub mod random;
+#[cfg(feature = "services")]
 mod schema;
 pub mod security;
+#[cfg(feature = "services")]
+mod server;
 pub mod status;
 mod tiers;
 mod topic;
 
-use std::path::PathBuf;
 use std::process::ExitCode;
 
 use base::config::Properties;
-use clap::{Args, CommandFactory, Parser, Subcommand};
+use clap::{CommandFactory, Parser, Subcommand};
+pub use operations::needs_services;
 use operations::{Error, Result, Session};
 
 use crate::output::Output;
@@ -49,6 +54,12 @@ pub const NAMES: [&str; 14] = [
     "proxy",
     "restore",
 ];
+
+/// Those of [`NAMES`] that need the feature `services`.
+const SERVICE_NAMES: [&str; 4] = ["schema", "connector", "console", "proxy"];
+
+/// Whether the feature `services` is on. Flags that need it are hidden without it, and their use is an error.
+const HAS_SERVICES: bool = cfg!(feature = "services");
 
 /// The commands after `ottla cluster` that [`run`] takes. The others are for [`cluster::run`].
 pub const CLUSTER_COMMANDS: [&str; 4] = ["balance", "decommission", "replicate", "tiers"];
@@ -83,9 +94,11 @@ enum Command {
     /// Read, search, follow or export a topic
     Consume(consume::Command),
     /// Work with the schema registry
+    #[cfg(feature = "services")]
     #[command(subcommand)]
     Schema(schema::Command),
     /// Work with Kafka Connect
+    #[cfg(feature = "services")]
     #[command(subcommand)]
     Connector(connector::Command),
     /// Manage SCRAM users
@@ -100,15 +113,17 @@ enum Command {
     /// Print a completion script for a shell
     Completion { shell: clap_complete::Shell },
     /// Serve the web console for any Kafka cluster
+    #[cfg(feature = "services")]
     Console {
         #[command(flatten)]
-        server: Server,
+        server: server::Server,
         /// Refuse all changes
         #[arg(long)]
         read_only: bool,
     },
     /// Serve HTTP produce and consume for any Kafka cluster
-    Proxy(Server),
+    #[cfg(feature = "services")]
+    Proxy(server::Server),
     /// Rebuild topics, configs, ACLs, schemas and group offsets from tiered storage in an empty cluster
     Restore(tiers::RestoreCommand),
     /// Balance a cluster, decommission brokers, raise replication factors and inspect tiered storage
@@ -116,23 +131,19 @@ enum Command {
     Cluster(cluster::balance::Command),
 }
 
-#[derive(Args)]
-struct Server {
-    /// A properties file with its settings
-    file: Option<PathBuf>,
-    /// The address to listen on, such as 127.0.0.1:8000 or https://:8443
-    #[arg(long, value_name = "ADDRESS")]
-    listen: Option<String>,
-    /// Give everyone who can reach the port the credentials of this connection
-    #[arg(long)]
-    no_login: bool,
-}
-
 /// Runs a command line, without the program's name.
 pub fn run(arguments: &[String], serve: Serve) -> ExitCode {
+    if let Some(name) = arguments.first().filter(|name| !is_built(name)) {
+        eprintln!("ottla: {}", needs_services(format_args!("ottla {name}")));
+        return ExitCode::FAILURE;
+    }
     let cli = Cli::parse_from(["ottla"].into_iter().chain(arguments.iter().map(String::as_str)));
     // A filter is a tree that may be deep.
-    let thread = std::thread::Builder::new().stack_size(sql::STACK_BYTES).spawn(move || dispatch(cli, serve));
+    #[cfg(feature = "services")]
+    let stack_bytes = sql::STACK_BYTES;
+    #[cfg(not(feature = "services"))]
+    let stack_bytes = 8 << 20;
+    let thread = std::thread::Builder::new().stack_size(stack_bytes).spawn(move || dispatch(cli, serve));
     match thread
         .map_err(|error| Error::invalid(error.to_string()))
         .and_then(|thread| thread.join().expect("a panic ends the process"))
@@ -145,20 +156,17 @@ pub fn run(arguments: &[String], serve: Serve) -> ExitCode {
     }
 }
 
+fn is_built(name: &str) -> bool {
+    HAS_SERVICES || !SERVICE_NAMES.contains(&name)
+}
+
+#[cfg_attr(not(feature = "services"), expect(unused_variables, reason = "there is nothing to serve"))]
 fn dispatch(Cli { command, connection, output }: Cli, serve: Serve) -> Result<()> {
-    let start = |name, server: Server, read_only: bool| {
-        let flags = [
-            ("listeners", server.listen),
-            ("login", server.no_login.then(|| "false".to_owned())),
-            ("read.only", read_only.then(|| "true".to_owned())),
-        ];
-        let mut properties = connection.for_server(server.file.as_deref())?;
-        properties.extend(flags.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?))));
-        serve(name, properties).map_err(Error::invalid)
-    };
     match command {
-        Command::Console { server, read_only } => start("console", server, read_only),
-        Command::Proxy(server) => start("proxy", server, false),
+        #[cfg(feature = "services")]
+        Command::Console { server, read_only } => server.run("console", read_only, &connection, serve),
+        #[cfg(feature = "services")]
+        Command::Proxy(server) => server.run("proxy", false, &connection, serve),
         Command::Profile(command) => profile::run(command, &connection, &output),
         Command::Completion { shell } => {
             let mut script = Vec::new();
@@ -180,9 +188,13 @@ fn dispatch(Cli { command, connection, output }: Cli, serve: Serve) -> Result<()
 }
 
 async fn on_cluster(command: Command, session: &Session, output: &Output) -> Result<()> {
-    if !matches!(command, Command::Schema(_) | Command::Connector(_)) {
-        profile::check_reachable(session.target()).await?;
-    }
+    #[cfg(feature = "services")]
+    let command = match command {
+        Command::Schema(command) => return schema::run(command, session, output).await,
+        Command::Connector(command) => return connector::run(command, session, output).await,
+        command => command,
+    };
+    profile::check_reachable(session.target()).await?;
     match command {
         Command::Topic(command) => topic::run(command, session, output).await,
         Command::Group(command) => group::run(command, session, output).await,
@@ -191,13 +203,9 @@ async fn on_cluster(command: Command, session: &Session, output: &Output) -> Res
         Command::Restore(command) => tiers::restore(command, session, output).await,
         Command::Produce(command) => produce::run(command, session, output).await,
         Command::Consume(command) => consume::run(command, session, output).await,
-        Command::Schema(command) => schema::run(command, session, output).await,
-        Command::Connector(command) => connector::run(command, session, output).await,
         Command::User(command) => access::run_user(command, session, output).await,
         Command::Acl(command) => access::run_acl(command, session, output).await,
-        Command::Profile(_) | Command::Completion { .. } | Command::Console { .. } | Command::Proxy(_) => {
-            unreachable!("they need no session")
-        }
+        _ => unreachable!("the other commands need no broker"),
     }
 }
 
@@ -223,7 +231,10 @@ mod tests {
         let names = |command: &clap::Command| {
             command.get_subcommands().map(|one| one.get_name().to_owned()).collect::<Vec<_>>()
         };
-        assert_eq!(names(&Cli::command()), [&NAMES[..], &["cluster"]].concat());
+        assert_eq!(
+            names(&Cli::command()),
+            Vec::from_iter(NAMES.into_iter().filter(|name| is_built(name)).chain(["cluster"]))
+        );
         assert_eq!(names(Cli::command().find_subcommand("cluster").unwrap()), CLUSTER_COMMANDS);
     }
 }

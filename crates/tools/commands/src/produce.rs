@@ -1,17 +1,20 @@
 //! `ottla produce`.
 
-use std::io::{IsTerminal, Read};
-use std::path::{Path, PathBuf};
+#[cfg(feature = "services")]
+mod file;
+#[cfg(not(feature = "services"))]
+#[path = "produce/without_services.rs"]
+mod file;
+
+use std::io::IsTerminal;
 
 use clap::Args;
 use client::{Record, RecordHeader};
-use operations::records::files::{self, FILE_MAX, FileType};
 use operations::records::{Encoder, Format, Writer};
 use operations::{Error, Result, Session};
 use serde_json::json;
 use terminal::console::Console;
 
-use crate::io_error;
 use crate::output::Output;
 
 #[derive(Args)]
@@ -32,21 +35,8 @@ pub(crate) struct Command {
     /// The partition of all records
     #[arg(short, long)]
     partition: Option<i32>,
-    /// A CSV, Excel, JSON or text file, or an export; - is standard input
-    #[arg(short, long)]
-    file: Option<PathBuf>,
-    /// csv, excel, json or text [default: by name and content]
-    #[arg(long, value_name = "TYPE", requires = "file")]
-    file_type: Option<FileType>,
-    /// The sheet of a workbook
-    #[arg(long, requires = "file")]
-    sheet: Option<String>,
-    /// The encoding of a file that is not Unicode, such as windows-1251 or shift_jis
-    #[arg(long, value_name = "NAME", requires = "file")]
-    encoding: Option<String>,
-    /// The column or field that is the key
-    #[arg(long, value_name = "NAME", requires = "file")]
-    key_field: Option<String>,
+    #[command(flatten)]
+    file: file::FileFlags,
     /// How keys are encoded; like --value-format
     #[arg(long, value_name = "FORMAT", default_value = "auto")]
     key_format: Format,
@@ -73,15 +63,8 @@ pub(crate) async fn run(command: Command, session: &Session, output: &Output) ->
         }
     };
     let mut writer = Writer::new(session).await?;
-    if let Some(file) = &command.file {
-        let mut options = files::Options::default();
-        options.name = file.display().to_string();
-        (options.file_type, options.sheet, options.key_field) =
-            (command.file_type, command.sheet.clone(), command.key_field.clone());
-        options.encoding = command.encoding.clone();
-        options.formats = [command.key_format, command.value_format];
-        let (records, notes) = files::records(session, topic, &read(file)?, &options).await?;
-        notes.iter().for_each(|note| eprintln!("{note}"));
+    let formats = [command.key_format, command.value_format];
+    if let Some(records) = command.file.records(session, topic, formats).await? {
         let bar = terminal::progress::bar(records.len() as u64, "records");
         for record in records {
             writer.send(complete(record)).await?;
@@ -125,23 +108,4 @@ pub(crate) async fn run(command: Command, session: &Session, output: &Output) ->
         ),
         None => output.done(json!({"records": count}), &format!("Wrote {count} records to {topic}.")),
     }
-}
-
-/// Reads at most one byte more than the limit, which is enough for the file to be refused.
-fn read(path: &Path) -> Result<Vec<u8>> {
-    let input: Box<dyn Read> = if path == Path::new("-") {
-        Box::new(std::io::stdin())
-    } else {
-        Box::new(std::fs::File::open(path).map_err(io_error(path))?)
-    };
-    if std::fs::metadata(path).is_ok_and(|file| file.len() > FILE_MAX as u64) {
-        return Err(Error::invalid(format!(
-            "{} is larger than {} MiB; split it",
-            path.display(),
-            FILE_MAX >> 20
-        )));
-    }
-    let mut bytes = Vec::new();
-    input.take(FILE_MAX as u64 + 1).read_to_end(&mut bytes).map_err(io_error(path))?;
-    Ok(bytes)
 }

@@ -34,13 +34,13 @@ pub(crate) struct Connection {
     #[arg(long, value_name = "FILE", global = true)]
     command_config: Option<PathBuf>,
     /// The schema registry
-    #[arg(long, value_name = "URL", global = true)]
+    #[arg(long, value_name = "URL", global = true, hide = !crate::HAS_SERVICES)]
     registry_url: Option<String>,
     /// Kafka Connect
-    #[arg(long, value_name = "URL", global = true)]
+    #[arg(long, value_name = "URL", global = true, hide = !crate::HAS_SERVICES)]
     connect_url: Option<String>,
     /// The SQL server
-    #[arg(long, value_name = "URL", global = true)]
+    #[arg(long, value_name = "URL", global = true, hide = !crate::HAS_SERVICES)]
     sql_url: Option<String>,
     /// One setting, such as security.protocol=SASL_SSL
     #[arg(short = 'X', long = "set", value_name = "NAME=VALUE", global = true, value_parser = crate::pair)]
@@ -136,7 +136,9 @@ impl Connection {
             .get(SERVERS)
             .is_none_or(|servers| [LOCAL_SERVERS, "localhost:9092"].contains(&servers.as_str()))
         {
-            for (service, port) in LOCAL_SERVICES.into_iter().filter(|(_, port)| is_taken(*port)) {
+            for (service, port) in
+                LOCAL_SERVICES.into_iter().filter(|(_, port)| crate::HAS_SERVICES && is_taken(*port))
+            {
                 properties
                     .entry(service.setting().to_owned())
                     .or_insert_with(|| format!("http://127.0.0.1:{port}"));
@@ -153,6 +155,7 @@ impl Connection {
     }
 
     /// In the file of a server, `ssl.*` is for its HTTPS listener. So those of the connection get the prefix `client.`.
+    #[cfg(feature = "services")]
     pub(crate) fn for_server(&self, file: Option<&Path>) -> Result<Properties> {
         let connection =
             if file.is_some() && self.profile.is_none() { self.given()? } else { self.properties()? };

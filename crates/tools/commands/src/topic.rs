@@ -51,7 +51,7 @@ pub(crate) enum Command {
         #[arg(long, value_name = "TOPIC")]
         to: Option<String>,
         /// A SQL condition that records must meet
-        #[arg(short, long = "where", value_name = "CONDITION")]
+        #[arg(short, long = "where", value_name = "CONDITION", hide = !crate::HAS_SERVICES)]
         r#where: Option<String>,
     },
     /// Delete topics with all their records

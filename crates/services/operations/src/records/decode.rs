@@ -1,24 +1,18 @@
 //! Shows keys and values as text.
 
 use std::borrow::Cow;
-use std::collections::HashMap;
 use std::fmt::Write;
 use std::str::FromStr;
-use std::sync::Arc;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 use client::ConsumerRecord;
-use formats::codec::prepared::take_id;
-use formats::{Kind, RegisteredSchema, RegistryClient, SchemaChoice};
 use serde_json::value::RawValue;
 use serde_json::{Value as Json, json};
 
+use super::registry::SchemaDecoder;
 use crate::{Error, Result, Session};
-
-/// Binary data that begins with a zero has random schema ids. No more than this many unknown ids are requested.
-const UNKNOWN_IDS_MAX: usize = 100;
 
 /// How bytes and text correspond.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -86,26 +80,15 @@ impl Decoded<'_> {
 
 /// Decodes the records of a topic.
 pub struct Decoder {
-    registry: Result<RegistryClient>,
-    topic: String,
+    schemas: SchemaDecoder,
     /// For keys and for values.
     formats: [Format; 2],
-    has_subject: [Option<bool>; 2],
-    schemas: HashMap<i32, Result<Arc<RegisteredSchema>, String>>,
-    unknown_ids: usize,
 }
 
 impl Decoder {
     /// Creates a decoder with the formats of keys and of values.
     pub fn new(session: &Session, topic: &str, formats: [Format; 2]) -> Self {
-        Self {
-            registry: session.registry(),
-            topic: topic.to_owned(),
-            formats,
-            has_subject: [None; 2],
-            schemas: HashMap::new(),
-            unknown_ids: 0,
-        }
+        Self { schemas: SchemaDecoder::new(session, topic), formats }
     }
 
     /// Decodes a key or a value.
@@ -132,8 +115,10 @@ impl Decoder {
         };
         let format = self.formats[usize::from(!is_key)];
         let decoded = match format {
-            Format::Auto if bytes.len() >= 5 && bytes[0] == 0 && self.may_be_registered(bytes, is_key) => {
-                self.registered(bytes)
+            Format::Auto
+                if bytes.len() >= 5 && bytes[0] == 0 && self.schemas.may_be_registered(bytes, is_key) =>
+            {
+                self.schemas.decode(bytes)
             }
             Format::Auto => match printable(bytes) {
                 Some(text) if text.trim_start().starts_with(['{', '[']) => {
@@ -144,7 +129,7 @@ impl Decoder {
             },
             Format::Text => Ok(plain("text", String::from_utf8_lossy(bytes))),
             Format::Json => json(),
-            Format::Registry => self.registered(bytes),
+            Format::Registry => self.schemas.decode(bytes),
             Format::Integer => integer(),
             Format::Hex => Ok(hex()),
             Format::Base64 => Ok(plain("base64", BASE64.encode(bytes).into())),
@@ -162,47 +147,6 @@ impl Decoder {
         }
         let decoded = self.decode(bytes, is_key);
         decoded.error.map_or(Ok(decoded.text), Err)
-    }
-
-    /// Every small 64-bit integer looks like a record with a schema id, so eight bytes count as one only if the topic has a subject.
-    fn may_be_registered(&mut self, bytes: &Bytes, is_key: bool) -> bool {
-        let subject = || format!("{}-{}", self.topic, if is_key { "key" } else { "value" });
-        let exists = || {
-            self.registry
-                .as_ref()
-                .is_ok_and(|registry| registry.resolve(&subject(), &SchemaChoice::Latest).is_ok())
-        };
-        bytes.len() != 8 || *self.has_subject[usize::from(is_key)].get_or_insert_with(exists)
-    }
-
-    fn registered(&mut self, bytes: &Bytes) -> Result<Decoded<'static>, String> {
-        let mut data = bytes.clone();
-        let id = take_id(&mut data)?;
-        if !self.schemas.contains_key(&id) {
-            if self.unknown_ids >= UNKNOWN_IDS_MAX {
-                return Err(format!("Schema id {id} was not requested, after many that do not exist."));
-            }
-            let schema = self.registry.clone().and_then(|registry| Ok(registry.schema(id)?));
-            if let Err(error) = &schema {
-                self.unknown_ids += 1;
-                if error.kind == crate::ErrorKind::Unavailable {
-                    self.registry = Err(error.clone());
-                }
-            }
-            self.schemas.insert(id, schema.map_err(|error| format!("Schema id {id}: {error}")));
-        }
-        let schema = self.schemas[&id].as_ref()?;
-        let decoder = match schema.definition.kind {
-            Kind::Avro => "avro",
-            Kind::Protobuf => "protobuf",
-            Kind::Json => "json-schema",
-        };
-        Ok(Decoded {
-            decoder,
-            text: formats::text::decode_plain(schema, data).map_err(|error| error.to_string())?.into(),
-            schema_id: Some(id),
-            error: None,
-        })
     }
 
     /// Returns a record for display. Each of its texts is cut after `length` bytes, and marked as `truncated`.

@@ -3,18 +3,17 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
-use formats::{SchemaChoice, SchemaSerde};
 use serde_json::Value as Json;
 use serde_json::value::RawValue;
 
 use super::Format;
-use crate::{Error, ErrorKind, Result, Service, Session};
+use super::registry::SchemaEncoder;
+use crate::{Error, Result, Session};
 
 /// Encodes the keys or the values of a topic.
 pub struct Encoder {
     format: Format,
-    topic: String,
-    serde: Option<SchemaSerde>,
+    schema: Option<SchemaEncoder>,
 }
 
 impl Encoder {
@@ -23,28 +22,7 @@ impl Encoder {
     /// # Errors
     /// The registry is unavailable, or has no subject for [`Format::Registry`].
     pub fn new(session: &Session, topic: &str, format: Format, is_key: bool) -> Result<Self> {
-        let mut encoder = Self { format, topic: topic.to_owned(), serde: None };
-        if format == Format::Registry
-            || format == Format::Auto && session.target().url(Service::Registry).is_some()
-        {
-            let (registry, part) = (session.registry()?, if is_key { "key" } else { "value" });
-            match registry.resolve(&format!("{topic}-{part}"), &SchemaChoice::Latest).map_err(Error::from) {
-                Ok(schema) => {
-                    encoder.serde = Some(if is_key { SchemaSerde::keys } else { SchemaSerde::values }(
-                        registry,
-                        SchemaChoice::Id(schema.id),
-                    ))
-                }
-                Err(error) if format == Format::Auto && error.kind == ErrorKind::NotFound => {}
-                Err(error) if format == Format::Auto => {
-                    return Err(error.at(format!(
-                        "Choose a {part} format, because the topic's schema cannot be looked up"
-                    )));
-                }
-                Err(error) => return Err(error),
-            }
-        }
-        Ok(encoder)
+        Ok(Self { format, schema: SchemaEncoder::find(session, topic, format, is_key)? })
     }
 
     /// Encodes one key or value.
@@ -57,13 +35,11 @@ impl Encoder {
                 .map(drop)
                 .map_err(|error| Error::invalid(format!("invalid JSON: {error}")))
         };
-        if let Some(serde) = &self.serde {
+        if let Some(schema) = &self.schema {
             return match is_json() {
-                Ok(()) => Ok(serde.encode_json(&self.topic, text)?),
+                Ok(()) => schema.encode(text),
                 // For a schema that is a string, no quotes are needed.
-                Err(error) => {
-                    serde.encode_json(&self.topic, &Json::from(text).to_string()).map_err(|_| error)
-                }
+                Err(error) => schema.encode(&Json::from(text).to_string()).map_err(|_| error),
             };
         }
         let invalid = |what| Error::invalid(format!("'{text:.60}' is not {what}"));

@@ -8,13 +8,13 @@ use std::str::FromStr;
 
 use client::{Admin, ConsumerRecord, OffsetSpec};
 use serde_json::{Value as Json, json};
-use sql::{Candidate, Predicate};
 use tokio::sync::watch::Receiver;
 
+use super::filter::Filter;
 use super::reader::{Reader, Span, UNBOUNDED};
 use super::search::Search;
 use super::{Decoder, Format, watch};
-use crate::{Error, ErrorKind, Result, Session, snapshot, time};
+use crate::{Error, ErrorKind, Result, Session, needs_services, snapshot, time};
 
 /// A search from the oldest record with a higher limit returns its matches as they arrive.
 const SORTED_MAX: usize = 10_000;
@@ -101,7 +101,7 @@ pub struct Scan {
 struct Matcher {
     decoder: Decoder,
     key: Option<String>,
-    predicate: Option<Predicate>,
+    predicate: Option<Filter>,
     scanned: u64,
     /// Records for which the filter could not be evaluated, and why for the first.
     skipped: u64,
@@ -115,9 +115,10 @@ impl Scan {
     /// An invalid filter, an unknown topic or partition, or a partition without a leader.
     pub async fn open(session: &Session, query: Query) -> Result<Self> {
         let filter = query.filter.as_deref().filter(|filter| !filter.trim().is_empty());
-        let predicate = filter
-            .map(|filter| Predicate::parse(filter).map_err(|error| Error::invalid(error.explain(filter))))
-            .transpose()?;
+        let predicate = filter.map(Filter::parse).transpose()?;
+        if !cfg!(feature = "services") && query.formats.contains(&Format::Registry) {
+            return Err(needs_services("The registry format"));
+        }
         let mut reader = Reader::new(session, &query.topic, !query.uncommitted).await?;
         let (mut queued, held_back) = spans(session, &reader, &query).await?;
         let (is_search, newest) = (predicate.is_some() || query.key.is_some(), query.start == Start::Newest);
@@ -214,7 +215,7 @@ impl Scan {
         let unseen = predicate
             .as_ref()
             .filter(|_| self.matched == 0 && scanned > skipped)
-            .and_then(Predicate::unseen_field);
+            .and_then(Filter::unseen_field);
         let unseen = unseen.map(|name| format!("No record has the field {name}. Text needs single quotes."));
         let held_back = (self.held_back > 0)
             .then(|| format!("Offsets behind an open transaction, which were not read: {}.", self.held_back));
@@ -332,7 +333,7 @@ impl Matcher {
     }
 
     fn test(&mut self, record: &ConsumerRecord) -> Result<bool, String> {
-        let (uses_key, uses_value) = self.predicate.as_ref().map_or((false, false), Predicate::uses);
+        let (uses_key, uses_value) = self.predicate.as_ref().map_or((false, false), Filter::uses);
         let key = record
             .key
             .as_ref()
@@ -355,30 +356,6 @@ impl Matcher {
             .filter(|_| uses_value)
             .map(|value| self.decoder.text(value, false))
             .transpose()?;
-        predicate.matches(&Texts { record, key: key.as_deref(), value: value.as_deref() })
-    }
-}
-
-struct Texts<'a> {
-    record: &'a ConsumerRecord,
-    key: Option<&'a str>,
-    value: Option<&'a str>,
-}
-
-impl Candidate for Texts<'_> {
-    fn key(&self) -> Option<&str> {
-        self.key
-    }
-
-    fn value(&self) -> Option<&str> {
-        self.value
-    }
-
-    fn header(&self, name: &str) -> Option<String> {
-        Some(String::from_utf8_lossy(&self.record.headers.last(name)??).into_owned())
-    }
-
-    fn position(&self) -> (i32, i64, i64) {
-        (self.record.partition.0, self.record.offset.0, self.record.timestamp)
+        predicate.matches(record, key.as_deref(), value.as_deref())
     }
 }

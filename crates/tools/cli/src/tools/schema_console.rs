@@ -1,14 +1,23 @@
 //! `kafka-avro-console-producer`, `kafka-avro-console-consumer` and their siblings for Protobuf and JSON Schema.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
-
-use bytes::Bytes;
-use client::{ConsumerRecord, Record};
-use formats::{Definition, Kind, RegisteredSchema, RegistryClient, SchemaChoice};
+#[cfg(feature = "services")]
+mod registry;
+#[cfg(not(feature = "services"))]
+#[path = "schema_console/without_services.rs"]
+mod registry;
 
 use super::{Tool, console_consumer, console_producer};
-use crate::failure::{Failure, Result, failed};
+pub(super) use registry::{Encoder, Schemas, format_of};
+
+/// The names of the tools in this module.
+pub(super) const NAMES: [&str; 6] = [
+    AVRO_CONSUMER.name,
+    JSON_CONSUMER.name,
+    PROTOBUF_CONSUMER.name,
+    AVRO_PRODUCER.name,
+    JSON_PRODUCER.name,
+    PROTOBUF_PRODUCER.name,
+];
 
 pub(super) const AVRO_CONSUMER: Tool = Tool {
     name: "kafka-avro-console-consumer",
@@ -42,125 +51,3 @@ pub(super) const PROTOBUF_PRODUCER: Tool = Tool {
     },
     ..AVRO_PRODUCER
 };
-
-/// The format of one of Confluent's reader or formatter classes.
-pub(super) fn format_of(class: &str) -> Option<Kind> {
-    match class.rsplit('.').next()?.split_once("Message")?.0 {
-        "Avro" => Some(Kind::Avro),
-        "JsonSchema" => Some(Kind::Json),
-        "Protobuf" => Some(Kind::Protobuf),
-        _ => None,
-    }
-}
-
-/// The registry and the tool's `--property` settings.
-#[derive(Clone, Debug)]
-pub(super) struct Schemas {
-    client: RegistryClient,
-    properties: BTreeMap<String, String>,
-}
-
-impl Schemas {
-    pub(super) fn new(properties: &[(String, String)]) -> Result<Self> {
-        let mut properties: BTreeMap<_, _> = properties.iter().cloned().collect();
-        properties
-            .entry("schema.registry.url".to_owned())
-            .or_insert_with(|| "http://127.0.0.1:8081".to_owned());
-        Ok(Self { client: RegistryClient::from_properties(&properties)?, properties })
-    }
-
-    fn is(&self, name: &str, value: &str) -> bool {
-        self.properties.get(name).is_some_and(|given| given.trim().eq_ignore_ascii_case(value))
-    }
-
-    /// Returns the record with JSON text in the parts that are printed and have no deserializer of their own.
-    pub(super) fn decode(&self, record: &ConsumerRecord) -> Result<ConsumerRecord> {
-        let mut record = record.clone();
-        for (part, deserializer, is_printed) in [
-            (&mut record.key, "key.deserializer", self.is("print.key", "true")),
-            (&mut record.value, "value.deserializer", !self.is("print.value", "false")),
-        ] {
-            let Some(bytes) =
-                part.as_mut().filter(|_| is_printed && !self.properties.contains_key(deserializer))
-            else {
-                continue;
-            };
-            let schema =
-                self.client.schema(formats::codec::prepared::take_id(bytes).or_else(|error| {
-                    failed(format!("{error}; set --property {deserializer}=CLASS for other formats"))
-                })?)?;
-            let mut text = formats::text::decode(&schema, bytes.clone())?;
-            if self.is("print.schema.ids", "true") {
-                text += &format!(
-                    "{}{}",
-                    self.properties.get("schema.id.separator").map_or("\t", String::as_str),
-                    schema.id
-                );
-            }
-            *bytes = text.into();
-        }
-        Ok(record)
-    }
-
-    pub(super) fn encoder(&self, kind: Kind, topic: &str) -> Result<Encoder> {
-        let key = match self.properties.get("key.serializer") {
-            None if self.is("parse.key", "true") => Some(self.writer(kind, topic, "key")?),
-            Some(class) if !class.ends_with("StringSerializer") => {
-                return failed(format!("key.serializer={class} is not supported; StringSerializer is."));
-            }
-            _ => None,
-        };
-        Ok(Encoder([key, Some(self.writer(kind, topic, "value")?)]))
-    }
-
-    fn writer(&self, kind: Kind, topic: &str, part: &str) -> Result<Arc<RegisteredSchema>> {
-        let get = |name: &str| self.properties.get(&format!("{part}.{name}"));
-        let invalid =
-            |name: &str, error: &dyn std::fmt::Display| Failure::Error(format!("{part}.{name}: {error}"));
-        if get("subject.name.strategy").is_some_and(|class| !class.ends_with("TopicNameStrategy")) {
-            return Err(invalid("subject.name.strategy", &"only TopicNameStrategy is supported"));
-        }
-        let file = get("schema.file")
-            .map(std::fs::read)
-            .transpose()
-            .map_err(|error| invalid("schema.file", &error))?;
-        let references = serde_json::from_str(get("refs").map_or("[]", String::as_str))
-            .map_err(|error| invalid("refs", &error))?;
-        let definition = file
-            .map(|bytes| base::text::decode(&bytes))
-            .or(get("schema").cloned())
-            .map(|schema| Definition { kind, schema, references });
-        let choice = match (get("schema.id"), definition) {
-            (Some(id), _) => SchemaChoice::Id(id.parse().map_err(|error| invalid("schema.id", &error))?),
-            _ if self.is("use.latest.version", "true") => SchemaChoice::Latest,
-            (_, Some(definition))
-                if self.is("auto.register", "false") || self.is("auto.register.schemas", "false") =>
-            {
-                SchemaChoice::Lookup(definition)
-            }
-            (_, Some(definition)) => SchemaChoice::Register(definition),
-            _ => {
-                return failed(format!(
-                    "Give the schema with --property {part}.schema, {part}.schema.file or {part}.schema.id."
-                ));
-            }
-        };
-        Ok(self.client.resolve(&format!("{topic}-{part}"), &choice)?)
-    }
-}
-
-/// The schemas of keys and values. A part without one stays text.
-#[derive(Default)]
-pub(super) struct Encoder([Option<Arc<RegisteredSchema>>; 2]);
-
-impl Encoder {
-    pub(super) fn encode(&self, mut record: Record) -> Result<Record> {
-        let parts: [&mut Option<Bytes>; 2] = [&mut record.key, &mut record.value];
-        for (part, schema) in parts.into_iter().zip(&self.0) {
-            if let (Some(bytes), Some(schema)) = (part, schema) {
-                *bytes = formats::text::encode(schema, &base::text::decode(bytes))?;
-            }
-        }
-        Ok(record)
-    }
-}

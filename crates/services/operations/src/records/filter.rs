@@ -1,0 +1,58 @@
+//! Tests records against a SQL condition.
+
+use client::ConsumerRecord;
+use sql::{Candidate, Predicate};
+
+use crate::{Error, Result};
+
+/// A parsed condition.
+pub(super) struct Filter(Predicate);
+
+impl Filter {
+    pub(super) fn parse(text: &str) -> Result<Self> {
+        Predicate::parse(text).map(Self).map_err(|error| Error::invalid(error.explain(text)))
+    }
+
+    /// Returns whether the condition reads the key, and whether it reads the value.
+    pub(super) fn uses(&self) -> (bool, bool) {
+        self.0.uses()
+    }
+
+    /// Returns a field that the condition names and no tested record had.
+    pub(super) fn unseen_field(&self) -> Option<String> {
+        self.0.unseen_field()
+    }
+
+    pub(super) fn matches(
+        &mut self,
+        record: &ConsumerRecord,
+        key: Option<&str>,
+        value: Option<&str>,
+    ) -> Result<bool, String> {
+        self.0.matches(&Texts { record, key, value })
+    }
+}
+
+struct Texts<'a> {
+    record: &'a ConsumerRecord,
+    key: Option<&'a str>,
+    value: Option<&'a str>,
+}
+
+impl Candidate for Texts<'_> {
+    fn key(&self) -> Option<&str> {
+        self.key
+    }
+
+    fn value(&self) -> Option<&str> {
+        self.value
+    }
+
+    fn header(&self, name: &str) -> Option<String> {
+        Some(String::from_utf8_lossy(&self.record.headers.last(name)??).into_owned())
+    }
+
+    fn position(&self) -> (i32, i64, i64) {
+        (self.record.partition.0, self.record.offset.0, self.record.timestamp)
+    }
+}
