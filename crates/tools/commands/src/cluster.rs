@@ -10,6 +10,7 @@
 pub(crate) mod balance;
 mod control;
 mod nodes;
+mod tiers;
 
 use std::io::Write;
 use std::path::PathBuf;

@@ -4,12 +4,14 @@
 //!
 //! Invariant: standard output carries data only. The exit code of [`run`] is 0 for success, 1 for a failure and 2 for wrong arguments.
 
-mod access;
+mod acl;
 pub mod cluster;
 #[cfg(feature = "services")]
 pub mod connect;
 #[cfg(feature = "services")]
 mod connector;
+#[cfg(feature = "services")]
+mod console_proxy;
 mod consume;
 mod group;
 mod output;
@@ -18,14 +20,13 @@ mod profile;
 mod queue;
 #[doc(hidden)]
 pub mod random;
+mod restore;
 #[cfg(feature = "services")]
 mod schema;
 pub mod security;
-#[cfg(feature = "services")]
-mod server;
 pub mod status;
-mod tiers;
 mod topic;
+mod user;
 
 use std::process::ExitCode;
 
@@ -103,10 +104,10 @@ enum Command {
     Connector(connector::Command),
     /// Manage SCRAM users
     #[command(subcommand)]
-    User(access::UserCommand),
+    User(user::Command),
     /// Manage ACLs
     #[command(subcommand)]
-    Acl(access::AclCommand),
+    Acl(acl::Command),
     /// Save connections under a name
     #[command(subcommand)]
     Profile(profile::Command),
@@ -116,16 +117,16 @@ enum Command {
     #[cfg(feature = "services")]
     Console {
         #[command(flatten)]
-        server: server::Server,
+        server: console_proxy::Server,
         /// Refuse all changes
         #[arg(long)]
         read_only: bool,
     },
     /// Serve HTTP produce and consume for any Kafka cluster
     #[cfg(feature = "services")]
-    Proxy(server::Server),
+    Proxy(console_proxy::Server),
     /// Rebuild topics, configs, ACLs, schemas and group offsets from tiered storage in an empty cluster
-    Restore(tiers::RestoreCommand),
+    Restore(restore::Command),
     /// Balance a cluster, decommission brokers, raise replication factors and inspect tiered storage
     #[command(subcommand)]
     Cluster(cluster::balance::Command),
@@ -200,11 +201,11 @@ async fn on_cluster(command: Command, session: &Session, output: &Output) -> Res
         Command::Group(command) => group::run(command, session, output).await,
         Command::Queue(command) => queue::run(command, session, output).await,
         Command::Cluster(command) => cluster::balance::run(command, session, output).await,
-        Command::Restore(command) => tiers::restore(command, session, output).await,
+        Command::Restore(command) => restore::run(command, session, output).await,
         Command::Produce(command) => produce::run(command, session, output).await,
         Command::Consume(command) => consume::run(command, session, output).await,
-        Command::User(command) => access::run_user(command, session, output).await,
-        Command::Acl(command) => access::run_acl(command, session, output).await,
+        Command::User(command) => user::run(command, session, output).await,
+        Command::Acl(command) => acl::run(command, session, output).await,
         _ => unreachable!("the other commands need no broker"),
     }
 }

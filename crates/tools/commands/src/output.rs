@@ -86,6 +86,16 @@ pub(crate) fn fields(object: &Json, fields: &str) -> String {
     align(fields.split(' ').map(|field| vec![heading(field), cell(&object[field])]).collect())
 }
 
+/// Formats the offsets `from..to` as an inclusive range.
+pub(crate) fn offsets(from: i64, to: i64) -> String {
+    if from < to { format!("{from}-{}", to - 1) } else { "-".to_owned() }
+}
+
+/// Returns the strings of a JSON array, made printable.
+pub(crate) fn strings(list: &Json) -> impl Iterator<Item = Cow<'_, str>> {
+    list.as_array().into_iter().flatten().filter_map(Json::as_str).map(|text| printable(text, false))
+}
+
 impl Output {
     pub(crate) fn is_json(&self) -> bool {
         self.format == Format::Json

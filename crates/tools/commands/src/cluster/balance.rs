@@ -81,7 +81,7 @@ pub(crate) async fn run(command: Command, session: &Session, output: &Output) ->
             let count = balance::cancel(admin).await?;
             return output.done(json!({"cancelled": count}), &format!("Reassignments cancelled: {count}."));
         }
-        Command::Tiers { topics } => return crate::tiers::status(&topics, session, output).await,
+        Command::Tiers { topics } => return super::tiers::run(&topics, session, output).await,
         Command::Balance { execute, pace, .. } => (Goal::Balance, execute, pace),
         Command::Decommission { ids, dry_run, pace } => {
             (Goal::Drain(ids.into_iter().map(NodeId).collect()), !dry_run, pace)

@@ -1,28 +1,13 @@
-//! `ottla user` and `ottla acl`.
-
-use std::io::IsTerminal;
+//! `ottla acl`.
 
 use clap::{Args, Subcommand};
-use operations::{Error, Result, Session, access};
+use operations::{Result, Session, access};
 use serde_json::{Value as Json, json};
 
 use crate::output::{Output, table};
 
 #[derive(Subcommand)]
-pub(crate) enum UserCommand {
-    /// List the users that have a SCRAM password
-    #[command(alias = "ls")]
-    List,
-    /// Create a user or change the password, which is read from standard input
-    #[command(alias = "create")]
-    Set { name: String },
-    /// Delete a user's passwords; the ACLs stay
-    #[command(alias = "rm")]
-    Delete { name: String },
-}
-
-#[derive(Subcommand)]
-pub(crate) enum AclCommand {
+pub(crate) enum Command {
     /// List the ACLs
     #[command(alias = "ls")]
     List {
@@ -100,44 +85,9 @@ impl Acls {
     }
 }
 
-pub(crate) async fn run_user(command: UserCommand, session: &Session, output: &Output) -> Result<()> {
+pub(crate) async fn run(command: Command, session: &Session, output: &Output) -> Result<()> {
     match command {
-        UserCommand::List => output.rows(access::users(session).await?, "name mechanisms"),
-        UserCommand::Set { name } => {
-            access::set_password(
-                session,
-                &name,
-                &password().map_err(|error| Error::invalid(format!("cannot read the password: {error}")))?,
-            )
-            .await?;
-            output.done(json!({"name": name}), &format!("Set the password of {name}."))
-        }
-        UserCommand::Delete { name } => {
-            output.confirm(&format!("Delete the user {name}?"))?;
-            access::delete_user(session, &name).await?;
-            output.done(json!({"name": name}), &format!("Deleted {name}."))
-        }
-    }
-}
-
-/// It is never an argument, which other users of the machine could see.
-fn password() -> std::io::Result<String> {
-    if std::io::stdin().is_terminal() {
-        eprint!("Password: ");
-        return console::Term::stderr().read_secure_line();
-    }
-    Ok(std::io::stdin()
-        .lines()
-        .next()
-        .transpose()?
-        .unwrap_or_default()
-        .trim_start_matches('\u{feff}')
-        .to_owned())
-}
-
-pub(crate) async fn run_acl(command: AclCommand, session: &Session, output: &Output) -> Result<()> {
-    match command {
-        AclCommand::List { principal } => {
+        Command::List { principal } => {
             let mut rows = access::acls(session).await?;
             rows.retain(|row| {
                 principal.as_ref().is_none_or(|name| {
@@ -146,11 +96,11 @@ pub(crate) async fn run_acl(command: AclCommand, session: &Session, output: &Out
             });
             output.rows(rows, COLUMNS)
         }
-        AclCommand::Create(acls) => {
+        Command::Create(acls) => {
             access::create_acls(session, &acls.rows()).await?;
             output.rows(acls.rows(), COLUMNS)
         }
-        AclCommand::Delete(acls) => {
+        Command::Delete(acls) => {
             output.confirm(&format!("\n{}Delete these ACLs?", table(&acls.rows().into(), COLUMNS)))?;
             let count = access::delete_acls(session, &acls.rows()).await?;
             output.done(json!({"deleted": count}), &format!("ACLs deleted: {count}."))

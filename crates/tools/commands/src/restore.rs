@@ -1,4 +1,4 @@
-//! `ottla cluster tiers` and `ottla restore`.
+//! `ottla restore`.
 
 use std::path::PathBuf;
 
@@ -6,15 +6,15 @@ use base::config::remote::RemoteSettings;
 use base::config::{NodeConfig, Properties, properties};
 use base::ids::TopicId;
 use clap::Args;
-use operations::tiers::{self, ObjectStorage, Restore};
+use operations::tiers::{ObjectStorage, Restore};
 use operations::{Error, Result, Session};
-use serde_json::{Value as Json, json};
+use serde_json::Value as Json;
 use terminal::progress::format_bytes;
 
-use crate::output::{Output, printable, table};
+use crate::output::{Output, offsets, printable, strings, table};
 
 #[derive(Args)]
-pub(crate) struct RestoreCommand {
+pub(crate) struct Command {
     /// A broker's server.properties, whose rsm.config.* settings name the store
     #[arg(required_unless_present = "overrides")]
     file: Option<PathBuf>,
@@ -33,32 +33,7 @@ fn topic_id(text: &str) -> Result<TopicId, String> {
     text.parse().map(TopicId).map_err(|_| "expected 22 characters of base64".to_owned())
 }
 
-pub(crate) async fn status(topics: &[String], session: &Session, output: &Output) -> Result<()> {
-    output.print(tiers::status(session.admin().await?, topics).await?, |rows| {
-        let rows = rows.as_array().map_or(&[][..], Vec::as_slice);
-        if rows.is_empty() {
-            return "No topic is tiered. Set remote.storage.enable=true on a topic.\n".to_owned();
-        }
-        let range = |row: &Json, from: &str, to: &str| Some(offsets(row[from].as_i64()?, row[to].as_i64()?));
-        let size = |row: &Json, field: &str| row[field].as_u64().map(format_bytes);
-        let shown = rows.iter().map(|row| {
-            let leads = row["leads"] == true;
-            json!({
-                "topic": row["topic"], "partition": row["partition"], "broker": format!("{}{}", row["broker"], if leads { "*" } else { "" }),
-                "remote": range(row, "log_start", "uploaded_end"), "remote_size": size(row, "remote_bytes"),
-                "local": range(row, "local_start", "log_end"), "local_size": size(row, "local_bytes"),
-                "state": (leads || row["log_end"].is_null()).then_some(&row["reason"]),
-            })
-        });
-        let mut text = table(&shown.collect(), "topic partition broker remote remote_size local local_size state");
-        for (row, failure) in rows.iter().flat_map(|row| strings(&row["failures"]).map(move |failure| (row, failure))) {
-            text += &format!("{}-{} on broker {}: {failure}\n", row["topic"].as_str().unwrap_or_default(), row["partition"], row["broker"]);
-        }
-        text
-    })
-}
-
-pub(crate) async fn restore(command: RestoreCommand, session: &Session, output: &Output) -> Result<()> {
+pub(crate) async fn run(command: Command, session: &Session, output: &Output) -> Result<()> {
     let settings = settings(&command)?;
     let store = ObjectStorage::open(&settings, tokio::runtime::Handle::current())
         .map_err(|error| Error::invalid(error.to_string()))?;
@@ -79,7 +54,7 @@ pub(crate) async fn restore(command: RestoreCommand, session: &Session, output: 
     }
 }
 
-fn settings(command: &RestoreCommand) -> Result<RemoteSettings> {
+fn settings(command: &Command) -> Result<RemoteSettings> {
     let invalid = |error: &dyn std::fmt::Display| Error::invalid(error.to_string());
     let mut given = match &command.file {
         Some(file) => properties::read(&std::fs::read(file).map_err(crate::io_error(file))?)
@@ -125,12 +100,4 @@ fn describe(report: &Json) -> String {
     text.extend(strings(&report["notes"]).map(|note| format!("{note}\n")));
     text.extend(strings(&report["problems"]).map(|problem| format!("Problem: {problem}\n")));
     text
-}
-
-fn offsets(from: i64, to: i64) -> String {
-    if from < to { format!("{from}-{}", to - 1) } else { "-".to_owned() }
-}
-
-fn strings(list: &Json) -> impl Iterator<Item = std::borrow::Cow<'_, str>> {
-    list.as_array().into_iter().flatten().filter_map(Json::as_str).map(|text| printable(text, false))
 }
