@@ -73,8 +73,10 @@ impl Node {
 
 /// The whole tree of an image whose last record was written at `at`.
 pub(super) fn tree(image: &Image, at: WallTime) -> Node {
-    let local =
-        [("version", Node::file(crate::VERSION)), ("commitId", Node::file(env!("CARGO_PKG_VERSION")))];
+    let local = [
+        ("version", Node::file(terminal::tool::VERSION)),
+        ("commitId", Node::file(env!("CARGO_PKG_VERSION"))),
+    ];
     Node::directory([("image", of_image(image, at)), ("local", Node::directory(local))])
 }
 
