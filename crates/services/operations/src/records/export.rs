@@ -33,6 +33,7 @@ pub fn line(record: &ConsumerRecord) -> String {
 }
 
 /// Whether a JSON value is a record of an export.
+#[cfg(feature = "services")]
 pub(super) fn is_line(json: &str) -> bool {
     serde_json::from_str::<Json>(json)
         .is_ok_and(|line| line["ottla"].is_number() && line["offset"].is_number())
