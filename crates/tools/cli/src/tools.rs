@@ -50,23 +50,11 @@ mod verifiable_producer;
 mod verifiable_share_consumer;
 mod wanted_offsets;
 
-use crate::console::Console;
-use crate::failure::Result;
-use crate::flags::{Arguments, Flags};
-pub(crate) use storage::SystemRandom;
-
-/// A tool.
-pub(crate) struct Tool {
-    /// Its name without `.sh`.
-    pub(crate) name: &'static str,
-    /// What it is for, in a line.
-    pub(crate) about: &'static str,
-    pub(crate) flags: Flags,
-    pub(crate) run: fn(&Arguments, &mut Console) -> Result<()>,
-}
+use commands::random::SystemRandom;
+use terminal::tool::Tool;
 
 /// All tools, by name.
-pub(crate) const ALL: &[Tool] = &[
+const ALL: &[Tool] = &[
     acls::TOOL,
     broker_api_versions::TOOL,
     client_metrics::TOOL,
@@ -108,6 +96,16 @@ pub(crate) const ALL: &[Tool] = &[
     verifiable_producer::TOOL,
     verifiable_share_consumer::TOOL,
 ];
+
+/// Returns the tools that this build has.
+pub(crate) fn all() -> impl Iterator<Item = &'static Tool> {
+    ALL.iter().filter(|tool| is_built(tool))
+}
+
+/// Returns false for a tool that needs the feature `services` in a build without it.
+pub(crate) fn is_built(tool: &Tool) -> bool {
+    cfg!(feature = "services") || !schema_console::NAMES.contains(&tool.name)
+}
 
 /// The tool with this name.
 pub(crate) fn find(name: &str) -> Option<&'static Tool> {

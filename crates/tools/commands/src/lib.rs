@@ -1,25 +1,38 @@
-//! Ottla's own command line. Each command is one call of [`operations`].
+//! Ottla's own command line. Each command of [`run`] is one call of [`operations`].
 //!
-//! Invariant: standard output carries data only. The exit code is 0 for success, 1 for a failure and 2 for wrong arguments.
+//! [`cluster`], [`connect`], [`security`] and [`status`] parse their own arguments, and exit with 1 for any failure.
+//!
+//! Invariant: standard output carries data only. The exit code of [`run`] is 0 for success, 1 for a failure and 2 for wrong arguments.
 
-mod access;
-mod cluster;
+mod acl;
+pub mod cluster;
+#[cfg(feature = "services")]
+pub mod connect;
+#[cfg(feature = "services")]
 mod connector;
+#[cfg(feature = "services")]
+mod console_proxy;
 mod consume;
 mod group;
 mod output;
 mod produce;
 mod profile;
 mod queue;
+#[doc(hidden)]
+pub mod random;
+mod restore;
+#[cfg(feature = "services")]
 mod schema;
-mod tiers;
+pub mod security;
+pub mod status;
 mod topic;
+mod user;
 
-use std::path::PathBuf;
 use std::process::ExitCode;
 
 use base::config::Properties;
-use clap::{Args, CommandFactory, Parser, Subcommand};
+use clap::{CommandFactory, Parser, Subcommand};
+pub use operations::needs_services;
 use operations::{Error, Result, Session};
 
 use crate::output::Output;
@@ -43,7 +56,13 @@ pub const NAMES: [&str; 14] = [
     "restore",
 ];
 
-/// The commands after `ottla cluster` that are in this crate. The others run a local cluster.
+/// Those of [`NAMES`] that need the feature `services`.
+const SERVICE_NAMES: [&str; 4] = ["schema", "connector", "console", "proxy"];
+
+/// Whether the feature `services` is on. Flags that need it are hidden without it, and their use is an error.
+const HAS_SERVICES: bool = cfg!(feature = "services");
+
+/// The commands after `ottla cluster` that [`run`] takes. The others are for [`cluster::run`].
 pub const CLUSTER_COMMANDS: [&str; 4] = ["balance", "decommission", "replicate", "tiers"];
 
 /// Runs the console or the proxy, by name, with these settings until a signal ends it.
@@ -76,56 +95,56 @@ enum Command {
     /// Read, search, follow or export a topic
     Consume(consume::Command),
     /// Work with the schema registry
+    #[cfg(feature = "services")]
     #[command(subcommand)]
     Schema(schema::Command),
     /// Work with Kafka Connect
+    #[cfg(feature = "services")]
     #[command(subcommand)]
     Connector(connector::Command),
     /// Manage SCRAM users
     #[command(subcommand)]
-    User(access::UserCommand),
+    User(user::Command),
     /// Manage ACLs
     #[command(subcommand)]
-    Acl(access::AclCommand),
+    Acl(acl::Command),
     /// Save connections under a name
     #[command(subcommand)]
     Profile(profile::Command),
     /// Print a completion script for a shell
     Completion { shell: clap_complete::Shell },
     /// Serve the web console for any Kafka cluster
+    #[cfg(feature = "services")]
     Console {
         #[command(flatten)]
-        server: Server,
+        server: console_proxy::Server,
         /// Refuse all changes
         #[arg(long)]
         read_only: bool,
     },
     /// Serve HTTP produce and consume for any Kafka cluster
-    Proxy(Server),
+    #[cfg(feature = "services")]
+    Proxy(console_proxy::Server),
     /// Rebuild topics, configs, ACLs, schemas and group offsets from tiered storage in an empty cluster
-    Restore(tiers::RestoreCommand),
+    Restore(restore::Command),
     /// Balance a cluster, decommission brokers, raise replication factors and inspect tiered storage
     #[command(subcommand)]
-    Cluster(cluster::Command),
-}
-
-#[derive(Args)]
-struct Server {
-    /// A properties file with its settings
-    file: Option<PathBuf>,
-    /// The address to listen on, such as 127.0.0.1:8000 or https://:8443
-    #[arg(long, value_name = "ADDRESS")]
-    listen: Option<String>,
-    /// Give everyone who can reach the port the credentials of this connection
-    #[arg(long)]
-    no_login: bool,
+    Cluster(cluster::balance::Command),
 }
 
 /// Runs a command line, without the program's name.
 pub fn run(arguments: &[String], serve: Serve) -> ExitCode {
+    if let Some(name) = arguments.first().filter(|name| !is_built(name)) {
+        eprintln!("ottla: {}", needs_services(format_args!("ottla {name}")));
+        return ExitCode::FAILURE;
+    }
     let cli = Cli::parse_from(["ottla"].into_iter().chain(arguments.iter().map(String::as_str)));
     // A filter is a tree that may be deep.
-    let thread = std::thread::Builder::new().stack_size(sql::STACK_BYTES).spawn(move || dispatch(cli, serve));
+    #[cfg(feature = "services")]
+    let stack_bytes = sql::STACK_BYTES;
+    #[cfg(not(feature = "services"))]
+    let stack_bytes = 8 << 20;
+    let thread = std::thread::Builder::new().stack_size(stack_bytes).spawn(move || dispatch(cli, serve));
     match thread
         .map_err(|error| Error::invalid(error.to_string()))
         .and_then(|thread| thread.join().expect("a panic ends the process"))
@@ -138,20 +157,17 @@ pub fn run(arguments: &[String], serve: Serve) -> ExitCode {
     }
 }
 
+fn is_built(name: &str) -> bool {
+    HAS_SERVICES || !SERVICE_NAMES.contains(&name)
+}
+
+#[cfg_attr(not(feature = "services"), expect(unused_variables, reason = "there is nothing to serve"))]
 fn dispatch(Cli { command, connection, output }: Cli, serve: Serve) -> Result<()> {
-    let start = |name, server: Server, read_only: bool| {
-        let flags = [
-            ("listeners", server.listen),
-            ("login", server.no_login.then(|| "false".to_owned())),
-            ("read.only", read_only.then(|| "true".to_owned())),
-        ];
-        let mut properties = connection.for_server(server.file.as_deref())?;
-        properties.extend(flags.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?))));
-        serve(name, properties).map_err(Error::invalid)
-    };
     match command {
-        Command::Console { server, read_only } => start("console", server, read_only),
-        Command::Proxy(server) => start("proxy", server, false),
+        #[cfg(feature = "services")]
+        Command::Console { server, read_only } => server.run("console", read_only, &connection, serve),
+        #[cfg(feature = "services")]
+        Command::Proxy(server) => server.run("proxy", false, &connection, serve),
         Command::Profile(command) => profile::run(command, &connection, &output),
         Command::Completion { shell } => {
             let mut script = Vec::new();
@@ -173,24 +189,24 @@ fn dispatch(Cli { command, connection, output }: Cli, serve: Serve) -> Result<()
 }
 
 async fn on_cluster(command: Command, session: &Session, output: &Output) -> Result<()> {
-    if !matches!(command, Command::Schema(_) | Command::Connector(_)) {
-        profile::check_reachable(session.target()).await?;
-    }
+    #[cfg(feature = "services")]
+    let command = match command {
+        Command::Schema(command) => return schema::run(command, session, output).await,
+        Command::Connector(command) => return connector::run(command, session, output).await,
+        command => command,
+    };
+    profile::check_reachable(session.target()).await?;
     match command {
         Command::Topic(command) => topic::run(command, session, output).await,
         Command::Group(command) => group::run(command, session, output).await,
         Command::Queue(command) => queue::run(command, session, output).await,
-        Command::Cluster(command) => cluster::run(command, session, output).await,
-        Command::Restore(command) => tiers::restore(command, session, output).await,
+        Command::Cluster(command) => cluster::balance::run(command, session, output).await,
+        Command::Restore(command) => restore::run(command, session, output).await,
         Command::Produce(command) => produce::run(command, session, output).await,
         Command::Consume(command) => consume::run(command, session, output).await,
-        Command::Schema(command) => schema::run(command, session, output).await,
-        Command::Connector(command) => connector::run(command, session, output).await,
-        Command::User(command) => access::run_user(command, session, output).await,
-        Command::Acl(command) => access::run_acl(command, session, output).await,
-        Command::Profile(_) | Command::Completion { .. } | Command::Console { .. } | Command::Proxy(_) => {
-            unreachable!("they need no session")
-        }
+        Command::User(command) => user::run(command, session, output).await,
+        Command::Acl(command) => acl::run(command, session, output).await,
+        _ => unreachable!("the other commands need no broker"),
     }
 }
 
@@ -216,7 +232,10 @@ mod tests {
         let names = |command: &clap::Command| {
             command.get_subcommands().map(|one| one.get_name().to_owned()).collect::<Vec<_>>()
         };
-        assert_eq!(names(&Cli::command()), [&NAMES[..], &["cluster"]].concat());
+        assert_eq!(
+            names(&Cli::command()),
+            Vec::from_iter(NAMES.into_iter().filter(|name| is_built(name)).chain(["cluster"]))
+        );
         assert_eq!(names(Cli::command().find_subcommand("cluster").unwrap()), CLUSTER_COMMANDS);
     }
 }
