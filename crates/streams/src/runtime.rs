@@ -132,6 +132,7 @@ impl Streams {
         StreamsOptions::new(application_id, bootstrap_servers)
     }
 
+    #[cfg_attr(not(feature = "http"), expect(unused_mut, reason = "the listener sets its port"))]
     pub(crate) async fn start(mut options: StreamsOptions, topology: Topology) -> Result<Self> {
         #[cfg(not(feature = "http"))]
         if options.server.is_some() {

@@ -7,14 +7,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use client::{ClientOptions, ConsumerOptions, IsolationLevel, ProducerOptions, Secured};
-use serde::Serialize;
-use serde::de::DeserializeOwned;
+#[cfg(feature = "http")]
+use serde::{Serialize, de::DeserializeOwned};
 
 use super::Streams;
 #[cfg(feature = "http")]
 use super::server::{Show, show};
 use crate::error::{Error, Result};
 use crate::errors::{Errors, Failed, OnError};
+#[cfg(feature = "http")]
 use crate::serdes::DefaultSerde;
 use crate::topology::Topology;
 
