@@ -1,46 +1,48 @@
-//! What a machine is: state that records change, and decisions that make records.
+//! The contract of a replicated state machine: state that only log records change, and request handling that
+//! produces those records.
 
 use base::ids::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
 use base::time::{MonoTime, Now};
 
-/// Names one verb of a caller, who gets it back with the reply.
+/// Identifies a request. It is returned to the caller with the reply.
 pub type Ticket = u64;
 
 /// A transactional producer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Producer {
-    /// Its id.
+    /// The producer id.
     pub id: ProducerId,
-    /// Its epoch.
+    /// The producer epoch.
     pub epoch: ProducerEpoch,
 }
 
-/// The end of a producer's transaction in one log.
+/// A transaction marker: the commit or abort of a producer's transaction in one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Marker {
-    /// Whose transaction, with the epoch that ends it.
+    /// The producer, with the epoch carried by the marker.
     pub producer: Producer,
-    /// The epoch of the coordinator that decided.
+    /// The epoch of the transaction coordinator that sent the marker.
     pub coordinator_epoch: i32,
-    /// Committed or aborted.
+    /// `true` for a commit, `false` for an abort.
     pub committed: bool,
-    /// Every transaction ends with another epoch (KIP-890): one that the log knows already ends nothing.
+    /// Whether the producer epoch is bumped with every transaction (KIP-890). A marker whose epoch the log
+    /// already has is then a duplicate, and ends no transaction.
     pub is_epoch_new: bool,
 }
 
-/// What a write has to do with a transaction.
+/// How a write relates to a transaction.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum InTransaction {
-    /// Nothing.
+    /// The write is not transactional.
     #[default]
     No,
-    /// Its records count once the producer's transaction is committed.
+    /// The records take effect when this producer's transaction commits.
     Of(Producer),
-    /// It is the marker that ends one, and has no records.
+    /// The write is a transaction marker, and has no records.
     End(Marker),
 }
 
-/// Where a replayed record stands, and who wrote it.
+/// The offset, leader epoch and producer of a replayed record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Stamp {
     /// The record's offset.
@@ -49,7 +51,7 @@ pub struct Stamp {
     pub epoch: LeaderEpoch,
     /// The producer of a transactional record; [`ProducerId::NONE`] for all others.
     pub producer_id: ProducerId,
-    /// Its epoch.
+    /// The producer epoch.
     pub producer_epoch: ProducerEpoch,
 }
 
@@ -60,65 +62,66 @@ impl From<Stamp> for ProducerId {
 }
 
 impl Stamp {
-    /// The stamp of a record without a producer.
+    /// Returns the stamp of a non-transactional record.
     pub fn new(offset: Offset, epoch: LeaderEpoch) -> Self {
         Self { offset, epoch, producer_id: ProducerId::NONE, producer_epoch: ProducerEpoch::NONE }
     }
 
-    /// The stamp of a record that is part of a transaction, or ends it.
+    /// Returns this stamp for a transactional record or marker of `producer`.
     pub fn of_producer(self, producer: Producer) -> Self {
         Self { producer_id: producer.id, producer_epoch: producer.epoch, ..self }
     }
 
-    /// That of the record which stands `count` further on in the same batch.
+    /// Returns the stamp of the record `count` positions later in the same batch.
     pub fn plus(self, count: i64) -> Self {
         Self { offset: self.offset.plus(count), ..self }
     }
 }
 
-/// State that survives its leader: the same log gives the same state on every node.
+/// The replicated state. Replaying the same log gives the same state on every node.
 ///
-/// `Clone` must cost O(1) (persistent maps), because the runtime keeps the state before every write that is not
-/// committed yet. There is no clock, configuration or metadata image in it.
+/// `Clone` must be O(1) (use persistent maps), because the runtime keeps a copy from before each uncommitted
+/// write. The state holds no clock, configuration or metadata image.
 pub trait Hard: Clone {
-    /// What the log holds.
+    /// The type of the log's records.
     type Record;
-    /// Why a record cannot be replayed. For the runtime that is a broken invariant of the log.
+    /// The error of a record that cannot be replayed. The runtime treats it as log corruption.
     type Error: std::fmt::Debug;
 
-    /// Applies one record. The only way in which this state changes.
+    /// Applies one record.
     ///
     /// # Errors
-    /// When the record contradicts the state or is not known. The state must not be used any more then.
+    /// The record is unknown or inconsistent with the state. The state must be discarded afterwards.
     fn replay(&mut self, stamp: Stamp, record: &Self::Record) -> Result<(), Self::Error>;
 
-    /// A marker at `stamp` ended the transaction of the stamp's producer.
+    /// Applies the transaction marker at `stamp`, which ends the transaction of the stamp's producer.
     fn end_transaction(&mut self, _stamp: Stamp, _committed: bool) {}
 
-    /// Applies records that follow one another from `first` on: the same as one by one, which some states do in less work.
+    /// Applies consecutive records, starting at `first`. An override must give the same result as
+    /// [`Hard::replay`] on each.
     ///
     /// # Errors
-    /// Those of [`Hard::replay`].
+    /// As for [`Hard::replay`].
     fn replay_all(&mut self, first: Stamp, records: &[Self::Record]) -> Result<(), Self::Error> {
         (0..).zip(records).try_for_each(|(index, record)| self.replay(first.plus(index), record))
     }
 }
 
-/// State that may die with its leader, and the decisions, which may change it.
+/// The leader's in-memory state, which is lost on failover, and its request handling.
 pub trait Soft: Sized {
-    /// The state that records change.
+    /// The replicated state.
     type Hard: Hard;
-    /// What can be asked for.
+    /// The request type.
     type Verb;
-    /// What is answered.
+    /// The response type.
     type Reply;
-    /// What is to happen elsewhere once the decision is committed.
+    /// A side effect to run once a decision is committed.
     type Effect;
-    /// Names one timer; arming it again replaces it.
+    /// The key of a timer. Arming a key again replaces its deadline.
     type Timer: Ord + Clone;
 
-    /// Decides what the verb does: which records to write, and the reply that waits for them. Without a reply the machine
-    /// keeps the ticket, and answers the verb in a later decision.
+    /// Handles a request. Returns the records to append, and the reply to send once they are committed. To
+    /// defer the reply, keep `ticket` and return it in a later [`Decision::answers`].
     fn decide(
         &mut self,
         view: View<'_, Self::Hard>,
@@ -127,63 +130,64 @@ pub trait Soft: Sized {
         verb: Self::Verb,
     ) -> Decision<Self>;
 
-    /// Starts anew on a loaded state: this node leads from now on. Nobody waits for the decision's reply.
+    /// Initializes from the loaded state when this node becomes the leader. The decision's reply is ignored.
     fn elected(&mut self, view: View<'_, Self::Hard>, now: Now) -> Decision<Self>;
 
-    /// Forgets everything: this node no longer leads. Gives the tickets that it kept, whose verbs are told so.
+    /// Clears this state when leadership is lost. Returns the tickets of deferred requests, which then fail
+    /// with `NotLeader`.
     fn resigned(&mut self) -> Vec<Ticket>;
 
-    /// Writes failed and `view` is the state before them: soft state that was built on them has to go. Nobody waits for the
-    /// decision's reply.
+    /// Discards in-memory state that depended on failed appends. `view` is the state after the rollback. The
+    /// decision's reply is ignored.
     fn restored(&mut self, view: View<'_, Self::Hard>, now: Now) -> Decision<Self>;
 
-    /// A timer that was armed is due, and armed no more. Nobody waits for the decision's reply.
+    /// Handles an expired timer, which is now disarmed. The decision's reply is ignored.
     fn timer(&mut self, view: View<'_, Self::Hard>, now: Now, timer: Self::Timer) -> Decision<Self>;
 }
 
-/// What a decision may look at.
+/// The read-only state available to a decision.
 #[derive(Debug)]
 pub struct View<'a, H> {
-    /// The state with every record that was written, committed or not.
+    /// The state after all appended records, committed or not.
     pub hard: &'a H,
     /// The state at the high watermark.
     pub committed: &'a H,
-    /// The epoch in which this node leads.
+    /// The current leader epoch.
     pub epoch: LeaderEpoch,
     /// The offset that the decision's first record will get.
     pub next_offset: Offset,
-    /// The high watermark: everything below is committed.
+    /// The high watermark: all records below it are committed.
     pub high_watermark: Offset,
 }
 
-/// What a verb leads to.
+/// The result of handling a request, a timer or a leadership event.
 pub struct Decision<S: Soft> {
-    /// Records to write, as one batch: all of them become visible, or none.
+    /// The records to append, atomically as one batch.
     pub records: Vec<<S::Hard as Hard>::Record>,
-    /// The transaction that the records belong to, or that ends here.
+    /// The transaction that the records belong to, or the marker to write.
     pub in_transaction: InTransaction,
-    /// The answer. It leaves when everything that was written up to now, these records included, is committed. `None`
-    /// when the machine has kept the verb's ticket.
+    /// The reply. It is sent once all records appended so far, including these, are committed. `None` if the
+    /// reply is deferred.
     pub reply: Option<S::Reply>,
-    /// Answers to verbs whose tickets the machine had kept. They leave as the reply does.
+    /// Replies to requests deferred earlier. They are sent at the same point as `reply`.
     pub answers: Vec<(Ticket, S::Reply)>,
-    /// Timers to arm or cancel, at once.
+    /// Timers to arm or cancel. These changes apply at once, without waiting for the commit.
     pub timers: Vec<TimerChange<S::Timer>>,
-    /// What is to happen elsewhere, after the commit and before the reply.
+    /// Side effects to run after the commit and before the replies.
     pub effects: Vec<S::Effect>,
 }
 
-/// A change of one timer.
+/// Arms or cancels a timer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TimerChange<T> {
-    /// It is due at this moment; an earlier arming of the same timer is forgotten.
+    /// Arms the timer for this deadline, replacing any earlier one.
     Arm(T, MonoTime),
-    /// It is not due any more.
+    /// Cancels the timer.
     Cancel(T),
 }
 
 impl<S: Soft> Decision<S> {
-    /// Nothing happens and nobody is answered.
+    /// Returns a decision with no records and no reply.
     pub fn nothing() -> Self {
         Self {
             records: Vec::new(),
@@ -195,12 +199,12 @@ impl<S: Soft> Decision<S> {
         }
     }
 
-    /// Only an answer.
+    /// Returns a decision with only a reply.
     pub fn reply(reply: S::Reply) -> Self {
         Self { reply: Some(reply), ..Self::nothing() }
     }
 
-    /// Records and an answer that waits for them.
+    /// Returns a decision that appends `records` and replies once they are committed.
     pub fn write(records: Vec<<S::Hard as Hard>::Record>, reply: S::Reply) -> Self {
         Self { records, ..Self::reply(reply) }
     }

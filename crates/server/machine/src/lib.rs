@@ -1,13 +1,14 @@
-//! The decide and replay contract, and its one runtime.
+//! The contract and runtime of replicated state machines, comparable to Kafka's `CoordinatorRuntime`.
 //!
-//! Controller, groups, transactions and share state are the same program with different records:
+//! The controller and the group, transaction and share coordinators all use it, each with its own records:
 //! ```text
-//! verb ─► decide(&Hard, &mut Soft) ─► records ─► log ─► high watermark ─► reply
-//!                ▲                       │
-//!                └──── Hard ◄── replay ──┘      at append, so that the next decision sees it
+//! request ─► decide(&Hard, &mut Soft) ─► records ─► log ─► high watermark ─► reply
+//!                   ▲                       │
+//!                   └──── Hard ◄── replay ──┘      at append, so that the next decision sees it
 //! ```
-//! What must survive is [`Hard`]: only replay changes it. What may die with the leader is [`Soft`]: parked members,
-//! session timers, heartbeats. A [`Shard`] runs one such machine on one partition, as a value without log, clock or
+//! [`Hard`] is the replicated state, which replaying records changes. [`Soft`] is the leader's in-memory
+//! state, such as deferred requests, session timers and heartbeats. A "verb" is a request, and a [`Ticket`]
+//! is its id. A [`Shard`] runs one state machine for one partition; it does no I/O and has no clock or
 //! thread.
 
 pub mod contract;

@@ -1,19 +1,24 @@
-//! One machine on one partition: replay at append, replies parked until the high watermark, restore on failed append.
+//! Runs one state machine for one partition. It replays records when they are appended, defers replies until
+//! the high watermark passes them, and rolls back when an append fails.
 //!
 //! ```text
-//!  committed state            state now
+//!  committed state            latest state
 //!        │ high watermark         │ next offset
 //!  ──────▼───────────┬────────┬───▼──
-//!   replied, gone    │ write  │ write     each write keeps the state before it and the replies behind it
+//!   replies sent     │ write  │ write     each write holds the state before it, and its deferred replies
 //!                    └────────┴────
 //! ```
-//! It is driven in this order: [`Shard::load`], [`Shard::elected`]; then [`Shard::submit`] and [`Shard::tick`], whose appends come
-//! back as [`Shard::committed_to`] or [`Shard::append_failed`]; at last [`Shard::resigned`]. A replica that follows calls
-//! [`Shard::replicated`] and [`Shard::followed_to`] instead, and leaves the lead by [`Shard::stepped_down`].
+//! On a leader, call [`Shard::load`] and [`Shard::elected`], then [`Shard::submit`] and [`Shard::tick`].
+//! Report the outcome of each append with [`Shard::committed_to`] or [`Shard::append_failed`], and finish
+//! with [`Shard::resigned`]. On a follower, call [`Shard::replicated`] and [`Shard::followed_to`].
+//! [`Shard::stepped_down`] turns a leader into a follower.
 //!
-//! Invariants: the writes are sorted by end offset and none ends at or below the high watermark; the committed state is
-//! the state before the first write; a reply never overtakes one that was decided earlier; nothing that carries another
-//! epoch than the current one has any effect.
+//! Invariants:
+//! - Uncommitted writes are in offset order and do not overlap. Asserted in `push_write`.
+//! - The committed state is the state before the first uncommitted write, and successful replies are sent in
+//!   decision order. Tested by `replies_wait_for_a_lagging_high_watermark_in_the_order_of_decisions`.
+//! - A commit or append failure from another leader epoch is ignored. Tested by
+//!   `other_epochs_have_no_effect`.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -25,43 +30,44 @@ use crate::contract::{Decision, Hard, InTransaction, Soft, Stamp, Ticket, TimerC
 #[cfg(test)]
 mod tests;
 
-/// Why a verb has no reply.
+/// The reason that a request failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Failure {
-    /// This node does not lead the partition, or stopped leading it before the verb was committed.
+    /// This node is not the partition's leader, or lost leadership before the write was committed.
     NotLeader,
-    /// The write failed. Nothing of it will be seen.
+    /// The append failed and was rolled back.
     AppendFailed,
-    /// A write before it failed that it was decided on. Nothing of it will be seen.
+    /// An earlier append that this decision depended on failed, so this one was rolled back too.
     Undone,
-    /// The write is not committed after its time. It may be later.
+    /// The write was not committed within the write timeout. It may still commit later.
     TimedOut,
 }
 
-/// What the shard wants done, in this order.
+/// An action for the caller. Outputs must be executed in the order given.
 pub enum Output<S: Soft> {
-    /// Append these records as one batch. The answer is [`Shard::append_failed`], or the high watermark reaching `end`.
+    /// Append these records as one batch. Report the outcome with [`Shard::committed_to`] or
+    /// [`Shard::append_failed`].
     Append {
-        /// The epoch to write under.
+        /// The leader epoch of the batch.
         epoch: LeaderEpoch,
         /// The offset that the first record must get.
         base: Offset,
-        /// What to write; empty only where a marker ends a transaction.
+        /// The records; empty only for a transaction marker.
         records: Vec<<S::Hard as Hard>::Record>,
-        /// The transaction that they belong to, or that ends here.
+        /// The transaction that the records belong to, or the marker to write.
         in_transaction: InTransaction,
     },
-    /// A decision was committed: let this happen.
+    /// Run this side effect of a committed decision.
     Effect(S::Effect),
-    /// Answer a verb.
+    /// Send the reply to a request.
     Reply(Ticket, Result<S::Reply, Failure>),
 }
 
-/// The runtime of one machine.
+/// The runtime of one state machine.
 pub struct Shard<S: Soft> {
     soft: S,
     hard: S::Hard,
-    /// The epoch in which this node leads; `None` while it does not.
+    /// The leader epoch, or `None` while this node is not the leader.
     leading: Option<LeaderEpoch>,
     next_offset: Offset,
     high_watermark: Offset,
@@ -71,21 +77,21 @@ pub struct Shard<S: Soft> {
     write_timeout_ms: Option<i64>,
 }
 
-/// A write that is not committed yet.
+/// An uncommitted write.
 struct Write<S: Soft> {
     base: Offset,
-    /// One past its last record.
+    /// The offset after its last record.
     end: Offset,
-    /// The state that it was decided on.
+    /// The state before the write, for committed reads and for rollback.
     before: S::Hard,
-    /// What waits for it, in the order of the decisions.
+    /// The replies and effects that wait for its commit, in decision order.
     parked: Vec<Parked<S>>,
 }
 
 struct Parked<S: Soft> {
     answers: Vec<(Ticket, S::Reply)>,
     effects: Vec<S::Effect>,
-    /// When the answers are given up. Later ones are never due before earlier ones.
+    /// When the replies time out. Deadlines do not decrease in decision order.
     deadline: Option<MonoTime>,
 }
 
@@ -95,7 +101,7 @@ struct Timers<T> {
 }
 
 impl<S: Soft> Shard<S> {
-    /// A shard that does not lead and has replayed nothing.
+    /// Returns a shard at offset 0 that is not the leader.
     pub fn new(hard: S::Hard, soft: S) -> Self {
         Self {
             soft,
@@ -109,67 +115,69 @@ impl<S: Soft> Shard<S> {
         }
     }
 
-    /// Whoever waits longer than `ms` for a write to be committed is told so; the write stays.
+    /// Sets the write timeout. A reply that waits longer fails with [`Failure::TimedOut`]; its write is not
+    /// rolled back.
     pub fn with_write_timeout_ms(mut self, ms: i64) -> Self {
         self.write_timeout_ms = Some(ms);
         self
     }
 
-    /// The state with everything that was written.
+    /// Returns the state after all appended records, committed or not.
     pub fn hard(&self) -> &S::Hard {
         &self.hard
     }
 
-    /// The state at the high watermark: what reads answer with.
+    /// Returns the committed state, from which reads are served.
     pub fn committed(&self) -> &S::Hard {
         self.writes.front().map_or(&self.hard, |write| &write.before)
     }
 
-    /// Where the state that [`Shard::committed`] gives ends: below the high watermark while that stands inside of what was loaded
-    /// in one piece.
+    /// Returns the end offset of [`Shard::committed`]. It is below the high watermark while that lies inside
+    /// a batch or inside the loaded uncommitted range.
     pub fn committed_end(&self) -> Offset {
         self.writes.front().map_or(self.next_offset, |write| write.base)
     }
 
-    /// The state that dies with the leader.
+    /// Returns the leader's in-memory state.
     pub fn soft(&self) -> &S {
         &self.soft
     }
 
-    /// The epoch in which this node leads.
+    /// Returns the leader epoch, or `None` if this node is not the leader.
     pub fn leading(&self) -> Option<LeaderEpoch> {
         self.leading
     }
 
-    /// One past the last record that was written.
+    /// Returns the offset after the last appended record.
     pub fn next_offset(&self) -> Offset {
         self.next_offset
     }
 
-    /// The high watermark.
+    /// Returns the high watermark.
     pub fn high_watermark(&self) -> Offset {
         self.high_watermark
     }
 
-    /// How many writes are not committed yet.
+    /// Returns the number of uncommitted writes.
     pub fn uncommitted(&self) -> usize {
         self.writes.len()
     }
 
-    /// Whether a write that begins at `base` is not committed yet.
+    /// Returns whether an uncommitted write starts at `base`.
     pub fn has_write_at(&self, base: Offset) -> bool {
         self.writes.iter().any(|write| write.base == base)
     }
 
-    /// Gives the soft state away, to begin anew with it.
+    /// Consumes the shard and returns its in-memory state, for reuse in a new shard.
     pub fn into_soft(self) -> S {
         self.soft
     }
 
-    /// Replaces the state by a loaded one: `committed` up to the high watermark, `hard` up to the log's end.
+    /// Replaces the state with one loaded from the log: `committed` at the high watermark, and `hard` at the
+    /// log end offset.
     ///
     /// # Panics
-    /// When this node leads: a leader's state comes from its own writes.
+    /// If this node is the leader, or the high watermark exceeds `next_offset`.
     pub fn load(&mut self, committed: S::Hard, high_watermark: Offset, hard: S::Hard, next_offset: Offset) {
         assert!(self.leading.is_none(), "a leader's state comes from its own writes");
         assert!(high_watermark <= next_offset, "the high watermark is inside the log");
@@ -184,7 +192,7 @@ impl<S: Soft> Shard<S> {
         self.next_offset = next_offset;
     }
 
-    /// This node leads in `epoch`, and the log ends at `next_offset`.
+    /// Becomes the leader of `epoch`. `next_offset` is the log end offset.
     pub fn elected(&mut self, epoch: LeaderEpoch, next_offset: Offset, now: Now, out: &mut Vec<Output<S>>) {
         assert!(self.leading.is_none_or(|leading| leading < epoch), "epochs only grow");
         assert!(self.next_offset <= next_offset, "the whole log was loaded");
@@ -195,7 +203,7 @@ impl<S: Soft> Shard<S> {
         self.apply(epoch, now, None, decision, out);
     }
 
-    /// This node does not lead any more: whoever waits is told so, and the state goes back to the committed one.
+    /// Gives up leadership: fails all pending requests and rolls back to the committed state.
     pub fn resigned(&mut self, out: &mut Vec<Output<S>>) {
         if self.leading.take().is_none() {
             return;
@@ -209,8 +217,8 @@ impl<S: Soft> Shard<S> {
         self.dismiss(out);
     }
 
-    /// This node follows from now on: whoever waits is told so, and what was written stays as if the new leader had written it.
-    /// Where that one knows better, the state is loaded anew.
+    /// Becomes a follower: fails all pending requests but keeps the uncommitted writes, as if they were
+    /// replicated. If the log is then truncated, the caller must load the state again.
     pub fn stepped_down(&mut self, out: &mut Vec<Output<S>>) {
         if self.leading.take().is_none() {
             return;
@@ -223,19 +231,20 @@ impl<S: Soft> Shard<S> {
         self.dismiss(out);
     }
 
-    /// The verbs that the machine itself has kept waiting are told that this node does not lead.
+    /// Fails the requests that the state machine deferred, with `NotLeader`.
     fn dismiss(&mut self, out: &mut Vec<Output<S>>) {
         let kept = self.soft.resigned();
         out.extend(kept.into_iter().map(|ticket| Output::Reply(ticket, Err(Failure::NotLeader))));
     }
 
-    /// Something that no record of this machine says has changed, in every state that is kept.
+    /// Applies a change that does not come from a record, to the latest state and to every retained earlier
+    /// one.
     pub fn amend(&mut self, change: impl Fn(&mut S::Hard)) {
         change(&mut self.hard);
         self.writes.iter_mut().for_each(|write| change(&mut write.before));
     }
 
-    /// Lets the machine decide on a verb.
+    /// Handles a request.
     pub fn submit(&mut self, ticket: Ticket, verb: S::Verb, now: Now, out: &mut Vec<Output<S>>) {
         let Some(epoch) = self.leading else {
             return out.push(Output::Reply(ticket, Err(Failure::NotLeader)));
@@ -245,13 +254,13 @@ impl<S: Soft> Shard<S> {
         self.apply(epoch, now, Some(ticket), decision, out);
     }
 
-    /// A leader elsewhere wrote these records from `base` on: this node follows.
+    /// Replays records replicated from the leader, starting at `base`.
     ///
     /// # Errors
-    /// A record contradicts the state: this replica cannot go on.
+    /// A record is inconsistent with the state. This is fatal for the replica.
     ///
     /// # Panics
-    /// When this node leads.
+    /// If this node is the leader, or `base` is below the next offset.
     pub fn replicated(
         &mut self,
         base: Stamp,
@@ -267,20 +276,20 @@ impl<S: Soft> Shard<S> {
         Ok(())
     }
 
-    /// The leader elsewhere has committed everything below `offset`.
+    /// Advances a follower's high watermark to `offset`.
     pub fn followed_to(&mut self, offset: Offset) {
         assert!(self.leading.is_none(), "a leader knows what is committed by itself");
         self.high_watermark = self.high_watermark.max(offset);
         while self.writes.pop_front_if(|write| write.end <= offset).is_some() {}
     }
 
-    /// Something that is no record of this machine was appended: its records go on at `next_offset`.
+    /// Skips to `next_offset`, past records that are not this state machine's, such as control records.
     pub fn skip_to(&mut self, next_offset: Offset) {
         assert!(self.next_offset <= next_offset, "the log only grows");
         self.next_offset = next_offset;
     }
 
-    /// The append of the batch at `base` failed: it and everything decided after it never happened.
+    /// Rolls back the batch at `base`, whose append failed, and every later decision.
     pub fn append_failed(&mut self, epoch: LeaderEpoch, base: Offset, now: Now, out: &mut Vec<Output<S>>) {
         if self.leading != Some(epoch) {
             return;
@@ -299,7 +308,8 @@ impl<S: Soft> Shard<S> {
         self.apply(epoch, now, None, decision, out);
     }
 
-    /// Everything below `offset` is committed. A value below the one known is ignored: a high watermark never falls.
+    /// Advances the leader's high watermark to `offset`, and releases the replies of committed writes. A
+    /// lower offset is ignored.
     pub fn committed_to(&mut self, epoch: LeaderEpoch, offset: Offset, out: &mut Vec<Output<S>>) {
         if self.leading != Some(epoch) || offset <= self.high_watermark {
             return;
@@ -312,7 +322,7 @@ impl<S: Soft> Shard<S> {
         }
     }
 
-    /// When [`Shard::tick`] has something to do next.
+    /// Returns when [`Shard::tick`] next has work to do.
     pub fn next_timeout(&self) -> Option<MonoTime> {
         let timer = self.timers.due.first().map(|(at, _)| *at);
         let parked = self.writes.iter().flat_map(|write| &write.parked);
@@ -320,7 +330,7 @@ impl<S: Soft> Shard<S> {
         [timer, given_up].into_iter().flatten().min()
     }
 
-    /// Gives up the answers that waited too long, and lets the machine decide on every timer that is due.
+    /// Fails the replies that have timed out, and fires the expired timers.
     pub fn tick(&mut self, now: Now, out: &mut Vec<Output<S>>) {
         for parked in self.writes.iter_mut().flat_map(|write| &mut write.parked) {
             if parked.deadline.is_none_or(|at| at > now.mono) {
@@ -375,7 +385,7 @@ impl<S: Soft> Shard<S> {
         }
     }
 
-    /// Replays what is about to be appended, so that the next decision sees it.
+    /// Replays the records and requests their append, so that the next decision sees them.
     fn write(
         &mut self,
         epoch: LeaderEpoch,
@@ -394,7 +404,7 @@ impl<S: Soft> Shard<S> {
                 stamp
             }
         };
-        // A decision that its own state refuses would be refused by every replica and at every restart.
+        // Records that fail to replay here would also fail on every replica and at every restart.
         self.hard.replay_all(stamp, &records).expect("a decision's records can be replayed");
         let ends = matches!(in_transaction, InTransaction::End(_));
         self.next_offset = base.plus(records.len() as i64 + i64::from(ends));
@@ -405,7 +415,7 @@ impl<S: Soft> Shard<S> {
 
 impl<S: Soft> Write<S> {
     fn fail(self, failure: Failure, out: &mut Vec<Output<S>>) {
-        // Effects of what never happened do not happen.
+        // The effects of a rolled-back write are dropped.
         for mut parked in self.parked {
             parked.give_up(failure, out);
         }

@@ -1,8 +1,8 @@
-//! Requests to the active controller when that is another node, as Kafka's nodes make them.
+//! Forwards requests to the active controller on another node, as Kafka's brokers do (KIP-590).
 //!
 //! ```text
-//!  a client's request  ─► Envelope: request, principal, address ─► its response, or an error that stands for it
-//!  this node's own     ─► as it is                              ─► its response
+//!  client request    ─► Envelope (request, principal, client address) ─► inner response, or an error code
+//!  internal request  ─► sent directly                                 ─► response
 //! ```
 
 use std::net::IpAddr;
@@ -21,34 +21,34 @@ use protocol::request::{Request, RequestHeader, Response, decode_response_header
 use wire::output::Output;
 use wire::reader::Reader;
 
-/// The pause before a request goes out again that no active controller answered.
+/// The backoff before retrying a request that did not reach the active controller, in ms.
 const RETRY_MS: i64 = 50;
 
-/// A request on its way to the active controller.
+/// A request being forwarded to the active controller.
 pub(crate) struct Carried {
     request: ControllerRequest,
     on_reply: OnReply,
-    /// Given up then.
+    /// The deadline.
     pub(crate) until: MonoTime,
-    /// Not sent before this.
+    /// The earliest time of the next attempt.
     pub(crate) not_before: MonoTime,
 }
 
 impl Carried {
-    /// Not sent yet.
+    /// Returns a request that is ready to send.
     pub(crate) fn new(request: ControllerRequest, on_reply: OnReply, until: MonoTime, now: Now) -> Self {
         Self { request, on_reply, until, not_before: now.mono }
     }
 
-    /// What was asked, who waits for the answer, and until when.
+    /// Returns the request, its reply callback and its deadline.
     pub(crate) fn into_parts(self) -> (ControllerRequest, OnReply, MonoTime) {
         (self.request, self.on_reply, self.until)
     }
 
-    /// As it is sent.
+    /// Returns the message to send: an Envelope for a client's request, otherwise the request itself.
     ///
     /// # Errors
-    /// It cannot be said in the client's version.
+    /// INVALID_REQUEST if it cannot be encoded in the client's version.
     pub(crate) fn message(&self) -> Result<Request, ErrorCode> {
         let body = Request::from(self.request.verb.clone());
         let Some(client) = &self.request.client else { return Ok(body) };
@@ -68,7 +68,8 @@ impl Carried {
         self.request.api_version.min(latest)
     }
 
-    /// What the controller said; nothing when it was not the active one, or nobody answered, and there is still time to ask again.
+    /// Returns the result of an attempt, or `None` to retry: the peer was unreachable or not the active
+    /// controller, and the deadline has not passed.
     pub(crate) fn answered(&mut self, answer: Result<Response, PeerError>, now: Now) -> Option<Answer> {
         let answer = match answer {
             Ok(response) => self.read(response),
@@ -88,9 +89,9 @@ impl Carried {
         Some(answer)
     }
 
-    /// There was no active controller for too long.
+    /// Fails the request because its deadline passed without reaching an active controller.
     pub(crate) fn give_up(self) {
-        // A client is told that its time is over; this node asks again by itself.
+        // A client gets a timeout. Internal callers retry on NOT_CONTROLLER.
         let code = match self.request.client {
             Some(_) => ErrorCode::REQUEST_TIMED_OUT,
             None => ErrorCode::NOT_CONTROLLER,
@@ -98,7 +99,7 @@ impl Carried {
         self.refuse(code);
     }
 
-    /// Nobody carries it out.
+    /// Fails the request with `code`.
     pub(crate) fn refuse(self, code: ErrorCode) {
         (self.on_reply)(Err(code));
     }
@@ -152,7 +153,7 @@ fn request_data(body: &Request, api_version: i16, client: &Client) -> Result<Byt
     finish(written, output)
 }
 
-/// A version number, and the principal in that version.
+/// Serializes the client's principal: a version number, then `DefaultPrincipalData`.
 fn principal(client: &Client) -> Result<Bytes, ErrorCode> {
     let data = DefaultPrincipalData {
         r#type: client.principal.kind.clone(),

@@ -1,20 +1,21 @@
-//! Something that is due again and again.
+//! A periodic timer.
 
 use base::time::{MonoTime, Now};
 
-/// When it is due next.
+/// The schedule of a periodic task.
 pub(crate) struct Every {
     next: MonoTime,
     interval_ms: i64,
 }
 
 impl Every {
-    /// Due after `first_ms`, and every `interval_ms` from then on; with an interval of 0 once, as in Apache Kafka.
+    /// Returns a timer that fires after `first_ms` and then every `interval_ms`. With an interval of 0 it
+    /// fires once, as in Apache Kafka.
     pub(crate) fn new(now: Now, first_ms: i64, interval_ms: i64) -> Self {
         Self { next: now.mono.plus_ms(first_ms), interval_ms }
     }
 
-    /// Whether it is due; if so, the next time counts from now.
+    /// Returns whether the timer has fired. If so, the next interval starts now.
     pub(crate) fn is_due(&mut self, now: Now) -> bool {
         let is_due = self.next <= now.mono;
         if is_due {
@@ -24,7 +25,7 @@ impl Every {
         is_due
     }
 
-    /// When it is due next.
+    /// Returns when the timer fires next.
     pub(crate) fn next(&self) -> MonoTime {
         self.next
     }

@@ -18,7 +18,7 @@ use protocol::request::Response;
 /// Probes after a suspicion. An exiting process may reset a connection before its listener closes.
 const SUSPICION_PROBES: u32 = 4;
 
-/// See the module.
+/// The liveness probe state of each unfenced broker.
 pub(crate) struct FailureDetector {
     session_timeout_ms: i64,
     brokers: BTreeMap<NodeId, Watched>,
@@ -97,7 +97,7 @@ impl FailureDetector {
         due.collect()
     }
 
-    /// Takes the result of a probe. Returns true if the process is proven to have exited.
+    /// Handles the result of a probe. Returns `true` if the process is proven to have exited.
     pub(crate) fn on_probe(
         &mut self,
         id: NodeId,

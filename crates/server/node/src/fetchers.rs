@@ -1,5 +1,5 @@
-//! The replica fetchers of a broker: `num.replica.fetchers` of them, each with its share of the followed partitions and its own
-//! connection to every leader.
+//! The replica fetchers of a broker. There are `num.replica.fetchers` of them, each with its share of the
+//! follower partitions and its own connection to every leader.
 //!
 //! ```text
 //!  metadata thread ── Published ──► fetcher ── Fetch ──► leader
@@ -7,8 +7,9 @@
 //!                             Follow ▼  │ Applied
 //!                                   shard
 //! ```
-//! Invariant: at most one fetcher follows a partition. When their number changes, all release their partitions and wait for
-//! their shards before any gets its new share.
+//! Invariant: a partition has at most one fetcher. When the number of fetchers changes, all of them release
+//! their partitions and wait for their pending shard operations before any gets a new share. Asserted in
+//! `Fetchers::assign`.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
@@ -29,7 +30,7 @@ use crate::peers::Peers;
 /// More fetchers than this would only add connections.
 const FETCHERS_MAX: usize = 64;
 
-/// The way into a [`Fetcher`].
+/// The event queue of a [`Fetcher`].
 pub type FetcherQueue = Queue<FetcherEvent>;
 
 /// Runs fetchers on threads of their own. Dropping it stops them.
@@ -37,11 +38,11 @@ pub trait FetcherThreads: Send {
     /// Starts the fetcher that `make` returns for its queue.
     ///
     /// # Errors
-    /// The operating system has no thread for it.
+    /// The thread could not be spawned.
     fn start(&mut self, make: &dyn Fn(&Arc<FetcherQueue>) -> Fetcher) -> std::io::Result<Arc<FetcherQueue>>;
 }
 
-/// Input of a [`Fetcher`].
+/// An event for a [`Fetcher`].
 pub struct FetcherEvent(pub(crate) Event);
 
 pub(crate) enum Event {
@@ -97,13 +98,13 @@ impl Fetcher {
         self.followers.run(&mut self.peers, now);
     }
 
-    /// When it must run without an event.
+    /// Returns when [`Fetcher::run`] must be called even without an event.
     pub fn next_timeout(&self) -> Option<MonoTime> {
         if self.followers.needs_checkpoint() { Some(MonoTime(0)) } else { self.followers.next_timeout() }
     }
 }
 
-/// What every fetcher is made of.
+/// The shared parts from which each fetcher is built.
 pub(crate) struct Template {
     pub(crate) broker: Arc<Broker>,
     pub(crate) dirs: Arc<LogDirs>,
@@ -112,7 +113,7 @@ pub(crate) struct Template {
     pub(crate) listener: String,
 }
 
-/// All fetchers, as the metadata thread sees them.
+/// The metadata thread's manager of all fetchers.
 pub(crate) struct Fetchers {
     template: Template,
     throttle: Arc<Mutex<Throttle>>,
@@ -133,7 +134,7 @@ impl Fetchers {
         Self { template, throttle, threads, waker, queues, local, count: 0, release: None }
     }
 
-    /// The metadata changed, and the logs already follow it.
+    /// Sends a metadata update to the fetchers. It must already be applied to the local logs.
     pub(crate) fn published(&mut self, image: &Arc<Image>, delta: Delta) {
         let delta = Arc::new(delta);
         for queue in &self.queues[..self.count] {
@@ -141,7 +142,7 @@ impl Fetchers {
         }
     }
 
-    /// Follows `num.replica.fetchers`, and runs the fetchers that have no thread.
+    /// Applies changes of `num.replica.fetchers`, and runs the fetchers that have no thread.
     pub(crate) fn run(&mut self, now: Now) {
         let wanted = usize::try_from(self.template.broker.config().num_replica_fetchers)
             .map_or(1, |count| count.clamp(1, FETCHERS_MAX));

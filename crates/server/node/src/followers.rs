@@ -1,11 +1,16 @@
-//! The replicas that this node follows: fetched from the brokers that lead them, one request under way to each.
+//! The follower side of partition replication, like Kafka's `ReplicaFetcherThread`: fetches from each leader,
+//! and has the shards append or truncate.
 //!
 //! ```text
-//!  published: others lead ─► ask each leader for what comes next ─► its answer ─► shards append or cut ─► all done: ask again
+//!  metadata update ─► Fetch to each leader ─► response ─► shards append or truncate ─► all applied ─► Fetch …
 //! ```
-//! Invariants: a leader is asked again only when every log is as the last answer made it, and a log is named to its next
-//! leader only when it is as the last one made it; after a cut the checkpoints are
-//! written before anything is appended, because an older one would vouch for what is written anew.
+//! Invariants, asserted in `ReplicaFetcher::run` and `ReplicaFetcher::apply`:
+//! - Each leader has at most one Fetch in flight, and gets the next only after the shards have applied the
+//!   whole previous response.
+//! - After a leader change, a partition is not fetched from the new leader until its shard has applied the
+//!   old leader's response, so that the fetch offset is the true log end offset.
+//! - After a truncation, the checkpoint files are rewritten before the next Fetch. A stale checkpoint would
+//!   cover the offsets that are appended again.
 
 mod session;
 
@@ -35,22 +40,23 @@ use crate::fetchers::{Event, FetcherEvent, FetcherQueue};
 use crate::peers::{Peers, Purpose};
 use session::Session;
 
-/// The offset after the last record, as ListOffsets names it.
+/// The ListOffsets timestamp that requests the log end offset.
 const LATEST: i64 = -1;
-/// The first offset of the log.
+/// The ListOffsets timestamp that requests the log start offset.
 const EARLIEST: i64 = -2;
 
-/// A partition is left out for so long after its first error, and twice as long after each further one, up to
-/// `replica.fetch.backoff.ms`: most often its leader is only a moment behind with the metadata, and producers wait.
+/// The backoff after a partition's first error, in ms. It doubles with each further error, up to
+/// `replica.fetch.backoff.ms`. It starts short because the leader's metadata is usually only slightly behind,
+/// and producers are waiting.
 const FIRST_BACKOFF_MS: i64 = 5;
 
-/// What came back from a leader.
+/// The completion of a request to a leader, or of an operation on a shard.
 pub(crate) enum Answer {
-    /// What it has.
+    /// A Fetch response.
     Fetched(Result<Response, PeerError>),
-    /// Where its log ends, or begins: the place that was asked for.
+    /// A ListOffsets response, with the timestamp that was requested (`LATEST` or `EARLIEST`).
     Offset(TopicIdPartition, i64, Result<Response, PeerError>),
-    /// A shard has done what the leader said.
+    /// A shard has applied an append or a truncation.
     Applied(TopicIdPartition, Followed),
 }
 
@@ -69,7 +75,7 @@ impl Share {
     }
 }
 
-/// The replicas of one fetcher, by leader.
+/// The follower partitions of one fetcher, grouped by leader.
 pub(crate) struct Followers {
     broker: Arc<Broker>,
     events: Arc<FetcherQueue>,
@@ -79,41 +85,42 @@ pub(crate) struct Followers {
     throttle: Arc<Mutex<Throttle>>,
     leaders: BTreeMap<NodeId, Leader>,
     followed: BTreeMap<TopicIdPartition, NodeId>,
-    /// Those whose shard has not done yet what a leader said.
+    /// The partitions with a shard operation in flight.
     changing: BTreeSet<TopicIdPartition>,
-    /// A log was cut since the checkpoints were written.
+    /// Whether a log was truncated since the checkpoints were last written.
     was_cut: bool,
 }
 
-/// A broker that leads some.
+/// The fetch state for one leader.
 #[derive(Default)]
 struct Leader {
     partitions: BTreeMap<TopicIdPartition, Partition>,
     session: Session,
-    /// Left out until then, after an error.
+    /// The partitions that are backing off after an error or are throttled, by the time when they resume.
     delayed: BTreeSet<(MonoTime, TopicIdPartition)>,
     is_asked: bool,
-    /// Its connection worked at the last fetch.
+    /// Whether the last Fetch succeeded.
     has_responded: bool,
-    /// Shards that have not done yet what the last answer said.
+    /// The number of shard operations and ListOffsets requests outstanding for the last response.
     applying: usize,
-    /// Not asked before this.
+    /// The earliest time of the next Fetch.
     next_at: MonoTime,
 }
 
 struct Partition {
     handle: PartitionHandle,
     epoch: LeaderEpoch,
-    /// `follower.replication.throttled.replicas` names it.
+    /// Whether it is in `follower.replication.throttled.replicas`.
     is_throttled: bool,
-    /// A fetch has named it as it is followed now. Until then answers are meant for an earlier epoch, or an earlier log.
+    /// Whether a Fetch has listed it with the current leader epoch and log. Until then, response data for it
+    /// is stale and is ignored.
     is_named: bool,
-    /// Errors in a row.
+    /// Consecutive errors.
     failures: u32,
 }
 
 impl Followers {
-    /// Follows nobody. Brokers reach each other by `listener`.
+    /// Returns a fetcher without partitions. `listener` is the inter-broker listener.
     pub(crate) fn new(
         broker: Arc<Broker>,
         events: Arc<FetcherQueue>,
@@ -124,7 +131,7 @@ impl Followers {
         Self { broker, events, listener, share: None, throttle, leaders, followed, changing, was_cut: false }
     }
 
-    /// Follows the replicas of `share` from now on.
+    /// Starts fetching the follower partitions in `share`.
     pub(crate) fn assign(&mut self, image: &Image, share: Share) {
         assert!(self.share.replace(share).is_none(), "the former share was released");
         let mut hosted: Vec<TopicIdPartition> =
@@ -133,19 +140,19 @@ impl Followers {
         hosted.into_iter().for_each(|replica| self.look_at(image, replica));
     }
 
-    /// Stops following. Another fetcher may take the replicas once this one [is settled](Self::is_settled).
+    /// Stops fetching. Another fetcher may take the partitions once this one [is settled](Self::is_settled).
     pub(crate) fn release(&mut self) {
         self.share = None;
         let all: Vec<TopicIdPartition> = self.followed.keys().copied().collect();
         all.into_iter().for_each(|replica| self.forget(replica));
     }
 
-    /// Whether no shard is changing a log for this fetcher.
+    /// Returns whether no shard operation of this fetcher is in flight.
     pub(crate) fn is_settled(&self) -> bool {
         self.changing.is_empty()
     }
 
-    /// Whether the checkpoints must be written before the next fetch.
+    /// Returns whether the checkpoints must be written before the next fetch.
     pub(crate) fn needs_checkpoint(&self) -> bool {
         self.was_cut
             && (self.is_settled()
@@ -156,7 +163,7 @@ impl Followers {
         self.was_cut = false;
     }
 
-    /// The metadata changed, and the logs follow it already.
+    /// Applies a metadata update that the local logs already reflect.
     pub(crate) fn published(&mut self, image: &Image, delta: &Delta) {
         for id in delta.topics_deleted.keys() {
             let first = (*id, PartitionIndex(0));
@@ -170,7 +177,7 @@ impl Followers {
             self.look_at(image, replica);
         }
         if delta.brokers_changed.contains(&self.broker.node()) {
-            // Repairs begin once this process is registered.
+            // The repair of lost replicas can start once this broker is registered.
             let all: Vec<TopicIdPartition> = self.followed.keys().copied().collect();
             all.into_iter().for_each(|replica| self.look_at(image, replica));
         }
@@ -190,7 +197,8 @@ impl Followers {
         }
         let (node, handle) = (self.broker.node(), self.broker.hosted(replica.0, replica.1));
         let found = image.partition(replica.0, replica.1).zip(handle);
-        // A repair begins with a response of the leader, which an idle partition gets only when it is added to the session.
+        // A lost replica is always added again: its repair needs a response from the leader, which an idle
+        // partition gets only when it is added to the session.
         if let Some((partition, handle)) = &found
             && self.follows(replica, partition.leader, partition.leader_epoch, handle)
             && !partition.is_lost(node)
@@ -219,7 +227,8 @@ impl Followers {
         self.followed.insert(replica, partition.leader);
     }
 
-    /// Whether it is followed like this already: most changes are those of the ISR.
+    /// Returns whether the partition is already fetched with this leader, epoch and log. Most partition
+    /// changes affect only the ISR.
     fn follows(
         &self,
         replica: TopicIdPartition,
@@ -239,7 +248,7 @@ impl Followers {
         }
     }
 
-    /// When a leader is to be asked by itself.
+    /// Returns when the next Fetch to an idle leader is due.
     pub(crate) fn next_timeout(&self) -> Option<MonoTime> {
         let idle = self.leaders.values().filter(|leader| leader.is_idle());
         let next = idle.filter_map(|leader| match leader.session.is_empty() {
@@ -249,7 +258,7 @@ impl Followers {
         next.min()
     }
 
-    /// Asks every leader that is not asked already.
+    /// Sends a Fetch to each idle leader that is due.
     pub(crate) fn run(&mut self, peers: &mut Peers, now: Now) {
         let image = self.broker.image();
         for (id, leader) in &mut self.leaders {
@@ -278,7 +287,7 @@ impl Followers {
         }
     }
 
-    /// Takes an answer of a leader, or of a shard.
+    /// Handles a response from leader `id`, or the completion of a shard operation.
     pub(crate) fn on_answer(&mut self, id: NodeId, answer: Answer, peers: &mut Peers, now: Now) {
         let backoff = now.mono.plus_ms(i64::from(self.broker.config().replica_fetch_backoff_ms));
         let Some(leader) = self.leaders.get_mut(&id) else { return };
@@ -305,7 +314,7 @@ impl Followers {
                 tracing::debug!(leader = %id, ?refusal, failure = ?other.err(), "a leader did not answer");
                 leader.is_asked = false;
                 leader.session.lost();
-                // The connection has a back-off of its own; metadata may name another leader meanwhile.
+                // Keep this short: the connection has its own backoff, and the leader may change meanwhile.
                 let forgot = refusal == Some(ErrorCode::FETCH_SESSION_ID_NOT_FOUND);
                 leader.next_at = if forgot { now.mono } else { now.mono.plus_ms(20) };
             }
@@ -387,7 +396,7 @@ impl Followers {
         }
     }
 
-    /// Has the replica's shard do something.
+    /// Submits an append or truncation to the partition's shard, unless the response is stale.
     fn apply(&mut self, id: NodeId, replica: TopicIdPartition, follow: Follow) {
         let leader = self.leaders.get_mut(&id).expect("it has just answered");
         let meant = leader.partitions.get(&replica).filter(|partition| partition.is_named);
@@ -410,7 +419,7 @@ impl Followers {
         handle.shard.submit_one(Op::Follow(handle.slot, epoch, follow, on_followed));
     }
 
-    /// This log ends outside of the leader's: where does that one end, or begin?
+    /// Requests the leader's log end or log start offset, after OFFSET_OUT_OF_RANGE.
     fn ask_offset(&mut self, id: NodeId, replica: TopicIdPartition, place: i64, peers: &mut Peers, now: Now) {
         let image = self.broker.image();
         let leader = self.leaders.get_mut(&id).expect("it has just answered");
@@ -438,7 +447,7 @@ impl Followers {
         peers.call(Some(id), (&endpoint.host, endpoint.port), Purpose::Replicas, call);
     }
 
-    /// Cuts the log, or begins it anew, so that it ends inside of the leader's.
+    /// Handles that ListOffsets response: truncates the log, or restarts it at the leader's log start offset.
     fn bring_inside(
         &mut self,
         id: NodeId,
@@ -453,7 +462,8 @@ impl Followers {
             return;
         };
         let own = partition.handle.shared.reader().ends().log_end;
-        // A registered process knows every epoch that its logs can hold: a later one is corrupt.
+        // Once registered, a broker knows every leader epoch that its logs can hold, so a higher one is
+        // corruption.
         let is_registered = self
             .broker
             .image()
@@ -468,11 +478,11 @@ impl Followers {
             };
         }
         match place {
-            // Only after an unclean election does a leader have less.
+            // The leader's log is shorter only after an unclean leader election.
             LATEST if offset < own => self.apply(id, replica, Follow::CutAt(offset)),
             LATEST => self.ask_offset(id, replica, EARLIEST, peers, now),
             _ if offset > own => self.apply(id, replica, Follow::BeginAt(offset)),
-            // It was outside when it was asked, and is no more.
+            // The fetch offset is back within the leader's range. Fetch again.
             _ => self.leaders.entry(id).or_default().session.name(replica),
         }
     }
@@ -483,7 +493,7 @@ impl Leader {
         !self.is_asked && self.applying == 0
     }
 
-    /// Leaves the partition out for a while: an error in a session is told again and again.
+    /// Removes the partition from the session until `until`. Otherwise every response would repeat its error.
     fn delay(&mut self, replica: TopicIdPartition, until: MonoTime) {
         if self.partitions.get(&replica).is_some_and(|partition| partition.is_named) {
             self.session.forget(replica);
@@ -510,7 +520,7 @@ impl Leader {
         }
     }
 
-    /// What to ask for, if anything may be asked for now.
+    /// Returns the next Fetch request, or `None` if there is no partition to fetch.
     fn fetch(&mut self, broker: &Broker) -> Option<FetchRequest> {
         if self.session.is_empty() {
             return None;

@@ -1,4 +1,4 @@
-//! What a node gets from the machine that it runs on.
+//! The interface between a node and its runtime: the `ottla` binary or the simulator.
 
 use std::sync::Arc;
 use std::task::Waker;
@@ -17,47 +17,47 @@ use storage::disk::Disk;
 use crate::fetchers::FetcherThreads;
 use crate::peers::Dial;
 
-/// A machine, as a node sees it at its start. What it starts runs until the machine ends it.
+/// The runtime services that a node needs at startup. The host owns and stops whatever it starts.
 pub trait Host {
-    /// Who opens and closes logs.
+    /// The worker pool that opens and closes logs.
     type Workers: Workers;
 
-    /// Who opens and closes logs.
+    /// Returns the worker pool that opens and closes logs.
     fn workers(&self) -> &Self::Workers;
 
-    /// Its disk.
+    /// Returns the disk.
     fn disk(&self) -> Arc<dyn Disk>;
 
-    /// How many files the node may keep open.
+    /// Returns how many files the node may keep open.
     fn open_files_max(&self) -> usize {
         usize::MAX
     }
 
-    /// Its clocks.
+    /// Returns the wall clock and monotonic time.
     fn now(&self) -> Now;
 
-    /// Its source of random bits.
+    /// Returns the source of random bits.
     fn random(&self) -> Random;
 
-    /// How new logs are made.
+    /// Returns the means of creating new partition logs.
     fn create_logs(&self) -> CreateLogs;
 
-    /// Does two things beside each other, or one after the other.
+    /// Runs both closures, in parallel if the host can, and returns their results.
     fn both<A: Send, B>(&self, one: impl FnOnce() -> A + Send, other: impl FnOnce() -> B) -> (A, B);
 
-    /// Makes whoever runs the node's [`crate::Metadata`] look again.
+    /// Returns the waker that schedules a call of [`crate::Metadata::run`].
     fn metadata_waker(&self) -> Waker;
 
-    /// Starts the coordinators of groups and of transactions, who lead nothing yet.
+    /// Starts the group and transaction coordinators, with no partitions loaded yet.
     ///
     /// # Errors
-    /// One sentence that says what is missing.
+    /// A message that gives the cause.
     fn start_coordinators(&mut self, config: &BrokerConfig) -> Result<CoordinatorQueues, String>;
 
     /// Starts the share coordinators and the share worker. A node without them does not serve share groups.
     ///
     /// # Errors
-    /// One sentence that says what is missing.
+    /// A message that gives the cause.
     fn start_shares(&mut self, _config: &BrokerConfig) -> Result<Option<Shares>, String> {
         Ok(None)
     }
@@ -65,7 +65,7 @@ pub trait Host {
     /// Opens the store of tiered storage. The host runs a [`broker::remote::TieringWorker`] once the node has started.
     ///
     /// # Errors
-    /// One sentence that says what is missing.
+    /// A message that gives the cause.
     fn open_tiered_storage(&mut self, _settings: RemoteSettings) -> Result<Arc<TieredStorage>, String> {
         Err("this host has no tiered storage".to_owned())
     }
@@ -73,14 +73,14 @@ pub trait Host {
     /// Starts the shards of log directory number `dir`, at least one.
     ///
     /// # Errors
-    /// One sentence that says what is missing.
+    /// A message that gives the cause.
     fn start_shards(&mut self, dir: usize) -> Result<Vec<Arc<ShardQueue>>, String>;
 
-    /// Threads for the replica fetchers. Without them, [`crate::Metadata`] runs the fetchers.
+    /// Returns the threads for the replica fetchers. With `None`, [`crate::Metadata`] runs the fetchers.
     fn fetcher_threads(&self) -> Option<Box<dyn FetcherThreads>> {
         None
     }
 
-    /// Drives the connections to other nodes.
+    /// Returns the callback that drives connections to other nodes.
     fn dial(&self) -> Dial;
 }

@@ -1,12 +1,12 @@
-//! One node, wired: its log directories, shards, coordinators and metadata as values that know each other.
+//! Assembles a node from its log directories, shards, coordinators and metadata replica.
 //!
 //! ```text
-//!  configuration ─► directories taken, logs opened ─► broker ◄── publishes ── Metadata ◄── requests ── broker, other nodes
-//!                                                       │                        │
-//!                                                   shards, coordinators      peers: the active controller, wherever it is
+//!  configuration ─► lock directories, open logs ─► broker ◄── images ── Metadata ◄── requests ── broker, peers
+//!                                                    │                     │
+//!                                          shards, coordinators     active controller, local or remote
 //! ```
-//! What it is not: it starts no thread, opens no socket and reads no clock. A [`Host`] gives it what it runs on, threads on
-//! the roof and turns in the simulator, so that both run the same node.
+//! The crate starts no thread, opens no socket and reads no clock. A [`Host`] provides these, so that the
+//! `ottla` binary and the simulator run the same node.
 
 mod active;
 mod every;

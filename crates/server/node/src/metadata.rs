@@ -1,12 +1,15 @@
-//! What a node does with the cluster's metadata: it keeps or follows the log, serves what is committed, and asks the active
-//! controller, here or elsewhere.
+//! The node's metadata event loop: drives the replica of the metadata log, publishes committed images to the
+//! broker, and routes requests to the active controller.
 //!
 //! ```text
-//!  broker ─► ControllerHandle ─► the controller here ─► Publish ─► Hosting ─► the broker's image
-//!                          └───► peers ─► the active controller ─► log followed ─┘
+//!  broker ─► ControllerHandle ─► local controller ─► Publish ─► Hosting ─► the broker's image
+//!                          └───► peers ─► remote controller ─► log replicated ─┘
 //! ```
-//! A plain value: whoever drives it calls [`Metadata::run`] when it was woken or [`Metadata::next_timeout`] has come, and does
-//! the sync that it leaves. Invariant: what a reply says was published before.
+//! It has no thread of its own. The runtime calls [`Metadata::run`] when it is woken or at
+//! [`Metadata::next_timeout`], and executes the fsync that [`Metadata::take_sync`] returns.
+//!
+//! Invariant: the local controller's reply is sent only after the image with its changes is published.
+//! Effects are executed in order, and the `metadata` crate tests that order in `TEST_PUBLISH`.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -41,73 +44,74 @@ use crate::peers::{Peers, Purpose};
 use crate::registration::Registration;
 use crate::withheld::Withheld;
 
-/// So long the leader of the metadata log holds back an answer in which nothing is new.
+/// The longest that the quorum leader delays a Fetch without new data, in ms. It is added to the request
+/// timeout.
 const HELD_BACK_MS: i64 = 500;
-/// How often the free space of the log directories is measured, and when for the first time.
+/// The interval of the free space check of the log directories, and below it the initial delay.
 const SPACE_CHECK_MS: i64 = 1_000;
 const FIRST_SPACE_CHECK_MS: i64 = 100;
 
-/// A node's metadata, and what follows it.
+/// The metadata event loop of a node: its replica of the metadata log, and the components that depend on it.
 pub struct Metadata {
     replica: MetadataReplica,
     broker: Arc<Broker>,
     handle: Arc<ControllerHandle>,
     dirs: Arc<LogDirs>,
     member: Option<Member>,
-    /// What a controller has besides.
+    /// The controller registration; `None` on a broker-only node.
     registration: Option<Registration>,
     peers: Peers,
     events: Arc<Queue<Event>>,
-    /// What the controller here was asked.
+    /// The requests pending at the local controller, by id.
     asked: HashMap<u64, Asked>,
-    /// Whether it was active when it was looked at last.
+    /// Whether the local controller was active in the previous run.
     was_active: bool,
-    /// Others take over before this node stops.
+    /// Whether a graceful shutdown is moving leadership to other nodes.
     hands_over: bool,
     next_id: u64,
-    /// What waits for an active controller to be known, or for a pause to be over.
+    /// The requests waiting for an active controller to be known, or for their retry backoff.
     carried: Vec<Carried>,
     withheld: Withheld,
     sync: Option<SyncJob>,
-    /// Checkpoints of the log directories are written, by `log.flush.offset.checkpoint.interval.ms`.
+    /// Writes the checkpoint files, every `log.flush.offset.checkpoint.interval.ms`.
     checkpoints: Every,
-    /// What may be deleted is looked for, by `log.retention.check.interval.ms`.
+    /// Applies retention, every `log.retention.check.interval.ms`.
     retention: Every,
-    /// Followers that lag are, twice in `replica.lag.time.max.ms`.
+    /// Shrinks ISRs, twice per `replica.lag.time.max.ms`.
     in_sync: Every,
-    /// Idle producers are, by `producer.id.expiration.check.interval.ms`.
+    /// Expires idle producers, every `producer.id.expiration.check.interval.ms`.
     producer_expiry: Every,
     space: Every,
     detector: FailureDetector,
-    /// The listener by which brokers reach each other.
+    /// The inter-broker listener.
     listener: String,
 }
 
-/// What a node is beside a controller: a broker with its logs.
+/// The components of the broker role.
 struct Member {
     hosting: Hosting,
     lifecycle: Lifecycle,
     fetchers: Fetchers,
 }
 
-/// What the controller here was asked.
+/// A request pending at the local controller.
 struct Asked {
     on_reply: OnReply,
-    /// It is asked again where another one becomes active, until then.
+    /// The request and its deadline, kept to forward it if another controller becomes active.
     again: Option<(ControllerRequest, MonoTime)>,
 }
 
-/// An answer that came.
+/// A response to a request that this node sent.
 pub(crate) enum Event {
-    /// To what this broker asked for itself.
+    /// The response to this broker's registration or heartbeat.
     Membership(ControllerAnswer),
-    /// To this controller's registration.
+    /// The response to this controller's registration.
     Registered(ControllerAnswer),
-    /// Of another replica of the metadata log, to the question of this number.
+    /// The response to the Raft request with this number.
     Quorum(u64, Result<Response, PeerError>),
-    /// Of the active controller elsewhere.
+    /// The response to a request forwarded to the active controller.
     Carried(Box<Carried>, Result<Response, PeerError>),
-    /// To a liveness probe of a broker.
+    /// The response to a liveness probe of a broker.
     Probed(NodeId, BrokerEpoch, Result<Response, PeerError>),
 }
 
@@ -117,11 +121,11 @@ pub(crate) struct Parts {
     pub(crate) broker: Arc<Broker>,
     pub(crate) handle: Arc<ControllerHandle>,
     pub(crate) dirs: Arc<LogDirs>,
-    /// What a broker has besides.
+    /// The broker role's components; `None` on a controller-only node.
     pub(crate) member: Option<(Hosting, Lifecycle)>,
-    /// What a controller has besides.
+    /// The controller registration; `None` on a broker-only node.
     pub(crate) registration: Option<Registration>,
-    /// The listener by which brokers reach each other.
+    /// The inter-broker listener.
     pub(crate) listener: String,
     pub(crate) peers: Peers,
     pub(crate) fetcher_threads: Option<Box<dyn FetcherThreads>>,
@@ -171,10 +175,11 @@ impl Metadata {
         }
     }
 
-    /// Does all that is asked for and due. A sync may be left to do: see [`Metadata::take_sync`].
+    /// Handles all queued requests, responses and expired timers. It may leave an fsync to execute: see
+    /// [`Metadata::take_sync`].
     ///
     /// # Errors
-    /// One sentence: the node cannot go on.
+    /// A fatal error: the node must halt.
     pub fn run(&mut self, now: Now) -> Result<(), String> {
         self.on_timers(now)?;
         self.take_events(now)?;
@@ -183,7 +188,7 @@ impl Metadata {
         }
         self.carry_on(now);
         self.ask_others(now);
-        // The broker needs a controller until others lead what it led.
+        // Resign only after the broker's controlled shutdown, which needs an active controller.
         if self.hands_over && self.has_led_last() {
             self.replica.shut_down(now).map_err(|error| failed(&error))?;
         }
@@ -191,7 +196,7 @@ impl Metadata {
         self.replica.run(now, &mut effects).map_err(|error| failed(&error))?;
         if self.handle.active() != self.replica.leader().0 {
             self.handle.set_active(self.replica.leader().0);
-            // A heartbeat is due.
+            // Run again: a new active controller needs a heartbeat at once.
             self.handle.waker().wake();
         }
         for effect in effects {
@@ -216,25 +221,26 @@ impl Metadata {
         Ok(())
     }
 
-    /// The sync of the metadata log that is to be done, anywhere; its end goes to [`Metadata::synced`].
+    /// Returns the pending fsync of the metadata log. Run it on any thread, and pass the result to
+    /// [`Metadata::synced`].
     pub fn take_sync(&mut self) -> Option<SyncJob> {
         self.sync.take()
     }
 
-    /// Whether a sync is to be done.
+    /// Returns whether an fsync is pending.
     pub fn has_sync(&self) -> bool {
         self.sync.is_some()
     }
 
-    /// The sync ended. [`Metadata::run`] follows.
+    /// Handles a completed fsync. Call [`Metadata::run`] afterwards.
     ///
     /// # Errors
-    /// One sentence: the node cannot go on.
+    /// A fatal error: the node must halt.
     pub fn synced(&mut self, synced: Synced, now: Now) -> Result<(), String> {
         self.replica.synced(synced, now).map_err(|error| failed(&error))
     }
 
-    /// When [`Metadata::run`] must be called at the latest.
+    /// Returns the latest time for the next call of [`Metadata::run`].
     pub fn next_timeout(&self) -> MonoTime {
         let member = self.member.as_ref();
         let timers = [
@@ -252,7 +258,8 @@ impl Metadata {
         timers.into_iter().flatten().chain(regular).fold(MonoTime(u64::MAX), MonoTime::min)
     }
 
-    /// Whether the node does its part: a broker is registered and let in, a controller alone has its log.
+    /// Returns whether the node is ready: a broker is registered and unfenced, and a controller-only node has
+    /// published an image.
     pub fn is_serving(&self) -> bool {
         match &self.member {
             Some(member) => member.lifecycle.serving().is_some(),
@@ -260,13 +267,13 @@ impl Metadata {
         }
     }
 
-    /// The epoch in which the broker serves.
+    /// Returns the broker epoch while the broker is serving.
     pub fn broker_epoch(&self) -> BrokerEpoch {
         self.member.as_ref().and_then(|member| member.lifecycle.serving()).unwrap_or_default()
     }
 
-    /// The node wants to stop: the active controller gives the broker's leaderships to others, and a controller that is active
-    /// is followed by the next one. The only controller of a cluster hands over nothing.
+    /// Begins a graceful shutdown: the broker requests a controlled shutdown, and then an active controller
+    /// resigns. A node that is the cluster's only controller does neither.
     pub fn begin_hand_over(&mut self) {
         self.hands_over = !self.replica.is_controller() || self.replica.has_other_voters();
         if let Some(member) = self.member.as_mut().filter(|_| self.hands_over) {
@@ -274,20 +281,20 @@ impl Metadata {
         }
     }
 
-    /// Whether nobody needs this node any more.
+    /// Returns whether the graceful shutdown has handed over all leadership.
     pub fn has_handed_over(&self) -> bool {
         !self.hands_over || (self.has_led_last() && self.replica.has_handed_over())
     }
 
-    /// Whether the broker leads nothing any more.
+    /// Returns whether the broker's controlled shutdown is complete, or the node has no broker.
     fn has_led_last(&self) -> bool {
         self.member.as_ref().is_none_or(|member| member.lifecycle.may_stop())
     }
 
-    /// Closes the metadata log. The logs of the broker are still to be closed.
+    /// Closes the metadata log. Returns the partition logs, which the caller must still close.
     ///
     /// # Errors
-    /// One sentence that says what is wrong with the metadata log.
+    /// The metadata log could not be fsynced or closed.
     pub fn close(self, now: Now) -> (Option<Hosting>, Result<(), String>) {
         let mut replica = self.replica;
         let mut synced = Ok(());
@@ -371,7 +378,8 @@ impl Metadata {
         self.next_id += 1;
     }
 
-    /// The controller here has answered. When another one is active by now, that is asked, as other nodes do.
+    /// Handles the local controller's reply. On NOT_CONTROLLER the request is forwarded to the new active
+    /// controller.
     fn reply(&mut self, id: u64, response: ControllerAnswer, now: Now) {
         let Asked { on_reply, again } = self.asked.remove(&id).expect("each request is answered once");
         match again.filter(|_| response == Err(ErrorCode::NOT_CONTROLLER)) {
@@ -406,12 +414,13 @@ impl Metadata {
         self.handle.push(Submission::Here(ControllerRequest::internal(exit_heartbeat(id, epoch)), on_reply));
     }
 
-    /// How long a question of this node itself is worth an answer.
+    /// Returns the timeout of this node's internal requests, in ms.
     fn own_timeout_ms(&self) -> i64 {
         i64::from(self.broker.config().controller_quorum_request_timeout_ms)
     }
 
-    /// Sends what waits for an active controller, as soon as there is one.
+    /// Sends the waiting requests to the active controller, if one is known, and fails those that have
+    /// expired.
     fn carry_on(&mut self, now: Now) {
         let active = self.replica.active_controller().cloned();
         for mut carried in std::mem::take(&mut self.carried) {
@@ -426,7 +435,7 @@ impl Metadata {
                 continue;
             }
             let Some(endpoint) = active.as_ref().filter(|_| carried.not_before <= now.mono) else {
-                // A controller that becomes known wakes nobody: look again soon.
+                // Discovering a controller triggers no wakeup, so poll.
                 carried.not_before = carried.not_before.max(now.mono.plus_ms(10));
                 self.carried.push(carried);
                 continue;
@@ -452,7 +461,8 @@ impl Metadata {
         }
     }
 
-    /// The active controller elsewhere has answered, or not.
+    /// Handles the result of forwarding a request: retries, replies, or delays the reply until the local
+    /// metadata has caught up.
     fn carried_back(&mut self, mut carried: Carried, answer: Result<Response, PeerError>, now: Now) {
         let Some(answer) = carried.answered(answer, now) else { return self.carried.push(carried) };
         let (request, on_reply, _) = carried.into_parts();
@@ -463,7 +473,7 @@ impl Metadata {
         self.handle.push(self.withheld.keep(answer, on_reply, now));
     }
 
-    /// Asks other brokers what this one wants to know of them.
+    /// Sends the broker's queued requests to other brokers.
     fn ask_others(&mut self, now: Now) {
         let mut questions = Vec::new();
         self.broker.others().drain(&mut questions);
@@ -490,7 +500,7 @@ impl Metadata {
         }
     }
 
-    /// Asks other replicas of the metadata log: for what is new, or who is to lead.
+    /// Sends the Raft requests that are due.
     fn ask_quorum(&mut self, now: Now) {
         while let Some(Message { number, to, request }) = self.replica.next_question(now) {
             let events = self.events.clone();

@@ -1,7 +1,7 @@
-//! The other nodes that this one asks.
+//! Outbound connections to other nodes.
 //!
-//! Kafka's nodes take up one request of a connection at a time, so that one that waits holds up those behind it. Invariant: each
-//! purpose has a connection of its own.
+//! A Kafka node handles one request per connection at a time, so a delayed request blocks those behind it.
+//! Connections are therefore keyed by address and [`Purpose`].
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -9,27 +9,27 @@ use std::sync::{Arc, Mutex, PoisonError};
 use base::ids::NodeId;
 use net::peer::{Call, Peer, Route};
 
-/// Drives the connection to a peer from now on.
+/// A callback that starts driving the connection to a peer.
 pub type Dial = Box<dyn FnMut(&Arc<Peer>) + Send>;
 
-/// What is asked.
+/// The class of a request. Each class has its own connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Purpose {
-    /// The metadata log is followed: the answer comes when there is something new.
+    /// Fetches of the metadata log, which long-poll.
     MetadataLog,
-    /// Who leads the metadata quorum is decided.
+    /// Raft requests other than fetches: elections and voter changes.
     Quorum,
-    /// This node registers and beats.
+    /// Broker registration and heartbeats.
     Membership,
-    /// What clients ask of the active controller, and what their requests need.
+    /// All other requests to the active controller, forwarded or internal.
     Requests,
     /// Checks whether a broker's process is still there.
     LivenessProbe(Route),
-    /// The replicas that another broker leads are fetched: the answer comes when there is something new.
+    /// Replica fetches, which long-poll.
     Replicas,
-    /// Partitions are said to take part in transactions.
+    /// AddPartitionsToTxn requests.
     Transactions,
-    /// Partitions are told how transactions ended: the answer comes when that is committed.
+    /// WriteTxnMarkers requests, which wait until the markers are committed.
     Markers,
     /// Requests to share coordinators.
     ShareState,
@@ -54,7 +54,7 @@ impl Purpose {
     }
 }
 
-/// All of them.
+/// The connections to other nodes.
 pub(crate) struct Peers {
     dial: Arc<Mutex<Dial>>,
     client_id: String,
@@ -62,17 +62,17 @@ pub(crate) struct Peers {
 }
 
 impl Peers {
-    /// Nobody was asked yet. Others know this node as `client_id`.
+    /// Returns an empty pool whose requests carry `client_id`.
     pub(crate) fn new(dial: Dial, client_id: String) -> Self {
         Self { dial: Arc::new(Mutex::new(dial)), client_id, peers: BTreeMap::new() }
     }
 
-    /// The same nodes, over connections of its own.
+    /// Returns a pool with the same settings and separate connections.
     pub(crate) fn sibling(&self) -> Self {
         Self { dial: self.dial.clone(), client_id: self.client_id.clone(), peers: BTreeMap::new() }
     }
 
-    /// Sends a request to an address, where `node` is expected if that is known.
+    /// Sends a request to an address. `node` is the node id expected there, if known.
     pub(crate) fn call(
         &mut self,
         node: Option<NodeId>,

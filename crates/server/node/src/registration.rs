@@ -1,6 +1,6 @@
-//! A controller makes itself known to the active one: where it is reached and what it supports (KIP-919).
+//! Registers a controller's endpoints and supported features with the active controller (KIP-919).
 //!
-//! Invariant: it does so once in each of its lives, and again if its registration is not in the metadata.
+//! The request is retried whenever the metadata has no registration with this process's incarnation id.
 
 use base::ids::NodeId;
 use base::time::{MonoTime, Now};
@@ -9,13 +9,13 @@ use metadata::image::{Image, METADATA_VERSION};
 use metadata::version::level;
 use protocol::messages::controller_registration_request::ControllerRegistrationRequest;
 
-/// The pause before the next attempt.
+/// The retry backoff, in ms.
 const RETRY_MS: i64 = 500;
 
-/// A controller's registration.
+/// The registration state of this controller.
 pub(crate) struct Registration {
     request: ControllerRegistrationRequest,
-    /// `None` while an answer is awaited.
+    /// When the next attempt is due; `None` while a request is in flight.
     next_at: Option<MonoTime>,
 }
 
@@ -24,7 +24,7 @@ impl Registration {
         Self { request, next_at: Some(MonoTime(0)) }
     }
 
-    /// What to ask of the active controller now.
+    /// Returns the ControllerRegistration request if one is due.
     pub(crate) fn next_request(&mut self, image: &Image, now: Now) -> Option<ControllerVerb> {
         if self.next_at.is_none_or(|at| at > now.mono) || self.is_known(image) {
             return None;
@@ -33,17 +33,18 @@ impl Registration {
         Some(ControllerVerb::RegisterController(self.request.clone()))
     }
 
-    /// It was answered, well or not: the metadata says whether it is known.
+    /// Schedules a retry after any response. Only the metadata shows whether the registration succeeded.
     pub(crate) fn answered(&mut self, now: Now) {
         self.next_at = Some(now.mono.plus_ms(RETRY_MS));
     }
 
-    /// When it has something to ask.
+    /// Returns when the next request is due, if one is needed.
     pub(crate) fn next_timeout(&self, image: &Image) -> Option<MonoTime> {
         self.next_at.filter(|_| !self.is_known(image))
     }
 
-    /// Older levels of the metadata know no controllers.
+    /// Returns whether this incarnation is registered, or the `metadata.version` predates controller
+    /// registration.
     fn is_known(&self, image: &Image) -> bool {
         let own = image.controllers().find(|controller| controller.id == NodeId(self.request.controller_id));
         image.feature(METADATA_VERSION) < level::CONTROLLER_REGISTRATION

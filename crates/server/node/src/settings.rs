@@ -1,4 +1,4 @@
-//! What the configuration says of a node's part in its cluster.
+//! Derives the quorum, controller and registration settings from the node's configuration.
 
 use std::path::{Path, PathBuf};
 
@@ -21,7 +21,7 @@ use protocol::messages::controller_registration_request::{
 use quorum::{Endpoint, ReplicaKey, Timing, Voter, VoterSet};
 use storage::log_dir::LogDir;
 
-/// Random bits as the controller takes them.
+/// Adapts the node's random source to the controller's `Random` trait.
 pub(crate) struct Bits(pub(crate) Random);
 
 impl metadata::controller::Random for Bits {
@@ -30,7 +30,7 @@ impl metadata::controller::Random for Bits {
     }
 }
 
-/// Formats the directories of a new node, and new directories of an old one.
+/// Formats the log directories of a new node, and those newly added to an existing one.
 pub(crate) fn format_what_is_empty(
     dirs: &mut [LogDir],
     config: &NodeConfig,
@@ -64,7 +64,7 @@ pub(crate) fn format_what_is_empty(
     Ok(())
 }
 
-/// This node's replica of the metadata log, in its directory.
+/// Returns the settings of this node's replica of the metadata log.
 pub(crate) fn replica(config: &NodeConfig, dirs: &LogDirs) -> Result<NodeSettings, String> {
     let metadata_dir = PathBuf::from(&config.metadata_log_dir);
     let directory_id = dirs
@@ -111,7 +111,7 @@ pub(crate) fn replica(config: &NodeConfig, dirs: &LogDirs) -> Result<NodeSetting
     })
 }
 
-/// The voters of `controller.quorum.voters`; `None` when the metadata log holds them.
+/// Returns the voters of `controller.quorum.voters`, or `None` for a dynamic quorum.
 fn static_voters(config: &NodeConfig, own_directory: DirectoryId) -> Option<VoterSet> {
     if config.voters.is_empty() {
         return None;
@@ -126,7 +126,7 @@ fn static_voters(config: &NodeConfig, own_directory: DirectoryId) -> Option<Vote
     Some(voters.collect())
 }
 
-/// This node's controller listeners as others reach them, the default one first.
+/// Returns this node's advertised controller listeners, the default one first.
 pub fn controller_endpoints(config: &NodeConfig) -> Vec<Endpoint> {
     let endpoint = |listener: Listener| Endpoint {
         name: listener.name,
@@ -136,7 +136,7 @@ pub fn controller_endpoints(config: &NodeConfig) -> Vec<Endpoint> {
     config.controllers_as_told().into_iter().map(endpoint).collect()
 }
 
-/// How the controller of this node registers.
+/// Returns this node's ControllerRegistration request.
 pub(crate) fn controller_registration(config: &NodeConfig, random: &Random) -> ControllerRegistrationRequest {
     let protocol = |name: &str| {
         let listener = config.controller_listeners().find(|listener| listener.name == name);
@@ -162,7 +162,7 @@ pub(crate) fn controller_registration(config: &NodeConfig, random: &Random) -> C
     }
 }
 
-/// How the broker of this node registers, with its listeners as others reach them.
+/// Returns this node's BrokerRegistration request, with its advertised `listeners`.
 pub(crate) fn registration(
     config: &NodeConfig,
     dirs: &LogDirs,

@@ -1,6 +1,7 @@
-//! From a configuration to a node that can be run.
+//! Node startup: opens the log directories and the metadata log, and assembles the broker.
 //!
-//! Invariant: a node that could not start changes nothing but what it formatted, the clean mark and what a crash left.
+//! A failed start leaves only three kinds of change on disk: formatting, the clean shutdown marker, and crash
+//! recovery.
 
 use std::sync::Arc;
 
@@ -25,18 +26,18 @@ use crate::settings::{self, Bits};
 
 /// A node that serves as soon as its [`Metadata`] is run.
 pub struct Node {
-    /// What every connection shares.
+    /// The broker state shared by all connections.
     pub broker: Arc<Broker>,
     /// The log directories.
     pub dirs: Arc<LogDirs>,
-    /// What makes it one of a cluster.
+    /// The metadata event loop, which joins the node to its cluster.
     pub metadata: Metadata,
 }
 
-/// Makes a node of what its disk holds. `listeners` are those of its broker as others reach them.
+/// Builds a node from its configuration and disk. `listeners` are the broker's advertised listeners.
 ///
 /// # Errors
-/// One sentence that says what is in the way and what to do.
+/// A message that gives the cause and the remedy.
 pub fn start(config: &NodeConfig, listeners: Vec<Listener>, host: &mut impl Host) -> Result<Node, String> {
     let tiers = match config.roles.broker && config.broker.remote_log_storage_system_enable {
         true => Some(
@@ -56,7 +57,7 @@ pub fn start(config: &NodeConfig, listeners: Vec<Listener>, host: &mut impl Host
     })?;
     let of_replica = settings::replica(config, &dirs)?;
     let recovering = usize::try_from(config.broker.num_recovery_threads_per_data_dir).unwrap_or(1);
-    // The metadata and the logs have nothing to do with each other until the first publication.
+    // The metadata log and the partition logs are independent until the first image is published.
     let open = || MetadataReplica::open(disk.clone(), of_replica, now, Box::new(Bits(random.clone())));
     let (replica, found) =
         host.both(open, || dirs.open_logs(host.workers(), recovering, &Arc::default(), now));

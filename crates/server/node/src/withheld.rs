@@ -1,10 +1,11 @@
-//! Answers of a controller elsewhere that wait for this node's metadata: a client that has made a topic through a broker finds it
-//! there with its next request.
+//! Delays forwarded responses until the local metadata has caught up, for read-your-writes: a client that
+//! creates a topic through a broker finds it there with its next request.
 //!
 //! ```text
-//!  the controller's answer ─► DescribeQuorum: how far is the log committed? ─► published here as far ─► the client
+//!  controller's response ─► DescribeQuorum for its high watermark ─► local image reaches it ─► client
 //! ```
-//! Invariant: an answer is never changed and never dropped; where the metadata does not come, it leaves after [`LONGEST_MS`].
+//! Invariant: a response is never changed or dropped. If the metadata does not catch up, it is sent after
+//! [`DELAY_MS_MAX`]. Tested by `a_response_is_sent_once_when_the_metadata_catches_up_or_at_the_deadline`.
 
 use std::sync::{Arc, OnceLock};
 
@@ -12,30 +13,30 @@ use base::ids::Offset;
 use base::time::{MonoTime, Now};
 use broker::controller::{Answer, OnReply, Submission, describe_high_watermark};
 
-/// No answer waits longer.
+/// The maximum delay of a response.
 const LONGEST_MS: i64 = 2000;
 
-/// The answers, oldest first.
+/// The delayed responses, oldest first.
 #[derive(Default)]
 pub(crate) struct Withheld(Vec<Waiting>);
 
 struct Waiting {
     answer: Answer,
     on_reply: OnReply,
-    /// The controller's high watermark after it had answered, once that is known.
+    /// The controller's high watermark after it responded, once known.
     committed: Arc<OnceLock<Offset>>,
     until: MonoTime,
 }
 
 impl Withheld {
-    /// Keeps an answer, and gives the question that the active controller is to be asked for it.
+    /// Delays a response. Returns the DescribeQuorum request to send to the active controller.
     pub(crate) fn keep(&mut self, answer: Answer, on_reply: OnReply, now: Now) -> Submission {
         let (committed, until) = (Arc::new(OnceLock::new()), now.mono.plus_ms(LONGEST_MS));
         self.0.push(Waiting { answer, on_reply, committed: committed.clone(), until });
         describe_high_watermark(move |offset| _ = committed.set(offset.unwrap_or(Offset::ZERO)))
     }
 
-    /// Lets those go whose metadata `is_published`, or whose time is over.
+    /// Sends each response whose high watermark `is_published` locally, or whose deadline has passed.
     pub(crate) fn release(&mut self, is_published: impl Fn(Offset) -> bool, now: Now) {
         let may_go = |one: &mut Waiting| {
             one.until <= now.mono || one.committed.get().is_some_and(|end| is_published(*end))
@@ -43,7 +44,7 @@ impl Withheld {
         self.0.extract_if(.., may_go).for_each(|one| (one.on_reply)(one.answer));
     }
 
-    /// When the time of the first is over.
+    /// Returns the earliest deadline.
     pub(crate) fn next_timeout(&self) -> Option<MonoTime> {
         self.0.first().map(|one| one.until)
     }

@@ -1,4 +1,4 @@
-//! The batches of the metadata log and of snapshots, read one after the other.
+//! Iterates over the record batches of the metadata log and of snapshots.
 
 use base::ids::{LeaderEpoch, Offset};
 use base::time::WallTime;
@@ -13,24 +13,24 @@ use crate::error::Error;
 /// The most bytes that a compressed batch may hold. Kafka writes none, but reads them.
 const DECOMPRESSED_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// One batch.
+/// A decoded record batch.
 #[derive(Clone, Debug, PartialEq)]
 pub struct LogBatch {
     /// The offset of its first record.
     pub base: Offset,
-    /// One past its last record.
+    /// The offset after its last record.
     pub end: Offset,
     /// The epoch of the leader that wrote it.
     pub epoch: LeaderEpoch,
-    /// The latest time of its records.
+    /// The maximum timestamp of its records.
     pub timestamp: WallTime,
-    /// Its bytes in the log.
+    /// Its size in the log, in bytes.
     pub size: usize,
-    /// What it holds.
+    /// Its records.
     pub content: Content,
 }
 
-/// What a batch holds.
+/// The records of a batch.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Content {
     /// Control records of the quorum.
@@ -39,14 +39,14 @@ pub enum Content {
     Data(Vec<(Offset, Bytes)>),
 }
 
-/// The batches in these bytes, which begin with one. Ends with the bytes, or at the first error.
+/// An iterator over the batches in a buffer that starts at a batch boundary. It stops after the first error.
 pub struct LogBatches {
     bytes: Bytes,
     decompressors: Decompressors,
 }
 
 impl LogBatches {
-    /// The batches of `bytes`.
+    /// Returns an iterator over the batches in `bytes`.
     pub fn new(bytes: Bytes) -> Self {
         Self { bytes, decompressors: Decompressors::new() }
     }

@@ -1,6 +1,7 @@
-//! Chance as a value: what a replica draws depends on the seed that it was given alone, so that a run can be repeated.
+//! A seeded random number generator, so that a replica's timeouts, and with them a simulation, are
+//! reproducible.
 
-/// Random numbers of one replica.
+/// The random number generator of one replica.
 #[derive(Clone, Debug)]
 pub(crate) struct Chance(u64);
 
@@ -9,7 +10,7 @@ impl Chance {
         Self(seed)
     }
 
-    /// A number from 0 up to `end`, which is exclusive; 0 when that leaves none.
+    /// Returns a number in `0..end`, or 0 if that range is empty.
     pub(crate) fn below(&mut self, end: i64) -> i64 {
         // Sebastiano Vigna's SplitMix64.
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);

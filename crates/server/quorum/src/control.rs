@@ -4,7 +4,7 @@
 //! key    | version i16 = 0 | type i16 |
 //! value  | the record, whose first field is its version |
 //! ```
-//! (KIP-595, KIP-630, KIP-853.) They stand in batches whose control bit is set.
+//! See KIP-595, KIP-630 and KIP-853. They are stored in batches with the control bit set.
 
 use base::ids::{LeaderEpoch, Offset};
 use base::time::WallTime;
@@ -31,25 +31,25 @@ const KRAFT_VOTERS: i16 = 6;
 /// One control record.
 #[derive(Clone, Debug, PartialEq)]
 pub enum ControlRecord {
-    /// A leader's epoch begins.
+    /// The first record of a leader epoch.
     LeaderChange(LeaderChangeMessage),
-    /// A snapshot begins.
+    /// The first record of a snapshot.
     SnapshotHeader(SnapshotHeaderRecord),
-    /// A snapshot ends.
+    /// The last record of a snapshot.
     SnapshotFooter(SnapshotFooterRecord),
-    /// The level of `kraft.version` from here on.
+    /// Sets `kraft.version` from this offset on.
     KRaftVersion(KRaftVersionRecord),
-    /// The voters from here on.
+    /// Sets the voter set from this offset on.
     Voters(VotersRecord),
-    /// Of another type: a transaction marker, or one of a later Kafka. Nothing to do.
+    /// Any other type, such as a transaction marker or one from a newer Kafka version. It is ignored.
     Other(i16),
 }
 
 impl ControlRecord {
-    /// Reads a record of a control batch.
+    /// Decodes a record of a control batch.
     ///
     /// # Errors
-    /// When key or value is not what its type says.
+    /// The key or the value is malformed.
     pub fn decode(key: Option<Bytes>, value: Option<Bytes>) -> Result<Self, Error> {
         let mut key = Reader::new(key.unwrap_or_default());
         let kind = key
@@ -81,7 +81,7 @@ impl ControlRecord {
     }
 }
 
-/// One control batch of these records.
+/// Returns a control batch that holds `records`.
 pub fn control_batch(base: Offset, epoch: LeaderEpoch, now: WallTime, records: &[ControlRecord]) -> Bytes {
     let mut batch =
         BatchBuilder::new(Compression::None).base_offset(base).partition_leader_epoch(epoch).control(true);
@@ -92,7 +92,7 @@ pub fn control_batch(base: Offset, epoch: LeaderEpoch, now: WallTime, records: &
     batch.finish()
 }
 
-/// Every version's first field is the version itself, so it is looked at before the rest is read.
+/// Decodes a control record value. Its first field is the schema version, so that is read first.
 fn read<M: Message>(what: &'static str, value: Bytes) -> Result<M, Error> {
     let decode = |value: Bytes| -> Result<M, DecodeError> {
         let version = Reader::new(value.clone()).i16()?;

@@ -1,4 +1,4 @@
-//! DescribeQuorum: how the leader sees its quorum (KIP-595, KIP-836, KIP-853).
+//! DescribeQuorum: the leader's view of voters and observers (KIP-595, KIP-836, KIP-853).
 
 use base::error_code::ErrorCode;
 use base::ids::NodeId;
@@ -14,10 +14,10 @@ use crate::node::Quorum;
 use crate::role::Role;
 use crate::voters::{ReplicaKey, Voter};
 
-/// The first version in which replicas are more than their numbers.
+/// The first response version with directory ids and node endpoints.
 const DIRECTORIES_FROM: i16 = 2;
 
-/// What a version can say of an answer.
+/// Returns `response` without the fields that `version` cannot encode.
 pub fn in_version(mut response: DescribeQuorumResponse, version: i16) -> DescribeQuorumResponse {
     if version >= DIRECTORIES_FROM {
         return response;
@@ -32,7 +32,7 @@ pub fn in_version(mut response: DescribeQuorumResponse, version: i16) -> Describ
 }
 
 impl Quorum {
-    /// The answer: voters and observers with what each has.
+    /// Handles DescribeQuorum. Returns the replication progress of each voter and observer.
     pub fn describe(&self, request: &DescribeQuorumRequest, now: Now) -> DescribeQuorumResponse {
         let is_this = match &request.topics[..] {
             [topic] => {
@@ -61,7 +61,7 @@ impl Quorum {
             last_caught_up_timestamp: now.wall.0,
         };
         let voters = self.history.voters();
-        // The configuration names voters by their ids alone.
+        // Static voters have no directory id.
         let is_configured = self.history.voters_offset().is_none();
         let state = |voter: &Voter| {
             let state = match voter.key.id == self.local.key.id {
@@ -101,7 +101,7 @@ fn node(voter: &Voter) -> Node {
     Node { node_id: voter.key.id.0, listeners: listeners.collect() }
 }
 
-/// Every partition that was asked for gets the error.
+/// Returns a response with `error_code` for every requested partition.
 pub fn refusal(request: &DescribeQuorumRequest, error_code: ErrorCode) -> DescribeQuorumResponse {
     let topics = request.topics.iter().map(|topic| TopicData {
         topic_name: topic.topic_name.clone(),

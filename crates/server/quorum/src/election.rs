@@ -1,5 +1,5 @@
-//! How replicas speak to each other about who leads: Vote, BeginQuorumEpoch and EndQuorumEpoch, with Kafka's own messages on the
-//! wire and small values here.
+//! Converts the election RPCs (Vote, BeginQuorumEpoch, EndQuorumEpoch) between Kafka's messages and
+//! [`Question`] and [`Answer`]. The election rules are in `vote` and `role`.
 
 use base::error_code::ErrorCode;
 use base::ids::{DirectoryId, LeaderEpoch, NodeId, Offset};
@@ -14,7 +14,7 @@ use crate::fetch::{Answer, Asked, Asker, Leadership, Payload, Question, TOPIC, c
 use crate::vote::Ballot;
 use crate::voters::{Endpoint, ReplicaKey};
 
-/// Who is asked, in a message; `None` for one that does not say it.
+/// Returns the key of the voter that a request is addressed to, or `None` if the request omits it.
 fn voter(id: i32, directory: base::uuid::Uuid) -> Option<ReplicaKey> {
     (id >= 0).then(|| ReplicaKey::new(NodeId(id), DirectoryId(directory)))
 }
@@ -85,22 +85,23 @@ pub(crate) fn end_request(
 }
 
 impl Asked {
-    /// A question that waits for nothing.
+    /// Returns an inbound request without fetch limits.
     fn about(question: Question, id: i32, directory: base::uuid::Uuid) -> Self {
         let key = ReplicaKey::new(NodeId(id), DirectoryId(directory));
         Self { question, key, max_wait_ms: 0, max_bytes: 0 }
     }
 
-    /// Reads a Vote.
+    /// Validates and converts a Vote request.
     ///
     /// # Errors
-    /// INCONSISTENT_CLUSTER_ID for a replica of another cluster, INVALID_REQUEST for what is no vote about this log.
+    /// INCONSISTENT_CLUSTER_ID if the cluster id differs. INVALID_REQUEST if the request is not for exactly
+    /// the metadata partition, or has an invalid id, epoch or offset.
     pub fn from_vote(request: &VoteRequest, cluster_id: &str) -> Result<Self, ErrorCode> {
         check_cluster(request.cluster_id.as_deref(), cluster_id)?;
         let [topic] = &request.topics[..] else { return Err(ErrorCode::INVALID_REQUEST) };
         let [partition] = &topic.partitions[..] else { return Err(ErrorCode::INVALID_REQUEST) };
         let (epoch, last_epoch) = (partition.replica_epoch, partition.last_offset_epoch);
-        // Who stands has begun an epoch, who only asks has not.
+        // A candidate has incremented its epoch past that of its last record; a pre-vote sender has not.
         let is_possible = if partition.pre_vote { last_epoch <= epoch } else { last_epoch < epoch };
         let is_valid = topic.topic_name == TOPIC
             && partition.partition_index == 0
@@ -121,10 +122,10 @@ impl Asked {
         Ok(Self::about(Question::Vote(ballot), partition.replica_id, partition.replica_directory_id))
     }
 
-    /// Reads a BeginQuorumEpoch.
+    /// Validates and converts a BeginQuorumEpoch request.
     ///
     /// # Errors
-    /// As above.
+    /// As for [`Asked::from_vote`].
     pub fn from_begin(request: &BeginQuorumEpochRequest, cluster_id: &str) -> Result<Self, ErrorCode> {
         check_cluster(request.cluster_id.as_deref(), cluster_id)?;
         let [topic] = &request.topics[..] else { return Err(ErrorCode::INVALID_REQUEST) };
@@ -146,10 +147,10 @@ impl Asked {
         Ok(Self::about(question, partition.leader_id, DirectoryId::default().0))
     }
 
-    /// Reads an EndQuorumEpoch.
+    /// Validates and converts an EndQuorumEpoch request.
     ///
     /// # Errors
-    /// As above.
+    /// As for [`Asked::from_vote`].
     pub fn from_end(request: &EndQuorumEpochRequest, cluster_id: &str) -> Result<Self, ErrorCode> {
         check_cluster(request.cluster_id.as_deref(), cluster_id)?;
         let [topic] = &request.topics[..] else { return Err(ErrorCode::INVALID_REQUEST) };
@@ -180,7 +181,7 @@ impl Asked {
     }
 }
 
-/// The three answers have one form; a vote says one thing more.
+/// Defines the conversions of an election response. The three differ only in Vote's `vote_granted`.
 macro_rules! answers {
     ($module:ident :: $response:ident, $from:ident, $to:ident, $read:expr $(, $field:ident = $write:expr)?) => {
         impl Answer {
@@ -198,7 +199,7 @@ macro_rules! answers {
                 Ok(Self { leadership: Leadership::new(partition.error_code, leader, epoch, endpoint), content })
             }
 
-            /// As Kafka answers it.
+            /// Returns the Kafka response message.
             pub fn $to(self) -> $module::$response {
                 let Leadership { code, epoch, leader, endpoint } = self.leadership;
                 let partition = $module::PartitionData {

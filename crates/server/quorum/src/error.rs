@@ -1,33 +1,34 @@
-//! Why a quorum cannot run.
+//! Fatal errors of the quorum.
 
 use wire::reader::DecodeError;
 
-/// What is wrong. None of it can be retried.
+/// An error that stops a replica. None is retriable.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// The file `quorum-state` does not say what it should.
+    /// The `quorum-state` file is malformed.
     #[error("quorum-state: {0}")]
     StateFile(String),
-    /// A control record or snapshot cannot be read.
+    /// A control record or snapshot cannot be decoded.
     #[error("{what}: {error}")]
     Decode {
-        /// What was read.
+        /// The name of the structure being decoded.
         what: &'static str,
-        /// Why not.
+        /// The cause.
         error: DecodeError,
     },
-    /// A batch is damaged.
+    /// A batch is corrupt.
     #[error("{position} bytes before the end: {reason}")]
     Batch {
-        /// Where it begins, in bytes before the end of what was read.
+        /// The start of the batch, in bytes before the end of the buffer.
         position: usize,
-        /// What is wrong.
+        /// The cause.
         reason: String,
     },
-    /// A snapshot is not whole, or not built as snapshots are.
+    /// A snapshot is incomplete or malformed.
     #[error("snapshot: {0}")]
     Snapshot(String),
-    /// The quorum has voters that this node cannot speak to.
+    /// The voter set is invalid for this node, or the leader's cluster id or committed log conflicts with the
+    /// local one.
     #[error("{0}")]
     Voters(String),
 }

@@ -1,7 +1,8 @@
-//! How replicas of the metadata log speak to each other about its content: Fetch and FetchSnapshot, with Kafka's own messages
-//! on the wire and small values here.
+//! The requests ([`Question`]) and responses ([`Answer`]) between replicas of the metadata log, and their
+//! conversion from and to Kafka's Fetch and FetchSnapshot messages.
 //!
-//! Invariant: every message names one partition, `__cluster_metadata-0`.
+//! Every message is for the single partition `__cluster_metadata-0`. Inbound requests for any other are
+//! rejected.
 
 use base::error_code::ErrorCode;
 use base::ids::{DirectoryId, LeaderEpoch, NodeId, Offset, TopicId};
@@ -18,139 +19,139 @@ use crate::{election, joining};
 /// The name of the metadata log's topic.
 pub const TOPIC: &str = "__cluster_metadata";
 
-/// What a replica asks of another one.
+/// A Raft request from one replica to another.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Question {
-    /// Batches from `offset` on.
+    /// Fetch: requests the batches from `offset` on.
     Fetch {
-        /// The epoch that the asker is in.
+        /// The sender's current leader epoch.
         epoch: LeaderEpoch,
-        /// Where its log ends.
+        /// The fetch offset, which is the sender's log end offset.
         offset: Offset,
-        /// The epoch of its last record.
+        /// The epoch of the sender's last record.
         last_epoch: LeaderEpoch,
-        /// What it takes for committed, so that it is told at once of more.
+        /// The sender's high watermark. The leader responds at once if its own is higher.
         high_watermark: Option<Offset>,
     },
-    /// Bytes of a snapshot from `position` on.
+    /// FetchSnapshot: requests the bytes of a snapshot from `position` on.
     Snapshot {
-        /// The epoch that the asker is in.
+        /// The sender's current leader epoch.
         epoch: LeaderEpoch,
-        /// Which snapshot.
+        /// The snapshot to fetch.
         id: SnapshotId,
-        /// How much of it the asker has.
+        /// The number of bytes that the sender already has.
         position: u64,
     },
-    /// A vote, or whether there would be one.
+    /// Vote: requests a vote or a pre-vote.
     Vote(Ballot),
-    /// The asker leads an epoch.
+    /// BeginQuorumEpoch: the sender is the leader of `epoch`.
     BeginEpoch {
-        /// Which.
+        /// The sender's leader epoch.
         epoch: LeaderEpoch,
-        /// Who is told, if that is said.
+        /// The intended recipient, if the request names one.
         voter: Option<ReplicaKey>,
-        /// Where the leader is reached, if it says so.
+        /// The leader's endpoint, if the request includes it.
         endpoint: Option<Endpoint>,
     },
-    /// The asker does not lead this epoch any more.
+    /// EndQuorumEpoch: the sender has resigned as the leader of `epoch`.
     EndEpoch {
-        /// Which.
+        /// The epoch that ends.
         epoch: LeaderEpoch,
-        /// Who should lead next, the best first.
+        /// The preferred candidates, most up to date first.
         successors: Vec<ReplicaKey>,
-        /// Where the leader was reached, if it says so.
+        /// The resigned leader's endpoint, if the request includes it.
         endpoint: Option<Endpoint>,
     },
-    /// What the other node supports.
+    /// ApiVersions: requests the recipient's supported `kraft.version` range.
     Versions,
-    /// The asker wants to be a voter.
+    /// AddRaftVoter: the sender asks to become a voter.
     AddVoter(Voter),
-    /// A voter is gone for good.
+    /// RemoveRaftVoter: removes a voter from the voter set.
     RemoveVoter(ReplicaKey),
-    /// The asker is a voter, and reached so.
+    /// UpdateRaftVoter: a voter reports its endpoints and supported `kraft.version` range.
     UpdateVoter {
-        /// The epoch that the asker is in.
+        /// The sender's current leader epoch.
         epoch: LeaderEpoch,
-        /// As it wants to be known.
+        /// The sender's key, endpoints and version range.
         voter: Voter,
     },
 }
 
-/// Who asks, and with which limits.
+/// The sender's identity and fetch limits, added to each outbound request.
 #[derive(Clone, Debug)]
 pub struct Asker {
-    /// The cluster: a replica of another one is refused.
+    /// The cluster id. A recipient in another cluster rejects the request.
     pub cluster_id: String,
-    /// Which replica.
+    /// The sender's replica key.
     pub key: ReplicaKey,
-    /// How long the leader may wait for something new, in ms.
+    /// How long the leader may delay a Fetch that has no new data, in ms.
     pub max_wait_ms: i32,
     /// `controller.quorum.fetch.max.bytes`.
     pub max_bytes: i32,
 }
 
-/// What an answer says of the leader, whoever gave it.
+/// The error code and current leader that every response carries.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Leadership {
-    /// Whether it answered the question.
+    /// The response's error code.
     pub code: ErrorCode,
-    /// The epoch that it is in.
+    /// The responder's current epoch.
     pub epoch: LeaderEpoch,
-    /// Who leads in that epoch, if it knows.
+    /// The leader of that epoch, if the responder knows it.
     pub leader: Option<NodeId>,
-    /// Where the leader is reached, if it says so.
+    /// The leader's endpoint, if the response includes it.
     pub endpoint: Option<Endpoint>,
 }
 
-/// The answer to a [`Question`].
+/// The response to a [`Question`].
 #[derive(Clone, Debug, PartialEq)]
 pub struct Answer {
-    /// Who leads.
+    /// The error code and the current leader.
     pub leadership: Leadership,
-    /// What was asked for; nothing with an error.
+    /// The response body, which is empty on an error.
     pub content: Payload,
 }
 
-/// What an answer holds.
+/// The body of a response.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Payload {
-    /// Nothing.
+    /// No body.
     Nothing,
-    /// Whole batches, and perhaps a part of another one; everything below the high watermark is committed.
+    /// Fetched batches. The last one may be incomplete.
     Batches {
         /// The batches.
         bytes: Bytes,
-        /// The high watermark of the leader, when it knows one.
+        /// The leader's high watermark, if it has established one.
         high_watermark: Option<Offset>,
     },
-    /// The logs differ: in the leader's the last epoch that both may have in common ends here.
+    /// The diverging epoch: the follower must truncate its log.
     Diverges {
-        /// The epoch.
+        /// The largest epoch in the leader's log that does not exceed the last fetched epoch.
         epoch: LeaderEpoch,
-        /// Where it ends.
+        /// The end offset of that epoch in the leader's log.
         end: Offset,
     },
-    /// What is asked for is not in the log any more, but in this snapshot.
+    /// The fetch offset precedes the leader's log: the follower must fetch this snapshot.
     SeeSnapshot(SnapshotId),
-    /// A part of a snapshot.
+    /// A chunk of a snapshot.
     Part {
-        /// Which one.
+        /// The snapshot's id.
         id: SnapshotId,
-        /// Its size as a whole.
+        /// The snapshot's total size in bytes.
         size: u64,
-        /// Where the part begins.
+        /// The chunk's byte position in the snapshot.
         position: u64,
-        /// The part.
+        /// The chunk.
         bytes: Bytes,
     },
-    /// Whether the vote is given.
+    /// Whether the vote is granted.
     Vote(bool),
-    /// The levels of `kraft.version` that are supported, from the lowest to the highest.
+    /// The minimum and maximum supported `kraft.version`.
     Versions((i16, i16)),
 }
 
 impl Question {
-    /// As Kafka asks it.
+    /// Returns the Kafka request message.
     pub fn to_request(self, asker: &Asker) -> Request {
         let directory = asker.key.directory.0;
         match self {
@@ -222,10 +223,10 @@ impl Question {
 }
 
 impl Answer {
-    /// What a response says.
+    /// Converts a Kafka response message.
     ///
     /// # Errors
-    /// It is no answer to such a question.
+    /// The response is malformed, or is not for a Raft request.
     pub fn from_response(response: Response) -> Result<Self, String> {
         match response {
             Response::Fetch(response) => Self::from_fetch(response),
@@ -308,7 +309,7 @@ impl Answer {
         })
     }
 
-    /// One that says nothing but why.
+    /// Returns a response with only an error code, and no leader or epoch.
     pub fn refusal(code: ErrorCode) -> Self {
         Self { leadership: Leadership::new(code, -1, -1, None), content: Payload::Nothing }
     }
@@ -320,24 +321,25 @@ impl Leadership {
     }
 }
 
-/// What another replica asks of this one, taken out of Kafka's messages.
+/// A validated inbound request from another replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Asked {
-    /// What.
+    /// The request.
     pub question: Question,
-    /// Who.
+    /// The sender's replica key.
     pub key: ReplicaKey,
-    /// How long it waits, in ms.
+    /// How long the response may be delayed, in ms.
     pub max_wait_ms: i32,
-    /// How much it takes.
+    /// The maximum response size in bytes.
     pub max_bytes: usize,
 }
 
 impl Asked {
-    /// Reads a Fetch.
+    /// Validates and converts a Fetch request.
     ///
     /// # Errors
-    /// INCONSISTENT_CLUSTER_ID for a replica of another cluster, INVALID_REQUEST for what is no question about this log.
+    /// INCONSISTENT_CLUSTER_ID if the cluster id differs. INVALID_REQUEST if the request is not for exactly
+    /// the metadata partition, or has a negative offset, epoch or wait time.
     pub fn from_fetch(request: &fetch_request::FetchRequest, cluster_id: &str) -> Result<Self, ErrorCode> {
         check_cluster(request.cluster_id.as_deref(), cluster_id)?;
         let [topic] = &request.topics[..] else { return Err(ErrorCode::INVALID_REQUEST) };
@@ -358,7 +360,8 @@ impl Asked {
                 epoch: LeaderEpoch(partition.current_leader_epoch),
                 offset: Offset(partition.fetch_offset),
                 last_epoch: LeaderEpoch(partition.last_fetched_epoch),
-                // Who does not say is not waited for.
+                // `i64::MAX` means that the sender omitted its high watermark. It never compares below the
+                // leader's, so it never causes an early response.
                 high_watermark: match partition.high_watermark {
                     i64::MAX => Some(Offset(i64::MAX)),
                     offset => known(offset),
@@ -370,10 +373,12 @@ impl Asked {
         })
     }
 
-    /// Reads a FetchSnapshot.
+    /// Validates and converts a FetchSnapshot request.
     ///
     /// # Errors
-    /// As above; UNKNOWN_TOPIC_OR_PARTITION for another partition.
+    /// INCONSISTENT_CLUSTER_ID if the cluster id differs, INVALID_REQUEST unless there is exactly one
+    /// partition, UNKNOWN_TOPIC_OR_PARTITION for another partition, and POSITION_OUT_OF_RANGE for a negative
+    /// position.
     pub fn from_snapshot(
         request: &fetch_snapshot_request::FetchSnapshotRequest,
         cluster_id: &str,
@@ -406,7 +411,7 @@ pub(crate) fn check_cluster(theirs: Option<&str>, ours: &str) -> Result<(), Erro
 }
 
 impl Answer {
-    /// As Kafka answers a Fetch.
+    /// Returns the Kafka Fetch response.
     pub fn to_fetch(self) -> fetch_response::FetchResponse {
         let Leadership { code, epoch, leader, endpoint } = self.leadership;
         let mut partition = fetch_response::PartitionData {
@@ -452,7 +457,7 @@ impl Answer {
         }
     }
 
-    /// As Kafka answers a FetchSnapshot.
+    /// Returns the Kafka FetchSnapshot response.
     pub fn to_snapshot(self) -> fetch_snapshot_response::FetchSnapshotResponse {
         let Leadership { code, epoch, leader, endpoint } = self.leadership;
         let mut partition = fetch_snapshot_response::PartitionSnapshot {

@@ -1,5 +1,5 @@
-//! How voters are added, removed and described (KIP-853), with Kafka's own messages on the wire and small values here:
-//! AddRaftVoter, RemoveRaftVoter, UpdateRaftVoter, and ApiVersions for what a new voter supports.
+//! Converts the voter change RPCs (KIP-853) from and to Kafka's messages: AddRaftVoter, RemoveRaftVoter,
+//! UpdateRaftVoter, and the ApiVersions request that checks a new voter. The rules are in `membership`.
 
 use base::error_code::ErrorCode;
 use base::ids::{DirectoryId, LeaderEpoch, NodeId};
@@ -16,9 +16,9 @@ use crate::fetch::{Answer, Asker, Leadership, Payload};
 use crate::membership::Change;
 use crate::voters::{Endpoint, ReplicaKey, Voter};
 
-/// The feature whose levels say where the voters are kept.
+/// The feature that selects static (0) or dynamic (1) voters.
 const KRAFT_VERSION: &str = "kraft.version";
-/// How long a leader may take to add a controller that asks for it by itself, in ms.
+/// The timeout of the AddRaftVoter request that an auto-joining controller sends, in ms.
 const JOIN_MS: i32 = 30_000;
 
 pub(crate) fn versions_request() -> ApiVersionsRequest {
@@ -28,7 +28,7 @@ pub(crate) fn versions_request() -> ApiVersionsRequest {
     }
 }
 
-/// One that does not name the feature supports its first level alone.
+/// Converts an ApiVersions response. A node that omits `kraft.version` supports only level 0.
 pub(crate) fn read_versions(response: &ApiVersionsResponse) -> Answer {
     let mut features = response.supported_features.iter();
     let levels = features.find(|feature| feature.name == KRAFT_VERSION);
@@ -44,7 +44,7 @@ pub(crate) fn add_request(voter: Voter, asker: &Asker) -> AddRaftVoterRequest {
         voter_id: voter.key.id.0,
         voter_directory_id: voter.key.directory.0,
         listeners: voter.endpoints.into_iter().map(listener).collect(),
-        // It sees itself among the voters.
+        // The sender learns the outcome from the `VotersRecord` that it replicates.
         ack_when_committed: false,
     }
 }
@@ -99,10 +99,11 @@ fn voter(id: i32, directory: Uuid, verb: &str) -> Result<ReplicaKey, Refusal> {
 }
 
 impl Change {
-    /// Reads an AddRaftVoter.
+    /// Validates and converts an AddRaftVoter request.
     ///
     /// # Errors
-    /// INCONSISTENT_CLUSTER_ID for another cluster, INVALID_REQUEST for what is no voter.
+    /// INCONSISTENT_CLUSTER_ID if the cluster id differs, INVALID_REQUEST for an invalid voter or directory
+    /// id.
     pub fn from_add(request: &AddRaftVoterRequest, cluster_id: &str) -> Result<Self, Refusal> {
         check_change(request.cluster_id.as_deref(), cluster_id)?;
         let endpoints = request.listeners.iter().map(|one| Endpoint {
@@ -118,19 +119,19 @@ impl Change {
         })
     }
 
-    /// Reads a RemoveRaftVoter.
+    /// Validates and converts a RemoveRaftVoter request.
     ///
     /// # Errors
-    /// As above.
+    /// As for [`Change::from_add`].
     pub fn from_remove(request: &RemoveRaftVoterRequest, cluster_id: &str) -> Result<Self, Refusal> {
         check_change(request.cluster_id.as_deref(), cluster_id)?;
         Ok(Self::Remove(voter(request.voter_id, request.voter_directory_id, "Remove")?))
     }
 
-    /// Reads an UpdateRaftVoter.
+    /// Validates and converts an UpdateRaftVoter request.
     ///
     /// # Errors
-    /// As above.
+    /// As for [`Change::from_add`].
     pub fn from_update(request: &UpdateRaftVoterRequest, cluster_id: &str) -> Result<Self, Refusal> {
         check_change(request.cluster_id.as_deref(), cluster_id)?;
         let endpoints = request.listeners.iter().map(|one| Endpoint {

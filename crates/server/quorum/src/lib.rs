@@ -1,10 +1,15 @@
-//! KRaft consensus as a value: epochs, votes, voters, the high watermark and the formats of the quorum's files.
+//! KRaft consensus as a deterministic state machine: leader election, voter changes, the high watermark, and
+//! the formats of the `quorum-state` file and of snapshots.
 //!
 //! ```text
-//! state file + log, questions, answers, time ─► Quorum ─► write state, append, elected, high watermark, questions
+//! quorum-state, log offsets, requests, responses, time ─► Quorum ─► effects, requests, responses
 //! ```
-//! What this is not: it holds no log and no file and reads no clock. The caller owns the log of `__cluster_metadata-0`,
-//! does what the effects say in their order, carries questions to other replicas, and reports what became durable.
+//! The crate does no I/O and reads no clock. The caller owns the log of `__cluster_metadata-0`, executes each
+//! [`Effect`] in order, sends requests to other replicas, and reports how far the log is fsynced.
+//!
+//! Public names in Raft's terms: [`Question`] is a request, [`Asking`] an outbound and [`Asked`] an inbound
+//! request, [`Answer`] a response, [`Silence`] a request failure, [`Ballot`] a Vote request, and
+//! [`Effect::Cut`] log truncation.
 
 pub mod batch;
 mod chance;

@@ -1,8 +1,9 @@
-//! Where the log of a leader and that of a replica part (KIP-595), and what the replica is told then.
+//! Log reconciliation (KIP-595): detects where a follower's log diverges from the leader's, and where the
+//! follower truncates.
 //!
 //! ```text
-//!  leader    1 1 1 3 3            asked for what follows offset 5, epoch 2: "epoch 1 ends at 3"
-//!  replica   1 1 1 2 2            cuts its log at 3 and asks again
+//!  leader    1 1 1 3 3     gets Fetch(offset 5, last epoch 2); responds with diverging epoch 1, end offset 3
+//!  follower  1 1 1 2 2     truncates to offset 3 and fetches again
 //! ```
 
 use base::ids::{LeaderEpoch, Offset};
@@ -10,20 +11,22 @@ use base::ids::{LeaderEpoch, Offset};
 use crate::fetch::Payload;
 use crate::snapshot::SnapshotId;
 
-/// What a leader has.
+/// The range of the leader's log, and its snapshots.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Holdings {
-    /// The first offset of its log.
+    /// The log start offset.
     pub log_start: Offset,
-    /// One past the last.
+    /// The log end offset.
     pub log_end: Offset,
-    /// The oldest snapshot from whose end on the log is there, and the newest.
+    /// The oldest snapshot that the log continues from, and the newest snapshot.
     pub snapshots: Option<(SnapshotId, SnapshotId)>,
 }
 
 impl Holdings {
-    /// What a replica whose log ends at `offset` with a record of `last_epoch` is told instead of what follows; `None` when its
-    /// log is the same as this one up to there. `end_of` says which epoch, that one or one before it, ends where in this log.
+    /// Validates a fetch offset and last fetched epoch. Returns the snapshot id or diverging epoch to respond
+    /// with, or `None` if the follower's log matches this one up to `offset`.
+    ///
+    /// `end_of` returns the largest epoch in this log that does not exceed its argument, and its end offset.
     pub fn part(
         &self,
         offset: Offset,
@@ -43,14 +46,17 @@ impl Holdings {
         if offset == Offset::ZERO || self.snapshots.is_some_and(|(oldest, _)| oldest == end) {
             return None;
         }
-        // Without any record of that epoch or an older one the two have nothing in common.
+        // With no record of that epoch or an older one, the logs have no common prefix.
         let (epoch, end) = end_of(last_epoch).unwrap_or((last_epoch, self.log_start));
         (epoch != last_epoch || end < offset).then_some(Payload::Diverges { epoch, end })
     }
 }
 
-/// Where a replica cuts its log when it is told that `epoch` ends at `end` in the leader's: `own` is where that epoch, or the
-/// last one before it, ends here. A log without any record of those begins anew, at `log_start`.
+/// Returns the offset to which a follower truncates, given the leader's diverging `epoch` and its `end`
+/// offset.
+///
+/// `own` is the largest local epoch that does not exceed `epoch`, and its end offset. If there is none, the
+/// whole log is truncated, to `log_start`.
 pub fn cut_at(
     own: Option<(LeaderEpoch, Offset)>,
     epoch: LeaderEpoch,

@@ -1,11 +1,12 @@
-//! The voters change while the quorum runs, one change after the other (KIP-853): the leader adds and removes voters, and notes
-//! where they are reached.
+//! Voter set changes (KIP-853): the leader adds, removes and updates voters, one change at a time.
 //!
 //! ```text
-//!  add ─► asked what it supports ─► has it caught up? ─► written ─► counts from now on ─► committed ─► answered
-//!  remove, update ──────────────────────────────────────► written …
+//!  add ─► check ApiVersions ─► check caught up ─► append VotersRecord (takes effect) ─► commit ─► respond
+//!  remove, update ──────────────────────────────► append VotersRecord …
 //! ```
-//! Invariant: a change begins when the one before it is committed, so that two majorities always share a voter.
+//! Invariant: a change starts only after the previous one and a record of the current epoch are committed, so
+//! that the old and the new majority always overlap. `check_change_allowed` enforces it, `append_voters`
+//! asserts that no change is pending, and `node::simulation` changes voters under faults.
 
 use base::error_code::ErrorCode;
 use base::ids::Offset;
@@ -19,45 +20,45 @@ use crate::node::{Effect, Quorum};
 use crate::role::Role;
 use crate::voters::{Endpoint, ReplicaKey, Voter, VoterSet};
 
-/// A new voter has caught up if it had everything not longer ago than this, in ms: Kafka's.
+/// A new voter counts as caught up if it had reached the log end offset within this time, in ms, as in Kafka.
 const CAUGHT_UP_MS: i64 = 3_600_000;
 
-/// What is to become of the voters.
+/// A requested change to the voter set.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change {
-    /// One more.
+    /// Adds a voter.
     Add {
-        /// Which; what it supports is asked.
+        /// The new voter. Its `kraft.version` range is filled in from its ApiVersions response.
         voter: Voter,
-        /// It is given up after so long.
+        /// How long to wait for that response, in ms.
         timeout_ms: i64,
-        /// Whether the answer waits until the change is committed.
+        /// Whether the response waits until the change is committed (`ack_when_committed`).
         waits: bool,
     },
-    /// One less.
+    /// Removes a voter.
     Remove(ReplicaKey),
-    /// One is reached elsewhere, or supports other levels.
+    /// Updates a voter's endpoints or supported `kraft.version` range.
     Update(Voter),
-    /// The voters move from the configuration into the log: `kraft.version` 1.
+    /// Upgrades `kraft.version` to 1, which moves the voter set from the configuration into the log.
     Upgrade {
-        /// Nothing happens but the checks.
+        /// Whether to validate the upgrade without applying it.
         only_check: bool,
     },
 }
 
-/// A change that is under way.
+/// A voter change in progress.
 #[derive(Clone, Debug)]
 pub(crate) struct Pending {
-    /// Who waits for the answer; nobody any more when it was given early.
+    /// The request id to report the outcome with, or `None` if no response is outstanding.
     id: Option<u64>,
     stage: Stage,
 }
 
 #[derive(Clone, Debug)]
 enum Stage {
-    /// The new voter is asked what it supports, by the question of this number.
+    /// Waiting for the new voter's ApiVersions response. `in_flight` is the request number, once sent.
     Greeting { voter: Voter, waits: bool, asked: Option<u64>, until: MonoTime },
-    /// It is committed when everything below this offset is.
+    /// Appended. The change is committed when the high watermark reaches this offset.
     Written(Offset),
 }
 
@@ -66,7 +67,7 @@ fn refuse<T>(code: ErrorCode, message: impl Into<String>) -> Result<T, Refusal> 
 }
 
 impl Pending {
-    /// When it is to be looked at.
+    /// Returns when the change next needs attention, given the high watermark.
     pub(crate) fn next_timeout(&self, committed: Option<Offset>) -> Option<MonoTime> {
         match &self.stage {
             Stage::Greeting { asked: None, .. } => Some(MonoTime(0)),
@@ -77,7 +78,7 @@ impl Pending {
 }
 
 impl Quorum {
-    /// Begins a change; what comes of it is told by [`Effect::Changed`] with this `id`.
+    /// Starts a voter change. The outcome is reported by [`Effect::Changed`] with this `id`.
     pub fn change_voters(&mut self, id: u64, change: Change, now: Now, effects: &mut Vec<Effect>) {
         if let Err(refusal) = self.begin_change(id, change, now, effects) {
             effects.push(Effect::Changed(id, Err(refusal)));
@@ -139,7 +140,7 @@ impl Quorum {
                     );
                 }
                 if level == 0 {
-                    // The log has no voters yet: what an upgrade will write is kept until then.
+                    // Static voters are not in the log. Keep the update in memory for a later upgrade.
                     if let Role::Leader(leader) = &mut self.role {
                         leader.updated.insert(voter.key.id, voter);
                     }
@@ -163,7 +164,7 @@ impl Quorum {
         Ok(())
     }
 
-    /// A voter must have the listener that the quorum speaks over.
+    /// Checks that an added or updated voter has the default controller listener.
     fn check_reached(&self, change: &Change) -> Result<(), Refusal> {
         let (Change::Add { voter, .. } | Change::Update(voter)) = change else { return Ok(()) };
         let listener = self.local.endpoints.first().map_or("", |endpoint| &endpoint.name);
@@ -176,7 +177,8 @@ impl Quorum {
         }
     }
 
-    /// Whether a change may begin now.
+    /// Checks that this replica is the leader, has committed a record of its epoch, and has no pending or
+    /// uncommitted voter change.
     fn check_free(&self) -> Result<(), Refusal> {
         let Role::Leader(leader) = &self.role else {
             return refuse(ErrorCode::NOT_LEADER_OR_FOLLOWER, "This node does not lead the metadata quorum");
@@ -204,7 +206,7 @@ impl Quorum {
         Ok(())
     }
 
-    /// The voters as the log will have them: with their directories, which each has told.
+    /// Returns the voter set for `kraft.version` 1, with the directory ids reported by UpdateRaftVoter.
     fn upgraded(&self) -> Result<VoterSet, Refusal> {
         let Role::Leader(leader) = &self.role else { unreachable!("only a leader changes the voters") };
         let voters = self.history.voters().iter().map(|voter| {
@@ -223,7 +225,7 @@ impl Quorum {
         })
     }
 
-    /// What a new voter is to be asked.
+    /// Returns the ApiVersions request for a voter being added, if it has not been sent yet.
     pub(crate) fn next_greeting(&mut self, number: u64) -> Option<(Endpoint, Question)> {
         let Role::Leader(leader) = &mut self.role else { return None };
         let Some(Pending { stage: Stage::Greeting { voter, asked, .. }, .. }) = &mut leader.pending else {
@@ -236,7 +238,8 @@ impl Quorum {
         Some((voter.endpoints.first()?.clone(), Question::Versions))
     }
 
-    /// The new voter has said which levels of `kraft.version` it supports, or nothing.
+    /// Continues an AddRaftVoter with the new voter's `kraft.version` range. `levels` is `None` if the
+    /// ApiVersions request failed.
     pub(crate) fn greeted(
         &mut self,
         number: u64,
@@ -287,7 +290,7 @@ impl Quorum {
         self.write_voters(waits.then_some(id), voters, false, now, effects);
     }
 
-    /// A voter without the log would make everybody wait for it.
+    /// Checks that a new voter has caught up. A lagging voter could stall commits.
     fn check_caught_up(&self, voter: &Voter, now: Now) -> Result<(), Refusal> {
         let Role::Leader(leader) = &self.role else { unreachable!("only a leader adds voters") };
         let progress = leader.replicas.get(&voter.key);
@@ -301,7 +304,7 @@ impl Quorum {
         }
     }
 
-    /// The new voters count from the moment on in which they are written.
+    /// Appends a `VotersRecord`. The new voter set takes effect at once, before it is committed.
     fn write_voters(
         &mut self,
         id: Option<u64>,
@@ -332,7 +335,7 @@ impl Quorum {
         }
     }
 
-    /// The log holds a change, which is made when all that is written now is committed.
+    /// Marks a change as pending until the current log end offset is committed.
     pub(crate) fn await_change(&mut self, id: Option<u64>) {
         self.set_pending(Pending { id, stage: Stage::Written(self.log_end) });
     }
@@ -342,7 +345,8 @@ impl Quorum {
         leader.pending = Some(pending);
     }
 
-    /// More is committed: the change may be. A leader that removed itself has nothing more to do.
+    /// Completes the pending change if it is committed or has timed out. A leader that removed itself then
+    /// resigns.
     pub(crate) fn settle_change(&mut self, now: Now, effects: &mut Vec<Effect>) {
         let committed = self.high_watermark;
         let Role::Leader(leader) = &mut self.role else { return };
@@ -363,7 +367,7 @@ impl Quorum {
         }
     }
 
-    /// A leader that leads no more tells who waits for a change.
+    /// Fails the pending change with NOT_LEADER_OR_FOLLOWER when leadership is lost.
     pub(crate) fn drop_change(&mut self, effects: &mut Vec<Effect>) {
         let Role::Leader(leader) = &mut self.role else { return };
         if let Some(Pending { id: Some(id), .. }) = leader.pending.take() {
@@ -376,7 +380,7 @@ impl Quorum {
     }
 }
 
-/// A replica as Kafka writes it.
+/// Formats a replica key as Kafka's error messages do.
 fn name(key: ReplicaKey) -> String {
     format!("ReplicaKey(id={}, directoryId={})", key.id, key.directory)
 }
@@ -400,10 +404,10 @@ fn check_level(level: i16, what: &str) -> Result<(), Refusal> {
     }
 }
 
-/// What a controller asks for its own place among the voters.
+/// Requests that a follower sends about its own membership.
 impl Quorum {
-    /// A voter makes known where it is reached and what it supports; a controller that is none adds itself, if it is to
-    /// (`controller.quorum.auto.join.enable`).
+    /// Returns the membership request that is due: UpdateRaftVoter from a voter, or AddRaftVoter or
+    /// RemoveRaftVoter from an observer with `controller.quorum.auto.join.enable`.
     pub(crate) fn next_join(&mut self, number: u64, now: Now) -> Option<(Endpoint, Question)> {
         let question = self.wish()?;
         let fetch_ms = self.timing.fetch_ms;
@@ -416,7 +420,7 @@ impl Quorum {
         Some((follower.endpoint.clone(), question))
     }
 
-    /// When that is due.
+    /// Returns when the next membership request is due, if one is needed.
     pub(crate) fn join_at(&self) -> Option<MonoTime> {
         let Role::Follower(follower) = &self.role else { return None };
         self.wish().map(|_| follower.join_at)
@@ -434,13 +438,13 @@ impl Quorum {
                 let is_news = if level == 0 { !follower.is_known } else { *voter != self.local };
                 is_news.then(|| Question::UpdateVoter { epoch: self.epoch(), voter: self.local.clone() })
             }
-            // Its disk was replaced: the old one goes first.
+            // Same node id but another directory id: the disk was replaced. Remove the old voter first.
             Some(voter) => joins.then_some(Question::RemoveVoter(voter.key)),
             None => joins.then(|| Question::AddVoter(self.local.clone())),
         }
     }
 
-    /// The leader has answered that.
+    /// Handles the leader's response to a membership request.
     pub(crate) fn joined(&mut self, number: u64, code: ErrorCode) {
         if let Role::Follower(follower) = &mut self.role
             && follower.joining.take_if(|joining| *joining == number).is_some()

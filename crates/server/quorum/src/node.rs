@@ -1,19 +1,27 @@
-//! One replica's part in the quorum: its role, its epoch, and what is committed.
+//! The Raft state machine of one replica: its role, epoch and high watermark.
 //!
 //! ```text
-//!              nobody leads              most would vote             a majority has
+//!            election timeout          pre-vote majority            vote majority
 //!  Unattached ─────────────► Prospective ──────────────► Candidate ────────────────► Leader
-//!     ▲   │                       ▲       epoch + 1                                    │ a majority is silent, or it is
-//!     │   └─ told of a leader ─► Follower  silent leader                               ▼ about to stop
-//!     └───────────────────── a later epoch, from any of them ◄───────────────────── Resigned
+//!     ▲   │                       ▲         epoch + 1                                  │ check quorum fails,
+//!     │   └─ leader found ─► Follower  fetch timeout                                   ▼ or shutdown
+//!     └───────────────────── higher epoch, from any role ◄───────────────────────── Resigned
 //! ```
-//! Each role has a file (`role`); who votes for whom stands in `vote`. Invariants: an epoch or vote is written down and durable
-//! before anything is done under it; the epoch only grows; the high watermark never falls, and counts every log only as far as it
-//! is durable (Apache counts a leader's log end before its own sync, so that a quorum of one can lose what it has acknowledged).
+//! Each role has a file in `role`; the voting rules are in `vote`.
 //!
-//! How to drive it: [`Quorum::start`] once; then [`Quorum::tick`] at [`Quorum::next_timeout`], [`Quorum::next_question`] until
-//! there is none, and every answer to [`Quorum::on_answer`] or [`Quorum::on_silence`]. Effects are carried out in their order
-//! before anything else is asked of the value.
+//! Invariants:
+//! - A new epoch or vote is persisted before any request or response depends on it: [`Effect::WriteState`]
+//!   comes first. Tested by `the_first_start_bumps_the_epoch_and_writes_the_voters` and
+//!   `one_vote_per_epoch_survives_restart_and_stale_epochs_are_rejected`.
+//! - The epoch only increases. Asserted in `advance_epoch`.
+//! - The high watermark never decreases, and counts each log only up to its fsynced offset. Apache Kafka
+//!   counts the leader's log end offset before the fsync, so a single-voter quorum can lose acknowledged
+//!   records. Tested by `nothing_is_committed_before_it_is_durable`.
+//! - An epoch has at most one leader, and committed records are never lost. Tested by `node::simulation`.
+//!
+//! Usage: call [`Quorum::start`] once. Then call [`Quorum::tick`] at [`Quorum::next_timeout`], call
+//! [`Quorum::next_question`] until it returns `None`, and pass each response to [`Quorum::on_answer`] and
+//! each failure to [`Quorum::on_silence`]. Execute the effects in order before the next call.
 
 use base::error_code::ErrorCode;
 use base::ids::{LeaderEpoch, NodeId, Offset};
@@ -36,115 +44,116 @@ mod simulation;
 #[cfg(test)]
 mod tests;
 
-/// After a start a voter soon asks whether it would be elected: who leads is not disturbed by that.
+/// The maximum delay before the first pre-vote after startup, in ms. It can be short because a pre-vote does
+/// not disrupt a live leader.
 const START_MS: i64 = 100;
-/// The pause after a first election that nobody won; each further one may double it.
+/// The base of the exponential backoff after a lost election, in ms.
 const BACKOFF_MS: i64 = 50;
 
-/// What a replica is told about itself.
+/// The configuration of a replica.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// This replica as it wants to be known: key, endpoints and range of `kraft.version`.
+    /// This replica's key, endpoints and supported `kraft.version` range.
     pub local: Voter,
-    /// `controller.quorum.bootstrap.servers`: who knows the leader when nobody else is known.
+    /// `controller.quorum.bootstrap.servers`: the endpoints used to discover the leader.
     pub servers: Vec<Endpoint>,
-    /// Whether this replica may vote: a broker alone only follows.
+    /// Whether this replica may be a voter. A broker-only node is always an observer.
     pub is_controller: bool,
-    /// `controller.quorum.auto.join.enable`: a controller that is no voter adds itself.
+    /// `controller.quorum.auto.join.enable`: a controller that is not a voter adds itself.
     pub auto_join: bool,
-    /// How long it waits.
+    /// The timeouts.
     pub timing: Timing,
-    /// What it draws comes of this: no two replicas should have the same.
+    /// The seed for randomized timeouts. Each replica should have a different one.
     pub seed: u64,
 }
 
-/// How long a replica waits.
+/// The Raft timeouts.
 #[derive(Clone, Copy, Debug)]
 pub struct Timing {
-    /// `controller.quorum.election.timeout.ms`: for votes, and up to twice as long.
+    /// `controller.quorum.election.timeout.ms`. Each timeout is randomized between this and twice this.
     pub election_ms: i64,
-    /// `controller.quorum.fetch.timeout.ms`: for a leader that does not answer.
+    /// `controller.quorum.fetch.timeout.ms`: how long a follower waits for a successful fetch.
     pub fetch_ms: i64,
-    /// `controller.quorum.election.backoff.max.ms`: between two elections at most.
+    /// `controller.quorum.election.backoff.max.ms`: the maximum backoff between elections.
     pub backoff_ms_max: i64,
 }
 
-/// Kafka's.
+/// Kafka's defaults.
 impl Default for Timing {
     fn default() -> Self {
         Self { election_ms: 1_000, fetch_ms: 2_000, backoff_ms_max: 1_000 }
     }
 }
 
-/// What was found on disk.
+/// The state recovered from disk at startup.
 #[derive(Clone, Debug)]
 pub struct Loaded {
-    /// The state file; `None` if there is none.
+    /// The `quorum-state` file, or `None` if it does not exist.
     pub state: Option<StateFile>,
-    /// Levels and voters that snapshot and log say.
+    /// The `kraft.version` and voter set history from the snapshot and the log.
     pub history: VoterHistory,
-    /// One past the last record of the log.
+    /// The log end offset.
     pub log_end: Offset,
     /// The epoch of the log's last batch, or of the snapshot when the log is empty.
     pub last_epoch: LeaderEpoch,
 }
 
-/// What the caller must do, in this order.
+/// An action for the caller. Effects must be executed in the order given.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Effect {
-    /// Make this the state file's text; it must be durable before the next effect is looked at.
+    /// Write this text to the `quorum-state` file, and fsync it before executing the next effect.
     WriteState(String),
-    /// Append this control batch, which begins at `base` and ends before `end`.
+    /// Append this control batch to the log.
     Append {
         /// The offset of its first record.
         base: Offset,
-        /// One past its last record.
+        /// The offset after its last record.
         end: Offset,
         /// The batch.
         batch: Bytes,
     },
-    /// This replica leads in this epoch: records may be appended from the end of the control batch on.
+    /// This replica is the leader of this epoch. The caller may append records after the control batch.
     Elected(LeaderEpoch),
-    /// This replica does not lead any more: what it appended and did not see committed may stay or go.
+    /// This replica is no longer the leader. Its uncommitted records may still commit, or be truncated.
     Resigned,
-    /// What came of the change of voters with this number.
+    /// The outcome of the voter change with this id.
     Changed(u64, Result<(), Refusal>),
-    /// Everything below this offset is committed.
+    /// The high watermark advanced: all records below this offset are committed.
     HighWatermark(Offset),
-    /// Append these batches of the leader, and say where the log ends then ([`Quorum::followed`]).
+    /// Append these fetched batches, then report the log end offset with [`Quorum::followed`].
     Replicate(Bytes),
-    /// The leader's high watermark, for [`Quorum::follow_to`] once the batches before it are in the log.
+    /// Pass the leader's high watermark to [`Quorum::follow_to`], after appending the preceding batches.
     Follow(Offset),
-    /// Cut the log where it and the leader's part: in the leader's the epoch ends at `end`.
+    /// Truncate the log at the divergence point (see [`crate::logs::cut_at`]).
     Cut {
-        /// The last epoch that both may have in common.
+        /// The diverging epoch: the last one that both logs may share.
         epoch: LeaderEpoch,
-        /// Where it ends in the leader's log.
+        /// The end offset of that epoch in the leader's log.
         end: Offset,
     },
-    /// Begin anew with this snapshot.
+    /// Install this fetched snapshot, replacing the log.
     TakeSnapshot(SnapshotId, Vec<u8>),
 }
 
-/// A question to another replica.
+/// An outbound request to another replica.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Asking {
-    /// Comes back with the answer.
+    /// The request number, to pass back with the response or failure.
     pub number: u64,
-    /// Who is asked.
+    /// The destination.
     pub whom: Endpoint,
-    /// What.
+    /// The request.
     pub question: Question,
 }
 
-/// Why there is no answer.
+/// The reason that a request got no response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Silence {
-    /// There may be one the next time.
+    /// A timeout or another failure that may be transient.
     Unknown,
-    /// Its process is gone: nobody listens there.
+    /// The peer's process is down: nothing listens at its endpoint.
     Gone,
-    /// It does not know such questions.
+    /// The peer does not support the request or its version.
     Unsupported,
 }
 
@@ -164,26 +173,27 @@ pub struct Quorum {
     pub(crate) last_epoch: LeaderEpoch,
     pub(crate) durable_end: Offset,
     pub(crate) high_watermark: Option<Offset>,
-    /// The number of the question that was asked last.
+    /// The number of the most recent outbound request.
     pub(crate) asked: u64,
     pub(crate) questions: Questions,
-    /// Elections in a row that this replica stood in and did not win.
+    /// Consecutive elections that this replica started and did not win.
     pub(crate) elections: u32,
-    /// It leads no more before it stops.
+    /// Whether shutdown has begun. The replica then starts no election.
     pub(crate) is_stopping: bool,
 }
 
 impl Quorum {
-    /// A replica on what its disk says. It does nothing before [`Quorum::start`].
+    /// Returns a replica with the recovered state. It is idle until [`Quorum::start`].
     ///
     /// # Errors
-    /// When nobody could ever lead, or the voters name this node wrongly.
+    /// No leader could ever be elected or discovered, or the voter set conflicts with this node's roles or
+    /// directory id.
     pub fn open(settings: Settings, loaded: Loaded) -> Result<Self, Error> {
         let Loaded { state, history, log_end, last_epoch } = loaded;
         let Settings { local, servers, is_controller, auto_join, timing, seed } = settings;
         check_voters(history.voters(), local.key, is_controller, !servers.is_empty())?;
         let mut state = state.unwrap_or(StateFile::NOTHING);
-        // A log of a later epoch than the state file: the file was lost or restored. The log knows better.
+        // The log has a higher epoch than the state file, so the file was lost or restored. Use the log's.
         if state.leader_epoch < last_epoch {
             state = StateFile { leader_epoch: last_epoch, leader_id: None, voted: None };
         }
@@ -208,21 +218,21 @@ impl Quorum {
         })
     }
 
-    /// Begins. A voter that is alone has a majority with its own vote and leads at once, in a new epoch: it cannot know
-    /// what it did in the old one. All others look for a leader.
+    /// Starts the replica. A sole voter elects itself at once, in a new epoch, because it may have lost
+    /// records that it appended in the old one. Any other replica starts by discovering the leader.
     pub fn start(&mut self, now: Now, effects: &mut Vec<Effect>) {
         if self.is_voter() && self.is_alone() {
             return self.stand(now, effects);
         }
         if self.leader() == Some(self.local.key.id) {
-            // What it said in that epoch may be lost here, so it never speaks in it again.
+            // Records that it replicated as leader may be lost locally, so it must never resume that epoch.
             self.take_part_again(now, effects);
         }
         let wait_ms = self.chance.below(START_MS);
         self.detach(wait_ms, now, effects);
     }
 
-    /// Does what is due.
+    /// Handles expired timeouts, and completes a committed voter change.
     pub fn tick(&mut self, now: Now, effects: &mut Vec<Effect>) {
         self.settle_change(now, effects);
         let stands = self.may_stand();
@@ -242,7 +252,7 @@ impl Quorum {
         }
     }
 
-    /// When [`Quorum::tick`] or [`Quorum::next_question`] has something to do.
+    /// Returns when [`Quorum::tick`] or [`Quorum::next_question`] next has work to do.
     pub fn next_timeout(&self) -> Option<MonoTime> {
         let change = match &self.role {
             Role::Leader(leader) => {
@@ -253,14 +263,15 @@ impl Quorum {
         [self.role_timeout(), self.fetch_at(), change].into_iter().flatten().min()
     }
 
-    /// Who only follows, or is about to stop, does not stand.
+    /// Returns the role's next timeout. Observers and stopping replicas have no election timeout.
     fn role_timeout(&self) -> Option<MonoTime> {
         let stands = self.may_stand();
         let leads = matches!(self.role, Role::Leader(_) | Role::Resigned(_));
         (stands || leads).then(|| self.role.next_timeout()).flatten()
     }
 
-    /// What to ask another replica now; the answer goes to [`Quorum::on_answer`] or [`Quorum::on_silence`].
+    /// Returns the next request to send. Report the result to [`Quorum::on_answer`] or
+    /// [`Quorum::on_silence`].
     pub fn next_question(&mut self, now: Now) -> Option<Asking> {
         self.asked += 1;
         let number = self.asked;
@@ -280,7 +291,7 @@ impl Quorum {
             Role::Resigned(role) => (&mut role.told, false),
         };
         let id = round.next(number, now)?;
-        // One that was removed from the voters meanwhile need not be asked.
+        // Skip a voter that was removed after the round started.
         let voter = self.history.voters().get(id)?;
         let whom = voter.endpoints.first()?.clone();
         let question = match &self.role {
@@ -293,11 +304,10 @@ impl Quorum {
         Some(Asking { number, whom, question })
     }
 
-    /// The answer to question `number`.
+    /// Handles the response to request `number`.
     ///
     /// # Errors
-    /// The leader's log and this one differ in what is committed, or the leader is of another cluster: this replica cannot
-    /// go on.
+    /// The leader's log diverges below the local high watermark, or its cluster id differs. Both are fatal.
     pub fn on_answer(
         &mut self,
         number: u64,
@@ -310,7 +320,7 @@ impl Quorum {
         }
         self.learn(&answer.leadership, now, effects);
         let is_leader = self.is_leader();
-        // Who is told something has nothing to refuse.
+        // For a leader the round is BeginQuorumEpoch, where any response counts as an acknowledgement.
         let yes = answer.content == Payload::Vote(true) || is_leader;
         if self.role.round().is_some_and(|round| round.answered(number, yes)) {
             self.on_pre_vote(now, effects);
@@ -327,7 +337,7 @@ impl Quorum {
         Ok(())
     }
 
-    /// Nobody answered question `number`.
+    /// Handles the failure of request `number`.
     pub fn on_silence(&mut self, number: u64, silence: Silence, now: Now, effects: &mut Vec<Effect>) {
         if self.questions.take(number) {
             return self.on_fetch_silence(silence == Silence::Gone, now);
@@ -336,13 +346,13 @@ impl Quorum {
         let is_resigned = matches!(self.role, Role::Resigned(_));
         if let Some(round) = self.role.round() {
             match silence {
-                // Whoever does not know pre-votes is asked for its vote (KIP-996).
+                // A voter does not support pre-vote: go straight to a real election (KIP-996).
                 Silence::Unsupported if is_prospective => {
                     if round.answered(number, false) {
                         self.stand(now, effects);
                     }
                 }
-                // Who is gone need not be told.
+                // Do not retry EndQuorumEpoch to a voter that is down.
                 Silence::Gone if is_resigned => drop(round.answered(number, false)),
                 _ => round.failed(number, now),
             }
@@ -350,60 +360,60 @@ impl Quorum {
         self.greeted(number, None, now, effects);
     }
 
-    /// The caller has appended records of its own: the log now ends at `log_end`.
+    /// Records that the caller, as leader, appended records up to the new log end offset `log_end`.
     pub fn appended(&mut self, log_end: Offset) {
         debug_assert!(self.is_leader() && self.log_end <= log_end);
         self.log_end = log_end;
         self.last_epoch = self.epoch();
     }
 
-    /// Everything below `durable_end` survives a loss of power here.
+    /// Records that the local log is fsynced up to `durable_end`, which may advance the high watermark.
     pub fn durable(&mut self, durable_end: Offset, effects: &mut Vec<Effect>) {
         debug_assert!(durable_end <= self.log_end, "what is durable was appended before");
         self.durable_end = self.durable_end.max(durable_end);
         self.advance_high_watermark(effects);
     }
 
-    /// A control record that the leader wrote at `offset`.
+    /// Applies a control record replicated from the leader at `offset`.
     ///
     /// # Errors
-    /// It names voters that cannot be.
+    /// The record holds an invalid voter set.
     pub fn take_control(&mut self, offset: Offset, record: &ControlRecord) -> Result<(), Error> {
         self.history.take(offset, record)
     }
 
-    /// The log was read anew, after a cut or with a snapshot.
+    /// Replaces the voter history and log end offset, after truncation or after installing a snapshot.
     pub fn reloaded(&mut self, history: VoterHistory, log_end: Offset, last_epoch: LeaderEpoch) {
         self.history = history;
         self.followed(log_end, last_epoch);
     }
 
-    /// This replica as it is known.
+    /// Returns this replica's key, endpoints and supported `kraft.version` range.
     pub fn local(&self) -> &Voter {
         &self.local
     }
 
-    /// The log now starts at `start`, where a snapshot ends.
+    /// Drops the voter history below the new log start offset `start`, where a snapshot ends.
     pub fn trim_to(&mut self, start: Offset) {
         self.history.trim_to(start);
     }
 
-    /// The epoch.
+    /// Returns the current epoch.
     pub fn epoch(&self) -> LeaderEpoch {
         self.state.leader_epoch
     }
 
-    /// The epoch's leader, when known.
+    /// Returns the leader of the current epoch, if known.
     pub fn leader(&self) -> Option<NodeId> {
         self.state.leader_id
     }
 
-    /// Whether this replica leads.
+    /// Returns whether this replica is the leader.
     pub fn is_leader(&self) -> bool {
         matches!(self.role, Role::Leader(_))
     }
 
-    /// What every answer to another replica says of the leader.
+    /// Returns the current leader and epoch for a response with error code `code`.
     pub fn leadership(&self, code: ErrorCode) -> Leadership {
         let endpoint = match self.is_leader() {
             true => self.local.endpoints.first(),
@@ -412,7 +422,7 @@ impl Quorum {
         Leadership { code, epoch: self.epoch(), leader: self.leader(), endpoint: endpoint.cloned() }
     }
 
-    /// Whether a replica that is in `epoch` may be answered by this one.
+    /// Validates a request that only the leader of `epoch` may serve. Returns its error code, or NONE.
     pub fn check_epoch(&self, epoch: LeaderEpoch) -> ErrorCode {
         if epoch < self.epoch() {
             ErrorCode::FENCED_LEADER_EPOCH
@@ -425,23 +435,24 @@ impl Quorum {
         }
     }
 
-    /// Everything below it is committed; `None` before that is known in this run.
+    /// Returns the high watermark, or `None` if it has not been established since startup.
     pub fn high_watermark(&self) -> Option<Offset> {
         self.high_watermark
     }
 
-    /// Levels and voters by offset.
+    /// Returns the history of `kraft.version` and of the voter set.
     pub fn history(&self) -> &VoterHistory {
         &self.history
     }
 
-    /// Whether this replica votes.
+    /// Returns whether this replica is in the current voter set.
     pub fn is_voter(&self) -> bool {
         self.is_controller && self.history.voters().contains(self.local.key)
     }
 
-    /// Whether this replica asks for votes when nobody leads. A voter that was removed does until it knows that to be committed:
-    /// the others may still need its vote, and it gives none to a log without that record (Ongaro's thesis, section 4.2.2).
+    /// Returns whether this replica may start an election. A removed voter may until it knows that its
+    /// removal is committed: the others may still need its vote, and it rejects any candidate whose log lacks
+    /// that record (Ongaro's thesis, section 4.2.2).
     fn may_stand(&self) -> bool {
         let open = self.history.voters_offset().filter(|offset| Some(*offset) >= self.high_watermark);
         let before = open.and_then(|offset| self.history.before(offset).1);
@@ -449,12 +460,12 @@ impl Quorum {
         (self.is_voter() || is_leaving) && !self.is_stopping
     }
 
-    /// Whether the votes of so many others make this one the leader: its own counts if it is a voter.
+    /// Returns whether `others` granted votes elect this replica. Its own vote counts only if it is a voter.
     pub(crate) fn is_elected_by(&self, others: usize) -> bool {
         self.is_majority(others + usize::from(self.is_voter()))
     }
 
-    /// Whether nobody votes but this one.
+    /// Returns whether the voter set has no other node.
     pub(crate) fn is_alone(&self) -> bool {
         self.other_voters().next().is_none()
     }
@@ -464,23 +475,23 @@ impl Quorum {
         self.history.voters().iter().map(|voter| voter.key.id).filter(move |id| *id != local)
     }
 
-    /// Whether so many voters are a majority.
+    /// Returns whether `count` voters are a majority.
     pub(crate) fn is_majority(&self, count: usize) -> bool {
         count > self.history.voters().len() / 2
     }
 
-    /// How long to wait for an election: no two should wait equally long.
+    /// Returns an election timeout, randomized to avoid split votes.
     pub(crate) fn election_ms(&mut self) -> i64 {
         self.timing.election_ms + self.chance.below(self.timing.election_ms)
     }
 
-    /// How long to wait after an election that nobody won.
+    /// Returns a randomized exponential backoff for after a lost election.
     pub(crate) fn backoff_ms(&mut self) -> i64 {
         let longest = BACKOFF_MS << self.elections.min(10);
         self.chance.below(longest.min(self.timing.backoff_ms_max))
     }
 
-    /// Takes up another role. What was asked in the old one does not count any more.
+    /// Changes the role. Responses to requests sent in the old role no longer count.
     pub(crate) fn become_role(&mut self, role: Role, now: Now, effects: &mut Vec<Effect>) {
         let led = self.is_leader();
         self.drop_change(effects);
@@ -494,7 +505,7 @@ impl Quorum {
     }
 }
 
-/// Whether this replica can take part: as a voter, or as one that follows.
+/// Checks that this replica can join the quorum, as a voter or as an observer.
 fn check_voters(
     voters: &VoterSet,
     local: ReplicaKey,
@@ -510,7 +521,7 @@ fn check_voters(
         None if !is_controller => {
             "nobody says where the controllers are: set controller.quorum.bootstrap.servers".to_owned()
         }
-        // A controller that is no voter follows those that are, and may become one.
+        // A controller outside the voter set is an observer, and may be added later.
         None if has_servers || voters.len() > 1 => return Ok(()),
         None if voters.is_empty() => {
             "the metadata quorum has no voter: the directory was formatted without one".to_owned()

@@ -1,4 +1,4 @@
-//! What a replica does in its epoch, one file a role.
+//! The Raft roles, one file each.
 
 mod candidate;
 mod follower;
@@ -18,25 +18,25 @@ pub(crate) use prospective::Prospective;
 pub(crate) use resigned::Resigned;
 pub(crate) use unattached::Unattached;
 
-/// What a replica does in its epoch.
+/// A replica's role in the current epoch.
 #[derive(Clone, Debug)]
 pub(crate) enum Role {
-    /// Knows an epoch, but nobody whom it could follow.
+    /// Has no leader to fetch from.
     Unattached(Unattached),
-    /// Follows the leader.
+    /// Fetches from the leader.
     Follower(Follower),
-    /// Asks whether it would be elected.
+    /// Requests pre-votes.
     Prospective(Prospective),
-    /// Asks for votes.
+    /// Requests votes.
     Candidate(Candidate),
-    /// Leads.
+    /// Accepts appends and serves fetches.
     Leader(Leader),
-    /// Led, and says that it does not any more.
+    /// Has stepped down as leader, and sends EndQuorumEpoch.
     Resigned(Resigned),
 }
 
 impl Role {
-    /// The questions to other voters that it asks.
+    /// Returns the role's round of requests to the other voters, if it has one.
     pub(crate) fn round(&mut self) -> Option<&mut Round> {
         match self {
             Self::Unattached(_) | Self::Follower(_) => None,
@@ -47,7 +47,7 @@ impl Role {
         }
     }
 
-    /// When a voter in this role does something by itself.
+    /// Returns the earlier of the role's timeout and the time when its next request is due.
     pub(crate) fn next_timeout(&self) -> Option<MonoTime> {
         let (by_itself, round) = match self {
             Self::Unattached(role) => (Some(role.election_at), None),

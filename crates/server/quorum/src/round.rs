@@ -1,46 +1,47 @@
-//! One question to each of several voters, asked again until it is answered.
+//! A round of requests: one to each of several voters, retried with backoff until it gets a response.
 //!
-//! Invariant: a voter is asked one thing at a time, and every answer counts once.
+//! Invariant: each voter has at most one request in flight, and each response counts once. Tested by
+//! `each_request_is_retried_until_it_gets_a_response`.
 
 use std::collections::BTreeMap;
 
 use base::ids::NodeId;
 use base::time::{MonoTime, Now};
 
-/// The pause after a first failure; each further one doubles it.
+/// The backoff after the first failure, in ms. It doubles with each further failure.
 const BACKOFF_MS: i64 = 20;
-/// The longest pause.
+/// The maximum retry backoff, in ms.
 const BACKOFF_MS_MAX: i64 = 500;
 
-/// Who is asked, and how far that is.
+/// The request state of each voter in a round.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Round(BTreeMap<NodeId, Ask>);
 
 #[derive(Clone, Debug, PartialEq)]
 struct Ask {
     stage: Stage,
-    /// Failures in a row.
+    /// Consecutive failures.
     failures: u32,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Stage {
-    /// To be asked, not before this.
+    /// To be sent at or after this time.
     Due(MonoTime),
-    /// Asked, by the question of this number.
+    /// In flight, with this request number.
     Asked(u64),
-    /// It said yes or no.
+    /// Completed: granted (`true`) or rejected.
     Answered(bool),
 }
 
 impl Round {
-    /// Each of these is to be asked now.
+    /// Returns a round in which a request to each of `voters` is due now.
     pub(crate) fn of(voters: impl IntoIterator<Item = NodeId>, now: Now) -> Self {
         let ask = |id| (id, Ask { stage: Stage::Due(now.mono), failures: 0 });
         Self(voters.into_iter().map(ask).collect())
     }
 
-    /// Whom to ask next; the answer will be that to question `number`.
+    /// Returns a voter whose request is due, and marks it in flight as request `number`.
     pub(crate) fn next(&mut self, number: u64, now: Now) -> Option<NodeId> {
         let is_due = |ask: &Ask| matches!(ask.stage, Stage::Due(at) if at <= now.mono);
         let (id, ask) = self.0.iter_mut().find(|(_, ask)| is_due(ask))?;
@@ -48,7 +49,7 @@ impl Round {
         Some(*id)
     }
 
-    /// When somebody is to be asked.
+    /// Returns when the next request is due.
     pub(crate) fn next_timeout(&self) -> Option<MonoTime> {
         let due = self.0.values().filter_map(|ask| match ask.stage {
             Stage::Due(at) => Some(at),
@@ -57,14 +58,14 @@ impl Round {
         due.min()
     }
 
-    /// An answer came to question `number`. Whether it was one of this round.
+    /// Records the response to request `number`. Returns whether that request was in flight in this round.
     pub(crate) fn answered(&mut self, number: u64, yes: bool) -> bool {
         let Some(ask) = self.asked(number) else { return false };
         *ask = Ask { stage: Stage::Answered(yes), failures: 0 };
         true
     }
 
-    /// No answer came to question `number`: it is asked again later.
+    /// Records the failure of request `number`, and schedules a retry.
     pub(crate) fn failed(&mut self, number: u64, now: Now) {
         if let Some(ask) = self.asked(number) {
             let pause_ms = BACKOFF_MS.saturating_mul(1 << ask.failures.min(10)).min(BACKOFF_MS_MAX);
@@ -72,7 +73,7 @@ impl Round {
         }
     }
 
-    /// Asks a voter anew who has answered, or was not asked yet.
+    /// Schedules a request to voter `id`, unless one is already due or in flight.
     pub(crate) fn again(&mut self, id: NodeId, now: Now) {
         let ask = self.0.entry(id).or_insert(Ask { stage: Stage::Answered(true), failures: 0 });
         if matches!(ask.stage, Stage::Answered(_)) {
@@ -80,12 +81,12 @@ impl Round {
         }
     }
 
-    /// Who said yes, or no.
+    /// Returns the voters that granted the request or, with `granted` false, rejected it.
     pub(crate) fn who(&self, yes: bool) -> impl Iterator<Item = NodeId> {
         self.0.iter().filter(move |(_, ask)| ask.stage == Stage::Answered(yes)).map(|(id, _)| *id)
     }
 
-    /// Whether everybody has answered.
+    /// Returns whether every voter has responded.
     pub(crate) fn is_over(&self) -> bool {
         self.0.values().all(|ask| matches!(ask.stage, Stage::Answered(_)))
     }

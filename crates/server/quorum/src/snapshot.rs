@@ -1,4 +1,4 @@
-//! Snapshots of the metadata log: names and bytes.
+//! Snapshots of the metadata log: file names and format.
 //!
 //! ```text
 //! 00000000000000000064-0000000002.checkpoint      offsets below 64, the last of them written in epoch 2
@@ -6,8 +6,10 @@
 //! | control batch: header [, kraft.version, voters] | batches of records … | control batch: footer |
 //!   offset 0                                          counted on from there
 //! ```
-//! A snapshot is whole only with its footer (KIP-630). It is written under another name, synced and renamed, so that a
-//! file of this name is whole unless the disk is damaged. `bootstrap.checkpoint` has the same form.
+//! A snapshot is complete only with its footer (KIP-630; tested by
+//! `a_snapshot_without_a_footer_is_rejected`). The caller writes it under a temporary name, fsyncs and
+//! renames it, so a file with the final name is complete unless the disk is corrupt. `bootstrap.checkpoint`
+//! has the same format.
 
 use std::fmt;
 
@@ -27,37 +29,37 @@ mod read;
 #[cfg(test)]
 mod tests;
 
-/// The end of a snapshot's name.
+/// The suffix of a snapshot file.
 pub const SUFFIX: &str = ".checkpoint";
-/// The end of its name while it is written.
+/// The suffix of a snapshot file that is still being written.
 pub const PART_SUFFIX: &str = ".checkpoint.part";
 
 /// Kafka's limit for one batch of the metadata log.
 const BATCH_BYTES_MAX: usize = 8 * 1024 * 1024;
 
-/// Names a snapshot: what it holds.
+/// Identifies a snapshot by the log prefix that it covers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SnapshotId {
-    /// One past the last record in it.
+    /// The offset after the last record that it covers.
     pub end_offset: Offset,
     /// The epoch of that record.
     pub epoch: LeaderEpoch,
 }
 
-/// What a snapshot says.
+/// A decoded snapshot.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Snapshot {
     /// The append time of the last record in it.
     pub last_contained_log_timestamp: WallTime,
-    /// The level of `kraft.version`; 0 when it does not say.
+    /// The `kraft.version`, or 0 if the snapshot has no such record.
     pub kraft_version: i16,
-    /// The voters, when it says them.
+    /// The voter set, if the snapshot has one.
     pub voters: Option<VoterSet>,
     /// The values of its records.
     pub records: Vec<Bytes>,
 }
 
-/// Puts a snapshot's bytes together.
+/// Encodes a snapshot in memory.
 pub struct SnapshotWriter {
     epoch: LeaderEpoch,
     now: WallTime,
@@ -67,20 +69,20 @@ pub struct SnapshotWriter {
 }
 
 impl SnapshotId {
-    /// What formatting leaves: voters, but no record.
+    /// The id of the bootstrap snapshot written by formatting. It covers no log record.
     pub const BOOTSTRAP: Self = Self { end_offset: Offset::ZERO, epoch: LeaderEpoch(0) };
 
-    /// The file's name.
+    /// Returns the snapshot's file name.
     pub fn file_name(self) -> String {
         format!("{self}{SUFFIX}")
     }
 
-    /// The file's name while it is written.
+    /// Returns the temporary file name used while the snapshot is written.
     pub fn part_name(self) -> String {
         format!("{self}{PART_SUFFIX}")
     }
 
-    /// Reads a file's name; other names are `None`.
+    /// Parses a snapshot's file name. Returns `None` for any other name.
     pub fn parse(name: &str) -> Option<Self> {
         let (offset, epoch) = name.strip_suffix(SUFFIX)?.split_once('-')?;
         let digits =
@@ -99,7 +101,7 @@ impl fmt::Display for SnapshotId {
 }
 
 impl SnapshotWriter {
-    /// Begins one. `quorum` is the level of `kraft.version` with the voters, where the log holds them.
+    /// Starts a snapshot. `quorum` is the `kraft.version` and the voter set, or `None` with static voters.
     pub fn new(
         epoch: LeaderEpoch,
         now: WallTime,
@@ -129,7 +131,7 @@ impl SnapshotWriter {
         self.batch.append(self.now.0, None, Some(value), &[]);
     }
 
-    /// Ends it: the whole file.
+    /// Appends the footer and returns the file's contents.
     pub fn finish(mut self) -> Vec<u8> {
         self.finish_batch();
         let footer = ControlRecord::SnapshotFooter(SnapshotFooterRecord { version: 0, ..Default::default() });

@@ -1,10 +1,10 @@
-//! The file `quorum-state`: the epoch, leader and vote that a replica must not forget.
+//! The `quorum-state` file: the epoch, leader and vote that must survive a restart.
 //!
 //! One line of JSON with Kafka's keys, written as a whole and renamed into place:
 //! ```text
 //! {"leaderId":1,"leaderEpoch":2,"votedId":-1,"votedDirectoryId":"AAAAAAAAAAAAAAAAAAAAAA","data_version":1}
 //! ```
-//! Version 0 goes with `kraft.version` 0: it names the static voters instead of a directory.
+//! Data version 0 is used with `kraft.version` 0. It lists the static voters and has no directory id.
 
 use base::ids::{DirectoryId, LeaderEpoch, NodeId};
 use base::uuid::Uuid;
@@ -16,22 +16,22 @@ use crate::voters::{ReplicaKey, VoterSet};
 /// The file's name, in the directory of the metadata log.
 pub const NAME: &str = "quorum-state";
 
-/// What the file says.
+/// The contents of the `quorum-state` file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StateFile {
     /// The highest epoch seen.
     pub leader_epoch: LeaderEpoch,
     /// Its leader, when known.
     pub leader_id: Option<NodeId>,
-    /// Whom this replica voted for in that epoch.
+    /// The candidate that this replica voted for in that epoch.
     pub voted: Option<ReplicaKey>,
 }
 
 impl StateFile {
-    /// What stands for a file that is not there.
+    /// The initial state, used when the file does not exist.
     pub const NOTHING: Self = Self { leader_epoch: LeaderEpoch(0), leader_id: None, voted: None };
 
-    /// The file's text for a level of `kraft.version`.
+    /// Returns the file's text, in the data version that `kraft_version` requires.
     pub fn to_json(&self, kraft_version: i16, voters: &VoterSet) -> String {
         let leader = self.leader_id.unwrap_or(NodeId::NONE);
         let epoch = self.leader_epoch;
@@ -52,10 +52,10 @@ impl StateFile {
         )
     }
 
-    /// Reads the file's text, of either version.
+    /// Parses the file's text, in either data version.
     ///
     /// # Errors
-    /// When it is no such file.
+    /// The text is not JSON, or a field is missing or invalid.
     pub fn from_json(text: &[u8]) -> Result<Self, Error> {
         let json: Value =
             serde_json::from_slice(text).map_err(|error| Error::StateFile(error.to_string()))?;

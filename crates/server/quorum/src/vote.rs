@@ -1,7 +1,11 @@
-//! Whom a replica votes for, and what it makes of a leader that begins or ends its epoch.
+//! Handles inbound Vote, BeginQuorumEpoch and EndQuorumEpoch requests.
 //!
-//! Invariants: one vote an epoch, durable before it is given; nobody is elected whose log lacks what is committed, because a
-//! majority has that and votes only for who has as much (Raft, section 5.4.1).
+//! Invariants:
+//! - A replica votes for at most one candidate per epoch, and persists the vote before responding. Tested by
+//!   `one_vote_per_epoch_survives_restart_and_stale_epochs_are_rejected`.
+//! - Leader completeness: a vote goes only to a candidate whose log is at least as up to date as the voter's.
+//!   A majority has every committed record, so every leader has it too (Raft, section 5.4.1). Tested by
+//!   `node::simulation`.
 
 use base::error_code::ErrorCode;
 use base::ids::{LeaderEpoch, Offset};
@@ -12,26 +16,27 @@ use crate::node::{Effect, Quorum};
 use crate::role::Role;
 use crate::voters::{Endpoint, ReplicaKey};
 
-/// The first successor of a leader that gave up stands at once, the others wait so much longer each, in ms.
+/// The election delay per position in EndQuorumEpoch's preferred candidates, in ms. The first has none.
 const SUCCESSION_MS: i64 = 100;
 
-/// Somebody asks for a vote.
+/// A Vote request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ballot {
-    /// The epoch that it would lead; for a pre-vote the one that it is in.
+    /// The candidate's epoch. In a pre-vote it is the sender's current epoch, not yet incremented.
     pub epoch: LeaderEpoch,
-    /// Who is asked, if that is said.
+    /// The intended recipient, if the request names one.
     pub voter: Option<ReplicaKey>,
-    /// Where the log of who asks ends.
+    /// The candidate's log end offset.
     pub log_end: Offset,
-    /// The epoch of its last record.
+    /// The epoch of the candidate's last record.
     pub last_epoch: LeaderEpoch,
-    /// Whether it only wants to know.
+    /// Whether this is a pre-vote (KIP-996), which is not binding and is not persisted.
     pub is_pre_vote: bool,
 }
 
 impl Quorum {
-    /// What another replica says or asks about who leads. The answer may leave once the effects are carried out.
+    /// Handles a Vote, BeginQuorumEpoch or EndQuorumEpoch request, and returns the response. Send it only
+    /// after executing the effects.
     pub fn on_question(&mut self, asked: &Asked, now: Now, effects: &mut Vec<Effect>) -> Answer {
         let (code, content) = match &asked.question {
             Question::Vote(ballot) => self.on_ballot(asked.key, ballot, now, effects),
@@ -90,7 +95,8 @@ impl Quorum {
         }
     }
 
-    /// Votes, if nobody else has this replica's vote and nobody leads.
+    /// Returns whether the vote is granted. It is if the candidate's log is up to date, and this replica has
+    /// neither voted for another candidate nor learned of a leader in this epoch.
     fn vote(
         &mut self,
         candidate: ReplicaKey,
@@ -114,7 +120,7 @@ impl Quorum {
         true
     }
 
-    /// A leader speaks of its epoch.
+    /// Validates and applies the leader and epoch of a BeginQuorumEpoch or EndQuorumEpoch request.
     fn on_leader(
         &mut self,
         epoch: LeaderEpoch,
@@ -132,7 +138,7 @@ impl Quorum {
         }
         let told = Leadership { code: ErrorCode::NONE, epoch, leader: Some(leader.id), endpoint };
         self.learn(&told, now, effects);
-        // One that was looking for another leader need not go on.
+        // A prospective voter abandons its pre-vote and follows this leader.
         if matches!(self.role, Role::Prospective(_))
             && let Some(endpoint) = self.endpoint_of(leader.id, told.endpoint.as_ref())
         {
@@ -141,7 +147,7 @@ impl Quorum {
         ErrorCode::NONE
     }
 
-    /// The leader has given up: who is named first stands at once.
+    /// Shortens the fetch timeout after EndQuorumEpoch, by this replica's position among `successors`.
     fn succeed(&mut self, successors: &[ReplicaKey], now: Now) {
         let place = successors.iter().position(|key| key.is_same(self.local.key));
         let wait_ms = match place {

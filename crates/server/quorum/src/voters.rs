@@ -1,8 +1,9 @@
-//! Voters, voter sets, and what the log said about them at which offset.
+//! Voters, voter sets, and their history by log offset.
 //!
-//! With `kraft.version` 1 the voter set lives in the log (KIP-853): a `VotersRecord` counts from the moment it is appended,
-//! before it is committed, and no longer when the log is truncated below it. With `kraft.version` 0 it is
-//! `controller.quorum.voters` of the configuration.
+//! With `kraft.version` 1 the voter set is stored in the log (KIP-853). A `VotersRecord` takes effect when it
+//! is appended, before it is committed, and is undone if it is truncated (tested by
+//! `history_follows_truncation_and_the_log_start_offset`). With `kraft.version` 0 the voter set is the static
+//! `controller.quorum.voters`.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -16,13 +17,13 @@ use crate::error::Error;
 /// One replica of the metadata log: a node and the directory in which it keeps the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ReplicaKey {
-    /// The node.
+    /// The node id.
     pub id: NodeId,
-    /// Its metadata log's directory; [`DirectoryId::MIGRATING`] when nobody said which, as with static voters.
+    /// The metadata directory's id, or [`DirectoryId::MIGRATING`] if it is unknown, as with static voters.
     pub directory: DirectoryId,
 }
 
-/// Where a voter's listener is reached.
+/// The address of a controller listener.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Endpoint {
     /// The listener's name.
@@ -36,7 +37,7 @@ pub struct Endpoint {
 /// One voter.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Voter {
-    /// Which replica.
+    /// The voter's replica key.
     pub key: ReplicaKey,
     /// Its controller listeners, the default one first.
     pub endpoints: Vec<Endpoint>,
@@ -44,11 +45,11 @@ pub struct Voter {
     pub kraft_versions: (i16, i16),
 }
 
-/// The voters of one moment, by node.
+/// A set of voters, keyed by node id.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct VoterSet(BTreeMap<NodeId, Voter>);
 
-/// The level of `kraft.version` and the voter sets, by the offset of the record that said so.
+/// The history of `kraft.version` and of the voter set, keyed by the offset of each control record.
 #[derive(Clone, Debug, Default)]
 pub struct VoterHistory {
     levels: BTreeMap<Offset, i16>,
@@ -57,12 +58,12 @@ pub struct VoterHistory {
 }
 
 impl ReplicaKey {
-    /// A replica.
+    /// Returns the key of the replica in `directory` on node `id`.
     pub fn new(id: NodeId, directory: DirectoryId) -> Self {
         Self { id, directory }
     }
 
-    /// Whether both name the same replica: a directory that nobody knows agrees with any.
+    /// Returns whether both keys identify the same replica. An unknown directory id matches any.
     pub fn is_same(self, other: Self) -> bool {
         let unknown = |key: Self| key.directory == DirectoryId::MIGRATING;
         self.id == other.id && (unknown(self) || unknown(other) || self.directory == other.directory)
@@ -85,32 +86,32 @@ impl FromIterator<Voter> for VoterSet {
 }
 
 impl VoterSet {
-    /// The voters, sorted by node.
+    /// Returns the voters in node id order.
     pub fn iter(&self) -> impl Iterator<Item = &Voter> {
         self.0.values()
     }
 
-    /// How many there are.
+    /// Returns the number of voters.
     pub fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// Whether there is none.
+    /// Returns whether the set has no voter.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// The voter of this node.
+    /// Returns the voter with this node id.
     pub fn get(&self, id: NodeId) -> Option<&Voter> {
         self.0.get(&id)
     }
 
-    /// Whether the replica votes.
+    /// Returns whether the replica is a voter.
     pub fn contains(&self, key: ReplicaKey) -> bool {
         self.get(key.id).is_some_and(|voter| voter.key.is_same(key))
     }
 
-    /// The set with this voter in the place of the one of its node.
+    /// Returns a copy with `voter` added, replacing any voter with the same node id.
     #[must_use]
     pub fn with(&self, voter: Voter) -> Self {
         let mut set = self.clone();
@@ -118,7 +119,7 @@ impl VoterSet {
         set
     }
 
-    /// The set without the voter of this node.
+    /// Returns a copy without the voter that has this node id.
     #[must_use]
     pub fn without(&self, id: NodeId) -> Self {
         let mut set = self.clone();
@@ -126,14 +127,14 @@ impl VoterSet {
         set
     }
 
-    /// The offset that a majority has reached, given each voter's; `None` while too many are unknown.
+    /// Returns the highest offset that a majority has reached, or `None` if no majority has a known offset.
     pub fn majority_offset(&self, reached: impl Fn(&Voter) -> Option<Offset>) -> Option<Offset> {
         let mut offsets: Vec<_> = self.iter().filter_map(reached).collect();
         offsets.sort_unstable_by(|left, right| right.cmp(left));
         offsets.get(self.len() / 2).copied()
     }
 
-    /// The record that says so.
+    /// Returns the set as a `VotersRecord`.
     pub fn to_record(&self) -> voters_record::VotersRecord {
         let voters = self.iter().map(|voter| voters_record::Voter {
             voter_id: voter.key.id.0,
@@ -149,10 +150,10 @@ impl VoterSet {
         voters_record::VotersRecord { version: 0, voters: voters.collect(), ..Default::default() }
     }
 
-    /// What the record says.
+    /// Returns the voter set in a `VotersRecord`.
     ///
     /// # Errors
-    /// When it names a node twice or nobody.
+    /// The record has no voter, or a duplicate node id.
     pub fn from_record(record: &voters_record::VotersRecord) -> Result<Self, Error> {
         let set: Self = record.voters.iter().map(Voter::from_record).collect();
         if set.is_empty() || set.len() != record.voters.len() {
@@ -197,27 +198,27 @@ impl Endpoint {
 }
 
 impl VoterHistory {
-    /// A history that knows only the configuration's static voters; none with dynamic ones.
+    /// Returns a history with only the static voters. `configured` is empty with dynamic voters.
     pub fn new(configured: VoterSet) -> Self {
         Self { configured, ..Self::default() }
     }
 
-    /// The record at `offset` sets the level of `kraft.version`. Offsets only grow; -1 stands for the formatting.
+    /// Records the `kraft.version` set at `offset`. Offsets must not decrease; -1 is the bootstrap snapshot.
     pub fn set_kraft_version(&mut self, offset: Offset, level: i16) {
         debug_assert!(self.levels.last_key_value().is_none_or(|(last, _)| *last <= offset));
         self.levels.insert(offset, level);
     }
 
-    /// The record at `offset` sets the voters.
+    /// Records the voter set written at `offset`. Offsets must not decrease.
     pub fn set_voters(&mut self, offset: Offset, voters: VoterSet) {
         debug_assert!(self.sets.last_key_value().is_none_or(|(last, _)| *last <= offset));
         self.sets.insert(offset, voters);
     }
 
-    /// Takes note of a control record at `offset`.
+    /// Applies the control record at `offset`.
     ///
     /// # Errors
-    /// It names voters that cannot be.
+    /// The record holds an invalid voter set.
     pub fn take(&mut self, offset: Offset, record: &ControlRecord) -> Result<(), Error> {
         match record {
             ControlRecord::KRaftVersion(record) => self.set_kraft_version(offset, record.kraft_version),
@@ -230,34 +231,36 @@ impl VoterHistory {
         Ok(())
     }
 
-    /// The level of `kraft.version` now.
+    /// Returns the latest `kraft.version`.
     pub fn kraft_version(&self) -> i16 {
         self.levels.last_key_value().map_or(0, |(_, level)| *level)
     }
 
-    /// The voters now.
+    /// Returns the latest voter set, committed or not.
     pub fn voters(&self) -> &VoterSet {
         self.sets.last_key_value().map_or(&self.configured, |(_, set)| set)
     }
 
-    /// The offset of the record that set the voters; negative when formatting did, `None` when the configuration does.
+    /// Returns the offset of the latest `VotersRecord`: negative for the bootstrap snapshot, `None` with
+    /// static voters.
     pub fn voters_offset(&self) -> Option<Offset> {
         self.sets.last_key_value().map(|(offset, _)| *offset)
     }
 
-    /// Level and voters as a snapshot that ends at `end` (exclusive) must say them; no voters when they are configured.
+    /// Returns the `kraft.version` and voter set for a snapshot that ends at `end` (exclusive). The set is
+    /// `None` with static voters.
     pub fn before(&self, end: Offset) -> (i16, Option<&VoterSet>) {
         let level = self.levels.range(..end).next_back().map_or(0, |(_, level)| *level);
         (level, self.sets.range(..end).next_back().map(|(_, set)| set))
     }
 
-    /// The log now ends at `end`: what was said at or above it never was.
+    /// Removes the entries at or above `end`, after the log was truncated to it.
     pub fn truncate_to(&mut self, end: Offset) {
         self.levels.split_off(&end);
         self.sets.split_off(&end);
     }
 
-    /// The log now starts at `start`: of what was said before it only the last counts.
+    /// Removes the entries below the log start offset `start`, except the latest, which is still in effect.
     pub fn trim_to(&mut self, start: Offset) {
         keep_last_below(&mut self.levels, start);
         keep_last_below(&mut self.sets, start);

@@ -1,32 +1,30 @@
-//! When a produce is answered.
+//! Selects the offset that must pass a Produce request's records before it is acknowledged.
 //!
 //! ```text
-//!                 written          on disk          on disk here and in sync elsewhere
-//! log start ───────── log end ≥ durable end   high watermark ≤ …
-//!
 //!  acks | default          | flush.messages=1
-//!  -----|------------------|------------------------------------------
-//!   0   | never            | never
-//!   1   | log end          | durable end
-//!  all  | high watermark   | high watermark, whose local share is the durable end
+//!  -----|------------------|-------------------------------------------------------------
+//!   0   | no response      | no response
+//!   1   | log end offset   | fsynced offset
+//!  all  | high watermark   | high watermark, to which the leader contributes its fsynced offset
 //! ```
-//! Invariant: what a producer was told under `flush.messages=1` is on disk here, whatever its acks.
+//! Invariant: with `flush.messages=1`, an acknowledged record is fsynced on the leader, for both `acks=1` and
+//! `acks=all`. Tested by `the_table_holds`.
 
 use base::ids::Offset;
 
-/// The producer's wish, the field `Acks` of a produce.
+/// The `acks` field of a Produce request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Acks {
-    /// 0: no answer at all.
+    /// 0: no response.
     None,
-    /// 1: once the leader has it.
+    /// 1: respond once the leader has the records.
     Leader,
-    /// -1: once all in-sync replicas have it.
+    /// -1: respond once all in-sync replicas have the records.
     All,
 }
 
 impl Acks {
-    /// The wish that the number stands for; `None` for any but -1, 0 and 1 (error 21).
+    /// Parses the wire value. Returns `None` unless it is -1, 0 or 1 (INVALID_REQUIRED_ACKS).
     pub fn from_wire(acks: i16) -> Option<Self> {
         match acks {
             0 => Some(Self::None),
@@ -37,27 +35,28 @@ impl Acks {
     }
 }
 
-/// What the topic asks of its leader before an answer.
+/// The durability that a topic requires on the leader before an acknowledgement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Durability {
-    /// The operating system writes back when it likes; replication is the safety.
+    /// Written to the page cache. Durability relies on replication.
     Written,
-    /// `flush.messages=1`: on disk before anyone is told.
+    /// `flush.messages=1`: fsynced before the acknowledgement.
     Synced,
 }
 
-/// The ends of one replica's log, all exclusive.
+/// The end offsets of a replica's log, all exclusive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReplicaEnds {
-    /// One past the last record written.
+    /// The log end offset.
     pub log_end: Offset,
-    /// One past the last record known to be on disk.
+    /// The offset up to which the log is fsynced.
     pub durable_end: Offset,
-    /// One past the last record that all in-sync replicas have.
+    /// The offset up to which all in-sync replicas have the log.
     pub high_watermark: Offset,
 }
 
-/// The end that must reach one past the last record before a produce is answered; `None` when it never is.
+/// Returns the end offset that must pass a Produce request's last record before the response is sent, or
+/// `None` for `acks=0`.
 pub fn answering_end(acks: Acks, durability: Durability, ends: ReplicaEnds) -> Option<Offset> {
     match (acks, durability) {
         (Acks::None, _) => None,
@@ -70,7 +69,7 @@ pub fn answering_end(acks: Acks, durability: Durability, ends: ReplicaEnds) -> O
 #[doc(hidden)]
 pub use leader_end as leader_share;
 
-/// How far the leader may count itself as having the log, for the high watermark.
+/// Returns the offset that the leader's own log contributes to the high watermark.
 pub fn leader_end(durability: Durability, log_end: Offset, durable_end: Offset) -> Offset {
     match durability {
         Durability::Written => log_end,

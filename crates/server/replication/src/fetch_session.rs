@@ -1,14 +1,16 @@
-//! Incremental fetch sessions (KIP-227): a fetcher names its partitions once, then only what changed is said.
+//! The leader's cache of incremental fetch sessions (KIP-227). A fetcher lists its partitions once; later
+//! requests and responses carry only changes.
 //!
 //! ```text
-//!  (id, epoch)   what it means
+//!  (id, epoch)   meaning
 //!  (0, -1)       full fetch, no session
-//!  (any, 0)      full fetch, the old session is dropped, a new one is made if there is room
-//!  (id, -1)      full fetch, the session is dropped
-//!  (id, n > 0)   incremental: n must be the session's next epoch
+//!  (any, 0)      full fetch; closes the old session, and creates a new one if the cache has room
+//!  (id, -1)      full fetch; closes the session
+//!  (id, n > 0)   incremental fetch; n must be the session's next epoch
 //! ```
-//! Invariant: after a response, a session's cached ends are exactly what its fetcher was told last, so a partition is
-//! left out only when nothing about it changed.
+//! Invariant: a session caches the high watermark and log start offset last sent for each partition, so a
+//! partition is omitted from a response only if nothing changed. Tested by
+//! `an_incremental_response_has_only_changed_partitions`.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -19,10 +21,11 @@ use base::time::MonoTime;
 
 use crate::news::News;
 
-/// A session idle for this long gives way to a new one, in ms.
+/// A session may be evicted once it has been idle this long, in ms. A larger or privileged session may evict
+/// it once it is this old.
 const EVICTION_MS: i64 = 120_000;
 
-/// How a fetcher names a topic: by id from version 13 on, by name before.
+/// A topic in a Fetch request: its id from version 13 on, its name before.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum TopicKey {
     /// Version 13 and later.
@@ -31,7 +34,7 @@ pub enum TopicKey {
     Name(Arc<str>),
 }
 
-/// A partition as its fetcher names it.
+/// A partition as identified in a Fetch request.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct PartitionKey {
     /// Its topic.
@@ -46,69 +49,71 @@ impl From<(TopicId, PartitionIndex)> for PartitionKey {
     }
 }
 
-/// What is asked of one partition.
+/// The fetch parameters of one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FetchPartition {
-    /// Which one.
+    /// The partition.
     pub key: PartitionKey,
-    /// The first offset wanted.
+    /// The fetch offset.
     pub fetch_offset: Offset,
-    /// The leader epoch that the fetcher believes in, or none to skip the check.
+    /// The fetcher's current leader epoch, or `NONE` to skip the fencing check.
     pub current_leader_epoch: LeaderEpoch,
-    /// The epoch of the last record that the fetcher has, or none to skip the divergence check.
+    /// The epoch of the fetcher's last record, or `NONE` to skip the divergence check.
     pub last_fetched_epoch: LeaderEpoch,
-    /// Where a follower's own log starts; -1 from consumers.
+    /// A follower's log start offset; -1 from consumers.
     pub log_start_offset: Offset,
-    /// Bytes wanted at most from this partition.
+    /// The maximum number of bytes to return for this partition.
     pub max_bytes: i32,
 }
 
-/// What one partition is about to be answered, as far as sessions care.
+/// The parts of a partition's fetch result that decide whether an incremental response includes it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Outcome {
     /// The partition's error.
     pub error: ErrorCode,
-    /// The high watermark told.
+    /// The high watermark in the result.
     pub high_watermark: Offset,
-    /// The log start offset told.
+    /// The log start offset in the result.
     pub log_start_offset: Offset,
-    /// Whether it has records, a diverging epoch or a preferred replica: reasons to be told in any case.
+    /// Whether the result must be sent in any case: it has records, a diverging epoch or a preferred read
+    /// replica.
     pub must_be_told: bool,
 }
 
-/// What a fetch request says of its session.
+/// The session-related fields of a Fetch request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SessionRequest {
     /// The session id, 0 for none.
     pub id: i32,
     /// The session epoch.
     pub epoch: i32,
-    /// Whether topics go by id (version 13 on).
+    /// Whether the request uses topic ids (version 13 and later).
     pub by_id: bool,
-    /// Partitions named in the request.
+    /// The partitions listed in the request.
     pub partitions: Vec<FetchPartition>,
-    /// Partitions to forget.
+    /// The partitions to remove from the session.
     pub forgotten: Vec<PartitionKey>,
-    /// Whether a replica fetches: its sessions are not evicted for a consumer's.
+    /// Whether the fetcher is a follower. A consumer's session cannot evict a follower's that is in use.
     pub privileged: bool,
-    /// The process that fetches, of a replica.
+    /// The follower's broker epoch.
     pub replica_epoch: BrokerEpoch,
 }
 
-/// A fetch whose partitions are known.
+/// A Fetch request resolved against its session, like Kafka's `FetchContext`.
 #[derive(Clone, Debug)]
 pub struct OpenFetch {
-    /// The session id to answer, 0 for none.
+    /// The session id for the response, 0 for none.
     pub session_id: i32,
-    /// Whether partitions without news are left out of the answer.
+    /// Whether unchanged partitions are omitted from the response.
     pub incremental: bool,
-    /// What to read, in the order that is fair.
+    /// The partitions to read, in the session's round-robin order.
     pub partitions: Vec<FetchPartition>,
-    /// Of a replica's session: where its partitions say that they changed. The others need not be read.
+    /// For a follower's session, the set in which its partitions report changes. Unchanged partitions need
+    /// not be read.
     pub news: Option<Arc<News>>,
 }
 
-/// All sessions of a broker.
+/// The fetch session cache of a broker.
 #[derive(Debug)]
 pub struct FetchSessions {
     slots: usize,
@@ -123,11 +128,11 @@ struct FetchSession {
     replica_epoch: BrokerEpoch,
     created: MonoTime,
     last_used: MonoTime,
-    /// Reading order: a partition that returned data moves to the end.
+    /// The read order. A partition that returned data moves to the end, for fairness.
     order: BTreeMap<u64, PartitionKey>,
     partitions: HashMap<PartitionKey, Cached>,
     next_place: u64,
-    /// Of a replica's session.
+    /// The changed partitions; only for a follower that uses topic ids.
     news: Option<Arc<News>>,
 }
 
@@ -140,25 +145,27 @@ struct Cached {
 }
 
 impl FetchSessions {
-    /// No sessions yet; at most `slots` (`max.incremental.fetch.session.cache.slots`).
+    /// Returns an empty cache of `slots` sessions (`max.incremental.fetch.session.cache.slots`).
     pub fn new(slots: usize) -> Self {
         Self { slots, sessions: HashMap::new() }
     }
 
-    /// Sessions open at the moment.
+    /// Returns the number of open sessions.
     pub fn len(&self) -> usize {
         self.sessions.len()
     }
 
-    /// Whether no session is open.
+    /// Returns whether no session is open.
     pub fn is_empty(&self) -> bool {
         self.sessions.is_empty()
     }
 
-    /// Applies the request to its session. `random` yields candidate ids for a new one.
+    /// Creates, updates or closes the request's session, and returns the partitions to read. `random`
+    /// generates candidate ids for a new session.
     ///
     /// # Errors
-    /// 70 when the session is not there, 71 when the epoch is not the next, 106 when topics went by the other form.
+    /// FETCH_SESSION_ID_NOT_FOUND, INVALID_FETCH_SESSION_EPOCH, or FETCH_SESSION_TOPIC_ID_ERROR if the
+    /// request switches between topic names and ids.
     pub fn open(
         &mut self,
         request: SessionRequest,
@@ -217,7 +224,7 @@ impl FetchSessions {
         }
         session.next_epoch = if session.next_epoch == i32::MAX { 1 } else { session.next_epoch + 1 };
         session.last_used = now;
-        // A replica that registered meanwhile says so of all its partitions at once.
+        // If the follower's broker epoch changed, read all partitions, so that each records the new epoch.
         let is_same =
             std::mem::replace(&mut session.replica_epoch, request.replica_epoch) == request.replica_epoch;
         let partitions = match session.news.as_ref().filter(|_| is_same) {
@@ -230,7 +237,7 @@ impl FetchSessions {
         Ok(OpenFetch { session_id: request.id, incremental: true, partitions, news: session.news.clone() })
     }
 
-    /// Adds to a replica's fetch that waits what changed since it was opened or looked at.
+    /// Adds to a follower's delayed fetch the partitions that changed since it was opened or last updated.
     pub fn look_again(&self, fetch: &mut OpenFetch) {
         let changed = fetch.news.as_ref().map(|news| news.take()).unwrap_or_default();
         let session = self.sessions.get(&fetch.session_id);
@@ -241,7 +248,8 @@ impl FetchSessions {
         fetch.partitions.extend(session.in_order(&new));
     }
 
-    /// Decides for each outcome, in the order of the partitions of `fetch`, whether it is told, and remembers it.
+    /// Returns, for each partition of `fetch`, whether the response includes it, and caches the offsets sent.
+    /// `outcomes` is in the order of `fetch.partitions`.
     pub fn answer(&mut self, fetch: &OpenFetch, outcomes: &[Outcome]) -> Vec<bool> {
         debug_assert_eq!(fetch.partitions.len(), outcomes.len());
         let Some(session) = self.sessions.get_mut(&fetch.session_id) else {
@@ -255,7 +263,7 @@ impl FetchSessions {
             .collect()
     }
 
-    /// Whether a new session may be made, evicting one if Kafka would.
+    /// Returns whether a new session fits, after evicting one by Kafka's rules if necessary.
     fn make_room(&mut self, size: usize, privileged: bool, now: MonoTime) -> bool {
         if self.slots == 0 {
             return false;
@@ -294,7 +302,7 @@ impl FetchSession {
         }
     }
 
-    /// These partitions, without those that are not in the session.
+    /// Returns those of `keys` that are in the session, in read order.
     fn in_order(&self, keys: &BTreeSet<PartitionKey>) -> Vec<FetchPartition> {
         let mut found: Vec<&Cached> = keys.iter().filter_map(|key| self.partitions.get(key)).collect();
         found.sort_unstable_by_key(|cached| cached.place);
@@ -327,7 +335,7 @@ impl FetchSession {
             || outcome.error != ErrorCode::NONE
             || cached.high_watermark != outcome.high_watermark
             || cached.log_start_offset != outcome.log_start_offset;
-        // After an error the recovery must be told too, so the cached end is made unequal to any.
+        // Invalidate the cached high watermark after an error, so that the recovery is sent too.
         let failed = outcome.error != ErrorCode::NONE;
         cached.high_watermark = if failed { Offset::NONE } else { outcome.high_watermark };
         cached.log_start_offset = outcome.log_start_offset;

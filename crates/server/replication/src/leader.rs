@@ -1,68 +1,72 @@
-//! How far the followers of a led partition have come: what is committed, and who is in sync.
+//! The leader's view of one partition's followers, from which it derives the high watermark and ISR changes.
 //!
 //! ```text
-//!  a follower fetches from offset x: it has everything below x
-//!  high watermark = the least of the leader's share and the ends of all that are in sync, or about to be (maximal ISR)
+//!  a fetch at offset x shows that the follower's log end offset is x
+//!  high watermark = minimum of the leader's offset and the log end offsets of the maximal ISR
 //! ```
-//! Invariant: a follower's end counts only from its first fetch in this epoch on: what it had before, nobody knows.
+//! The maximal ISR is the ISR plus the replicas whose addition is pending.
+//!
+//! Invariant: a follower's log end offset is unknown until its first fetch in the current leader epoch, and
+//! until then it holds back the high watermark. Tested by `the_high_watermark_is_the_minimum_over_the_isr`.
 
 use std::collections::BTreeMap;
 
 use base::ids::{BrokerEpoch, NodeId, Offset};
 use base::time::{MonoTime, Now};
 
-/// The followers of one partition, as its leader knows them.
+/// The leader's state for the followers of one partition, in one leader epoch.
 #[derive(Clone, Debug)]
 pub struct Followers {
-    /// Where the log ended when the leader's epoch began. Who has less may still have to be cut.
+    /// The leader epoch's start offset. A follower below it may still need to truncate.
     epoch_start: Offset,
     known: BTreeMap<NodeId, Follower>,
 }
 
-/// A follower that asked for what comes next.
+/// A follower's fetch of one partition.
 #[derive(Clone, Copy, Debug)]
 pub struct Fetched {
-    /// Which broker.
+    /// The follower's broker id.
     pub node: NodeId,
-    /// Which process of it.
+    /// The follower's broker epoch.
     pub epoch: BrokerEpoch,
-    /// It has everything below this.
+    /// The fetch offset, which is the follower's log end offset.
     pub offset: Offset,
-    /// Where its log begins.
+    /// The follower's log start offset.
     pub log_start: Offset,
-    /// The metadata says that this very process is alive and does not stop.
+    /// Whether the metadata shows this broker epoch as unfenced and not in controlled shutdown.
     pub is_alive: bool,
 }
 
-/// One of them.
+/// The replication state of one follower.
 #[derive(Clone, Copy, Debug)]
 struct Follower {
     end: Offset,
     log_start: Offset,
-    /// The process that fetches: one that was started anew may have lost what its last one had (KIP-903).
+    /// The broker epoch of its fetches. A restarted broker may have lost data that it had before (KIP-903).
     epoch: BrokerEpoch,
-    /// The metadata says that this very process is alive and does not stop.
+    /// Whether the metadata shows this broker epoch as unfenced and not in controlled shutdown.
     is_alive: bool,
-    /// The last moment at which it had all that the leader had.
+    /// The last time at which it was caught up with the leader's log end offset.
     caught_up_at: MonoTime,
     last_fetch: (MonoTime, Offset),
-    /// It left the ISR for lag and has not advanced since.
+    /// Whether it was removed from the ISR for lag, and its fetch offset has not changed since.
     is_stalled: bool,
 }
 
 impl Followers {
-    /// A leader whose epoch begins at the end of its log, `now`: everybody gets a whole lag time to be heard.
+    /// Returns the state for a leader epoch that starts at offset `epoch_start`, with no follower known yet.
     pub fn new(epoch_start: Offset) -> Self {
         Self { epoch_start, known: BTreeMap::new() }
     }
 
-    /// A follower asks for what comes from `end` on, while the leader's log ends at `leader_end`.
+    /// Records a follower's fetch. `leader_end` is the leader's log end offset.
     pub fn fetched(&mut self, fetched: Fetched, leader_end: Offset, now: Now) {
         let Fetched { node, epoch, offset: end, log_start, is_alive } = fetched;
         let before = self.known.get(&node).filter(|before| before.epoch == epoch);
         let caught_up_at = match before {
             _ if end >= leader_end => now.mono,
-            // It has what there was at its last fetch: it is not slow, only behind a busy leader.
+            // It reached the leader's log end offset as of its previous fetch, so it was caught up at that
+            // time.
             Some(before) if end >= before.last_fetch.1 => before.last_fetch.0.max(before.caught_up_at),
             Some(before) => before.caught_up_at,
             None => MonoTime(0),
@@ -73,21 +77,22 @@ impl Followers {
         self.known.insert(node, follower);
     }
 
-    /// The leader's log ended at `before` until now: who had all of it has been in time so far.
+    /// Records an append at the former log end offset `before`. Followers at that offset were caught up until
+    /// now.
     pub fn written(&mut self, before: Offset, now: Now) {
         for follower in self.known.values_mut().filter(|follower| follower.end >= before) {
             follower.caught_up_at = now.mono;
         }
     }
 
-    /// The metadata says that a process is alive; true if it is the one that fetches here.
+    /// Marks the follower as unfenced if its fetches carry this broker epoch. Returns whether they do.
     pub fn is_alive(&mut self, node: NodeId, epoch: BrokerEpoch) -> bool {
         let follower = self.known.get_mut(&node).filter(|follower| follower.epoch == epoch);
         follower.map(|follower| follower.is_alive = true).is_some()
     }
 
-    /// What is committed, given the leader's own share and the others that must have it; `None` while one of those was not
-    /// heard in this epoch.
+    /// Returns the high watermark: the minimum of the leader's offset `own` and the log end offsets of
+    /// `in_sync`. Returns `None` while one of those has not fetched in this leader epoch.
     pub fn committed(&self, own: Offset, in_sync: impl Iterator<Item = NodeId>) -> Option<Offset> {
         let mut committed = own;
         for node in in_sync {
@@ -96,7 +101,8 @@ impl Followers {
         Some(committed)
     }
 
-    /// Whether a follower may be in sync: it is alive, has all that is committed, and what the epoch began with.
+    /// Returns whether a follower may join the ISR: it is unfenced, is not stalled, and has reached both the
+    /// high watermark and the leader epoch's start offset.
     pub fn may_join(&self, node: NodeId, high_watermark: Offset) -> bool {
         let least = high_watermark.max(self.epoch_start);
         self.known
@@ -109,22 +115,23 @@ impl Followers {
         self.known.entry(node).and_modify(|follower| follower.is_stalled = true);
     }
 
-    /// The offset of a follower's last fetch in this epoch.
+    /// Returns the offset of a follower's last fetch in this leader epoch.
     pub fn fetch_offset(&self, node: NodeId) -> Option<Offset> {
         self.known.get(&node).map(|follower| follower.end)
     }
 
-    /// Whether a follower's log begins at `log_start` or later, too.
+    /// Returns whether a follower's log start offset has reached `log_start`.
     pub fn begins_at(&self, node: NodeId, log_start: Offset) -> bool {
         self.known.get(&node).is_some_and(|follower| follower.log_start >= log_start)
     }
 
-    /// The process that fetches as `node`.
+    /// Returns the broker epoch of a follower's last fetch, or `NONE`.
     pub fn epoch_of(&self, node: NodeId) -> BrokerEpoch {
         self.known.get(&node).map_or(BrokerEpoch::NONE, |follower| follower.epoch)
     }
 
-    /// Whether a follower lacks something, and has for longer than `lag_ms`. `since` is when this epoch began.
+    /// Returns whether a follower is behind `leader_end` and has not caught up for more than `lag_ms`.
+    /// `since` is when the leader epoch began, so each follower gets the full lag time for its first fetch.
     pub fn lags(&self, node: NodeId, leader_end: Offset, since: MonoTime, lag_ms: i64, now: Now) -> bool {
         let follower = self.known.get(&node);
         let is_behind = follower.is_none_or(|follower| follower.end < leader_end);
@@ -206,7 +213,7 @@ mod tests {
         assert!(!lags(&followers, 5, 100), "it has its time");
         assert!(lags(&followers, 5, 101), "it was never heard");
         for round in 1..10 {
-            // Each fetch asks for what there was at the last one.
+            // Each fetch is at the leader's log end offset as of the previous fetch.
             followers.fetched(by(2, 10 * (round - 1)), Offset(10 * round), at(60 * round));
             assert!(!lags(&followers, 10 * round, 60 * round + 39), "round {round}");
         }

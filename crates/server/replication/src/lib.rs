@@ -1,6 +1,7 @@
-//! Which offset answers which request, and what a fetcher was already told.
+//! The rules of partition replication: Produce acknowledgement, follower progress and ISR eligibility, fetch
+//! sessions, and replication throttling.
 //!
-//! Pure values: no I/O, no clock, no message of the wire.
+//! The crate does no I/O, reads no clock, and does not depend on protocol messages.
 
 pub mod acks;
 pub mod fetch_session;

@@ -1,9 +1,12 @@
-//! The partitions of a follower's fetch session that changed since they were looked at, and who waits for one.
+//! The set of changed partitions of a follower's fetch session, with the waker of its delayed fetch.
 //!
 //! ```text
-//!  a log grew ─► add ─► wakes the fetch that waits ─► take ─► these alone are read
+//!  append to a log ─► add ─► wakes the delayed fetch ─► take ─► only these partitions are read
 //! ```
-//! Invariant: what changes after a look is in the next one: a fetch costs what changed, whatever the session holds.
+//! A fetch therefore costs time in proportion to the changes, not to the size of the session.
+//!
+//! Invariant: a change made after one `take` is returned by the next. Tested by
+//! `changes_are_returned_once_and_urgent_ones_wake`.
 
 use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -11,7 +14,7 @@ use std::task::Waker;
 
 use base::ids::{PartitionIndex, TopicId};
 
-/// News of one session.
+/// The changed partitions of one fetch session.
 #[derive(Debug, Default)]
 pub struct News {
     state: Mutex<State>,
@@ -24,7 +27,8 @@ struct State {
 }
 
 impl News {
-    /// A partition changed. What `is_urgent` ends the wait; the rest goes along with the next answer.
+    /// Marks a partition as changed. An urgent change wakes the delayed fetch; others go with the next
+    /// response.
     pub fn add(&self, topic: TopicId, index: PartitionIndex, is_urgent: bool) {
         let waker = {
             let mut state = self.state();
@@ -36,22 +40,22 @@ impl News {
         }
     }
 
-    /// What changed since the last look.
+    /// Returns the partitions that changed since the last call.
     pub fn take(&self) -> BTreeSet<(TopicId, PartitionIndex)> {
         std::mem::take(&mut self.state().changed)
     }
 
-    /// Wakes `waker` once something urgent comes.
+    /// Registers `waker`, to be woken by the next urgent change.
     pub fn wait(&self, waker: Waker) {
         self.state().waker = Some(waker);
     }
 
-    /// Whether the one who waits has not been woken yet.
+    /// Returns whether a waker is registered and has not been woken.
     pub fn is_awaited(&self) -> bool {
         self.state().waker.is_some()
     }
 
-    /// Nobody waits any more.
+    /// Removes the waker.
     pub fn stop_waiting(&self) {
         self.state().waker = None;
     }

@@ -1,23 +1,24 @@
-//! How fast throttled replicas may come: bytes a second, measured over the last seconds.
+//! The replication throttle: limits throttled replicas to a rate in bytes per second. Each transfer incurs a
+//! debt, which is paid off at that rate before the next may start.
 //!
-//! Invariant: over any longer time no more than the rate comes, but for one answer: what an answer brings is known when it is
-//! there.
+//! Invariant: throughput exceeds the rate by at most the responses in flight, whose size is known only on
+//! arrival. Tested by `the_debt_is_paid_off_before_the_next_transfer`.
 
 use base::time::{MonoTime, Now};
 
 const CHECK_INTERVAL_MS: i64 = 200;
 
-/// What was taken, paid off at the rate.
+/// A byte rate limiter.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Throttle {
-    /// When all that was taken is paid off.
+    /// When the debt is paid off.
     paid_at: MonoTime,
     /// The rate at which `paid_at` was computed, in bytes per second.
     rate: i64,
 }
 
 impl Throttle {
-    /// So many bytes came, at `rate` bytes a second.
+    /// Records a transfer of `bytes`, at a limit of `rate` bytes per second.
     pub fn take(&mut self, bytes: usize, rate: i64, now: Now) {
         self.set_rate(Some(rate), now);
         let ns = (bytes as u128 * 1_000_000_000).div_ceil(self.rate as u128);
@@ -32,14 +33,14 @@ impl Throttle {
         self.rate = rate;
     }
 
-    /// When to check again at the current `rate`; `None` if more bytes may be taken now. The wait is short, so that a new rate
-    /// applies at once.
+    /// Returns when to check again at the current `rate`, or `None` if a transfer may start now. The wait is
+    /// capped, so that a changed rate applies promptly.
     pub fn next_check(&mut self, rate: Option<i64>, now: Now) -> Option<MonoTime> {
         self.set_rate(rate, now);
         self.until(now).map(|until| until.min(now.mono.plus_ms(CHECK_INTERVAL_MS)))
     }
 
-    /// When more may come; `None` while it may.
+    /// Returns when the next transfer may start, or `None` if it may start now.
     pub fn until(&self, now: Now) -> Option<MonoTime> {
         Some(self.paid_at).filter(|at| *at > now.mono)
     }

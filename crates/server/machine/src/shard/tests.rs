@@ -1,4 +1,4 @@
-//! A counter that remembers its total is enough to see what the runtime does with any machine.
+//! Tests of the runtime, using a counter as the state machine.
 
 use base::ids::{LeaderEpoch, Offset};
 use base::time::{MonoTime, Now};
@@ -91,14 +91,14 @@ impl Soft for Counter {
 
 const EPOCH: LeaderEpoch = LeaderEpoch(3);
 
-/// A play: steps in, one line per output.
+/// Drives a shard, and renders the outputs of each step as text.
 struct Play {
     shard: Shard<Counter>,
     now: Now,
 }
 
 impl Play {
-    /// Elected in epoch 3, its first record written and committed.
+    /// Returns a leader in epoch 3 whose first record is committed.
     fn elected() -> Self {
         let mut play = Self { shard: Shard::new(Total::default(), Counter::default()), now: Now::default() };
         assert_eq!(play.step(|shard, now, out| shard.elected(EPOCH, Offset(0), now, out)), "append 0 [1000]");

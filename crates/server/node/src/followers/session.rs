@@ -1,18 +1,21 @@
-//! The fetch session with one leader (KIP-227): a partition is named when it is new or its log has moved, and no more.
+//! The follower's side of a fetch session (KIP-227). A request lists a partition only if it is new or its
+//! fetch position has changed.
 //!
 //! ```text
-//!  (0, 0) names all ─► the leader gives an id ─► (id, 1) names what changed ─► (id, 2) …
-//!         ▲                                            │ refused, or no answer
-//!         └────────────────── (id, 0) names all ◄──────┘
+//!  (0, 0) full ─► the leader assigns an id ─► (id, 1) incremental ─► (id, 2) …
+//!       ▲                                           │ session error, or no response
+//!       └────────────────── (id, 0) full ◄──────────┘
 //! ```
-//! Invariant: a partition is to be named, or the leader knows of it what this node would say now. One that was forgotten is
-//! named a request later than that: a leader that never forgets it would not say again what this node did not take.
+//! Invariant: either a partition is marked for the next request, or the leader has its current fetch
+//! position. A partition that is removed and added again is forgotten in one request and listed in the next:
+//! otherwise the leader would keep its cached state, and not resend data that the follower discarded. Tested
+//! by `only_changed_partitions_are_listed`.
 
 use std::collections::BTreeSet;
 
 use broker::partition::TopicIdPartition;
 
-/// What the leader knows, and what it is to be told.
+/// The partitions in the leader's session, and the changes still to send.
 #[derive(Debug, Default)]
 pub(super) struct Session {
     id: i32,
@@ -22,24 +25,24 @@ pub(super) struct Session {
     to_forget: BTreeSet<TopicIdPartition>,
 }
 
-/// What the next request says of the session.
+/// The session fields of the next Fetch request.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Next {
     pub(super) id: i32,
     pub(super) epoch: i32,
     pub(super) named: Vec<TopicIdPartition>,
     pub(super) forgotten: Vec<TopicIdPartition>,
-    /// More is to be named once the leader has forgotten these.
+    /// Whether partitions remain to be added again once the leader has forgotten them.
     pub(super) is_half: bool,
 }
 
 impl Session {
-    /// The partition is new, or its log has moved.
+    /// Marks a partition for the next request, because it is new or its fetch position has changed.
     pub(super) fn name(&mut self, replica: TopicIdPartition) {
         self.to_name.insert(replica);
     }
 
-    /// The partition is not fetched any more, or not now.
+    /// Removes a partition from the session.
     pub(super) fn forget(&mut self, replica: TopicIdPartition) {
         self.to_name.remove(&replica);
         if self.known.remove(&replica) {
@@ -47,12 +50,12 @@ impl Session {
         }
     }
 
-    /// Whether there is nothing to fetch.
+    /// Returns whether there is nothing to fetch.
     pub(super) fn is_empty(&self) -> bool {
         self.known.is_empty() && self.to_name.is_empty()
     }
 
-    /// What the next request says.
+    /// Returns the session fields of the next request, and treats them as sent.
     pub(super) fn next(&mut self) -> Next {
         let mut forgotten = std::mem::take(&mut self.to_forget);
         let is_full = self.epoch == 0;
@@ -67,7 +70,8 @@ impl Session {
         Next { id: self.id, epoch: self.epoch, named, forgotten, is_half }
     }
 
-    /// The leader answered under this id; 0 when it keeps no session.
+    /// Advances the epoch after a successful response with session `id`, which is 0 if the leader keeps no
+    /// session.
     pub(super) fn answered(&mut self, id: i32) {
         self.epoch = match id {
             0 => 0,
@@ -77,7 +81,7 @@ impl Session {
         self.id = id;
     }
 
-    /// The leader refused, or nobody knows whether it heard: the next request names all.
+    /// Makes the next request a full fetch, after an error or a lost response.
     pub(super) fn lost(&mut self) {
         self.epoch = 0;
     }
@@ -119,7 +123,7 @@ mod tests {
         session.answered(8);
         assert_eq!(next(&mut session), (8, 1, vec![], vec![]));
         session.answered(8);
-        // The leader is to say again what this node did not take.
+        // Forget and add again, so that the leader resends what the follower discarded.
         session.forget(replica(1));
         session.name(replica(1));
         session.name(replica(3));

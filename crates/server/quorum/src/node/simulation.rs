@@ -1,8 +1,8 @@
-//! Several replicas from seeds: their messages are late or lost, they die, and what they had not synced is gone. In most
-//! runs voters are added and removed all the while.
+//! A seeded simulation of a quorum with delayed and lost messages, and with crashes that lose unsynced
+//! records. Most runs also add and remove voters continuously.
 //!
-//! Found would be: two leaders in one epoch; something committed that another replica never had, or that changed; a quorum that
-//! does not come back when nothing goes wrong any more.
+//! It checks election safety (one leader per epoch), state machine safety (committed entries are the same on
+//! every replica and are never truncated) and liveness (the quorum recovers once the faults stop).
 
 use std::collections::BTreeMap;
 
@@ -24,9 +24,9 @@ use crate::membership::Change;
 use crate::state_file::StateFile;
 use crate::voters::{Endpoint, ReplicaKey, Voter, VoterHistory, VoterSet};
 
-/// How long things go wrong.
+/// How long faults are injected.
 const TROUBLE_MS: i64 = 20_000;
-/// How long the quorum may take to come back.
+/// How long the quorum may take to recover afterwards.
 const PEACE_MS: i64 = 20_000;
 
 /// One batch of a log.
@@ -38,17 +38,17 @@ struct Entry {
     bytes: Bytes,
 }
 
-/// A machine: what its disk holds, and perhaps a running replica.
+/// A simulated node: its disk and, while it is up, its replica.
 #[derive(Default)]
 struct Machine {
     state: Option<String>,
     log: Vec<Entry>,
-    /// So many entries survive a loss of power.
+    /// The number of fsynced entries.
     synced: usize,
     quorum: Option<Quorum>,
-    /// Which of its lives this is: what was sent to another one does not arrive.
+    /// Incremented on each start and crash. Events for an earlier incarnation are dropped.
     life: u64,
-    /// So many entries were found to be the committed ones.
+    /// The number of entries already checked against the committed log.
     compared: usize,
 }
 
@@ -68,17 +68,17 @@ struct World {
     events: BTreeMap<(MonoTime, u64), Event>,
     sequence: u64,
     machines: Vec<Machine>,
-    /// Who votes before any log says so.
+    /// The bootstrap voter set.
     first_voters: VoterHistory,
-    /// The time between two changes of the voters at most, in ms.
+    /// The maximum interval between voter changes, in ms.
     change_ms: i64,
-    /// Changes that were committed.
+    /// The number of committed voter changes.
     changes: u64,
-    /// One message of so many is lost; 0 when none is any more.
+    /// One in this many messages is lost; 0 once the faults have stopped.
     loss: i64,
-    /// How long a message is under way at most, in ms: perhaps for longer than an election takes.
+    /// The maximum message delay, in ms. It may exceed the election timeout.
     late_ms: i64,
-    /// How long a sync takes at most, and the time between two ends of machines, in ms.
+    /// The maximum fsync latency, and below it the maximum interval between crashes, in ms.
     sync_ms: i64,
     crash_ms: i64,
     leaders: BTreeMap<LeaderEpoch, usize>,
@@ -101,13 +101,13 @@ fn last_epoch(log: &[Entry]) -> LeaderEpoch {
     log.last().map_or(LeaderEpoch(0), |entry| entry.epoch)
 }
 
-/// The last epoch up to this one, and where it ends.
+/// Returns the largest epoch that does not exceed `epoch`, and its end offset.
 fn end_of(log: &[Entry], epoch: LeaderEpoch) -> Option<(LeaderEpoch, Offset)> {
     let last = log.iter().rev().find(|entry| entry.epoch <= epoch)?;
     Some((last.epoch, last.end))
 }
 
-/// Who votes after a log.
+/// Returns the voter history after replaying `log`.
 fn history(first: &VoterHistory, log: &[Entry]) -> VoterHistory {
     let mut history = first.clone();
     let batches = log.iter().flat_map(|entry| LogBatches::new(entry.bytes.clone()));
@@ -159,14 +159,14 @@ impl World {
         world
     }
 
-    /// It happens within so many ms.
+    /// Schedules `event` at a random time within `within_ms`.
     fn later(&mut self, within_ms: i64, event: Event) {
         let at = self.now.mono.plus_ms(1 + self.chance.below(within_ms));
         self.sequence += 1;
         self.events.insert((at, self.sequence), event);
     }
 
-    /// Gives the number of changes of the voters.
+    /// Runs the simulation. Returns the number of committed voter changes.
     fn run(&mut self) -> u64 {
         let trouble = MonoTime(0).plus_ms(TROUBLE_MS);
         while self.now.mono < trouble {
@@ -188,7 +188,7 @@ impl World {
         self.changes
     }
 
-    /// Each replica in a line.
+    /// Returns one line of state per running replica.
     fn describe(&self) -> String {
         let line = |quorum: &Quorum| {
             let Quorum { local, state, log_end, last_epoch, role, .. } = quorum;
@@ -260,7 +260,7 @@ impl World {
             }
             Event::Synced { who, life, entries, end } if self.machines[who].life == life => {
                 let machine = &mut self.machines[who];
-                // What was cut meanwhile is not there to be durable.
+                // Ignore an fsync of entries that have since been truncated.
                 if log_end(machine.log.get(..entries).unwrap_or_default()) == end {
                     machine.synced = machine.synced.max(entries);
                     let mut effects = Vec::new();
@@ -301,7 +301,7 @@ impl World {
         self.apply(place, effects);
     }
 
-    /// What was not synced may be there or not.
+    /// Crashes a node. A random prefix of its unsynced entries survives.
     fn crash(&mut self, place: usize) {
         let machine = &mut self.machines[place];
         if machine.quorum.take().is_none() {
@@ -316,7 +316,7 @@ impl World {
         self.later(self.crash_ms, Event::Start(place));
     }
 
-    /// Who leads is asked to remove a voter, perhaps itself, or to add one.
+    /// Asks a node to add or remove a random voter, possibly itself. Only the leader accepts.
     fn change_voters(&mut self, place: usize) {
         let voter = voter(self.chance.below(self.machines.len() as i64) as usize);
         let Some(quorum) = &mut self.machines[place].quorum else { return };
@@ -329,7 +329,7 @@ impl World {
         self.apply(place, effects);
     }
 
-    /// Who leads appends something.
+    /// Appends a record if the node is the leader.
     fn write(&mut self, place: usize) {
         let machine = &mut self.machines[place];
         let Some(quorum) = machine.quorum.as_mut().filter(|quorum| quorum.is_leader()) else { return };
@@ -446,7 +446,7 @@ impl World {
         }
     }
 
-    /// Everybody agrees on what is committed.
+    /// Checks that a replica's committed entries match those committed by every other replica.
     fn commit(&mut self, place: usize, offset: Offset) {
         let Machine { log, compared, .. } = &mut self.machines[place];
         for entry in log[*compared..].iter().take_while(|entry| entry.end <= offset) {

@@ -1,4 +1,4 @@
-//! A voter that is alone, and one among several: what it writes, when it leads, what it takes for committed.
+//! Tests of a single replica: persisted state, elections and the high watermark.
 
 use base::ids::{DirectoryId, LeaderEpoch, NodeId, Offset};
 use base::time::{MonoTime, Now, WallTime};
@@ -39,7 +39,7 @@ fn open(history: VoterHistory, state: Option<StateFile>, log_end: i64, last_epoc
     Quorum::open(settings(), loaded).expect("the only voter")
 }
 
-/// One line per effect.
+/// Starts the replica. Returns one line per effect.
 fn start(quorum: &mut Quorum) -> Vec<String> {
     let mut effects = Vec::new();
     quorum.start(NOW, &mut effects);
@@ -174,7 +174,7 @@ fn a_quorum_that_nobody_could_lead_is_refused() {
 #[test]
 fn one_vote_an_epoch_outlasts_a_restart_and_none_is_given_for_an_earlier_one() {
     let voters = [1, 2, 3].map(|id| voter(id, 9093));
-    // Each question finds the voter started anew, with what it had written down.
+    // The voter restarts from its persisted state before each request.
     let mut written = StateFile { leader_epoch: LeaderEpoch(5), leader_id: None, voted: None };
     let mut grants = |candidate, epoch| {
         let (epoch, log_end, last_epoch) = (LeaderEpoch(epoch), Offset(0), LeaderEpoch(0));

@@ -1,6 +1,8 @@
-//! A voter that asks for votes, in an epoch of its own.
+//! The candidate role: increments the epoch and requests votes.
 //!
-//! Invariant: its vote for itself is durable before anybody is asked.
+//! Invariant: the candidate's vote for itself is persisted before it sends any Vote request. `transition_to`
+//! asserts the vote, and `the_first_start_bumps_the_epoch_and_writes_the_voters` tests that it is written
+//! first.
 
 use base::ids::LeaderEpoch;
 use base::time::{MonoTime, Now};
@@ -10,16 +12,16 @@ use crate::node::{Effect, Quorum};
 use crate::round::Round;
 use crate::state_file::StateFile;
 
-/// Asks for votes.
+/// The state of a candidate.
 #[derive(Clone, Debug)]
 pub(crate) struct Candidate {
     pub(crate) round: Round,
-    /// It is given up then.
+    /// When the election times out.
     pub(crate) until: MonoTime,
 }
 
 impl Quorum {
-    /// Begins an epoch and asks for votes in it. A voter that is alone has a majority with its own.
+    /// Increments the epoch, votes for this replica and requests votes. A sole voter wins at once.
     pub(crate) fn stand(&mut self, now: Now, effects: &mut Vec<Effect>) {
         let epoch = LeaderEpoch(self.epoch().0 + 1);
         self.state = StateFile { leader_epoch: epoch, leader_id: None, voted: Some(self.local.key) };
@@ -31,7 +33,7 @@ impl Quorum {
         self.on_vote(now, effects);
     }
 
-    /// Somebody has voted.
+    /// Counts the votes. Becomes leader on a majority, and backs off once a majority is impossible.
     pub(crate) fn on_vote(&mut self, now: Now, effects: &mut Vec<Effect>) {
         let Role::Candidate(role) = &mut self.role else { return };
         let (yes, no) = (role.round.who(true).count(), role.round.who(false).count());
@@ -39,7 +41,7 @@ impl Quorum {
             return self.lead(now, effects);
         }
         if !self.is_majority(self.history.voters().len().saturating_sub(no)) {
-            // Several stood at once, most likely: who waits least stands alone the next time.
+            // Most likely a split vote. The random backoff lets one candidate start first next time.
             let wait_ms = self.backoff_ms();
             self.detach(wait_ms, now, effects);
         }

@@ -1,11 +1,16 @@
-//! A replica that follows the leader: what it asks, and what an answer means.
+//! The follower role: sends Fetch and FetchSnapshot requests, and handles their responses.
 //!
 //! ```text
-//!  fetch ─► batches ─► appended, durable ─► fetch …        cut where the logs part ─► fetch …
-//!                                                          a snapshot, part by part ─► taken ─► fetch …
+//!  Fetch ─┬─► batches ─► append, fsync ─────────────────────► Fetch …
+//!         ├─► diverging epoch ─► truncate ──────────────────► Fetch …
+//!         └─► snapshot id ─► FetchSnapshot … ─► install ────► Fetch …
 //! ```
-//! Invariants: one question is under way at most; a replica that votes asks only when all that it has is durable, because the
-//! leader counts what it asks from; nothing below the high watermark is ever cut.
+//! Invariants:
+//! - At most one fetch is in flight. Asserted in `next_fetch`.
+//! - A controller fetches only when its whole log is fsynced, because the leader counts the fetch offset
+//!   toward the high watermark. Asserted in `next_fetch`.
+//! - The log is never truncated below the high watermark: a diverging epoch that ends below it is a fatal
+//!   error. Tested by `node::simulation`.
 
 use base::error_code::ErrorCode;
 use base::ids::{LeaderEpoch, Offset};
@@ -18,55 +23,57 @@ use crate::node::{Effect, Quorum};
 use crate::snapshot::SnapshotId;
 use crate::voters::Endpoint;
 
-/// The pause after a first question that was of no use; each further one doubles it.
+/// The backoff after the first failed fetch, in ms. It doubles with each further failure.
 const BACKOFF_MS: i64 = 20;
-/// The longest pause.
+/// The maximum fetch backoff, in ms.
 const BACKOFF_MS_MAX: i64 = 1_000;
-/// A snapshot that is larger is not taken: its node would not have the memory for the image either.
+/// The largest snapshot that is fetched. The node would not have the memory for a larger image either.
 const SNAPSHOT_BYTES_MAX: u64 = 4 << 30;
-/// A leader whose process is gone is not waited for: so long at most, so that seldom two ask for votes at once.
+/// When the leader is known to be down, the fetch timeout is cut to a random delay below this, in ms. The
+/// jitter makes split votes rare.
 const GONE_MS: i64 = 50;
 
-/// Follows the leader.
+/// The state of a follower.
 #[derive(Clone, Debug)]
 pub(crate) struct Follower {
-    /// Where the leader is reached.
+    /// The leader's endpoint.
     pub(crate) endpoint: Endpoint,
-    /// If it votes it looks for another leader then.
+    /// When the fetch timeout expires. A voter then starts a pre-vote.
     pub(crate) fetch_until: MonoTime,
-    /// Whether the leader has answered in this epoch, and was not silent since.
+    /// Whether a fetch has succeeded in this role, and the leader is not known to be down or resigned since.
+    /// While true, pre-votes are rejected.
     pub(crate) hears_leader: bool,
-    /// It tells the leader of itself then, if there is something to tell.
+    /// The earliest time for the next membership request (see `next_membership_request`).
     pub(crate) join_at: MonoTime,
-    /// The number of the question by which it does.
+    /// The number of the membership request in flight.
     pub(crate) joining: Option<u64>,
-    /// Whether the leader has heard it.
+    /// Whether the leader accepted the last membership request.
     pub(crate) is_known: bool,
 }
 
-/// What a replica that follows remembers of its questions.
+/// The fetch state of a follower or an unattached replica.
 #[derive(Debug, Default)]
 pub(crate) struct Questions {
-    /// The number of the question that is under way.
+    /// The number of the fetch in flight.
     asked: Option<u64>,
-    /// Questions in a row that were of no use.
+    /// Consecutive failed fetches.
     failures: u32,
     next_at: MonoTime,
-    /// The servers are asked in turn.
+    /// The round-robin position for leader discovery.
     next_server: usize,
-    /// The snapshot that is being taken, as far as it is here.
+    /// The snapshot being fetched, and the bytes received so far.
     snapshot: Option<(SnapshotId, Vec<u8>)>,
 }
 
 impl Questions {
-    /// The last question was of no use.
+    /// Records a failed fetch and backs off.
     fn fail(&mut self, now: Now) {
         let pause_ms = BACKOFF_MS.saturating_mul(1 << self.failures.min(10)).min(BACKOFF_MS_MAX);
         self.failures += 1;
         self.next_at = now.mono.plus_ms(pause_ms);
     }
 
-    /// Another role has begun: what is under way does not count any more.
+    /// Resets the state on a role change, which abandons the fetch in flight.
     pub(crate) fn begin_anew(&mut self, now: Now) {
         *self = Self { next_server: self.next_server, next_at: now.mono, ..Self::default() };
     }
@@ -81,14 +88,14 @@ impl Questions {
         place
     }
 
-    /// Whether the answer to question `number` is awaited; it is not any more.
+    /// Returns whether request `number` is the fetch in flight, and if so marks it complete.
     pub(crate) fn take(&mut self, number: u64) -> bool {
         self.asked.take_if(|asked| *asked == number).is_some()
     }
 }
 
 impl Quorum {
-    /// Follows the leader of this epoch, who is reached there.
+    /// Becomes a follower of the current epoch's leader at `endpoint`.
     pub(crate) fn attach(&mut self, endpoint: Endpoint, now: Now, effects: &mut Vec<Effect>) {
         let fetch_until = now.mono.plus_ms(self.timing.fetch_ms);
         self.elections = 0;
@@ -103,7 +110,7 @@ impl Quorum {
         self.become_role(Role::Follower(role), now, effects);
     }
 
-    /// What to ask of the log now, and whom.
+    /// Returns the Fetch or FetchSnapshot request that is due, and its destination.
     pub(crate) fn next_fetch(&mut self, now: Now) -> Option<(Endpoint, Question)> {
         if self.fetch_at()? > now.mono {
             return None;
@@ -123,14 +130,15 @@ impl Quorum {
         Some((server, question))
     }
 
-    /// When something is to be asked of the log; `None` while an answer is awaited, or a sync.
+    /// Returns when the next fetch is due. Returns `None` in a role that does not fetch, while a fetch is in
+    /// flight, and while a controller waits for an fsync.
     pub(crate) fn fetch_at(&self) -> Option<MonoTime> {
         let follows = matches!(self.role, Role::Unattached(_) | Role::Follower(_));
         let may_ask = !self.is_controller || self.durable_end >= self.log_end;
         (follows && may_ask && self.questions.asked.is_none()).then_some(self.questions.next_at)
     }
 
-    /// Nobody answered the last question; whether that is certain to stay so.
+    /// Handles a fetch that got no response. `is_down` means that the peer's process is known to be down.
     pub(crate) fn on_fetch_silence(&mut self, is_gone: bool, now: Now) {
         let asked_leader = self.questions.failures.is_multiple_of(2);
         self.questions.fail(now);
@@ -139,7 +147,7 @@ impl Quorum {
         }
     }
 
-    /// The leader does not lead any more, for certain: a voter does not wait for it.
+    /// Shortens the fetch timeout, because the leader is known to be down or to have resigned.
     fn leader_is_gone(&mut self, now: Now) {
         let wait_ms = self.chance.below(GONE_MS);
         if let Role::Follower(follower) = &mut self.role {
@@ -148,7 +156,7 @@ impl Quorum {
         }
     }
 
-    /// The answer to the last question about the log.
+    /// Handles the response to the Fetch or FetchSnapshot request in flight.
     pub(crate) fn on_fetched(
         &mut self,
         answer: Answer,
@@ -166,7 +174,7 @@ impl Quorum {
             return Ok(());
         }
         if answer.leadership.code != ErrorCode::NONE {
-            // The snapshot may be gone, because there is a newer one: the next fetch names it.
+            // The snapshot may have been replaced by a newer one. The next Fetch response gives its id.
             self.questions.snapshot = None;
             self.questions.fail(now);
             let resigned = answer.leadership.code == ErrorCode::NOT_LEADER_OR_FOLLOWER
@@ -208,7 +216,7 @@ impl Quorum {
         let Some((wanted, bytes)) = &mut self.questions.snapshot else { return };
         let goes_on = *wanted == id && position == bytes.len() as u64 && size <= SNAPSHOT_BYTES_MAX;
         if !goes_on || part.is_empty() {
-            // Another snapshot may have taken its place: the next fetch names it.
+            // Abandon the download. The next Fetch response gives the id of the current snapshot.
             self.questions.snapshot = None;
             return;
         }
@@ -219,20 +227,20 @@ impl Quorum {
         }
     }
 
-    /// Takes note of who leads. True when something else is to be done now: there is a later epoch, or a leader where none was
-    /// known.
+    /// Applies the epoch and leader reported by a peer. Returns `true` if they change the state: the epoch is
+    /// higher, or a leader is discovered in the current one.
     pub(crate) fn learn(&mut self, told: &Leadership, now: Now, effects: &mut Vec<Effect>) -> bool {
         if told.epoch < self.epoch() || told.epoch < LeaderEpoch(0) {
             return false;
         }
-        // What this replica led, it knows best.
+        // Ignore a peer that names this replica as the leader: only winning an election makes it one.
         let leader = told.leader.filter(|leader| *leader != self.local.key.id);
         let endpoint = leader.and_then(|id| self.endpoint_of(id, told.endpoint.as_ref()));
         if told.epoch > self.epoch() {
             self.enter(told.epoch, leader, now, effects);
         } else {
             let looks = match &self.role {
-                // After a start the state file names a leader whose address only the answer has.
+                // After a restart the state file may name a leader whose endpoint only the response gives.
                 Role::Unattached(_) => endpoint.is_some() || self.leader().is_none(),
                 Role::Prospective(_) | Role::Candidate(_) => self.leader().is_none(),
                 Role::Follower(_) | Role::Leader(_) | Role::Resigned(_) => false,
@@ -251,13 +259,13 @@ impl Quorum {
         true
     }
 
-    /// Where a leader is reached: as the answer says, or the voters.
+    /// Returns the leader's endpoint as the peer reported it, or else from the voter set.
     pub(crate) fn endpoint_of(&self, leader: base::ids::NodeId, told: Option<&Endpoint>) -> Option<Endpoint> {
         let voter = self.history().voters().get(leader);
         told.cloned().or_else(|| voter?.endpoints.first().cloned())
     }
 
-    /// Where the leader is reached, as long as it is known and is not this replica.
+    /// Returns the leader's endpoint while this replica is a follower.
     pub fn leader_endpoint(&self) -> Option<&Endpoint> {
         match &self.role {
             Role::Follower(follower) => Some(&follower.endpoint),
@@ -265,7 +273,7 @@ impl Quorum {
         }
     }
 
-    /// The log was brought to this end by what the leader said.
+    /// Records a follower's log end offset and last epoch after an append, a truncation or a snapshot.
     pub fn followed(&mut self, log_end: Offset, last_epoch: LeaderEpoch) {
         assert!(!self.is_leader(), "a leader's log ends where it says");
         self.log_end = log_end;
@@ -274,7 +282,8 @@ impl Quorum {
         self.history.truncate_to(log_end);
     }
 
-    /// The leader says that everything below `offset` is committed: here that counts as far as the log goes.
+    /// Advances the high watermark to the leader's `offset`, capped at the local log end offset. Returns the
+    /// new high watermark if it advanced.
     pub fn follow_to(&mut self, offset: Offset) -> Option<Offset> {
         let offset = offset.min(self.log_end);
         let is_news = self.high_watermark.is_none_or(|known| known < offset);

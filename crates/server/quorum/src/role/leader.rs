@@ -1,7 +1,12 @@
-//! The leader: it begins its epoch in the log, makes itself known, and counts what a majority has durably.
+//! The leader role: appends the LeaderChange record, sends BeginQuorumEpoch, and advances the high watermark
+//! to the offset that a majority has fsynced.
 //!
-//! Invariants: nothing is committed before a record of this epoch is (Raft, section 5.4.2); a leader that a majority does not
-//! ask any more gives up, so that nobody waits for what it cannot commit.
+//! Invariants:
+//! - The high watermark advances only once a record of the current epoch is committed (Raft, section 5.4.2).
+//!   Tested by `a_later_start_writes_the_voters_only_when_they_changed`.
+//! - Check quorum: a leader that gets no fetch from a majority for 1.5 fetch timeouts resigns, so that
+//!   clients do not wait for records that it cannot commit. Tested by
+//!   `a_leader_resigns_when_a_majority_stops_fetching`.
 
 use std::collections::BTreeMap;
 
@@ -17,42 +22,45 @@ use crate::node::{Effect, Quorum};
 use crate::round::Round;
 use crate::voters::{ReplicaKey, Voter, VoterSet};
 
-/// Who follows and was not heard for so long is forgotten, in ms: Kafka's.
+/// The progress of a replica that has not fetched for this long is dropped, in ms. It is Kafka's observer
+/// session timeout.
 const FORGOTTEN_MS: i64 = 300_000;
 
-/// Leads.
+/// The state of the leader.
 #[derive(Clone, Debug)]
 pub(crate) struct Leader {
     /// The offset of the epoch's first record.
     pub(crate) epoch_start: Offset,
-    /// How far the others are.
+    /// The replication progress of the other voters and of observers.
     pub(crate) replicas: BTreeMap<ReplicaKey, Progress>,
-    /// Voters are told that this epoch has begun.
+    /// The BeginQuorumEpoch requests to the other voters.
     pub(crate) begun: Round,
-    /// It looks then for voters that it does not hear; `None` when it is alone.
+    /// When `check_quorum` next runs; `None` if there is no other voter.
     pub(crate) look_at: Option<MonoTime>,
-    /// A change of the voters that is under way.
+    /// The voter change in progress.
     pub(crate) pending: Option<Pending>,
-    /// What voters said of themselves while the log does not hold them.
+    /// The UpdateRaftVoter data received at `kraft.version` 0, kept for an upgrade.
     pub(crate) updated: BTreeMap<NodeId, Voter>,
     elected_at: MonoTime,
 }
 
-/// How far another replica is, by what it asked.
+/// A replica's replication progress, taken from its Fetch requests.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Progress {
-    /// Everything below it is durable there, and the same as here; `None` until that is known.
+    /// The match offset: the replica's log equals the leader's below it, and on a voter is fsynced. `None` if
+    /// the last fetch offset was not valid in the leader's log.
     pub(crate) end: Option<Offset>,
-    /// When it asked last.
+    /// The time of its last fetch.
     pub(crate) heard: Now,
-    /// When it had everything that there was.
+    /// The last time at which it was caught up with the leader's log end offset.
     pub(crate) caught_up: Option<WallTime>,
-    /// Where the log ended here when it asked last.
+    /// The leader's log end offset at the last fetch.
     log_end: Offset,
 }
 
 impl Leader {
-    /// Where a voter is. Of several directories of a node whose own nobody knows the one counts that was heard last.
+    /// Returns a voter's progress. If its directory id is unknown and several directories of that node have
+    /// fetched, the most recent fetch counts.
     pub(crate) fn of(&self, voter: &Voter) -> Option<&Progress> {
         let first = ReplicaKey::new(voter.key.id, DirectoryId::default());
         let same = self.replicas.range(first..).take_while(|(key, _)| key.id == voter.key.id);
@@ -60,7 +68,7 @@ impl Leader {
         same.max_by_key(|progress| progress.heard.mono)
     }
 
-    /// The other voters, who has most first.
+    /// Returns the other voters by descending match offset.
     pub(crate) fn successors(&self, voters: &VoterSet, local: ReplicaKey) -> Vec<ReplicaKey> {
         let others = voters.iter().filter(|voter| voter.key.id != local.id);
         let mut others: Vec<_> =
@@ -69,7 +77,8 @@ impl Leader {
         others.into_iter().map(|(_, key)| key).collect()
     }
 
-    /// When the last of a majority was heard: `None` when the leader alone is one.
+    /// Returns the latest time since which a majority has fetched, or `None` if the leader alone is a
+    /// majority.
     fn heard_by_majority(&self, voters: &VoterSet, local: NodeId) -> Option<MonoTime> {
         let others = voters.iter().filter(|voter| voter.key.id != local);
         let mut heard: Vec<MonoTime> = others
@@ -82,7 +91,7 @@ impl Leader {
 }
 
 impl Quorum {
-    /// A majority has voted for this one.
+    /// Becomes the leader after winning an election.
     pub(crate) fn lead(&mut self, now: Now, effects: &mut Vec<Effect>) {
         let Role::Candidate(candidate) = &self.role else { unreachable!("only a candidate is elected") };
         let granting: Vec<_> = [self.local.key.id].into_iter().chain(candidate.round.who(true)).collect();
@@ -107,8 +116,9 @@ impl Quorum {
         effects.push(Effect::Elected(self.epoch()));
     }
 
-    /// The batch that begins an epoch. With `kraft.version` 1 the log must hold the voters: they are written when they
-    /// stand only in what formatting left, or when this voter can be reached elsewhere than they say.
+    /// Returns the append of the epoch's first control batch. With `kraft.version` 1 the log must hold the
+    /// voter set, so the batch includes it if it is only in the bootstrap snapshot, or if this voter's entry
+    /// has changed.
     fn append_epoch_start(&mut self, granting: &[NodeId], now: Now) -> Effect {
         let voter = |id: NodeId| leader_change_message::Voter { voter_id: id.0, ..Default::default() };
         let mut records = vec![ControlRecord::LeaderChange(LeaderChangeMessage {
@@ -135,7 +145,8 @@ impl Quorum {
         Effect::Append { base, end: self.log_end, batch }
     }
 
-    /// A replica asked for what follows `end`, up to where its log is that of this one; or its log parts from this one's.
+    /// Records a fetch by replica `key`, which may advance the high watermark. `end` is the validated fetch
+    /// offset, or `None` if the replica's log diverges or it needs a snapshot.
     pub fn asked_by(&mut self, key: ReplicaKey, end: Option<Offset>, now: Now, effects: &mut Vec<Effect>) {
         let log_end = self.log_end;
         let Role::Leader(leader) = &mut self.role else { return };
@@ -160,7 +171,7 @@ impl Quorum {
             false => leader.of(voter).and_then(|progress| progress.end),
         };
         let majority = self.history.voters().majority_offset(durable);
-        // Records of older epochs are committed by the first one of this epoch.
+        // Records of older epochs commit only together with the first record of this epoch.
         let Some(majority) = majority.filter(|offset| *offset > leader.epoch_start) else { return };
         if self.high_watermark.is_none_or(|known| known < majority) {
             self.high_watermark = Some(majority);
@@ -168,7 +179,8 @@ impl Quorum {
         }
     }
 
-    /// Who is not heard is told again that this epoch has begun; when a majority is not, this replica gives up.
+    /// Resigns if a majority has stopped fetching. Otherwise resends BeginQuorumEpoch to each voter that has
+    /// not fetched recently, and drops expired replicas.
     pub(crate) fn look_at_voters(&mut self, now: Now, effects: &mut Vec<Effect>) {
         let look_at = self.look_at(now);
         let voters = self.history.voters();

@@ -1,15 +1,16 @@
-//! A replica that does not know its leader, and one that never votes: whom it asks.
+//! Leader discovery: chooses the destination of each fetch.
 //!
-//! Any controller knows who leads, or that nobody does. Brokers, and controllers that are no voters, only ever look for a leader
-//! and follow it.
+//! Any controller's response carries the leader that it knows. Observers (brokers, and controllers outside
+//! the voter set) have no role of their own: they are unattached or followers.
 
 use super::{Follower, Role};
 use crate::node::Quorum;
 use crate::voters::Endpoint;
 
 impl Quorum {
-    /// The leader, as long as it answers; in between and without one every other voter and every server of the configuration in
-    /// turn.
+    /// Returns the destination of the next fetch. That is the leader while its fetches succeed. After
+    /// failures, every second fetch goes round-robin to the bootstrap servers and other voters, as does every
+    /// fetch without a leader.
     pub(crate) fn whom_to_ask(&mut self) -> Option<Endpoint> {
         if let Role::Follower(Follower { endpoint, .. }) = &self.role
             && self.questions.failures().is_multiple_of(2)

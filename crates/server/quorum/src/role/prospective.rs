@@ -1,6 +1,8 @@
-//! A voter that asks whether it would be elected, so that one who only lost its own way to the leader disturbs nobody (KIP-996).
+//! The prospective role: requests pre-votes, so that a voter that is partitioned from the leader does not
+//! disrupt the quorum (KIP-996).
 //!
-//! Invariant: the epoch stays, and no vote is given.
+//! Invariant: starting a pre-vote changes neither the epoch nor the persisted vote. Tested by
+//! `a_pre_vote_changes_no_persistent_state`.
 
 use base::time::{MonoTime, Now};
 
@@ -8,16 +10,16 @@ use super::Role;
 use crate::node::{Effect, Quorum};
 use crate::round::Round;
 
-/// Asks whether it would be elected.
+/// The state of a prospective voter.
 #[derive(Clone, Debug)]
 pub(crate) struct Prospective {
     pub(crate) round: Round,
-    /// Everybody is asked anew then.
+    /// When the pre-vote times out and restarts.
     pub(crate) until: MonoTime,
 }
 
 impl Quorum {
-    /// Asks the other voters whether they would vote for this one.
+    /// Requests pre-votes from the other voters. A sole voter starts an election at once.
     pub(crate) fn sound_out(&mut self, now: Now, effects: &mut Vec<Effect>) {
         if self.is_alone() {
             return self.stand(now, effects);
@@ -27,7 +29,7 @@ impl Quorum {
         self.become_role(Role::Prospective(Prospective { round, until }), now, effects);
     }
 
-    /// Somebody has said whether it would vote for this one.
+    /// Counts the pre-votes. Starts an election on a majority, and gives up once a majority is impossible.
     pub(crate) fn on_pre_vote(&mut self, now: Now, effects: &mut Vec<Effect>) {
         let Role::Prospective(role) = &self.role else { return };
         let (yes, no) = (role.round.who(true).count(), role.round.who(false).count());
@@ -37,7 +39,7 @@ impl Quorum {
         if self.is_majority(self.history.voters().len().saturating_sub(no)) {
             return;
         }
-        // Others hear the leader, or know more: it is looked for again.
+        // Other voters have a live leader or a more up-to-date log. Return to the leader, or discover it.
         let leader = self.leader().filter(|leader| *leader != self.local.key.id);
         match leader.and_then(|leader| self.endpoint_of(leader, None)) {
             Some(endpoint) => self.attach(endpoint, now, effects),

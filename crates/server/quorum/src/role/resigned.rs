@@ -1,6 +1,8 @@
-//! A leader that gave up, and tells the other voters so that they elect the next one at once.
+//! The resigned role: a former leader sends EndQuorumEpoch, so that the other voters elect a successor
+//! without waiting for the fetch timeout.
 //!
-//! Invariant: nothing is written any more in the epoch that it led.
+//! Invariant: nothing more is appended in the resigned epoch. Every append asserts the leader role, and
+//! `transition_to` asserts that only a candidate enters it.
 
 use base::ids::LeaderEpoch;
 use base::time::{MonoTime, Now};
@@ -10,24 +12,25 @@ use crate::node::{Effect, Quorum};
 use crate::round::Round;
 use crate::voters::ReplicaKey;
 
-/// Led, and says that it does not any more.
+/// The state of a resigned leader.
 #[derive(Clone, Debug)]
 pub(crate) struct Resigned {
     pub(crate) told: Round,
-    /// Who should lead next: who has most comes first.
+    /// The preferred candidates, by descending match offset.
     pub(crate) successors: Vec<ReplicaKey>,
-    /// It takes part in the next epoch from then on.
+    /// When this replica moves on to the next epoch.
     pub(crate) until: MonoTime,
 }
 
 impl Quorum {
-    /// This node is about to stop: who leads gives up, and nobody is asked for votes any more.
+    /// Begins a graceful shutdown: a leader resigns, and this replica starts no further election.
     pub fn shut_down(&mut self, now: Now, effects: &mut Vec<Effect>) {
         self.is_stopping = true;
         self.resign(now, effects);
     }
 
-    /// Whether the other voters know that this one is about to stop, or need not know.
+    /// Returns whether shutdown may proceed: this replica is not the leader, and has no EndQuorumEpoch
+    /// request outstanding.
     pub fn has_handed_over(&self) -> bool {
         match &self.role {
             Role::Resigned(role) => role.told.is_over(),
@@ -36,7 +39,7 @@ impl Quorum {
         }
     }
 
-    /// Gives up leading.
+    /// Steps down as the leader. Does nothing in any other role.
     pub(crate) fn resign(&mut self, now: Now, effects: &mut Vec<Effect>) {
         let Role::Leader(leader) = &self.role else { return };
         let successors = leader.successors(self.history.voters(), self.local.key);
@@ -45,7 +48,7 @@ impl Quorum {
         self.become_role(Role::Resigned(Resigned { told, successors, until }), now, effects);
     }
 
-    /// The epoch in which this one led is over for it.
+    /// Leaves the epoch that this replica led, and becomes unattached in the next one.
     pub(crate) fn take_part_again(&mut self, now: Now, effects: &mut Vec<Effect>) {
         self.enter(LeaderEpoch(self.epoch().0 + 1), None, now, effects);
     }

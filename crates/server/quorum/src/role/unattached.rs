@@ -1,4 +1,5 @@
-//! A replica that knows an epoch, but nobody whom it could follow: it looks for a leader, and votes.
+//! The unattached role: a replica with no leader to fetch from. It discovers the leader, and may grant a
+//! vote.
 
 use base::ids::{LeaderEpoch, NodeId};
 use base::time::{MonoTime, Now};
@@ -7,15 +8,15 @@ use super::Role;
 use crate::node::{Effect, Quorum};
 use crate::state_file::StateFile;
 
-/// Knows an epoch, but nobody whom it could follow.
+/// The state of an unattached replica.
 #[derive(Clone, Debug)]
 pub(crate) struct Unattached {
-    /// If it votes it asks then whether it would be elected.
+    /// When the election timeout expires. A voter then starts a pre-vote.
     pub(crate) election_at: MonoTime,
 }
 
 impl Quorum {
-    /// A later epoch has begun, in which nobody can be followed yet.
+    /// Moves to a higher epoch, clears the vote, persists both, and becomes unattached.
     pub(crate) fn enter(
         &mut self,
         epoch: LeaderEpoch,
@@ -30,7 +31,7 @@ impl Quorum {
         self.detach(wait_ms, now, effects);
     }
 
-    /// Nobody can be followed; for so long nobody is asked for votes.
+    /// Becomes unattached, with an election timeout of `wait_ms`.
     pub(crate) fn detach(&mut self, wait_ms: i64, now: Now, effects: &mut Vec<Effect>) {
         self.become_role(
             Role::Unattached(Unattached { election_at: now.mono.plus_ms(wait_ms) }),

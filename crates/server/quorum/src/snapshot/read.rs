@@ -1,4 +1,4 @@
-//! Reading a snapshot's bytes.
+//! Decodes a snapshot file.
 
 use base::time::WallTime;
 use bytes::Bytes;
@@ -10,10 +10,10 @@ use crate::error::Error;
 use crate::voters::VoterSet;
 
 impl Snapshot {
-    /// Reads a whole file.
+    /// Decodes a complete snapshot file.
     ///
     /// # Errors
-    /// When a batch is damaged, or header or footer are missing.
+    /// A batch is corrupt, the header or footer is missing, or data follows the footer.
     pub fn read(bytes: Bytes) -> Result<Self, Error> {
         let mut snapshot = Self {
             last_contained_log_timestamp: WallTime(-1),

@@ -20,7 +20,7 @@ fn voters() -> VoterSet {
     [Voter { key, endpoints: vec![endpoint], kraft_versions: (0, 1) }].into_iter().collect()
 }
 
-/// The times of the batches, which differ from run to run, and everything else.
+/// Zeroes each batch's timestamps and checksum, which differ from run to run.
 fn without_times(mut bytes: Vec<u8>) -> Vec<u8> {
     let mut at = 0;
     let sizes: Vec<_> = Batches::new(&bytes.clone()).map(|batch| batch.expect("a batch").size()).collect();
