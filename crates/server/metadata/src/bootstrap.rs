@@ -1,7 +1,7 @@
 //! `bootstrap.checkpoint`: the records that the first controller of a new cluster writes.
 //!
-//! It stands in the root of a log directory and has the form of a snapshot. Formatting writes it; without it a new cluster
-//! begins with what this node supports.
+//! The file is in the root of a log directory and has the format of a snapshot. Formatting writes it. Without
+//! it, a new cluster starts at the latest `metadata.version`, with no other feature.
 
 use std::path::Path;
 
@@ -20,7 +20,7 @@ use crate::version::level;
 /// The file's name.
 pub const NAME: &str = "bootstrap.checkpoint";
 
-/// The records of the directory's file, or those of a cluster that nobody configured.
+/// Returns the bootstrap records in `dir`, or only the latest `metadata.version` if the file does not exist.
 pub(crate) fn read(disk: &dyn Disk, dir: &Path) -> Result<Vec<MetadataRecord>, Error> {
     let path = dir.join(NAME);
     let bytes = read_file(disk, &path).map_err(|error| io_error("read", &path, error))?;
@@ -35,7 +35,7 @@ pub(crate) fn read(disk: &dyn Disk, dir: &Path) -> Result<Vec<MetadataRecord>, E
     })
 }
 
-/// The file's bytes for these records.
+/// Returns the file's contents for `records`.
 pub(crate) fn write(records: &[MetadataRecord], now: WallTime) -> Vec<u8> {
     let mut writer = SnapshotWriter::new(LeaderEpoch(0), now, WallTime(0), None);
     for record in records {

@@ -1,7 +1,7 @@
-//! The controller: decides what the cluster's metadata becomes.
+//! The KRaft controller: turns requests into metadata records, like Kafka's `QuorumController`.
 //!
-//! One file per area. A decider looks at the state and gives records and an answer; only replaying the records changes
-//! the state. What it remembers besides (when brokers were heard) may die with it.
+//! There is one file per area. A handler reads the state and returns records and a response; only replaying
+//! the records changes the state. Broker sessions are kept in memory only, and are lost on failover.
 
 mod acls;
 mod activation;
@@ -55,10 +55,10 @@ use sessions::Sessions;
 #[cfg(test)]
 mod tests;
 
-/// The controller's soft state, and its deciders' common needs.
+/// The controller's in-memory state and settings.
 pub struct Controller {
     settings: ControllerSettings,
-    /// The node that this controller runs in. While it leads, no earlier process of the same node can be alive.
+    /// This node's id. While this controller is active, no earlier process of the same node can be running.
     local: NodeId,
     random: Box<dyn Random>,
     bootstrap: Vec<MetadataRecord>,
@@ -72,10 +72,10 @@ pub struct Controller {
     tokens: delegation_tokens::Tokens,
 }
 
-/// What a controller waits for.
+/// The controller's timers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ControllerTimer {
-    /// A broker must be heard before this.
+    /// A broker's session expires.
     Session(NodeId),
     /// Periodic elections are due: preferred ones, and unclean ones where they are allowed.
     Balance,
@@ -84,7 +84,7 @@ pub enum ControllerTimer {
 }
 
 impl Controller {
-    /// A controller that will write these records into an empty log.
+    /// Returns a controller. `bootstrap` holds the records that it writes if it finds the log empty.
     pub fn new(
         settings: ControllerSettings,
         local: NodeId,
@@ -261,7 +261,7 @@ impl Controller {
         Decision { timers: timer.into_iter().collect(), ..Decision::write(records, reply) }
     }
 
-    /// Gives the broker a whole session from now on.
+    /// Renews the broker's session, and returns the change to its expiry timer.
     fn hear(&mut self, id: NodeId, epoch: BrokerEpoch) -> TimerChange<ControllerTimer> {
         TimerChange::Arm(ControllerTimer::Session(id), self.sessions.hear(id, epoch))
     }
@@ -390,9 +390,9 @@ impl Soft for Controller {
         }
     }
 
-    /// Every broker gets a session in which it must be heard. A broker of this node itself is fenced all the same if it
-    /// stays silent, but its next incarnation need not wait: the last one died with the process before this one. (Apache
-    /// lets it wait for the whole session.)
+    /// Starts a full session for every registered broker, except this node's own. That one is still fenced if
+    /// it sends no heartbeat, but its next incarnation may register at once, because the previous one ended
+    /// with the previous process. Apache Kafka makes it wait for the session timeout.
     fn elected(&mut self, view: View<'_, State>, now: Now) -> Decision<Self> {
         self.sessions.clear();
         self.sessions.set_now(now);
@@ -418,7 +418,7 @@ impl Soft for Controller {
         Vec::new()
     }
 
-    /// Sessions were given to brokers whose registration was lost: their epochs do not match any more, and that is all.
+    /// Nothing to undo: a session whose registration was rolled back has an epoch that matches no broker.
     fn restored(&mut self, _: View<'_, State>, _: Now) -> Decision<Self> {
         Decision::nothing()
     }

@@ -1,5 +1,5 @@
-//! What changed between two images, named rather than compared, so that a change of one partition among many costs as
-//! much as one partition.
+//! The difference between two metadata images. It is normally built from the records, so its cost depends on
+//! the size of the change and not on the size of the image.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -10,18 +10,19 @@ use protocol::metadata_record::MetadataRecord;
 
 use crate::image::{Image, Resource, ResourceType};
 
-/// What changed. Everything is looked up in the images: an id that the new image does not know was removed.
+/// The keys of what changed between two images. Look the values up in the new image; a key that is missing
+/// there was removed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Delta {
     /// Topics that were created, with all their partitions.
     pub topics_created: BTreeSet<TopicId>,
     /// Topics that were deleted, with the names they had. A topic that was created and deleted since is in neither.
     pub topics_deleted: BTreeMap<TopicId, Arc<str>>,
-    /// Partitions that changed or were added to topics that were there before.
+    /// Partitions of existing topics that were changed or added.
     pub partitions_changed: BTreeSet<(TopicId, PartitionIndex)>,
-    /// Brokers that registered, changed or left.
+    /// Brokers that were registered, changed or unregistered.
     pub brokers_changed: BTreeSet<NodeId>,
-    /// Resources whose configs changed. A deleted topic's are not named.
+    /// Resources whose configs changed, except deleted topics.
     pub configs_changed: BTreeSet<Resource>,
     /// Whether the finalized level of any feature changed.
     pub features_changed: bool,
@@ -36,7 +37,7 @@ pub struct Delta {
 }
 
 impl Delta {
-    /// The change from nothing to this image: what the first publication says.
+    /// Returns the delta from an empty image to `image`, for the first publication.
     pub fn from_nothing(image: &Image) -> Self {
         Self {
             topics_created: image.topics().map(|topic| topic.id).collect(),
@@ -52,8 +53,8 @@ impl Delta {
         }
     }
 
-    /// The change from one image to a later one whose records are not at hand, as after a snapshot. Costs as much as what is
-    /// different, since images share what is the same.
+    /// Returns the delta between two images by comparing them, for when the records are not available, as
+    /// after a snapshot. Structure that the images share is skipped.
     pub fn between(before: &Image, after: &Image) -> Self {
         let mut delta = Self::default();
         for item in before.topics.diff(&after.topics) {
@@ -84,12 +85,12 @@ impl Delta {
         delta
     }
 
-    /// Whether nothing that anybody looks at changed.
+    /// Returns whether the delta records no change.
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }
 
-    /// Takes note of a record; `before` is the image that it was not replayed into yet.
+    /// Adds a record's change. `before` is the image before the record, or its batch, is replayed.
     pub fn note(&mut self, before: &Image, record: &MetadataRecord) {
         match record {
             MetadataRecord::RegisterBroker(record) => self.broker(record.broker_id),
@@ -133,7 +134,7 @@ impl Delta {
         }
     }
 
-    /// Adds what changed after this.
+    /// Merges a later delta into this one.
     pub fn merge(&mut self, later: Self) {
         for (id, name) in later.topics_deleted {
             self.forget_topic(id, name);
@@ -242,7 +243,7 @@ mod tests {
         })
     }
 
-    /// Replays each group of records, noting it in a delta of its own.
+    /// Replays each group of records, and returns one delta per group.
     fn deltas(image: &mut Image, groups: &[&[MetadataRecord]]) -> Vec<Delta> {
         let note = |records: &&[MetadataRecord]| {
             let mut delta = Delta::default();

@@ -1,32 +1,32 @@
-//! Why metadata cannot be kept.
+//! Fatal errors of the metadata log.
 
 use std::path::PathBuf;
 
 use crate::image::ReplayError;
 
-/// What went wrong. None of it can be retried: the process halts, or does not start.
+/// An error that halts the node or prevents its start. None is retriable.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The disk failed, or a file is damaged.
     #[error(transparent)]
     Storage(#[from] storage::Error),
-    /// The quorum cannot run, or one of its files is not what it should be.
+    /// The quorum cannot run, or one of its files is invalid.
     #[error("{}: {error}", path.display())]
     Quorum {
         /// The metadata log's directory, or a file in it.
         path: PathBuf,
-        /// What is wrong.
+        /// The cause.
         error: quorum::Error,
     },
-    /// A record of the metadata log contradicts those before it, or is of a later Kafka.
+    /// A metadata record is inconsistent with the earlier ones, or is from a newer Kafka version.
     #[error("{}: {error}", path.display())]
     Replay {
         /// The metadata log's directory or the snapshot.
         path: PathBuf,
-        /// What is wrong.
+        /// The cause.
         error: ReplayError,
     },
-    /// The directories are not what a node can start on; one sentence that says what to do.
+    /// The log directories or the metadata log cannot be used. The message is for the operator.
     #[error("{0}")]
     Refused(String),
 }

@@ -1,8 +1,9 @@
-//! Features: which there are, at which levels, and what a new cluster starts with.
+//! Feature flags (KIP-584): their levels, and the defaults for a new cluster.
 //!
-//! Brokers advertise only what is built ([`SUPPORTED`]); a feature that is not built stays at level 0, so that no peer
-//! relies on it. Formatting knows all of Kafka 4.3's ([`ALL`]), because release versions are made of them. In a cluster that
-//! Apache Kafka finalized there may be more ([`unbuilt`]): its data is served all the same.
+//! A node advertises only the features that it implements ([`SUPPORTED`]). Any other stays at level 0, so
+//! that no peer relies on it. Formatting knows all of Kafka 4.3's features ([`ALL`]), because release
+//! versions are defined by them. A cluster created by Apache Kafka may have finalized others ([`unbuilt`]);
+//! its data is still served.
 
 use std::collections::BTreeMap;
 
@@ -11,14 +12,14 @@ use protocol::messages::broker_registration_request;
 use crate::image::{Image, KRAFT_VERSION, METADATA_VERSION, SupportedVersions};
 use crate::version::level;
 
-/// The feature of KIP-966: who has left an ISR may lead if nobody has more.
+/// The feature of KIP-966: eligible leader replicas.
 pub const ELIGIBLE_LEADER_REPLICAS: &str = "eligible.leader.replicas.version";
 
-/// The feature of KIP-890: from level 1 on the records of transactions are flexible, from level 2 on each transaction has an
-/// epoch of its own.
+/// The feature of KIP-890. Level 1 uses flexible transaction state records, and level 2 bumps the producer
+/// epoch with every transaction.
 pub const TRANSACTION_VERSION: &str = "transaction.version";
 
-/// The feature of KIP-848: consumer groups whose coordinator assigns.
+/// The feature of KIP-848: consumer groups with server-side assignment.
 pub const GROUP_VERSION: &str = "group.version";
 
 /// The feature of KIP-932: share groups.
@@ -38,7 +39,7 @@ pub struct Feature {
     pub max: i16,
 }
 
-/// What this node supports, as it registers and as ApiVersions tells; sorted by name.
+/// The features that this node supports, sorted by name, for registration and ApiVersions.
 pub const SUPPORTED: &[Feature] = &[
     Feature { name: ELIGIBLE_LEADER_REPLICAS, min: 0, max: 1 },
     Feature { name: GROUP_VERSION, min: 0, max: 1 },
@@ -49,7 +50,7 @@ pub const SUPPORTED: &[Feature] = &[
     Feature { name: TRANSACTION_VERSION, min: 0, max: 2 },
 ];
 
-/// A feature of Kafka 4.3.0. Every one has level 0 as well: without it.
+/// A feature of Kafka 4.3.0. Every feature also has level 0, which means disabled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FeatureDefinition {
     /// Its name.
@@ -63,13 +64,13 @@ pub struct FeatureDefinition {
 pub struct Level {
     /// The level.
     pub level: i16,
-    /// The level of `metadata.version` from which on a new cluster has it (or a higher one), if nothing else is asked for.
+    /// The lowest `metadata.version` at which a new cluster gets this level, or a higher one, by default.
     pub since: i16,
-    /// What it needs: a feature, and the lowest level of that.
+    /// Its dependencies, each a feature and a minimum level.
     pub needs: &'static [(&'static str, i16)],
 }
 
-/// A level that needs nothing.
+/// Returns a level without dependencies.
 const fn level(level: i16, since: i16) -> Level {
     Level { level, since, needs: &[] }
 }
@@ -92,22 +93,22 @@ pub const ALL: &[FeatureDefinition] = &[
 ];
 
 impl FeatureDefinition {
-    /// The one with this name.
+    /// Returns the feature with this name.
     pub fn find(name: &str) -> Option<&'static Self> {
         ALL.iter().find(|feature| feature.name == name)
     }
 
-    /// Whether there is this level, or it is 0.
+    /// Returns whether `level` is defined. Level 0 always is.
     pub fn has(&self, level: i16) -> bool {
         level == 0 || self.levels.iter().any(|defined| defined.level == level)
     }
 
-    /// What a level needs.
+    /// Returns the dependencies of `level`.
     pub fn needs(&self, level: i16) -> &'static [(&'static str, i16)] {
         self.levels.iter().find(|defined| defined.level == level).map_or(&[], |defined| defined.needs)
     }
 
-    /// The level that a new cluster has at this level of `metadata.version`.
+    /// Returns the default level for a new cluster at `metadata_version`.
     pub fn default_level(&self, metadata_version: i16) -> i16 {
         let begun = self.levels.iter().filter(|defined| defined.since <= metadata_version);
         begun.map(|defined| defined.level).max().unwrap_or(0)
@@ -142,11 +143,12 @@ pub const METADATA_VERSIONS: &[(i16, &str)] = &[
     (30, "4.3-IV0"),
 ];
 
-/// Levels that Kafka 4.3.0 knows by name, and sets up for no cluster: they may still change.
+/// The unstable levels of Kafka 4.3.0. Their names are recognized, but no cluster is formatted with them.
 pub const UNSTABLE_METADATA_VERSIONS: &[(i16, &str)] = &[(31, "4.4-IV0")];
 
-/// What a broker registers with: [`SUPPORTED`], and what is [`unbuilt`] in its cluster. The level that the cluster has is no
-/// promise to raise it, and without it a directory of Apache Kafka could not be opened in place.
+/// Returns the features for a BrokerRegistration: [`SUPPORTED`], plus the cluster's [`unbuilt`] ones. Those
+/// are claimed only up to their finalized level; without them a directory of Apache Kafka could not be opened
+/// in place.
 pub fn registered(unbuilt: &[Feature]) -> Vec<broker_registration_request::Feature> {
     let feature = |feature: &Feature| broker_registration_request::Feature {
         name: feature.name.to_owned(),
@@ -156,8 +158,9 @@ pub fn registered(unbuilt: &[Feature]) -> Vec<broker_registration_request::Featu
     SUPPORTED.iter().chain(unbuilt).map(feature).collect()
 }
 
-/// The features of [`ALL`] that the cluster has finalized above what is [`SUPPORTED`], from 0 up to that level. Their APIs
-/// are not advertised; what they keep in logs stays as it is.
+/// Returns the features of [`ALL`] that the cluster has finalized and that are not in [`SUPPORTED`], with the
+/// range from 0 to the finalized level. Their APIs are not advertised, and their stored data is left
+/// unchanged.
 pub fn unbuilt(image: &Image) -> Vec<Feature> {
     let is_supported = |name: &str| SUPPORTED.iter().any(|feature| feature.name == name);
     ALL.iter()
@@ -169,19 +172,19 @@ pub fn unbuilt(image: &Image) -> Vec<Feature> {
         .collect()
 }
 
-/// [`SUPPORTED`] as a map.
+/// Returns [`SUPPORTED`] as a map.
 pub fn supported() -> BTreeMap<String, SupportedVersions> {
     let range = |feature: &Feature| SupportedVersions { min: feature.min, max: feature.max };
     SUPPORTED.iter().map(|feature| (feature.name.to_owned(), range(feature))).collect()
 }
 
-/// The name of a level of `metadata.version`.
+/// Returns the name of a level of `metadata.version`.
 pub fn metadata_version_name(level: i16) -> Option<&'static str> {
     METADATA_VERSIONS.iter().find(|(number, _)| *number == level).map(|(_, name)| *name)
 }
 
-/// The level that a release (`4.3`, `4.3.0`) or a level's own name (`4.3-IV0`) stands for. What follows the second number of
-/// a release counts for nothing.
+/// Returns the level for a release (`4.3`, `4.3.0`) or a level name (`4.3-IV0`). Anything after a release's
+/// minor version is ignored.
 pub fn metadata_version_by_name(text: &str) -> Option<i16> {
     if let Some((level, _)) = METADATA_VERSIONS.iter().find(|(_, name)| *name == text) {
         return Some(*level);

@@ -1,12 +1,13 @@
-//! Formatting: making directories a cluster's, before its first start.
+//! Formats log directories for a cluster, before a node's first start.
 //!
 //! ```text
-//! every directory    bootstrap.checkpoint                         features that the first controller finalizes
-//!                    meta.properties                              whose it is; written last: it says "formatted"
-//! metadata directory __cluster_metadata-0/0…0-0…0.checkpoint      the first voters, with kraft.version 1
+//! every directory    bootstrap.checkpoint                      the features that the first controller finalizes
+//!                    meta.properties                           cluster, node and directory id; written last
+//! metadata directory __cluster_metadata-0/0…0-0…0.checkpoint   the initial voters, with kraft.version 1
 //! ```
-//! Two ways lead here: `ottla storage format`, with the rules and words of Kafka's `kafka-storage format`, and the start of
-//! a node whose directories are all empty. A directory that holds anything else is never touched.
+//! There are two entry points. `ottla storage format` follows the rules and messages of
+//! `kafka-storage format`. [`format_empty`] runs at startup, and never touches a directory that holds other
+//! files (tested by `a_nonempty_unformatted_directory_is_not_touched`).
 
 mod empty;
 mod levels;
@@ -37,7 +38,7 @@ use crate::node::io_error;
 pub use empty::{EmptyFormat, format_empty};
 pub use levels::{Levels, effective_levels};
 
-/// What `storage format` is asked for.
+/// The options of `storage format`.
 #[derive(Clone, Debug)]
 pub struct Format {
     /// The cluster's id.
@@ -46,26 +47,27 @@ pub struct Format {
     pub node_id: NodeId,
     /// `log.dirs`, and `metadata.log.dir` if it is not one of them.
     pub directories: Vec<PathBuf>,
-    /// The one that holds the metadata log.
+    /// The directory that holds the metadata log.
     pub metadata_dir: PathBuf,
     /// The levels of `--feature`, by name.
     pub features: BTreeMap<String, i16>,
     /// `--release-version`.
     pub release_version: Option<String>,
-    /// Who votes first.
+    /// The initial voters.
     pub voters: InitialVoters,
     /// `--ignore-formatted`.
     pub ignore_formatted: bool,
 }
 
-/// Who votes first in the metadata quorum.
+/// The source of the metadata quorum's initial voter set.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum InitialVoters {
-    /// `controller.quorum.voters` says it: `kraft.version` 0.
+    /// Static voters from `controller.quorum.voters`, with `kraft.version` 0.
     Configured,
-    /// `--no-initial-controllers`, or a node that is only a broker: others have said or will say it.
+    /// `--no-initial-controllers`, or a broker-only node: the voters are learned from the leader.
     Unknown,
-    /// `--standalone` and `--initial-controllers`: these. A voter without directory gets the one that is drawn.
+    /// `--standalone` or `--initial-controllers`. If this node's voter has no directory id, it gets the
+    /// generated one.
     These(VoterSet),
 }
 
@@ -78,11 +80,11 @@ struct Target<'a> {
 }
 
 impl Format {
-    /// Formats the directories that are not formatted; `tell` gets the lines to print. A directory that cannot be read is
-    /// left alone.
+    /// Formats the unformatted directories, and passes the lines to print to `tell`. An unreadable directory
+    /// is skipped.
     ///
     /// # Errors
-    /// A sentence for the user, in Kafka's words where Kafka has some; or the disk failed.
+    /// An I/O error, or a message for the user, in Kafka's wording where Kafka has one.
     pub fn run(
         &self,
         disk: &dyn Disk,
@@ -127,7 +129,8 @@ impl Format {
         Ok(())
     }
 
-    /// The directories without `meta.properties`. The others must be this node's.
+    /// Returns the directories without `meta.properties`. Checks that the others belong to this node and
+    /// cluster.
     fn unformatted(&self, disk: &dyn Disk, tell: &mut dyn FnMut(String)) -> Result<Vec<&Path>, Error> {
         let mut empty = Vec::new();
         let mut formatted: Vec<(&Path, Option<DirectoryId>)> = Vec::new();
@@ -202,7 +205,7 @@ impl Format {
     }
 }
 
-/// An id belongs to one directory, and is none of those that mean something else.
+/// Checks that a directory id is unique and not reserved.
 fn check_directory_id(
     path: &Path,
     id: Option<DirectoryId>,
@@ -243,7 +246,8 @@ fn write_files(
     disk.sync_dir(path).map_err(|error| io_error("sync", path, error))
 }
 
-/// Nobody looks at the file before `meta.properties` is there, so it need not appear at once.
+/// Writes and fsyncs a file in place. It need not be atomic, because it is not read until `meta.properties`
+/// exists.
 fn write_file(disk: &dyn Disk, path: &Path, content: &[u8]) -> Result<(), Error> {
     let write = || -> io::Result<()> {
         let file = disk.open(path, OpenMode::Truncate)?;
@@ -253,7 +257,7 @@ fn write_file(disk: &dyn Disk, path: &Path, content: &[u8]) -> Result<(), Error>
     write().map_err(|error| io_error("write", path, error))
 }
 
-/// A random id that Kafka would hand out.
+/// Returns a random id that is valid by Kafka's rules.
 pub fn draw_id(random: &mut dyn Random) -> Uuid {
     loop {
         if let Some(id) = Uuid::from_random(random.bits()) {
@@ -266,7 +270,7 @@ fn draw_directory_id(random: &mut dyn Random) -> DirectoryId {
     DirectoryId(draw_id(random))
 }
 
-/// The bootstrap records as Kafka's tool prints them.
+/// Formats the bootstrap records as `kafka-storage` prints them.
 fn describe(records: &[MetadataRecord], metadata_version: i16) -> String {
     let record = |record: &MetadataRecord| match record {
         MetadataRecord::FeatureLevel(record) => format!(
@@ -283,7 +287,8 @@ fn describe(records: &[MetadataRecord], metadata_version: i16) -> String {
 }
 
 impl Levels {
-    /// The records that finalize them: `metadata.version` first, then what is above 0, sorted by name.
+    /// Returns the records that finalize these levels: `metadata.version`, then those above 0, sorted by
+    /// name.
     pub fn records(&self) -> Vec<MetadataRecord> {
         let mut records = vec![feature_level(METADATA_VERSION, self.metadata_version)];
         let others = self.others.iter().filter(|(_, level)| **level > 0);

@@ -1,8 +1,9 @@
 //! The cluster's metadata at one offset of the metadata log.
 //!
-//! An image is a value: cloning it is O(1), because all maps share their structure, and a clone never changes under its
-//! reader. Only [`Image::replay`] changes one. It answers with the names and numbers of Kafka's records and knows no
-//! configuration default, no feature's meaning and no clock, so the same log gives the same image everywhere.
+//! An image is a persistent data structure. Cloning is O(1), because the maps share structure, and a clone is
+//! unaffected by later changes (tested by `a_delta_lists_only_the_change_and_the_rest_is_shared`). It is
+//! built by [`Image::replay`] and mirrors Kafka's records. It uses no config default, feature semantics or
+//! clock, so the same log gives the same image on every node.
 
 mod broker;
 mod config;
@@ -30,9 +31,9 @@ pub(crate) use security::acl_of;
 pub use topic::{LeaderRecoveryState, Partition, Topic};
 pub(crate) use write::feature_level;
 
-/// The feature whose level says which metadata records may be written.
+/// The feature that selects which metadata record versions may be written.
 pub const METADATA_VERSION: &str = "metadata.version";
-/// The feature whose level says whether the voter set lives in the log. Its level is a control record of the quorum.
+/// The feature that selects whether the voter set is in the log. Its level is set by a Raft control record.
 pub const KRAFT_VERSION: &str = "kraft.version";
 
 /// The metadata up to and including one offset.
@@ -47,7 +48,7 @@ pub struct Image {
     pub(crate) controllers: OrdMap<NodeId, Arc<Controller>>,
     pub(crate) topics: OrdMap<TopicId, Arc<Topic>>,
     pub(crate) topic_ids: OrdMap<Arc<str>, TopicId>,
-    /// The names that may collide, by what they have in common.
+    /// The topic names that contain `.` or `_`, by their normalized form.
     pub(crate) colliding: OrdMap<Arc<str>, OrdSet<Arc<str>>>,
     pub(crate) partition_count: usize,
     pub(crate) configs: OrdMap<Resource, ConfigOverrides>,
@@ -60,7 +61,7 @@ pub struct Image {
 }
 
 impl Image {
-    /// The image of a cluster without any record.
+    /// Returns the image of an empty metadata log.
     pub fn empty(cluster_id: impl Into<Arc<str>>) -> Self {
         Self {
             cluster_id: cluster_id.into(),
@@ -84,95 +85,96 @@ impl Image {
         }
     }
 
-    /// The cluster's id: 22 characters of base64 when Kafka made it.
+    /// Returns the cluster id: 22 characters of base64 if Kafka generated it.
     pub fn cluster_id(&self) -> &str {
         &self.cluster_id
     }
 
-    /// The offset of the last record in the image; [`Offset::NONE`] before the first.
+    /// Returns the offset of the last replayed record, or [`Offset::NONE`] before the first.
     pub fn offset(&self) -> Offset {
         self.offset
     }
 
-    /// The leader epoch of the last record in the image.
+    /// Returns the leader epoch of the last replayed record.
     pub fn epoch(&self) -> LeaderEpoch {
         self.epoch
     }
 
-    /// The topic of this name.
+    /// Returns the topic with this name.
     pub fn topic_by_name(&self, name: &str) -> Option<&Topic> {
         self.topic_by_id(*self.topic_ids.get(name)?)
     }
 
-    /// The topic of this id.
+    /// Returns the topic with this id.
     pub fn topic_by_id(&self, id: TopicId) -> Option<&Topic> {
         self.topics.get(&id).map(Arc::as_ref)
     }
 
-    /// A partition of the topic of this id.
+    /// Returns a partition of the topic with this id.
     pub fn partition(&self, id: TopicId, index: PartitionIndex) -> Option<&Partition> {
         self.topic_by_id(id)?.partition(index)
     }
 
-    /// All topics, sorted by name.
+    /// Returns all topics, sorted by name.
     pub fn topics(&self) -> impl Iterator<Item = &Topic> {
         self.topic_ids.values().filter_map(|id| self.topic_by_id(*id))
     }
 
-    /// A topic whose name differs from this one only in `.` and `_`, which would make their metrics collide.
+    /// Returns a topic whose name differs from `name` only in `.` and `_`, so that their metrics would
+    /// collide.
     pub(crate) fn colliding_topic(&self, name: &str) -> Option<&str> {
         let names = self.colliding.get(collision_key(name)?.as_str())?;
         names.iter().next().map(Arc::as_ref)
     }
 
-    /// Whether there is a topic that an older image does not know. Costs nothing while no topic comes or goes.
+    /// Returns whether this image has a topic that `before` lacks. O(1) if no topic was created or deleted.
     pub fn has_new_topics(&self, before: &Self) -> bool {
         !self.topic_ids.ptr_eq(&before.topic_ids)
             && self.topics.keys().any(|id| !before.topics.contains_key(id))
     }
 
-    /// How many topics there are.
+    /// Returns the number of topics.
     pub fn topic_count(&self) -> usize {
         self.topic_ids.len()
     }
 
-    /// How many partitions all topics have together.
+    /// Returns the number of partitions of all topics.
     pub fn partition_count(&self) -> usize {
         self.partition_count
     }
 
-    /// All registered brokers, fenced ones too, sorted by id.
+    /// Returns all registered brokers, including fenced ones, sorted by id.
     pub fn brokers(&self) -> impl Iterator<Item = &Broker> {
         self.brokers.values().map(Arc::as_ref)
     }
 
-    /// The registered broker of this id.
+    /// Returns the registered broker with this id.
     pub fn broker(&self, id: NodeId) -> Option<&Broker> {
         self.brokers.get(&id).map(Arc::as_ref)
     }
 
-    /// All registered controllers, sorted by id.
+    /// Returns all registered controllers, sorted by id.
     pub fn controllers(&self) -> impl Iterator<Item = &Controller> {
         self.controllers.values().map(Arc::as_ref)
     }
 
-    /// The configs set on a topic, by name; empty when it has none or does not exist.
+    /// Returns a topic's config overrides; empty if it has none or does not exist.
     pub fn topic_config(&self, name: &str) -> ConfigOverrides {
         self.config(&Resource::topic(name))
     }
 
-    /// The configs set on a resource, by name; empty when it has none.
+    /// Returns a resource's config overrides; empty if it has none.
     pub fn config(&self, resource: &Resource) -> ConfigOverrides {
         self.configs.get(resource).cloned().unwrap_or_default()
     }
 
-    /// All resources that have configs, with them.
+    /// Returns every resource that has config overrides, with its overrides.
     pub fn configs(&self) -> impl Iterator<Item = (&Resource, &ConfigOverrides)> {
         self.configs.iter()
     }
 
-    /// The finalized level of every feature above 0, sorted by name: as ApiVersions reports them, so with
-    /// `kraft.version`, which is no feature record.
+    /// Returns every finalized feature level above 0, sorted by name, as ApiVersions reports them. This
+    /// includes `kraft.version`, which has no `FeatureLevelRecord`.
     pub fn finalized_features(&self) -> Vec<(Arc<str>, i16)> {
         let mut features: Vec<_> = self.features.iter().map(|(name, level)| (name.clone(), *level)).collect();
         if self.kraft_version > 0 {
@@ -182,29 +184,30 @@ impl Image {
         features
     }
 
-    /// The finalized level of one feature; 0 when it is not finalized.
+    /// Returns a feature's finalized level, or 0 if it is not finalized.
     pub fn feature(&self, name: &str) -> i16 {
         if name == KRAFT_VERSION { self.kraft_version } else { self.features.get(name).copied().unwrap_or(0) }
     }
 
-    /// The first producer id that no block holds yet.
+    /// Returns the first producer id that is not yet allocated to a block.
     pub fn next_producer_id(&self) -> ProducerId {
         self.next_producer_id.unwrap_or(ProducerId(0))
     }
 
-    /// Whether leadership may be given to the broker: it is registered, not fenced and not shutting down.
+    /// Returns whether the broker may become a leader: it is registered, unfenced and not in controlled
+    /// shutdown.
     pub fn is_active(&self, id: NodeId) -> bool {
         self.broker(id).is_some_and(Broker::is_active)
     }
 
-    /// The broker that has registered this log directory.
+    /// Returns the broker that registered this log directory.
     pub fn directory_owner(&self, directory: DirectoryId) -> Option<NodeId> {
         self.brokers().find(|broker| broker.directories.contains(&directory)).map(|broker| broker.id)
     }
 }
 
 impl Image {
-    /// Whether a replica's broker is registered and the replica is in one of its online directories.
+    /// Returns whether a replica's broker is registered and the replica is in one of its online directories.
     pub fn has_online_directory(&self, partition: &Partition, replica: NodeId) -> bool {
         let found = self.broker(replica).zip(partition.directory(replica));
         found.is_some_and(|(broker, directory)| broker.has_online_directory(directory))
@@ -212,7 +215,7 @@ impl Image {
 }
 
 impl Image {
-    /// The configs of all resources of one type, by name.
+    /// Returns the config overrides of all resources of one type, sorted by name.
     pub fn configs_of(&self, kind: ResourceType) -> impl Iterator<Item = (&Resource, &ConfigOverrides)> {
         self.configs
             .range(Resource { kind, name: "".into() }..)

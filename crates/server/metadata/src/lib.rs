@@ -1,11 +1,11 @@
-//! The cluster's metadata: the image that everybody reads, the controller that changes it, the formatting of a new
-//! cluster, and the node that drives them.
+//! Cluster metadata: the image, the controller that changes it, storage formatting, and a node's replica of
+//! the metadata log.
 //!
 //! ```text
-//! verb → controller (decides) → records → quorum's log → image (replays) → publish → reply
+//! request → controller → records → metadata log (Raft) → image (replay) → publish → response
 //! ```
-//! Nothing here reads a clock, draws a random number or starts a thread: time and random bits come in as arguments, files
-//! are reached through `storage::disk`, and syncs are handed out as jobs.
+//! The crate reads no clock and starts no thread. Time and randomness are passed in, files are accessed
+//! through `storage::disk`, and fsyncs of the log are returned to the caller as jobs.
 
 pub mod bootstrap;
 pub mod controller;

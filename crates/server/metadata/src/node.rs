@@ -1,13 +1,18 @@
-//! The controller node: quorum, controller and metadata log as one value that a thread drives.
+//! A node's replica of the metadata log: connects the Raft state machine, the log and the controller.
 //!
 //! ```text
-//! submit(request, id) ─► run(now) ─► Sync(job) ─► the job runs anywhere ─► synced(result) ─► run(now)
-//!                                                                                            │
-//!                                                    Publish{image, delta} before Reply{id} ◄┘
+//! submit(request, id) ─► run(now) ─► Sync(job) ─► fsync on any thread ─► synced(result) ─► run(now)
+//!                                                                                          │
+//!                                                  Publish{image, delta} before Reply{id} ◄┘
 //! ```
-//! It has no thread and no clock: the node on the roof and the simulator drive the same value.
-//! Invariant: a reply leaves only after the image that contains what it says was published, and nothing is published
-//! before it is durable; the first image that is published lacks nothing that is committed.
+//! It has no thread and no clock, so the `ottla` binary and the simulator run the same code.
+//!
+//! Invariants:
+//! - A reply is sent only after the image with its changes is published, and only committed records are
+//!   published. Tested by `a_reply_waits_for_the_sync_and_comes_after_its_image` and
+//!   `uncommitted_records_are_never_published`.
+//! - The first published image includes everything known to be committed. Tested by
+//!   `the_first_image_after_a_restart_has_all_committed_records`.
 
 #[cfg(test)]
 mod apache;
@@ -63,7 +68,7 @@ const KRAFT_VERSIONS: (i16, i16) = (0, 1);
 /// Kafka's limit for one batch of the metadata log.
 const BATCH_BYTES_MAX: u32 = 8 << 20;
 
-/// What a controller node is and where it keeps its log.
+/// The configuration of a metadata replica.
 #[derive(Clone, Debug)]
 pub struct NodeSettings {
     /// `node.id`.
@@ -74,56 +79,60 @@ pub struct NodeSettings {
     pub metadata_dir: PathBuf,
     /// `directory.id` of that directory.
     pub directory_id: DirectoryId,
-    /// Its controller listeners as others reach them, the default one first.
+    /// Its advertised controller listeners, the default one first.
     pub endpoints: Vec<Endpoint>,
     /// `controller.quorum.voters`; `None` when the log holds the voters.
     pub static_voters: Option<VoterSet>,
-    /// `controller.quorum.bootstrap.servers`: who may know the leader.
+    /// `controller.quorum.bootstrap.servers`: the endpoints used to discover the leader.
     pub servers: Vec<Endpoint>,
-    /// Whether this node is a controller; a broker alone only follows the log.
+    /// Whether this node has the controller role. A broker-only node is always an observer.
     pub is_controller: bool,
-    /// `controller.quorum.auto.join.enable`: a controller that is no voter adds itself.
+    /// `controller.quorum.auto.join.enable`: a controller that is not a voter adds itself.
     pub auto_join: bool,
-    /// How long this node waits for others of the quorum.
+    /// The Raft timeouts.
     pub timing: Timing,
-    /// `controller.quorum.fetch.max.bytes`: how much of the log one question brings.
+    /// `controller.quorum.fetch.max.bytes`: the maximum size of a fetch response.
     pub fetch_max_bytes: i32,
-    /// What decisions depend on.
+    /// The controller's configuration.
     pub controller: ControllerSettings,
-    /// `metadata.log.max.record.bytes.between.snapshots`: a snapshot is due after so many bytes of records.
+    /// `metadata.log.max.record.bytes.between.snapshots`: a snapshot is due after this many bytes of records.
     pub snapshot_bytes: u64,
-    /// `metadata.log.max.snapshot.interval.ms`: or after so long, if there is anything new.
+    /// `metadata.log.max.snapshot.interval.ms`: a snapshot is also due after this long, if there are new
+    /// records.
     pub snapshot_interval_ms: i64,
-    /// `metadata.max.retention.bytes`: older snapshots and segments go while log and snapshots are larger.
+    /// `metadata.max.retention.bytes`: old snapshots and segments are deleted while log and snapshots exceed
+    /// this.
     pub retention_bytes: i64,
-    /// `metadata.max.retention.ms`: older snapshots go, and the log before the oldest that stays.
+    /// `metadata.max.retention.ms`: older snapshots are deleted, with the log before the oldest one retained.
     pub retention_ms: i64,
 }
 
-/// What the driver must do, in this order.
+/// An action for the caller. Effects must be executed in the order given.
 pub enum NodeEffect {
-    /// Make this the current image and bring everything that depends on it up to date. Everything in it is committed.
+    /// Publish this committed image, and update everything that depends on it.
     Publish {
         /// The image.
         image: Arc<Image>,
-        /// What is different from the one published before.
+        /// The changes since the previously published image.
         delta: Delta,
     },
-    /// Answer a request: `NOT_CONTROLLER` when this node lost its leadership before it could.
+    /// Send the response to a request. It is `NOT_CONTROLLER` if this node is not the leader, or lost
+    /// leadership first.
     Reply {
-        /// The number the request was submitted with.
+        /// The id that the request was submitted with.
         id: u64,
-        /// The answer.
+        /// The response.
         response: Result<ControllerReply, ErrorCode>,
     },
-    /// Run this anywhere and hand the result to [`MetadataReplica::synced`]. There is never a second one under way.
+    /// Run this fsync on any thread, and pass the result to [`MetadataReplica::synced`]. At most one is in
+    /// flight.
     Sync(SyncJob),
 }
 
 #[doc(hidden)]
 pub use MetadataReplica as ControllerNode;
 
-/// A node's replica of the metadata log, with the controller that decides while it leads.
+/// A node's replica of the metadata log, and its controller, which is active while the replica is the leader.
 pub struct MetadataReplica {
     settings: NodeSettings,
     pub(crate) log: Log,
@@ -132,35 +141,35 @@ pub struct MetadataReplica {
     shard: Shard<Controller>,
     snapshots: Snapshots,
     submitted: Vec<(u64, ControllerRequest)>,
-    /// Requests that wait for a change of the voters, and how each is answered.
+    /// The requests waiting for a voter change, each with the function that builds its response.
     changing: BTreeMap<u64, voters::Told>,
     /// UpdateFeatures requests that go to the controller once the quorum has raised `kraft.version`.
     upgrading: BTreeMap<u64, ControllerRequest>,
-    /// What the shard wants done and was not done yet.
+    /// The shard's outputs that are not yet handled.
     outputs: Vec<Output<Controller>>,
-    /// What the driver must do and was not told yet.
+    /// The effects that are not yet returned to the caller.
     effects: Vec<NodeEffect>,
-    /// What was appended and not published yet.
+    /// The batches that are appended but not yet published.
     unpublished: VecDeque<Appended>,
-    /// The image with everything appended: what the next batch's delta is noted against.
+    /// The image at the log end offset, against which the next batch's delta is computed.
     appended: Image,
     published: Arc<Image>,
-    /// Whether anything was published in this run.
+    /// Whether an image has been published since startup.
     has_published: bool,
-    /// The next delta comes from a comparison of images: what lies between them was not replayed one by one.
+    /// Whether the next delta must be computed by comparing images, because the state was loaded from disk.
     is_compared: bool,
-    /// Where the log ended when it was loaded in one piece.
+    /// The log end offset when the state was last loaded from disk.
     loaded_end: Offset,
-    /// Questions of other replicas that wait for something new, and the ends when they were looked at last.
+    /// The delayed fetches of other replicas, and below them the log state when they were last checked.
     parked: Vec<Parked>,
     parked_at: serve::News,
-    /// What is committed as the leader said last, however far this log goes.
+    /// The leader's last reported high watermark, which may exceed the local log end offset.
     committed_at_leader: Offset,
 }
 
-/// One batch of records that is not published yet.
+/// A batch that is appended but not yet published.
 struct Appended {
-    /// One past its last record.
+    /// The offset after its last record.
     end: Offset,
     delta: Delta,
     timestamp: WallTime,
@@ -168,11 +177,11 @@ struct Appended {
 }
 
 impl MetadataReplica {
-    /// Opens the metadata log of a formatted directory, loads what it says and begins a new epoch. Nothing is published
-    /// before the first [`MetadataReplica::run`] and its sync.
+    /// Opens the metadata log of a formatted directory, loads it and starts the Raft replica. A sole voter
+    /// elects itself in a new epoch. Nothing is published until records are known to be committed.
     ///
     /// # Errors
-    /// The disk failed, a file is damaged, or the quorum is not one that this node can run.
+    /// An I/O error, a corrupt file, or a voter set that is invalid for this node.
     pub fn open(
         disk: Arc<dyn Disk>,
         settings: NodeSettings,
@@ -219,13 +228,13 @@ impl MetadataReplica {
         Ok(node)
     }
 
-    /// Takes a request; `id` comes back with the answer.
+    /// Queues a request. `id` is returned with the reply.
     pub fn submit(&mut self, request: ControllerRequest, id: u64) {
         self.submitted.push((id, request));
     }
 
-    /// Decides on everything submitted and every timer due, and writes. Call it after each `submit`, `synced`, and when
-    /// [`MetadataReplica::next_timeout`] has come.
+    /// Handles the queued requests and expired timers, and writes the resulting records. Call it after each
+    /// `submit` and `synced`, and at [`MetadataReplica::next_timeout`].
     ///
     /// # Errors
     /// The metadata log failed: the process must halt.
@@ -249,10 +258,10 @@ impl MetadataReplica {
         Ok(())
     }
 
-    /// Takes the end of a sync job.
+    /// Handles a completed fsync.
     ///
     /// # Errors
-    /// The sync failed: the process must halt, because nobody knows what of the log survives.
+    /// The fsync failed. The process must halt, because the log's contents on disk are unknown.
     pub fn synced(&mut self, synced: Synced, now: Now) -> Result<(), Error> {
         self.log.synced(synced, now)?;
         let mut effects = Vec::new();
@@ -260,7 +269,7 @@ impl MetadataReplica {
         self.apply(effects, now)
     }
 
-    /// When [`MetadataReplica::run`] has something to do by itself.
+    /// Returns when [`MetadataReplica::run`] next has work to do.
     pub fn next_timeout(&self) -> Option<MonoTime> {
         let timers = [
             self.shard.next_timeout(),
@@ -272,22 +281,22 @@ impl MetadataReplica {
         timers.into_iter().flatten().min()
     }
 
-    /// The image published last; the empty one before the first.
+    /// Returns the last published image, or an empty one before the first.
     pub fn image(&self) -> Arc<Image> {
         self.published.clone()
     }
 
-    /// Whether this node's controller is the active one.
+    /// Returns whether this node is the active controller.
     pub fn is_active(&self) -> bool {
         self.quorum.is_leader()
     }
 
-    /// Where the active controller is reached, as long as it is another one and known.
+    /// Returns the active controller's endpoint, if it is known and is another node.
     pub fn active_controller(&self) -> Option<&Endpoint> {
         self.quorum.leader_endpoint()
     }
 
-    /// This node is about to stop: if it leads, the other voters elect the next one at once.
+    /// Begins a graceful shutdown. A leader resigns, so that the other voters elect a successor at once.
     ///
     /// # Errors
     /// The disk failed: the process must halt.
@@ -297,12 +306,12 @@ impl MetadataReplica {
         self.apply(effects, now)
     }
 
-    /// Whether the other voters know that this node is about to stop, or there is none.
+    /// Returns whether this node is not the leader, and has no EndQuorumEpoch request outstanding.
     pub fn has_handed_over(&self) -> bool {
         self.quorum.has_handed_over()
     }
 
-    /// The voter that has this endpoint, as far as this node knows.
+    /// Returns the id of the voter with this endpoint in the local voter set.
     pub fn voter_at(&self, endpoint: &Endpoint) -> Option<NodeId> {
         let is_same = |other: &Endpoint| (&other.host, other.port) == (&endpoint.host, endpoint.port);
         self.quorum
@@ -313,7 +322,7 @@ impl MetadataReplica {
             .map(|voter| voter.key.id)
     }
 
-    /// The topics whose deletion is in the committed part of the retained log. This reads all of it.
+    /// Returns the topics deleted in the committed part of the retained log. It scans that whole part.
     pub fn deleted_topics(&self) -> BTreeSet<TopicId> {
         load::deleted_topics(&self.log).unwrap_or_else(|error| {
             tracing::warn!(%error, "cannot search the metadata log for deleted topics");
@@ -321,22 +330,22 @@ impl MetadataReplica {
         })
     }
 
-    /// Whether this node is a controller.
+    /// Returns whether this node has the controller role.
     pub fn is_controller(&self) -> bool {
         self.settings.is_controller
     }
 
-    /// Whether another node can take over this one's controller.
+    /// Returns whether this node is a voter and another voter could take over.
     pub fn has_other_voters(&self) -> bool {
         self.quorum.is_voter() && self.quorum.history().voters().len() > 1
     }
 
-    /// The leader of the metadata quorum and its epoch, as DescribeCluster and logs want them.
+    /// Returns the quorum's leader, or `NONE`, and the current epoch.
     pub fn leader(&self) -> (NodeId, LeaderEpoch) {
         (self.quorum.leader().unwrap_or(NodeId::NONE), self.quorum.epoch())
     }
 
-    /// Closes the log cleanly. Syncs what is not yet durable.
+    /// Writes a snapshot if worthwhile, then fsyncs and closes the log.
     ///
     /// # Errors
     /// The disk failed.
@@ -348,7 +357,7 @@ impl MetadataReplica {
         Ok(())
     }
 
-    /// Does what the quorum says.
+    /// Executes the effects of the Raft state machine, in order.
     fn apply(&mut self, effects: Vec<quorum::Effect>, now: Now) -> Result<(), Error> {
         for effect in effects {
             match effect {
@@ -392,17 +401,18 @@ impl MetadataReplica {
         Ok(())
     }
 
-    /// Whether all that was committed when a leader was last heard is known here.
+    /// Returns whether this replica is the leader, or has reached the leader's last reported high watermark.
     pub fn is_current(&self) -> bool {
         self.quorum.is_leader() || self.quorum.high_watermark() >= Some(self.committed_at_leader)
     }
 
-    /// Whether all below `end` is committed here, and published by the last [`Self::run`].
+    /// Returns whether all records below `end` are committed locally, and published by the last
+    /// [`Self::run`].
     pub fn has_committed(&self, end: Offset) -> bool {
         self.has_published && end <= self.shard.high_watermark()
     }
 
-    /// The level of `kraft.version` is none of the controller's records.
+    /// Copies `kraft.version` from the quorum into the image, because no metadata record sets it.
     fn note_kraft_version(&mut self) {
         let level = self.quorum.history().kraft_version();
         if self.shard.hard().image().feature(KRAFT_VERSION) != level {
@@ -411,7 +421,8 @@ impl MetadataReplica {
         }
     }
 
-    /// Publishes what became committed, then lets out the replies that waited for it.
+    /// Advances the high watermark: publishes the committed image, then releases the replies that waited for
+    /// it.
     fn commit(&mut self, high_watermark: Offset) {
         self.log.set_high_watermark(high_watermark);
         let mut outputs = Vec::new();
@@ -431,13 +442,15 @@ impl MetadataReplica {
             delta.merge(appended.delta);
             self.snapshots.committed(appended.size, appended.timestamp);
         }
-        // Whoever hosts logs takes those of no topic for strays: the first image must know all that is committed.
+        // The broker treats logs of unknown topics as strays, so the first image must include all committed
+        // records.
         let is_partial = self.shard.committed_end() < high_watermark.min(self.log.ends().log_end);
         if !self.has_published && (is_partial || !self.is_current()) {
             return;
         }
         let image = self.shard.committed().published();
-        // After a look at the whole log what is known to be committed may be behind what was published.
+        // After a reload from disk, the committed image may be older than the published one. Never go
+        // backwards.
         let progress = |image: &Image| (image.offset(), image.kraft_version);
         if self.has_published && progress(image) <= progress(&self.published) {
             return;
@@ -455,8 +468,8 @@ impl MetadataReplica {
         self.effects.push(NodeEffect::Publish { image, delta });
     }
 
-    /// Appends what the shard decided. Each batch is appended before the next decision is made, so that one that the log
-    /// refuses takes nothing else with it.
+    /// Handles the shard's outputs. Each batch is appended before the next decision, so that a batch that the
+    /// log rejects fails no other request.
     fn handle_outputs(&mut self, now: Now) {
         while !self.outputs.is_empty() {
             for output in std::mem::take(&mut self.outputs) {
@@ -505,7 +518,7 @@ impl MetadataReplica {
         }
     }
 
-    /// Writes a snapshot when one is due, and lets go of what older ones and the log before them hold.
+    /// Writes a snapshot if one is due, applies retention, and removes deleted segment files.
     fn maintain(&mut self, now: Now) -> Result<(), Error> {
         if self.snapshots.is_due(now) {
             self.snapshot(now)?;
@@ -525,7 +538,7 @@ impl MetadataReplica {
     }
 }
 
-/// One batch of records, each in the version that the level of `metadata.version` asks for.
+/// Encodes `records` as one batch, each in the record version that `metadata_version` selects.
 fn encode(
     epoch: LeaderEpoch,
     base: Offset,
@@ -548,11 +561,11 @@ fn open_log(disk: &Arc<dyn Disk>, settings: &NodeSettings, now: Now) -> Result<(
     let topic_partition = TopicPartition::new(METADATA_TOPIC, 0);
     let dir = settings.metadata_dir.join(topic_partition.dir_name());
     disk.create_dir_all(&dir).map_err(|error| io_error("create", &dir, error))?;
-    // Its own name must be durable before anything in it is called so.
+    // The directory's entry must be durable before any file in it counts as durable.
     disk.sync_dir(&settings.metadata_dir).map_err(|error| io_error("sync", &settings.metadata_dir, error))?;
     let files = Files::new(disk.clone(), dir.clone());
     files.remove_leftovers()?;
-    // Age and size of snapshots decide what goes; segments go only below the log start.
+    // Snapshot retention drives deletion: segments are deleted only below the log start offset.
     let (broker, default) = (settings.controller.configs.broker_config().ok(), LogConfig::default());
     let config = LogConfig {
         segment_bytes: broker
@@ -573,7 +586,7 @@ fn open_log(disk: &Arc<dyn Disk>, settings: &NodeSettings, now: Now) -> Result<(
         topic_id: Some(TopicId::METADATA),
         config: Arc::new(config),
     };
-    // Nothing says how the metadata log was left: it is small, so it is always looked at.
+    // The metadata log has no clean shutdown marker. It is small, so it is always recovered.
     let recovery = Recovery { clean: false, ..Recovery::NEW };
     Ok((Log::open(spec, recovery, now)?, files))
 }
@@ -585,7 +598,7 @@ fn open_quorum(
     loaded: &load::Loaded,
     now: Now,
 ) -> Result<Quorum, Error> {
-    // No two replicas have the same directory, and no two lives of one begin at the same time.
+    // The directory id differs between replicas, and the time between restarts.
     let seed = settings.directory_id.0.as_u128() as u64 ^ now.wall.0 as u64 ^ now.mono.0;
     let local = Voter {
         key: ReplicaKey::new(settings.node_id, settings.directory_id),

@@ -1,4 +1,4 @@
-//! What the metadata log says, with a transaction that may still be open.
+//! The replicated metadata state: the image, and any open metadata transaction.
 //!
 //! Records between `BeginTransaction` and `EndTransaction` are replayed at once, so that the controller sees them, but are
 //! published only at the end; `AbortTransaction` undoes them (KIP-868).
@@ -12,44 +12,44 @@ use protocol::metadata_record::MetadataRecord;
 
 use crate::image::{Image, ReplayError};
 
-/// The hard state of the controller. Cloning is O(1).
+/// The controller's replicated state. Cloning is O(1).
 #[derive(Clone, Debug, PartialEq)]
 pub struct State {
     image: Image,
-    /// The image at the begin of the open transaction, and that record's offset.
+    /// The image before the open transaction, and the offset of its `BeginTransactionRecord`.
     transaction: Option<(Arc<Image>, Offset)>,
-    /// Where each broker's last registration stands. A broker has caught up with itself once it has seen that offset.
+    /// The offset of each broker's last registration. A broker is caught up once it has replayed that offset.
     registrations: OrdMap<NodeId, Offset>,
 }
 
 impl State {
-    /// A state that starts with this image.
+    /// Returns a state that starts with this image.
     pub fn new(image: Image) -> Self {
         Self { image, transaction: None, registrations: OrdMap::new() }
     }
 
-    /// The image with everything replayed, an open transaction included: what decisions look at.
+    /// Returns the latest image, including an open transaction. The controller decides against it.
     pub fn image(&self) -> &Image {
         &self.image
     }
 
-    /// The image that may be shown: without an open transaction.
+    /// Returns the image to publish, which excludes an open transaction.
     pub fn published(&self) -> &Image {
         self.transaction.as_ref().map_or(&self.image, |(before, _)| before)
     }
 
-    /// Where the open metadata transaction begins.
+    /// Returns the start offset of the open metadata transaction.
     pub fn open_transaction(&self) -> Option<Offset> {
         self.transaction.as_ref().map(|(_, offset)| *offset)
     }
 
-    /// Where the broker's registration stands in the log; its epoch when it was loaded from a snapshot.
+    /// Returns the offset of the broker's registration, or its broker epoch if that offset is not recorded.
     pub fn registration_offset(&self, broker: NodeId) -> Option<Offset> {
         let known = self.registrations.get(&broker).copied();
         known.or_else(|| self.image.broker(broker).map(|broker| Offset(broker.epoch.0)))
     }
 
-    /// The level of `kraft.version` is a control record of the quorum, so the node says it.
+    /// Sets `kraft.version`, which comes from a Raft control record and not from a metadata record.
     pub fn set_kraft_version(&mut self, level: i16) {
         self.image.kraft_version = level;
     }

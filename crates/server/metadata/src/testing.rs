@@ -1,4 +1,4 @@
-//! A controller node on a disk in memory, for tests: formatted, driven call by call, crashed and opened again.
+//! A test harness: a controller on an in-memory disk, which can be stepped, crashed and reopened.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -38,7 +38,7 @@ impl Random for Counting {
     }
 }
 
-/// A node, its disk, and what came out of it.
+/// A metadata replica, its disk, and its recorded effects.
 pub(crate) struct Harness {
     pub(crate) disk: MemoryDisk,
     pub(crate) settings: NodeSettings,
@@ -47,7 +47,7 @@ pub(crate) struct Harness {
     pub(crate) published: Vec<(Arc<Image>, Delta)>,
     pub(crate) replies: Vec<(u64, Result<ControllerReply, ErrorCode>)>,
     next_id: u64,
-    /// Sync jobs are run as soon as they are handed out.
+    /// Whether fsync jobs are run. Otherwise they are dropped.
     pub(crate) sync: bool,
 }
 
@@ -92,7 +92,7 @@ impl Harness {
         self.node.as_mut().expect("it was opened")
     }
 
-    /// Runs until nothing is left to do, or only an unwanted sync.
+    /// Runs until the replica is idle, or waits for a dropped fsync.
     pub(crate) fn run(&mut self) {
         self.try_run().expect("the disk is well");
     }
@@ -118,7 +118,7 @@ impl Harness {
         }
     }
 
-    /// Submits and runs; the number the answer comes with.
+    /// Submits a request and runs. Returns the request id.
     pub(crate) fn submit(&mut self, request: ControllerRequest) -> u64 {
         let id = self.next_id;
         self.next_id += 1;
@@ -127,7 +127,7 @@ impl Harness {
         id
     }
 
-    /// Submits, runs, and gives the answer, which must be there.
+    /// Submits a request, runs, and returns the response.
     pub(crate) fn call(&mut self, verb: ControllerVerb) -> ControllerReply {
         self.call_as(ControllerRequest::internal(verb))
     }
@@ -144,7 +144,7 @@ impl Harness {
         self.call(ControllerVerb::RegisterBroker(request))
     }
 
-    /// A heartbeat of a broker that has read everything published and wants to serve.
+    /// Sends a heartbeat from a broker that is caught up and wants to be unfenced.
     pub(crate) fn heartbeat(&mut self, broker: i32) -> ControllerReply {
         let image = self.image();
         let request = BrokerHeartbeatRequest {
@@ -200,7 +200,7 @@ pub(crate) fn endpoints() -> Vec<Endpoint> {
     vec![Endpoint { name: "CONTROLLER".to_owned(), host: "127.0.0.1".to_owned(), port: 9093 }]
 }
 
-/// Formats an empty directory; gives its id.
+/// Formats an empty directory. Returns its directory id.
 pub(crate) fn format(disk: &Arc<dyn Disk>, dir: &Path, now: Now) -> base::ids::DirectoryId {
     let mut dirs = [LogDir::open(disk.clone(), dir).expect("a directory")];
     let format = EmptyFormat {
@@ -214,7 +214,7 @@ pub(crate) fn format(disk: &Arc<dyn Disk>, dir: &Path, now: Now) -> base::ids::D
     dirs[0].meta().and_then(|meta| meta.directory_id).expect("formatted")
 }
 
-/// A registration as a broker of this kind sends it.
+/// Returns a registration request with this build's features.
 pub(crate) fn registration(broker: i32, incarnation: u128) -> BrokerRegistrationRequest {
     BrokerRegistrationRequest {
         broker_id: broker,

@@ -1,4 +1,5 @@
-//! Plays: what is asked, what is written, what is published and answered, in files that a person can read.
+//! Golden-file tests of the controller. Each transcript lists requests, and the records, images and responses
+//! that they produce.
 //!
 //! ```text
 //! > create orders:3:1 audit:1:1:cleanup.policy=compact
@@ -6,9 +7,9 @@
 //!   publish 13 +orders +audit
 //!   CreateTopics {"topics":[…]}
 //! ```
-//! A line that starts with `>` is a step, all others down to the next are what it leads to, `#` starts a comment.
-//! `UPDATE_TRANSCRIPTS=1 cargo test -p metadata transcripts` writes what happens into the files, to be read before it is
-//! committed.
+//! A line that starts with `>` is a step, the lines below it are its expected output, and `#` starts a
+//! comment. `UPDATE_TRANSCRIPTS=1 cargo test -p metadata transcripts` rewrites the files; review the diff
+//! before committing it.
 
 #![expect(clippy::disallowed_methods, reason = "transcripts are files of the source tree")]
 
@@ -47,7 +48,7 @@ use crate::testing::{Harness, registration};
 
 struct Play {
     harness: Harness,
-    /// What was shown of the log.
+    /// The offset up to which the log has been printed.
     shown: Offset,
 }
 
@@ -235,7 +236,7 @@ impl Play {
         }
     }
 
-    /// `topic:partition=ids`: its leader wants these in the ISR.
+    /// `topic:partition=ids`: the partition's leader requests this ISR.
     fn in_sync(&mut self, words: &Words<'_>) -> AlterPartitionRequest {
         let image = self.harness.image();
         let (name, index, ids) = place(words.first());
@@ -257,7 +258,7 @@ impl Play {
         AlterPartitionRequest { broker_id: leader.id.0, broker_epoch: leader.epoch.0, topics: vec![topic] }
     }
 
-    /// Shows what was written since the last step, and what was published.
+    /// Prints the records written and the images published since the last step.
     fn show(&mut self, out: &mut String) {
         for (offset, record, version) in self.new_records() {
             let _ = writeln!(out, "  {offset} {}", describe_record(&record, version));
@@ -462,7 +463,7 @@ fn describe_record(record: &MetadataRecord, version: i16) -> String {
     format!("{name} v{version} {}", without_features(json))
 }
 
-/// The feature ranges of registrations are the same everywhere.
+/// Removes features and endpoints, which are the same in every registration.
 fn without_features(mut json: Value) -> Value {
     if let Some(fields) = json.as_object_mut() {
         fields.remove("features");

@@ -1,6 +1,6 @@
-//! Which version of each record may be written, from the finalized level of `metadata.version` alone.
+//! Selects the version in which each metadata record is written, from the finalized `metadata.version`.
 //!
-//! The one place where a level decides on a record's form. Reading never asks: a record carries its own version.
+//! Reading does not depend on the level, because each record carries its version.
 
 use protocol::metadata_record::MetadataRecord;
 
@@ -14,7 +14,7 @@ pub mod level {
     pub const DIRECTORY_ASSIGNMENT: i16 = 17;
     /// Eligible leader replicas (4.0-IV1).
     pub const ELIGIBLE_LEADER_REPLICAS: i16 = 23;
-    /// From here on new clusters have them (4.1-IV0).
+    /// Eligible leader replicas are enabled by default in new clusters (4.1-IV0).
     pub const ELIGIBLE_LEADER_REPLICAS_BY_DEFAULT: i16 = 26;
     /// Cordoned log directories (4.3-IV0), the newest of Kafka 4.3.
     pub const CORDONED_LOG_DIRS: i16 = 30;
@@ -24,20 +24,20 @@ pub mod level {
     pub const SCRAM: i16 = 11;
     /// 3.6-IV2: delegation tokens.
     pub const DELEGATION_TOKENS: i16 = 14;
-    /// What a new cluster begins with.
+    /// The default for a new cluster.
     pub const LATEST: i16 = CORDONED_LOG_DIRS;
 
-    /// The levels at which records changed in a way that the level before does not know.
+    /// The levels that changed the record formats incompatibly.
     const CHANGED: [i16; 7] =
         [8, 11, METADATA_TRANSACTIONS, 14, DIRECTORY_ASSIGNMENT, ELIGIBLE_LEADER_REPLICAS, CORDONED_LOG_DIRS];
 
-    /// Whether a log of level `high` may hold records that level `low` does not know.
+    /// Returns whether a log at level `high` may hold records that level `low` cannot read.
     pub fn changes_records(low: i16, high: i16) -> bool {
         CHANGED.iter().any(|level| low < *level && *level <= high)
     }
 }
 
-/// The version to write the record in at this level of `metadata.version`.
+/// Returns the version in which to write `record` at `metadata_version`.
 pub fn record_version(record: &MetadataRecord, metadata_version: i16) -> i16 {
     let at_least = |level: i16| metadata_version >= level;
     match record {

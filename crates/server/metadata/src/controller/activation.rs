@@ -1,7 +1,9 @@
-//! What a controller writes first in its epoch.
+//! The records that a controller writes when it becomes active.
 //!
-//! In an empty log the bootstrap records, as one metadata transaction, so that a half-written bootstrap is never taken
-//! for a cluster; with ELR also a `min.insync.replicas` that all brokers share (KIP-966). In a log whose last controller left a transaction open, its end.
+//! If the previous controller left a metadata transaction open, it is aborted. An empty log gets the
+//! bootstrap records, in one transaction if the `metadata.version` has them, so that a partial bootstrap
+//! never takes effect (tested by `an_interrupted_bootstrap_is_aborted_and_repeated`). With ELR they include a
+//! cluster-wide `min.insync.replicas` (KIP-966).
 
 use protocol::metadata_record::MetadataRecord;
 use protocol::records::abort_transaction_record::AbortTransactionRecord;
@@ -15,7 +17,7 @@ use crate::image::{METADATA_VERSION, ResourceType};
 use crate::state::State;
 use crate::version::level;
 
-/// The records, for the state that the whole log gives.
+/// Returns the activation records. `state` is the state at the log end offset.
 pub(crate) fn records(
     state: &State,
     bootstrap: &[MetadataRecord],
@@ -49,7 +51,7 @@ pub(crate) fn records(
     records
 }
 
-/// The level of a feature that the bootstrap records finalize; 0 if none.
+/// Returns the level at which the bootstrap records finalize `feature`, or 0.
 pub(crate) fn bootstrap_level(bootstrap: &[MetadataRecord], feature: &str) -> i16 {
     let level = |record: &MetadataRecord| match record {
         MetadataRecord::FeatureLevel(record) if record.name == feature => Some(record.feature_level),
@@ -66,7 +68,7 @@ mod tests {
     use super::*;
     use crate::image::{Image, feature_level};
 
-    /// What a controller writes after these records were found in the log, by the names of their types.
+    /// Checks the types of the activation records for a log that holds `found`.
     fn check(found: &[MetadataRecord], metadata_version: i16, expect: &[&str]) {
         check_bootstrap(found, &[feature_level(METADATA_VERSION, metadata_version)], expect);
     }

@@ -1,12 +1,12 @@
-//! Broker registration (62), heartbeats (63), and fencing.
+//! Broker registration (62), heartbeats (63), unregistration (64) and fencing.
 //!
 //! ```text
-//!  registered, FENCED ──caught up──► UNFENCED ──wants to stop──► CONTROLLED_SHUTDOWN ──leads nothing──► may stop, FENCED
-//!          ▲                            │
-//!          └── silent for too long, or a new incarnation ◄┘
+//!  register ─► FENCED ──caught up──► UNFENCED ──wants shutdown──► CONTROLLED_SHUTDOWN ──leads nothing──► FENCED
+//!                ▲                      │
+//!                └──────────────────────┘ session expired, or a new incarnation registered
 //! ```
-//! State and epoch are in the log; when a broker was last heard, and how far it has read, are not: after an election every
-//! broker gets a whole session to be heard again.
+//! A broker's state and epoch are in the metadata log. Its session and metadata offset are not, so after a
+//! controller failover every broker gets a full session timeout.
 
 use std::collections::BTreeSet;
 
@@ -29,7 +29,7 @@ use crate::image::{Broker, Image, METADATA_VERSION, SupportedVersions};
 use crate::state::State;
 use crate::version::level;
 
-/// What decisions on brokers look at.
+/// The context for handling broker requests.
 pub(crate) struct Brokers<'a> {
     pub(crate) state: &'a State,
     /// The offset that the first record will get.
@@ -37,13 +37,13 @@ pub(crate) struct Brokers<'a> {
     pub(crate) defaults: Defaults,
 }
 
-/// What a heartbeat leads to.
+/// The result of a heartbeat.
 pub(crate) struct Heartbeat {
     pub(crate) records: Vec<MetadataRecord>,
     pub(crate) response: BrokerHeartbeatResponse,
 }
 
-/// What a broker is, or is to be.
+/// A broker's current or next lifecycle state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum BrokerState {
     Fenced,
@@ -57,7 +57,7 @@ impl Brokers<'_> {
         self.state.image()
     }
 
-    /// Registers a broker; gives the records and its epoch.
+    /// Registers a broker. Returns the records and its broker epoch.
     pub(crate) fn register(
         &self,
         request: &BrokerRegistrationRequest,
@@ -190,7 +190,7 @@ impl Brokers<'_> {
         }
     }
 
-    /// The broker, if the epoch is that of its present incarnation.
+    /// Returns the broker's registration, or STALE_BROKER_EPOCH unless `epoch` is its current epoch.
     pub(crate) fn check_epoch(&self, id: NodeId, epoch: BrokerEpoch) -> Result<&Broker, Refusal> {
         let stale = |message: String| Refusal::new(ErrorCode::STALE_BROKER_EPOCH, message);
         let broker = self.image().broker(id);
@@ -205,7 +205,7 @@ impl Brokers<'_> {
         Ok(broker)
     }
 
-    /// Decides on a heartbeat.
+    /// Handles a heartbeat.
     pub(crate) fn heartbeat(
         &self,
         request: &BrokerHeartbeatRequest,
@@ -249,12 +249,12 @@ impl Brokers<'_> {
             BrokerState::Fenced if request.want_shut_down => BrokerState::ShutdownNow,
             BrokerState::Fenced if !request.want_fence && is_caught_up => BrokerState::Unfenced,
             BrokerState::Fenced => BrokerState::Fenced,
-            // Its process is gone: nobody need see that first.
+            // Both flags mean that the process has exited, so there is no controlled shutdown to wait for.
             _ if request.want_fence && request.want_shut_down => BrokerState::ShutdownNow,
             BrokerState::Unfenced if request.want_fence => BrokerState::Fenced,
             BrokerState::Unfenced if request.want_shut_down => BrokerState::ControlledShutdown,
             BrokerState::Unfenced => BrokerState::Unfenced,
-            // The others must know of the new leaders before this broker stops to answer.
+            // The other brokers must learn the new leaders before this one stops serving.
             _ if leads_any(self.image(), broker.id) => BrokerState::ControlledShutdown,
             _ if sessions.others_have_seen_shutdown(broker.id) => BrokerState::ShutdownNow,
             _ => BrokerState::ControlledShutdown,
@@ -284,7 +284,7 @@ impl Brokers<'_> {
         }
     }
 
-    /// The records that fence a broker: it leads nothing and is in no ISR that has others.
+    /// Returns the records that fence a broker, and remove it as a leader and from the ISRs.
     pub(crate) fn fence(&self, broker: &Broker) -> Vec<MetadataRecord> {
         let mut records = elect(self.image(), Change::leaving(broker.id), self.defaults);
         let change = BrokerRegistrationChangeRecord { fenced: 1, ..self.change_of(broker) };
@@ -292,7 +292,7 @@ impl Brokers<'_> {
         records
     }
 
-    /// Forgets a broker that is gone for good: it leads nothing, and is in no ISR that has others.
+    /// Unregisters a broker, and removes it as a leader and from the ISRs.
     pub(crate) fn unregister(
         &self,
         request: &UnregisterBrokerRequest,

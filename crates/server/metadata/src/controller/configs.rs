@@ -1,8 +1,8 @@
 //! IncrementalAlterConfigs (44) and AlterConfigs (33).
 //!
-//! Every resource is altered whole or not at all, and each on its own; what is altered is written as one batch. A config
-//! of a broker is written again even when its value stays: that is how a broker is told to read a file again.
-//! What only a running broker knows of its own configs was checked there before.
+//! Each resource is altered atomically and independently of the others, and all changes go into one batch. A
+//! broker config is written even if its value is unchanged, which makes the broker reload a file such as a
+//! keystore. Checks that need a running broker are done by the broker before it forwards the request.
 
 pub(super) mod check;
 
@@ -27,10 +27,10 @@ use crate::features::ELIGIBLE_LEADER_REPLICAS;
 use crate::image::{ConfigOverrides, Image, METADATA_VERSION, Resource, ResourceType};
 use crate::version::level;
 
-/// The most that a refusal can say; a longer one cannot be sent, and Kafka then answers with an unknown error.
+/// The longest error message that can be encoded. For a longer one, Kafka responds with UNKNOWN_SERVER_ERROR.
 const MESSAGE_LENGTH_MAX: usize = i16::MAX as usize;
 
-/// What is decided on, and with what.
+/// The context for altering configs.
 pub(crate) struct AlterConfigs<'a> {
     pub(crate) image: &'a Image,
     pub(crate) settings: &'a ControllerSettings,
@@ -38,7 +38,7 @@ pub(crate) struct AlterConfigs<'a> {
     pub(crate) access: &'a dyn super::Access,
 }
 
-/// How one config changes, with Kafka's numbers.
+/// An IncrementalAlterConfigs operation, with Kafka's codes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Operation {
     Set = 0,
@@ -47,11 +47,11 @@ enum Operation {
     Subtract = 3,
 }
 
-/// The new text of each config that is written; nothing: it is deleted.
+/// The new value of each changed config; `None` deletes it.
 type Changes<'a> = BTreeMap<&'a str, Option<String>>;
 
 impl AlterConfigs<'_> {
-    /// The records and the answer to an IncrementalAlterConfigs.
+    /// Handles IncrementalAlterConfigs. Returns the records and the response.
     pub(crate) fn incremental(
         &self,
         request: &IncrementalAlterConfigsRequest,
@@ -82,7 +82,7 @@ impl AlterConfigs<'_> {
         (records, response)
     }
 
-    /// The records and the answer to an AlterConfigs.
+    /// Handles AlterConfigs. Returns the records and the response.
     pub(crate) fn replace(
         &self,
         request: &AlterConfigsRequest,
@@ -107,7 +107,7 @@ impl AlterConfigs<'_> {
         (records, response)
     }
 
-    /// What is written, and what is said of each resource.
+    /// Returns the records to write, and the error code and message of each resource.
     fn finish(
         &self,
         validate_only: bool,
@@ -154,7 +154,7 @@ impl AlterConfigs<'_> {
         self.write(&resource, &current, changes, &dropped, records)
     }
 
-    /// Checks what the resource would have then, and writes the difference.
+    /// Validates the resource's resulting configs, and adds records for those that change.
     fn write(
         &self,
         resource: &Resource,
@@ -204,7 +204,7 @@ impl AlterConfigs<'_> {
         Ok(())
     }
 
-    /// With ELR every broker must mean the same by it.
+    /// With ELR, `min.insync.replicas` must be set cluster-wide and must not be overridden per broker.
     fn check_min_insync_replicas(
         &self,
         resource: &Resource,
@@ -228,7 +228,7 @@ impl AlterConfigs<'_> {
         self.image.feature(ELIGIBLE_LEADER_REPLICAS) > 0
     }
 
-    /// Who was eligible under another minimum is not any more.
+    /// Adds a `ClearElrRecord` for each change of `min.insync.replicas`, which invalidates the ELR.
     fn with_cleared_elr(&self, mut records: Vec<MetadataRecord>) -> Vec<MetadataRecord> {
         if !self.has_elr() {
             return records;
@@ -257,7 +257,7 @@ impl Operation {
             .find(|operation| *operation as i8 == number)
     }
 
-    /// The new text of a config that has `old`; nothing: it is deleted.
+    /// Returns the config's new value, given its `old` one. `None` deletes it.
     fn apply(
         self,
         kind: ResourceType,
@@ -289,14 +289,14 @@ impl Operation {
     }
 }
 
-/// The entries of a list as Java splits it: empty ones at the end are none.
+/// Splits a list as Java's `String.split` does: trailing empty entries are dropped.
 fn split(list: &str) -> impl Iterator<Item = &str> {
     let kept = list.trim_end_matches(',');
     let kept = if kept.is_empty() && !list.is_empty() { None } else { Some(kept) };
     kept.into_iter().flat_map(|kept| kept.split(','))
 }
 
-/// The definition of a config that is a list.
+/// Returns the definition of a config if its type is LIST.
 fn splittable(kind: ResourceType, name: &str) -> Option<&'static Definition> {
     let table: &Table = match kind {
         ResourceType::Topic => &TOPIC,
@@ -322,7 +322,7 @@ fn unknown() -> Refusal {
     Refusal { code: ErrorCode::UNKNOWN_SERVER_ERROR, message: None }
 }
 
-/// An answer that no response can carry stands for all of them, and then nothing is written.
+/// If any error message is too long to encode, fails every resource and drops all records.
 fn clear_what_cannot_be_said(answers: &mut [Result<(), Refusal>], records: &mut Vec<MetadataRecord>) {
     let too_long = |answer: &Result<(), Refusal>| {
         let message = answer.as_ref().err().and_then(|refusal| refusal.message.as_ref());

@@ -1,4 +1,4 @@
-//! ControllerRegistration (70): where controllers are reached and what they support (KIP-919).
+//! ControllerRegistration (70): records each controller's endpoints and supported features (KIP-919).
 
 use base::error_code::ErrorCode;
 use machine::{Decision, View};
@@ -14,7 +14,7 @@ use crate::image::METADATA_VERSION;
 use crate::state::State;
 use crate::version::level;
 
-/// Decides on a registration.
+/// Handles a ControllerRegistration request.
 pub(crate) fn register(
     view: &View<'_, State>,
     request: &ControllerRegistrationRequest,

@@ -47,7 +47,7 @@ pub fn owner(request: &CreateDelegationTokenRequest, requester: &Principal) -> P
     }
 }
 
-/// Whether a principal owns, requested or may renew a token.
+/// Returns whether a principal owns, requested or may renew a token.
 pub fn is_held_by(token: &DelegationTokenRecord, principal: &str) -> bool {
     token.renewers.iter().chain([&token.owner, &token.requester]).any(|holder| holder == principal)
 }

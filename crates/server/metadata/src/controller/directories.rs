@@ -1,7 +1,8 @@
-//! AssignReplicasToDirs (73): a broker says in which of its directories its replicas lie (KIP-858).
+//! AssignReplicasToDirs (73): a broker reports the log directory of its replicas (KIP-858).
 //!
-//! The controller leaves the directory of a new replica open when the broker has several; the broker chooses, and tells it
-//! here, as it does when it has moved a replica. A replica in a directory that is not online does not count.
+//! If a broker has several directories, the controller leaves a new replica unassigned. The broker chooses a
+//! directory and reports it here, and again after moving the replica. A replica in an offline directory is
+//! not eligible for the ISR or a clean election.
 
 use base::error_code::ErrorCode;
 use base::ids::{BrokerEpoch, DirectoryId, NodeId, PartitionIndex, TopicId};
@@ -17,10 +18,10 @@ use crate::image::METADATA_VERSION;
 use crate::version::level;
 
 impl Brokers<'_> {
-    /// Decides where the replicas are.
+    /// Handles AssignReplicasToDirs. Returns the records and the response.
     ///
     /// # Errors
-    /// The broker's epoch is not the present one, or the cluster's metadata has no directories yet: nothing is done.
+    /// The broker epoch is stale, or the `metadata.version` does not support directory assignment.
     pub(crate) fn assign_replicas(
         &self,
         request: &AssignReplicasToDirsRequest,
@@ -77,7 +78,7 @@ impl Brokers<'_> {
         if !partition.replicas.contains(&broker) {
             return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
         }
-        // A running replica may resign only while enough others are in sync.
+        // A running replica may leave the ISR only while enough others remain in it.
         let needed = match directory {
             DirectoryId::FULL => min_insync_replicas(image, topic, self.defaults),
             DirectoryId::LOST => usize::from(partition.leader == broker),

@@ -1,6 +1,7 @@
-//! ElectLeaders (43): partitions go back to the first replica of their assignment, or get a leader that may have lost records.
+//! ElectLeaders (43): preferred and unclean leader elections.
 //!
-//! The same is done from time to time for all partitions that another replica leads (`auto.leader.rebalance.enable`).
+//! Both also run periodically: preferred elections with `auto.leader.rebalance.enable`, and unclean ones for
+//! topics with `unclean.leader.election.enable`.
 
 use base::error_code::ErrorCode;
 use base::ids::{NodeId, PartitionIndex};
@@ -15,7 +16,7 @@ use super::election::{Defaults, Target, Wish, change, may_elect_uncleanly};
 use super::topics::{RECORDS_PER_REQUEST_MAX, too_many_records};
 use crate::image::{Image, Topic};
 
-/// Decides on each partition; without any named, on all.
+/// Runs the election for each listed partition, or for all partitions if the list is null.
 pub(crate) fn elect_leaders(
     image: &Image,
     request: &ElectLeadersRequest,
@@ -45,7 +46,7 @@ pub(crate) fn elect_leaders(
         None => {
             let mut result = |topic: &Topic| {
                 let partitions = topic.partitions.keys().map(|index| elect_one(&topic.name, index.0));
-                // Of those that have their leader nobody wants to hear.
+                // When electing all partitions, omit those that need no election.
                 let told = partitions.filter(|result| result.error_code != ErrorCode::ELECTION_NOT_NEEDED);
                 ReplicaElectionResult { topic: topic.name.to_string(), partition_result: told.collect() }
             };
@@ -58,7 +59,7 @@ pub(crate) fn elect_leaders(
     (records, ElectLeadersResponse { replica_election_results: results, ..Default::default() })
 }
 
-/// The same refusal for the request and for each partition that it names.
+/// Returns a response with `refusal` at the top level and for each listed partition.
 pub fn refusal(request: &ElectLeadersRequest, refusal: &Refusal) -> ElectLeadersResponse {
     let of_partition = |index: &i32| PartitionResult {
         partition_id: *index,
@@ -76,7 +77,7 @@ pub fn refusal(request: &ElectLeadersRequest, refusal: &Refusal) -> ElectLeaders
     }
 }
 
-/// Gives partitions back to their preferred leaders, as many as fit into one batch.
+/// Elects the preferred leader of partitions that have another one, as many as fit into one batch.
 pub(crate) fn balance(image: &Image, defaults: Defaults) -> Vec<MetadataRecord> {
     let of_topic = |topic: &Topic| {
         let away = topic.partitions.iter().filter(|(_, partition)| {

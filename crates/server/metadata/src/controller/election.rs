@@ -1,17 +1,24 @@
-//! What becomes of a partition: who leads it when a broker comes, goes or loses a directory, when its leader or an operator
-//! asks for another ISR, another leader or other replicas.
+//! Partition leader election and ISR changes, like Kafka's `PartitionChangeBuilder`. It runs when a broker is
+//! fenced, is unfenced or loses a directory, and for AlterPartition, ElectLeaders and reassignments.
 //!
 //! ```text
-//!  target: replicas, ISR ─► a reassignment that is done ends ─► eligible replicas ─► leader ─► the record, if anything changes
+//!  target replicas and ISR ─► complete the reassignment ─► ELR ─► leader ─► PartitionChangeRecord, if changed
 //! ```
-//! The leader stays while it can. Otherwise the first replica of the assignment that is in the ISR (or among the eligible
-//! leader replicas, when the ISR is empty) and can lead takes over; failing that the last leader, if nobody else may have
-//! more; failing that any replica, where the topic allows unclean elections; failing that nobody.
+//! The leader is the first of these that is active and online:
+//! 1. the preferred replica, in a preferred election, if it is in the ISR;
+//! 2. the current leader, if it is in the ISR;
+//! 3. the first replica of the assignment that is in the ISR, or in the ELR if the ISR is empty;
+//! 4. the last known leader, if ISR and ELR are both empty (an unclean election);
+//! 5. any replica, if unclean elections are allowed.
 //!
-//! Without ELR (KIP-966) the ISR is never emptied: its last member is the only one that has everything. With it, whoever
-//! leaves an ISR below `min.insync.replicas` stays eligible, unless it was not stopped cleanly and may have lost records.
+//! Without ELR (KIP-966) the ISR is never emptied, because its last member is the only replica known to have
+//! every committed record. Tested by
+//! `elections_prefer_the_isr_then_the_elr_then_unclean_if_enabled`. With ELR, a replica whose removal leaves the ISR below `min.insync.replicas`
+//! joins the ELR, unless it shut down uncleanly and may have lost records. Tested by
+//! `with_elr_the_last_member_of_an_isr_stays_eligible_unless_it_may_have_lost_records`.
 //!
-//! A replica in [`DirectoryId::LOST`] is known to lack records. It is never eligible, and the last choice of an unclean election.
+//! A replica in [`DirectoryId::LOST`] is known to lack records. It never joins the ELR, and is the last
+//! choice in an unclean election.
 
 use base::ids::{DirectoryId, NodeId, PartitionIndex, TopicId};
 use base::uuid::Uuid;
@@ -25,9 +32,9 @@ use crate::version::level;
 
 /// The config that allows elections outside of the ISR.
 pub(crate) const UNCLEAN_LEADER_ELECTION: &str = "unclean.leader.election.enable";
-/// The config whose change makes every eligible leader replica doubtful (KIP-966).
+/// The config whose change invalidates the ELR (KIP-966).
 pub(crate) const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
-/// What topics mean that say nothing of their own: the node's settings.
+/// The node's defaults, for topics with no topic-level or cluster-level override.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Defaults {
     /// `unclean.leader.election.enable`.
@@ -36,20 +43,20 @@ pub(crate) struct Defaults {
     pub(crate) min_insync_replicas: i32,
 }
 
-/// What changes in the cluster. At most one of the fields is set.
+/// A broker event that triggers elections. At most one field is set.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Change {
-    /// This broker cannot lead any more and leaves every ISR.
+    /// This broker is fenced or shutting down: it loses its leaderships and leaves the ISRs.
     pub(crate) leaving: Option<NodeId>,
-    /// The same of a broker that was not stopped cleanly: it is not eligible either.
+    /// Like `leaving`, for a broker that shut down uncleanly. It also leaves the ELRs.
     pub(crate) unclean: Option<NodeId>,
-    /// This broker can lead from now on.
+    /// This broker is unfenced, and may become a leader.
     pub(crate) joining: Option<NodeId>,
-    /// This broker's directory is lost.
+    /// This broker's log directory went offline.
     pub(crate) lost: Option<(NodeId, DirectoryId)>,
 }
 
-/// The records for all partitions that the change concerns.
+/// Returns the records for all partitions that `change` affects.
 pub(crate) fn elect(image: &Image, change: Change, defaults: Defaults) -> Vec<MetadataRecord> {
     let has_elr = image.feature(ELIGIBLE_LEADER_REPLICAS) > 0;
     let mut records = Vec::new();
@@ -66,8 +73,8 @@ pub(crate) fn elect(image: &Image, change: Change, defaults: Defaults) -> Vec<Me
     records
 }
 
-/// The record by which a replica lies in another directory of its broker; `None` if it lies there already. In one that is
-/// not online the replica is lost; out of one that was not, it may lead again.
+/// Returns the record that assigns a replica to another log directory, or `None` if it is already there. A
+/// replica assigned to an offline directory leaves the ISR; one moved out of it may be elected again.
 pub(crate) fn reassign_directory(
     image: &Image,
     topic: &Topic,
@@ -98,7 +105,7 @@ pub(crate) fn reassign_directory(
     Some(record)
 }
 
-/// The record by which a partition becomes what somebody asks for; `None` if it is that already.
+/// Returns the record that moves a partition to `target`, or `None` if nothing changes.
 pub(crate) fn change(
     image: &Image,
     topic: &Topic,
@@ -111,46 +118,46 @@ pub(crate) fn change(
     election.change(topic.id, index, topic.partition(index)?, target)
 }
 
-/// Whether the topic, or else the cluster, has records rather lost than out of reach.
+/// Returns the topic's effective `unclean.leader.election.enable`.
 pub(crate) fn may_elect_uncleanly(image: &Image, topic: &Topic, defaults: Defaults) -> bool {
     Election::of(image, topic, Change::default(), false, defaults).unclean
 }
 
-/// The topic's `min.insync.replicas`.
+/// Returns the topic's effective `min.insync.replicas`.
 pub(crate) fn min_insync_replicas(image: &Image, topic: &Topic, defaults: Defaults) -> usize {
     Election::of(image, topic, Change::default(), true, defaults).min_insync_replicas.unwrap_or(1)
 }
 
-/// What a partition is to be. Who leads follows from it.
+/// The target state of a partition. The leader is elected from it.
 #[derive(Clone, Debug)]
 pub(crate) struct Target {
-    /// The brokers that are to have a copy, the preferred leader first; those that a reassignment takes away last.
+    /// The replica assignment: the preferred leader first, and the replicas being removed last.
     pub(crate) replicas: Vec<NodeId>,
-    /// Those that a reassignment adds.
+    /// The replicas that a reassignment is adding.
     pub(crate) adding: Vec<NodeId>,
-    /// Those that it takes away.
+    /// The replicas that a reassignment is removing.
     pub(crate) removing: Vec<NodeId>,
-    /// Who has everything committed.
+    /// The in-sync replicas.
     pub(crate) isr: Vec<NodeId>,
     /// Whether the leader has recovered from an unclean election.
     pub(crate) recovery: LeaderRecoveryState,
-    /// Who is to lead.
+    /// The type of election to run.
     pub(crate) wish: Wish,
 }
 
-/// Who is to lead.
+/// The type of a leader election.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Wish {
-    /// Who leads already, while that is possible.
+    /// Keeps the current leader if possible.
     Same,
-    /// The first replica of the assignment.
+    /// Elects the first replica of the assignment if possible.
     Preferred,
-    /// Anybody who is alive, though records may be lost.
+    /// Allows any live replica, which may lose committed records.
     Anybody,
 }
 
 impl Target {
-    /// What it is.
+    /// Returns the partition's current state as a target.
     pub(crate) fn of(partition: &Partition) -> Self {
         Self {
             replicas: partition.replicas.clone(),
@@ -162,13 +169,14 @@ impl Target {
         }
     }
 
-    /// Whether replicas are on their way.
+    /// Returns whether a reassignment is in progress.
     pub(crate) fn is_reassigned(&self) -> bool {
         !self.adding.is_empty() || !self.removing.is_empty()
     }
 
-    /// Ends a reassignment once those that stay suffice: all that were added are in sync, and where there are to be fewer
-    /// replicas than before, all of them. Unlike in Kafka, `min_in_sync` of them must be, too: the copies that go are deleted.
+    /// Completes a reassignment once all added replicas are in the ISR or, if the replication factor shrinks,
+    /// all remaining ones. Unlike Kafka, it also requires `min_in_sync` remaining replicas in the ISR,
+    /// because the removed replicas are deleted.
     fn end_reassignment(&mut self, min_in_sync: usize) {
         if !self.is_reassigned() {
             return;
@@ -186,46 +194,46 @@ impl Target {
     }
 }
 
-/// Whether any partition is led by the broker.
+/// Returns whether the broker leads any partition.
 pub(crate) fn leads_any(image: &Image, broker: NodeId) -> bool {
     image.topics().any(|topic| topic.partitions.values().any(|partition| partition.leader == broker))
 }
 
-/// The elections of a topic's partitions.
+/// The context for elections in one topic.
 struct Election<'a> {
     image: &'a Image,
     change: Change,
     unclean: bool,
-    /// `min.insync.replicas`, where ELR is on.
+    /// The topic's `min.insync.replicas`, or `None` if ELR is disabled.
     min_insync_replicas: Option<usize>,
 }
 
-/// Who leads.
+/// The result of an election.
 enum Leader {
-    /// It has everything committed.
+    /// The leader has all committed records.
     Clean(NodeId),
-    /// It may lack some of it.
+    /// The leader may lack committed records.
     Unclean(NodeId),
     Nobody,
 }
 
 impl Change {
-    /// A broker that cannot lead any more.
+    /// Returns the event of a broker that is fenced or shutting down.
     pub(crate) fn leaving(broker: NodeId) -> Self {
         Self { leaving: Some(broker), ..Self::default() }
     }
 
-    /// A broker that comes back and was not stopped cleanly.
+    /// Returns the event of a broker that registers after an unclean shutdown.
     pub(crate) fn unclean(broker: NodeId) -> Self {
         Self { unclean: Some(broker), ..Self::default() }
     }
 
-    /// A broker that can lead from now on.
+    /// Returns the event of a broker that is unfenced.
     pub(crate) fn joining(broker: NodeId) -> Self {
         Self { joining: Some(broker), ..Self::default() }
     }
 
-    /// A directory that is lost.
+    /// Returns the event of a log directory going offline.
     pub(crate) fn lost(broker: NodeId, directory: DirectoryId) -> Self {
         Self { lost: Some((broker, directory)), ..Self::default() }
     }
@@ -242,14 +250,14 @@ impl Change {
         leaves || lacks || joins || loses
     }
 
-    /// The broker that leaves the ISR of a partition that the change concerns.
+    /// Returns the broker to remove from the ISR of the affected partitions.
     fn removed(self) -> Option<NodeId> {
         self.leaving.or(self.unclean).or(self.lost.map(|(broker, _)| broker))
     }
 }
 
 impl<'a> Election<'a> {
-    /// The topic's own configs, or those of all brokers, or what the node was started with.
+    /// Resolves each config from the topic, then the cluster-wide default, then the node's `defaults`.
     fn of(image: &'a Image, topic: &Topic, change: Change, has_elr: bool, defaults: Defaults) -> Self {
         let of_topic = image.config(&Resource::topic(topic.name.clone()));
         let of_all = image.config(&Resource::broker(""));
@@ -293,7 +301,7 @@ impl<'a> Election<'a> {
             Leader::Unclean(id) => (id, false),
             Leader::Nobody => (NodeId::NONE, true),
         };
-        // Who holds a replica that is taken away must not be heard any more: the epoch goes up with the leader's name.
+        // Removing a replica must fence it. Setting the leader, even to the same one, bumps the leader epoch.
         let is_one_less = partition.replicas.iter().any(|id| !replicas.contains(id));
         if id != partition.leader || is_one_less {
             record.leader = id.0;
@@ -302,7 +310,8 @@ impl<'a> Election<'a> {
         if recovery != partition.leader_recovery_state {
             record.leader_recovery_state = recovery.number();
         }
-        // Whoever else was eligible has all that is committed, too, unless this leader has not.
+        // A leader from outside the ISR becomes its only member. The rest of the ELR stays eligible only if
+        // the election was clean.
         let is_alone = id != NodeId::NONE && (!is_clean || !isr.contains(&id));
         if is_alone {
             elr.retain(|eligible| is_clean && *eligible != id);
@@ -331,7 +340,7 @@ impl<'a> Election<'a> {
         (record != nothing).then_some(record)
     }
 
-    /// Where the replicas lie: those that stay, where they are.
+    /// Returns the directory of each replica in the new assignment. Remaining replicas keep theirs.
     fn directories(&self, partition: &Partition, replicas: &[NodeId]) -> Option<Vec<Uuid>> {
         let directory =
             |id: &NodeId| partition.directory(*id).unwrap_or_else(|| default_directory(self.image, *id)).0;
@@ -339,7 +348,7 @@ impl<'a> Election<'a> {
         is_known.then(|| replicas.iter().map(directory).collect())
     }
 
-    /// The eligible leader replicas beside this ISR, and the last leader that is known.
+    /// Returns the new ELR and last known ELR for the new `isr`.
     fn eligible(&self, partition: &Partition, isr: &[NodeId]) -> (Vec<NodeId>, Vec<NodeId>) {
         let Some(min_insync_replicas) = self.min_insync_replicas else {
             return (partition.elr.clone(), partition.last_known_elr.clone());

@@ -1,6 +1,8 @@
-//! AlterPartition (56): a leader says which of its followers are in sync (KIP-497, KIP-903).
+//! AlterPartition (56): a partition's leader shrinks or expands the ISR (KIP-497, KIP-903).
 //!
-//! Invariant: a change counts only on what the leader knew when it asked: the epochs of the partition are compared first.
+//! Invariant: a change applies only if the request has the current leader epoch and partition epoch, so a
+//! stale leader cannot change the ISR. Tested by
+//! `alter_partition_requires_the_current_leader_and_partition_epochs`.
 
 use std::collections::BTreeSet;
 
@@ -15,11 +17,11 @@ use super::brokers::Brokers;
 use super::election::{Target, change};
 use crate::image::{LeaderRecoveryState, Partition};
 
-/// A record that leaves the leader as it is.
+/// The `leader` value of a `PartitionChangeRecord` that does not change the leader.
 const SAME_LEADER: i32 = -2;
 
 impl Brokers<'_> {
-    /// Decides on each partition.
+    /// Handles AlterPartition. Returns the records and the response.
     pub(crate) fn alter_partitions(
         &self,
         request: &AlterPartitionRequest,
@@ -81,7 +83,8 @@ impl Brokers<'_> {
         let told = record.clone().unwrap_or_default();
         let partition_epoch = partition.partition_epoch + i32::from(record.is_some());
         records.extend(record.map(MetadataRecord::PartitionChange));
-        // The end of a reassignment may take the leader away: the change is made, and this node is told that it leads no more.
+        // Completing a reassignment may remove the leader. The change applies, and the sender learns that it
+        // was replaced.
         if told.leader != SAME_LEADER && told.leader != leader.0 {
             return Err(ErrorCode::NEW_LEADER_ELECTED);
         }
@@ -97,7 +100,8 @@ impl Brokers<'_> {
         })
     }
 
-    /// The new ISR, if it is one of the partition's replicas, with its leader, and of brokers that are alive.
+    /// Returns the new ISR if it is a subset of the replicas, includes the leader, and has only active
+    /// brokers with matching broker epochs. New members must be in an online directory.
     fn checked_isr(
         &self,
         leader: NodeId,
@@ -130,7 +134,7 @@ impl Brokers<'_> {
 
 fn check_epochs(leader: NodeId, partition: &Partition, data: &PartitionData) -> Result<(), ErrorCode> {
     if data.leader_epoch > partition.leader_epoch.0 || data.partition_epoch > partition.partition_epoch {
-        // It was told by a later controller.
+        // The leader has seen newer metadata than this controller, so a newer controller must be active.
         return Err(ErrorCode::NOT_CONTROLLER);
     }
     if data.leader_epoch < partition.leader_epoch.0 {

@@ -1,6 +1,6 @@
-//! Which names a topic may have.
+//! Topic name validation.
 //!
-//! `.` and `_` become the same character in the names of metrics, so that two topics whose names differ only in them
+//! Metric names do not distinguish `.` from `_`, so two topic names that differ only in these characters
 //! collide.
 
 /// Kafka's limit for a topic's name, in UTF-16 code units.
@@ -9,13 +9,10 @@ const LENGTH_MAX: usize = 249;
 /// The topic of the metadata log itself.
 pub const CLUSTER_METADATA: &str = "__cluster_metadata";
 
-/// Checks a name.
+/// Validates a topic name.
 ///
 /// # Errors
-/// What is wrong with it, in Kafka's words.
-///
-/// # Errors
-/// The sentence.
+/// Kafka's error message for the invalid name.
 pub fn validate(name: &str) -> Result<(), String> {
     let length = name.encode_utf16().count();
     let legal = |character: char| character.is_ascii_alphanumeric() || matches!(character, '.' | '_' | '-');
@@ -36,7 +33,7 @@ pub fn validate(name: &str) -> Result<(), String> {
     Err(format!("Topic name is invalid: {reason}"))
 }
 
-/// What colliding names have in common; `None` for names that cannot collide.
+/// Returns the normalized form that colliding names share, or `None` for a name that cannot collide.
 pub(crate) fn collision_key(name: &str) -> Option<String> {
     name.contains(['.', '_']).then(|| name.replace('.', "_"))
 }

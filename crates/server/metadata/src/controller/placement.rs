@@ -1,9 +1,10 @@
-//! Which brokers get the replicas of new partitions.
+//! Rack-aware replica placement for new partitions, like Kafka's `StripedReplicaPlacer`.
 //!
-//! Racks are taken in turn, and within a rack its brokers in turn, so that neighbouring partitions start on different
-//! racks and the replicas of one partition lie on as many racks as there are. Fenced brokers come only when the others do
-//! not suffice. The first rack and the order inside racks are random. The followers of a leader shift each time it leads
-//! again, so that its partitions fail over to all other brokers.
+//! Racks are used round-robin, and so are the brokers in each rack. Consecutive partitions therefore start on
+//! different racks, and a partition's replicas span as many racks as possible. Within a rack, fenced brokers
+//! come last, and a fenced broker is never the preferred leader. The first rack and the first broker of each
+//! rack are random. A leader's followers shift each time it leads again, so that its partitions fail over to
+//! all other brokers.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -12,10 +13,10 @@ use base::ids::{DirectoryId, NodeId};
 use super::request::Random;
 use crate::image::{Broker, Image};
 
-/// The replicas of each new partition.
+/// Returns the replicas of each new partition.
 ///
 /// # Errors
-/// In Kafka's words, when the cluster cannot hold so many replicas.
+/// Kafka's error message, if the replication factor is invalid or too few brokers are usable.
 pub(crate) fn place(
     image: &Image,
     partition_count: usize,
@@ -29,10 +30,10 @@ pub(crate) fn place(
     Ok((0..partition_count).map(|_| racks.place(replication_factor as usize)).collect())
 }
 
-/// The same on these brokers, each with its rack, which are all alive.
+/// Places replicas on the given brokers and racks, treating all of them as unfenced.
 ///
 /// # Errors
-/// In Kafka's words, when there are too few of them.
+/// Kafka's error message, if there are too few brokers.
 pub fn spread(
     brokers: &[(NodeId, Option<String>)],
     partition_count: usize,
@@ -77,7 +78,7 @@ fn has_usable_directory(broker: &Broker) -> bool {
     broker.directories.is_empty() || broker.directories.iter().any(|directory| !cordoned.contains(directory))
 }
 
-/// The directory that a new replica gets: the broker chooses when it has several.
+/// Returns the directory of a new replica: the broker's only usable one, or `UNASSIGNED` to let it choose.
 pub(crate) fn default_directory(image: &Image, broker: NodeId) -> DirectoryId {
     let Some(broker) = image.broker(broker) else { return DirectoryId::UNASSIGNED };
     if broker.directories.is_empty() {
@@ -91,7 +92,7 @@ pub(crate) fn default_directory(image: &Image, broker: NodeId) -> DirectoryId {
     }
 }
 
-/// The brokers of every rack, in the order in which they are taken next.
+/// The round-robin state over racks and their brokers.
 struct Racks {
     racks: Vec<Rack>,
     /// The rack that the next partition starts with.
@@ -109,7 +110,7 @@ struct Rack {
 }
 
 impl Racks {
-    /// Brokers with their racks; whether they are fenced.
+    /// Takes each broker's id, its rack, and whether it is fenced.
     fn new<'a>(
         brokers: impl Iterator<Item = (NodeId, Option<&'a str>, bool)>,
         random: &mut dyn Random,
@@ -131,7 +132,8 @@ impl Racks {
         Self { racks, next, first_shift }
     }
 
-    /// The replicas of one partition. Each round takes one broker of every rack; unfenced ones lead and go first.
+    /// Returns the replicas of one partition. Each round takes one broker from every rack, unfenced ones
+    /// first.
     fn place(&mut self, count: usize) -> Vec<NodeId> {
         let racks = self.racks.len();
         let first = (0..racks).map(|step| (self.next + step) % racks);
@@ -160,7 +162,7 @@ impl Racks {
 }
 
 impl Rack {
-    /// The broker number `index` after `turn` rotations; fenced brokers come last.
+    /// Returns the broker at `index` after `turn` rotations. Fenced brokers come last.
     fn broker(&self, turn: usize, index: usize) -> Option<NodeId> {
         let (list, index) = match index.checked_sub(self.unfenced.len()) {
             None => (&self.unfenced, index),
@@ -177,7 +179,7 @@ fn rotate(list: &mut VecDeque<NodeId>, random: &mut dyn Random) {
     }
 }
 
-/// A number below `count`; no bits are drawn when there is only one.
+/// Returns a random number below `count`. It consumes no random bits if there is only one choice.
 fn below(count: usize, random: &mut dyn Random) -> usize {
     if count > 1 { (random.bits() % count as u128) as usize } else { 0 }
 }

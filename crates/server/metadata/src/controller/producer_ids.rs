@@ -1,4 +1,4 @@
-//! AllocateProducerIds (67): every broker takes producer ids in blocks, so that it can hand them out alone.
+//! AllocateProducerIds (67): gives a broker a block of producer ids, which it then assigns locally.
 
 use base::error_code::ErrorCode;
 use base::refusal::Refusal;
@@ -12,7 +12,7 @@ use crate::image::Image;
 /// How many ids a block has.
 const BLOCK_SIZE: i32 = 1000;
 
-/// The next block, for a broker whose epoch was checked.
+/// Allocates the next block. The caller has checked the broker epoch.
 pub(crate) fn allocate(
     image: &Image,
     request: &AllocateProducerIdsRequest,

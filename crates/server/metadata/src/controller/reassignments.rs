@@ -3,8 +3,8 @@
 //! ```text
 //!  [1 2 3] → [1 2 4]:  replicas [1 2 4 3], adding 4, removing 3 ─► 4 is in the ISR ─► replicas [1 2 4]
 //! ```
-//! The last step is taken by whatever changes the partition next, its leader's wish for another ISR as a rule: see
-//! [`super::election::Target`].
+//! A reassignment is completed by a later change to the partition, usually the AlterPartition that expands
+//! the ISR: see [`super::election::Target`].
 
 use std::collections::BTreeSet;
 
@@ -27,7 +27,7 @@ use super::election::{Defaults, Target, Wish, change, may_elect_uncleanly};
 use super::topics::{RECORDS_PER_REQUEST_MAX, check_assignment, too_many_records};
 use crate::image::{Image, Partition, Topic};
 
-/// Starts, changes or ends the reassignment of each partition.
+/// Starts, replaces or cancels the reassignment of each partition.
 pub(crate) fn alter(
     image: &Image,
     request: &AlterPartitionReassignmentsRequest,
@@ -49,7 +49,7 @@ pub(crate) fn alter(
         return (Vec::new(), refusal(request, &too_many_records()));
     }
     let response = AlterPartitionReassignmentsResponse {
-        // Kafka does not look at a request that names nothing.
+        // For an empty request, Kafka returns this field's default.
         allow_replication_factor_change: may_resize || request.topics.is_empty(),
         responses,
         error_message: Some(String::new()),
@@ -58,7 +58,7 @@ pub(crate) fn alter(
     (records, response)
 }
 
-/// Nothing of the request is done.
+/// Returns a response with `refusal` at the top level and for each listed partition.
 pub fn refusal(
     request: &AlterPartitionReassignmentsRequest,
     refusal: &Refusal,
@@ -103,7 +103,7 @@ fn alter_one(
     Ok(change(image, topic, index, target, defaults).map(MetadataRecord::PartitionChange))
 }
 
-/// To these replicas: those that go stay until the new ones have everything.
+/// Returns the target for a reassignment to `replicas`. Removed replicas stay until the new ones are in sync.
 fn move_to(
     image: &Image,
     partition: &Partition,
@@ -126,7 +126,7 @@ fn move_to(
     Ok(Target { replicas, adding, removing, ..Target::of(partition) })
 }
 
-/// Back to the replicas that it had.
+/// Returns the target that cancels a reassignment and restores the original replicas.
 fn back(
     image: &Image,
     topic: &Topic,
@@ -159,7 +159,7 @@ fn back(
     Ok(target)
 }
 
-/// What is on its way.
+/// Lists the reassignments in progress.
 pub(crate) fn list(
     image: &Image,
     request: &ListPartitionReassignmentsRequest,

@@ -1,4 +1,4 @@
-//! What the controller is asked and what it answers.
+//! The controller's requests, responses and settings.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -66,26 +66,26 @@ pub use security::Principal;
 
 use crate::image::{Image, Resource, SupportedVersions};
 
-/// One line for each verb: what it means, its name, and Kafka's api with its messages.
+/// Defines both enums from one entry per API: its doc comment, variant name, and Kafka messages.
 macro_rules! verbs {
     ($($(#[$about:meta])* $name:ident = $api:ident($request:ident => $response:ident),)*) => {
-        /// What is asked for: the bodies of Kafka's requests.
+        /// The body of a request that the controller handles.
         #[derive(Clone, Debug, PartialEq)]
         pub enum ControllerVerb {
             $($(#[$about])* $name($request),)*
         }
 
-        /// The answer to the verb of the same name.
+        /// The response to the [`ControllerVerb`] of the same name.
         #[derive(Clone, Debug, PartialEq)]
         pub enum ControllerReply {
             $($(#[$about])* $name($response),)*
         }
 
         impl ControllerVerb {
-            /// The verb of a request; gives back one that no controller decides on.
+            /// Converts a Kafka request.
             ///
             /// # Errors
-            /// The request.
+            /// Returns the request if it is not for a controller API.
             pub fn from_request(request: Request) -> Result<Self, Box<Request>> {
                 match request {
                     $(Request::$api(body) => Ok(Self::$name(body)),)*
@@ -103,10 +103,10 @@ macro_rules! verbs {
         }
 
         impl ControllerReply {
-            /// The reply of a response; gives back one that is to no verb.
+            /// Converts a Kafka response.
             ///
             /// # Errors
-            /// The response.
+            /// Returns the response if it is not for a controller API.
             pub fn from_response(response: Response) -> Result<Self, Box<Response>> {
                 match response {
                     $(Response::$api(body) => Ok(Self::$name(body)),)*
@@ -194,27 +194,27 @@ verbs! {
     ),
 }
 
-/// A verb with what else the request came with.
+/// A request to the controller, with its context.
 #[derive(Clone)]
 pub struct ControllerRequest {
-    /// What is asked for.
+    /// The request body.
     pub verb: ControllerVerb,
-    /// The version of the request: some rules differ.
+    /// The request's API version, on which some rules depend.
     pub api_version: i16,
-    /// What the caller may do.
+    /// The caller's permissions and mutation quota.
     pub access: Arc<dyn Access>,
-    /// The client that asks, for a controller that is another node; `None`: a node itself.
+    /// The originating client, for forwarding in an Envelope. `None` for a node's internal request.
     pub client: Option<Client>,
 }
 
-/// A client as its broker passes it on.
+/// The identity of a client whose request is forwarded.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Client {
-    /// Who it is.
+    /// The authenticated principal.
     pub principal: Principal,
-    /// What it calls itself.
+    /// The client id.
     pub id: Option<String>,
-    /// Where it is.
+    /// The client's address.
     pub address: IpAddr,
 }
 
@@ -251,12 +251,12 @@ pub trait Access: Send + Sync {
 #[derive(Clone, Copy, Debug)]
 pub struct AllowAll;
 
-/// Where the controller's random bits come from.
+/// The controller's source of randomness.
 pub trait Random: Send {
-    /// 128 random bits.
+    /// Returns 128 random bits.
     fn bits(&mut self) -> u128;
 
-    /// A random id.
+    /// Returns a random UUID.
     fn uuid(&mut self) -> base::uuid::Uuid {
         loop {
             if let Some(id) = base::uuid::Uuid::from_random(self.bits()) {
@@ -266,19 +266,19 @@ pub trait Random: Send {
     }
 }
 
-/// What the controller's decisions depend on besides the log.
+/// The controller's configuration.
 #[derive(Clone, Debug)]
 pub struct ControllerSettings {
-    /// `num.partitions`: for topics that leave it open.
+    /// `num.partitions`: the default for new topics.
     pub num_partitions: i32,
-    /// `default.replication.factor`: for topics that leave it open.
+    /// `default.replication.factor`: the default for new topics.
     pub default_replication_factor: i16,
     /// `delete.topic.enable`.
     pub delete_topic_enable: bool,
-    /// `broker.session.timeout.ms`: a broker that is silent for longer is fenced.
+    /// `broker.session.timeout.ms`: a broker that sends no heartbeat for this long is fenced.
     pub broker_session_timeout_ms: i64,
-    /// `leader.imbalance.check.interval.seconds`, in ms: how often partitions go back to their preferred leaders; `None`
-    /// without `auto.leader.rebalance.enable`.
+    /// `leader.imbalance.check.interval.seconds`, in ms: the interval of preferred leader elections. `None`
+    /// if `auto.leader.rebalance.enable` is off.
     pub leader_balance_interval_ms: Option<i64>,
     /// The broker configs of this node, for the defaults of topic configs.
     pub configs: Layers,
@@ -287,7 +287,7 @@ pub struct ControllerSettings {
 }
 
 impl ControllerSettings {
-    /// The configs of node `local` as they are now: of its file, and those set for all or for it while they run.
+    /// Returns the configs of node `local`: static, dynamic cluster-wide, and dynamic per-broker.
     pub(crate) fn layers(&self, image: &Image, local: NodeId) -> Layers {
         let overrides = |name: String| {
             let overrides = image.config(&Resource::broker(name));
@@ -302,7 +302,7 @@ impl ControllerSettings {
 }
 
 impl ControllerRequest {
-    /// A request that may do everything, in the latest version: of this node itself, or without an authorizer.
+    /// Returns a request with all permissions and the latest API version, as a node's internal requests have.
     pub fn internal(verb: ControllerVerb) -> Self {
         Self { verb, api_version: i16::MAX, access: Arc::new(AllowAll), client: None }
     }

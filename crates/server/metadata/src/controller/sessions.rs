@@ -1,16 +1,17 @@
-//! When each broker was last heard, and how far it has read the metadata log. Dies with the controller's leadership.
+//! Broker sessions and metadata offsets, like Kafka's `BrokerHeartbeatManager`. They are kept in memory only,
+//! and are lost on controller failover.
 
 use std::collections::BTreeMap;
 
 use base::ids::{BrokerEpoch, NodeId, Offset};
 use base::time::{MonoTime, Now};
 
-/// The sessions of all brokers that were heard, or are waited for.
+/// The sessions of all brokers.
 #[derive(Debug)]
 pub(crate) struct Sessions {
     timeout_ms: i64,
     now: MonoTime,
-    /// Until when the broker of this id and epoch counts as alive.
+    /// When the session of each broker id and epoch expires.
     valid: BTreeMap<(NodeId, BrokerEpoch), MonoTime>,
     brokers: BTreeMap<NodeId, Heard>,
 }
@@ -19,9 +20,9 @@ pub(crate) struct Sessions {
 struct Heard {
     /// Neither fenced nor shutting down.
     active: bool,
-    /// How far it has read; negative before it said.
+    /// The metadata offset in its last heartbeat; negative before the first.
     metadata_offset: Offset,
-    /// The offset that all active brokers must have read before this one may stop.
+    /// The metadata offset that all active brokers must reach before this one may shut down.
     controlled_shutdown_offset: Offset,
 }
 
@@ -33,12 +34,12 @@ impl Sessions {
         Self { timeout_ms, now: MonoTime(0), valid: BTreeMap::new(), brokers: BTreeMap::new() }
     }
 
-    /// What the time is for everything that follows.
+    /// Sets the current time for the calls that follow.
     pub(crate) fn set_now(&mut self, now: Now) {
         self.now = now.mono;
     }
 
-    /// The broker was heard, or is given a whole session to be heard; gives the end of its session.
+    /// Starts or renews a broker's session. Returns when it expires.
     pub(crate) fn hear(&mut self, id: NodeId, epoch: BrokerEpoch) -> MonoTime {
         let until = self.now.plus_ms(self.timeout_ms);
         self.valid.retain(|(other, other_epoch), _| *other != id || *other_epoch == epoch);
@@ -46,17 +47,17 @@ impl Sessions {
         until
     }
 
-    /// The broker stops, or is dead: its next incarnation need not wait.
+    /// Ends a broker's session, so that its next incarnation may register at once.
     pub(crate) fn end(&mut self, id: NodeId) {
         self.valid.retain(|(other, _), _| *other != id);
     }
 
-    /// Whether this incarnation of the broker counts as alive.
+    /// Returns whether the broker has an unexpired session with this epoch.
     pub(crate) fn is_valid(&self, id: NodeId, epoch: BrokerEpoch) -> bool {
         self.valid.get(&(id, epoch)).is_some_and(|until| *until > self.now)
     }
 
-    /// Notes what a heartbeat said and led to.
+    /// Records a broker's state and metadata offset after a heartbeat.
     pub(crate) fn touch(&mut self, id: NodeId, fenced: bool, shutting_down: bool, metadata_offset: Offset) {
         let heard = self.brokers.entry(id).or_insert(UNHEARD);
         heard.active = !fenced && !shutting_down;
@@ -66,13 +67,13 @@ impl Sessions {
         }
     }
 
-    /// The broker may stop once every active broker has read this offset.
+    /// Sets the metadata offset that all active brokers must reach before this broker may shut down.
     pub(crate) fn set_controlled_shutdown_offset(&mut self, id: NodeId, offset: Offset) {
         let heard = self.brokers.entry(id).or_insert(UNHEARD);
         heard.controlled_shutdown_offset = heard.controlled_shutdown_offset.max(offset);
     }
 
-    /// Whether every active broker has read the offset at which this one gave its leaderships away.
+    /// Returns whether all active brokers have reached this broker's controlled shutdown offset.
     pub(crate) fn others_have_seen_shutdown(&self, id: NodeId) -> bool {
         let Some(stopping) = self.brokers.get(&id) else { return true };
         let active = self.brokers.values().filter(|heard| heard.active);
@@ -82,7 +83,7 @@ impl Sessions {
             .is_none_or(|low| stopping.controlled_shutdown_offset <= low)
     }
 
-    /// Forgets everything.
+    /// Clears all sessions.
     pub(crate) fn clear(&mut self) {
         self.valid.clear();
         self.brokers.clear();

@@ -1,4 +1,5 @@
-//! The controller against what Apache Kafka 4.3.0 answered: `testdata/topics/Record.java` says how it was recorded.
+//! Controller tests. Topic responses are compared with those of Apache Kafka 4.3.0, recorded by
+//! `testdata/topics/Record.java`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -30,7 +31,7 @@ use crate::testing::Harness;
 
 const RECORDED: &str = include_str!("../../testdata/topics/recorded.txt");
 
-/// Names for topic ids, in the order in which responses hand them out.
+/// Stable placeholders for topic ids, numbered in order of appearance.
 #[derive(Default)]
 struct Ids(BTreeMap<String, String>);
 
@@ -88,7 +89,7 @@ fn topics_are_created_and_deleted_as_apache_kafka_does() {
     }
 }
 
-/// As the recording program leaves it: without default configs after the first topic.
+/// Normalizes a response as the recorder does, which drops default configs after the first topic.
 fn comparable(mut answer: Value, is_first: bool, ids: &mut Ids) -> Value {
     if let Some(topics) = answer.get_mut("topics").and_then(Value::as_array_mut) {
         for topic in topics {
@@ -104,7 +105,7 @@ fn comparable(mut answer: Value, is_first: bool, ids: &mut Ids) -> Value {
     sorted(answer)
 }
 
-/// Kafka answers in no order.
+/// Sorts the topics, because Kafka's response order is unspecified.
 fn sorted(mut answer: Value) -> Value {
     let list = if answer.get("topics").is_some() { "topics" } else { "responses" };
     if let Some(topics) = answer.get_mut(list).and_then(Value::as_array_mut) {
@@ -113,7 +114,8 @@ fn sorted(mut answer: Value) -> Value {
     answer
 }
 
-/// May do with a topic what its name says: `create`, `delete` and `configs` in it allow these, `hidden` even to see it.
+/// Authorizes by topic name: `create`, `delete` and `configs` in it grant those operations, and `hidden`
+/// denies DESCRIBE.
 struct ByName;
 
 impl Access for ByName {
@@ -236,7 +238,7 @@ fn deletion_can_be_switched_off() {
     }
 }
 
-/// Brokers 1 to 3, those named fenced, and one partition on all of them.
+/// Returns an image with brokers 1 to 3, of which `fenced` are fenced, and one partition on all three.
 fn partition(fenced: &[i32], isr: &[i32], elr: &[i32], leader: i32, unclean: bool) -> Image {
     let mut records = Vec::new();
     for id in 1..=3 {
@@ -271,7 +273,7 @@ fn partition(fenced: &[i32], isr: &[i32], elr: &[i32], leader: i32, unclean: boo
 
 const DEFAULTS: Defaults = Defaults { unclean: false, min_insync_replicas: 1 };
 
-/// The partition in a cluster with ELR; brokers whose leader is gone are fenced.
+/// Like `partition`, with ELR enabled. If there is no leader, all brokers are fenced.
 fn partition_with_elr(isr: &[i32], elr: &[i32], last_known: &[i32], leader: i32) -> Image {
     let fenced: &[i32] = if leader == -1 { &[1, 2, 3] } else { &[] };
     let mut image = partition(fenced, isr, elr, leader, false);
@@ -302,13 +304,13 @@ fn with_elr_the_last_member_of_an_isr_stays_eligible_unless_it_may_have_lost_rec
     let leaving = |id: i32| Change::leaving(NodeId(id));
     let unclean = |id: i32| Change::unclean(NodeId(id));
     let joining = |id: i32| Change::joining(NodeId(id));
-    // It stops, and comes back.
+    // A clean shutdown and restart.
     let whole = partition_with_elr(&[1], &[], &[], 1);
     check(&whole, leaving(1), 1, change(none, Some(&[]), Some(&[1]), Some(&[1])));
     let stopped = partition_with_elr(&[], &[1], &[1], -1);
     check(&stopped, joining(1), 1, change(1, Some(&[1]), Some(&[]), Some(&[])));
     assert_eq!(elect(&stopped, joining(2), DEFAULTS), []);
-    // It was killed: only as the last one that led may it lead again, and it must say that records may be lost.
+    // After an unclean shutdown it can be elected only as the last known leader, and is then RECOVERING.
     check(&whole, unclean(1), 1, change(none, Some(&[]), None, Some(&[1])));
     check(&stopped, unclean(1), 1, change(same, None, Some(&[]), None));
     let recovering =
@@ -316,13 +318,13 @@ fn with_elr_the_last_member_of_an_isr_stays_eligible_unless_it_may_have_lost_rec
     let killed = partition_with_elr(&[], &[], &[1], -1);
     check(&killed, joining(1), 1, recovering);
     assert_eq!(elect(&killed, joining(2), DEFAULTS), []);
-    // Who else was eligible stays so.
+    // The other ELR members stay eligible.
     let both = partition_with_elr(&[], &[1, 2], &[], -1);
     check(&both, joining(2), 2, change(2, Some(&[2]), Some(&[1]), None));
     // The last ISR member of a leaderless partition stays the last known candidate after an unclean start.
     let leaderless = partition_with_elr(&[1], &[], &[], -1);
     check(&leaderless, unclean(1), 1, change(same, Some(&[]), None, Some(&[1])));
-    // Below the minimum who leaves stays eligible, above it there is no need.
+    // A replica leaving the ISR joins the ELR only if the ISR falls below `min.insync.replicas`.
     let two = partition_with_elr(&[1, 2], &[], &[], 1);
     check(&two, leaving(2), 2, change(same, Some(&[1]), Some(&[2]), None));
     check(&two, leaving(2), 1, change(same, Some(&[1]), None, None));
@@ -343,13 +345,13 @@ fn elections_follow_the_isr_then_the_elr_then_the_topics_will() {
     let (same, none) = (-2, -1);
     let leaving = |id: i32| Change::leaving(NodeId(id));
     let joining = |id: i32| Change::joining(NodeId(id));
-    // The leader stays while it can; who leaves the ISR leaves it.
+    // Removing a follower shrinks the ISR and keeps the leader.
     check(&partition(&[], &[1, 2, 3], &[], 1, false), leaving(3), change(same, Some(&[1, 2])));
     check(&partition(&[], &[1, 2], &[], 1, false), leaving(3), None);
-    // The next one in the assignment that is in the ISR and can lead.
+    // The new leader is the first active ISR member in assignment order.
     check(&partition(&[], &[3, 2, 1], &[], 1, false), leaving(1), change(2, Some(&[3, 2])));
     check(&partition(&[2], &[1, 2, 3], &[], 1, false), leaving(1), change(3, Some(&[2, 3])));
-    // Nobody: the ISR keeps its last member.
+    // With no candidate there is no leader, and the ISR keeps its last member.
     check(&partition(&[], &[1], &[], 1, false), leaving(1), change(none, None));
     check(&partition(&[1, 2, 3], &[1], &[], -1, false), joining(2), None);
     check(&partition(&[1, 2, 3], &[1], &[], -1, false), joining(1), change(1, None));
@@ -357,7 +359,7 @@ fn elections_follow_the_isr_then_the_elr_then_the_topics_will() {
     let mut unclean = change(2, Some(&[2])).expect("a change");
     unclean.leader_recovery_state = 1;
     check(&partition(&[], &[1], &[], 1, true), leaving(1), Some(unclean.clone()));
-    // An eligible leader replica has everything, though the ISR is empty.
+    // With an empty ISR, an ELR member is elected cleanly.
     let mut eligible = change(3, Some(&[3])).expect("a change");
     eligible.eligible_leader_replicas = Some(Vec::new());
     check(&partition(&[1, 2, 3], &[], &[3], -1, false), joining(3), Some(eligible));
@@ -371,7 +373,7 @@ fn leaders_whose_knowledge_is_not_the_controllers_change_no_isr() {
     let image = harness.image();
     let (topic, broker) =
         (image.topic_by_name("a").expect("created").id.0, image.broker(NodeId(1)).expect("it is there"));
-    // How far the leader's epochs are from the controller's.
+    // The controller's leader epoch and partition epoch are both 0.
     let mut check = |leader_epoch: i32, partition_epoch: i32, expect: ErrorCode| {
         let partition = alter_partition_request::PartitionData {
             leader_epoch,
@@ -389,10 +391,10 @@ fn leaders_whose_knowledge_is_not_the_controllers_change_no_isr() {
         let code = reply.topics[0].partitions[0].error_code;
         assert_eq!((reply.error_code, code), (ErrorCode::NONE, expect), "{leader_epoch} {partition_epoch}");
     };
-    // A later controller told it.
+    // Newer epochs than the controller's.
     check(1, 0, ErrorCode::NOT_CONTROLLER);
     check(0, 1, ErrorCode::NOT_CONTROLLER);
-    // It has not heard of what happened since.
+    // Stale epochs.
     check(-1, 0, ErrorCode::FENCED_LEADER_EPOCH);
     check(0, -1, ErrorCode::INVALID_UPDATE_VERSION);
     check(0, 0, ErrorCode::NONE);

@@ -1,4 +1,4 @@
-//! Creating, growing and deleting topics.
+//! Creating and deleting topics, and adding partitions.
 
 pub(crate) mod create;
 pub(crate) mod delete;
@@ -14,10 +14,10 @@ use crate::image::{Image, LeaderRecoveryState, Partition};
 /// The most partitions that one request may create.
 const PARTITIONS_PER_REQUEST_MAX: i64 = 10_000;
 
-/// The most records that one request may lead to: they become one batch.
+/// The most records that one request may produce, because they form one batch.
 pub(crate) const RECORDS_PER_REQUEST_MAX: usize = 10_000;
 
-/// Said of a request that would lead to more records: none of it is done.
+/// Returns the error for a request that would produce too many records. None of it is applied.
 pub(crate) fn too_many_records() -> Refusal {
     Refusal::new(ErrorCode::POLICY_VIOLATION, "Unable to perform excessively large batch operation.")
 }
@@ -27,7 +27,7 @@ pub(crate) fn check_record_count(count: usize) -> Result<(), Refusal> {
     if count > RECORDS_PER_REQUEST_MAX { Err(too_many_records()) } else { Ok(()) }
 }
 
-/// A partition that was never led before; `None` when none of its replicas can lead.
+/// Returns a new partition, or `None` if none of its replicas is active.
 fn new_partition(image: &Image, replicas: Vec<NodeId>) -> Option<Partition> {
     let isr: Vec<_> = replicas.iter().copied().filter(|id| image.is_active(*id)).collect();
     Some(Partition {
@@ -45,7 +45,7 @@ fn new_partition(image: &Image, replicas: Vec<NodeId>) -> Option<Partition> {
     })
 }
 
-/// Checks the replicas that somebody asked for.
+/// Validates a manual replica assignment.
 pub(crate) fn check_assignment(
     image: &Image,
     replicas: &[NodeId],

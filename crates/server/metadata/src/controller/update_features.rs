@@ -1,6 +1,8 @@
-//! UpdateFeatures (57): levels of features go up, or down where nothing is lost by it (KIP-584, KIP-778).
+//! UpdateFeatures (57): upgrades feature levels, or downgrades them if no metadata is lost (KIP-584,
+//! KIP-778).
 //!
-//! Invariant: a level is finalized only if every broker and every controller supports it.
+//! Invariant: a level is finalized only if this controller and every registered broker and controller support
+//! it. Tested by `a_feature_level_is_finalized_only_if_every_broker_supports_it`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,12 +22,12 @@ use crate::image::{
 };
 use crate::version::level;
 
-/// Which way a level is to go.
+/// The values of `upgrade_type`.
 const UPGRADE: i8 = 1;
 const SAFE_DOWNGRADE: i8 = 2;
 const UNSAFE_DOWNGRADE: i8 = 3;
 
-/// What a decision looks at.
+/// The context for handling UpdateFeatures.
 pub(crate) struct UpdateFeatures<'a> {
     pub(crate) image: &'a Image,
     pub(crate) local: NodeId,
@@ -34,7 +36,7 @@ pub(crate) struct UpdateFeatures<'a> {
 }
 
 impl UpdateFeatures<'_> {
-    /// Decides on a request: all levels change, or none.
+    /// Returns the records and the response. Either all levels change, or none.
     pub(crate) fn decide(
         &self,
         request: &UpdateFeaturesRequest,
@@ -70,7 +72,7 @@ impl UpdateFeatures<'_> {
             Refusal::new(refusal.code, message)
         };
         let (error_code, error_message) = told(outcome.map_err(all));
-        // Up to version 1 each feature has a result, which is that of all.
+        // Up to version 1 the response also has a result per feature. They are set only on success.
         let results = request.feature_updates.iter().filter(|_| error_code == ErrorCode::NONE);
         let results = results.map(|update| UpdatableFeatureResult {
             feature: update.feature.clone(),
@@ -134,7 +136,8 @@ impl UpdateFeatures<'_> {
         Ok(records)
     }
 
-    /// With eligible leader replicas the cluster has one `min.insync.replicas` that holds for all brokers.
+    /// Returns the records that enabling ELR needs: a cluster-wide `min.insync.replicas`, and no per-broker
+    /// override.
     fn pin_min_insync_replicas(&self) -> Vec<MetadataRecord> {
         let config = |name: String, value: Option<String>| {
             MetadataRecord::Config(ConfigRecord {
@@ -156,7 +159,7 @@ impl UpdateFeatures<'_> {
         records
     }
 
-    /// Who does not support the level, in a sentence.
+    /// Returns a message that names the first node that does not support the level, if any.
     fn unsupported(&self, feature: &str, to: i16) -> Option<String> {
         // A node that does not list one of Kafka's features supports it at level 0.
         let is_known = self.supported.contains_key(feature) || FeatureDefinition::find(feature).is_some();
@@ -182,7 +185,7 @@ impl UpdateFeatures<'_> {
     }
 }
 
-/// Going down is safe as long as both levels write the same records.
+/// Validates a change of `metadata.version`. A downgrade is safe only if no record format changed in between.
 fn check_metadata_version(from: i16, to: i16, kind: i8) -> Result<(), Refusal> {
     let refuse = |reason: String| {
         let message = format!("Invalid metadata.version {to}. {reason}");

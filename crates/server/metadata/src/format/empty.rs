@@ -1,7 +1,9 @@
-//! A node whose directories are empty formats them by itself at its start.
+//! Automatic formatting of empty log directories at startup.
 //!
-//! All of them empty: a new cluster of this one voter. Some of them formatted: the empty ones join the same cluster, as
-//! Apache's brokers do with a new disk; but never the one that should hold the metadata log, whose loss must be noticed.
+//! If all directories are empty, the node creates a new cluster with itself as the only voter. If some are
+//! formatted, the empty ones join the same cluster, as when a disk is added. The exception is an empty
+//! metadata directory, which is an error so that the loss of the metadata log is noticed. Tested by
+//! `a_node_formats_only_empty_directories`.
 
 use std::path::Path;
 
@@ -20,12 +22,12 @@ use crate::error::Error;
 use crate::format::InitialVoters;
 use crate::node::io_error;
 
-/// What is known of a node that finds its directories empty.
+/// The settings for automatic formatting.
 #[derive(Clone, Debug)]
 pub struct EmptyFormat<'a> {
     /// `node.id`.
     pub node_id: NodeId,
-    /// The new cluster's id; drawn when nobody gives one.
+    /// The id for a new cluster. A random one is generated if `None`.
     pub cluster_id: Option<String>,
     /// The directory that holds the metadata log.
     pub metadata_dir: &'a Path,
@@ -33,8 +35,8 @@ pub struct EmptyFormat<'a> {
     pub endpoints: &'a [Endpoint],
 }
 
-/// Formats what is empty; gives the paths that were. Directories that are neither formatted nor empty are left alone: the
-/// caller refuses them.
+/// Formats the empty directories, and returns their paths. A directory that is neither formatted nor empty is
+/// skipped; the caller rejects it.
 ///
 /// # Errors
 /// The metadata directory is empty although others are formatted, or the disk failed.
@@ -105,7 +107,7 @@ fn all_empty(dirs: &[LogDir]) -> Result<bool, Error> {
     Ok(true)
 }
 
-/// Whether nothing is in the directory but what an interrupted formatting leaves: that is written anew.
+/// Returns whether the directory is empty, apart from the files that an interrupted formatting leaves.
 fn is_empty(dir: &LogDir) -> Result<bool, Error> {
     let metadata_dir = TopicPartition::new(METADATA_TOPIC, 0).dir_name();
     let disk = dir.disk();
@@ -122,7 +124,8 @@ fn is_empty(dir: &LogDir) -> Result<bool, Error> {
     Ok(true)
 }
 
-/// Whether the metadata log's directory holds at most the first voters: nothing ran in it.
+/// Returns whether the metadata log's directory holds at most the bootstrap snapshot, so no node has run in
+/// it.
 fn is_unborn(disk: &dyn Disk, dir: &Path) -> Result<bool, Error> {
     let voters = quorum::SnapshotId::BOOTSTRAP.file_name();
     Ok(list(disk, dir)?.iter().all(|entry| entry.name == voters))

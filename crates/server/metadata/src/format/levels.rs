@@ -1,4 +1,4 @@
-//! Which feature levels a new cluster gets.
+//! Resolves the feature levels of a new cluster.
 
 use std::collections::BTreeMap;
 
@@ -11,21 +11,21 @@ use crate::features::{
 use crate::image::{KRAFT_VERSION, METADATA_VERSION};
 use crate::version::level;
 
-/// The levels of a new cluster.
+/// The feature levels of a new cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Levels {
-    /// Of `metadata.version`.
+    /// The level of `metadata.version`.
     pub metadata_version: i16,
-    /// Of `kraft.version`.
+    /// The level of `kraft.version`.
     pub kraft_version: i16,
-    /// Of all others.
+    /// The levels of all other features.
     pub others: BTreeMap<String, i16>,
 }
 
-/// The levels that are asked for, completed by defaults. What is not built gets level 0, and no other when it is asked for.
+/// Returns the requested levels, completed with defaults. A feature that is not implemented can only be 0.
 ///
 /// # Errors
-/// A sentence for the user.
+/// A level is unknown, unsupported or inconsistent with the others. The message is for the user.
 pub fn effective_levels(
     asked: &BTreeMap<String, i16>,
     release_version: Option<&str>,

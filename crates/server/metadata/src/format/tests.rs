@@ -1,4 +1,4 @@
-//! Formatting: lines as Kafka's tool prints them, and directories that are never touched.
+//! Tests of formatting: the output matches `kafka-storage`, and existing data is never touched.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -50,7 +50,7 @@ fn voters(ids: &[i32], directory: DirectoryId) -> InitialVoters {
 
 fn run(disk: &MemoryDisk, format: &Format) -> Result<Vec<String>, String> {
     let mut lines = Vec::new();
-    // A second run draws other ids than the first.
+    // A second run must generate different ids from the first.
     let mut random = Counting(if format.ignore_formatted { 1000 } else { 0 });
     let ran = format.run(disk, NOW, &mut random, &mut |line| lines.push(line));
     ran.map(|()| lines).map_err(|error| error.to_string())
@@ -272,7 +272,7 @@ fn a_node_formats_only_what_is_empty() {
         .collect();
     assert_eq!(ids[0], ids[1]);
     assert_eq!(format_dirs(&disk, &["/a", "/b"]), Ok(Vec::new()));
-    // A new disk joins, but a lost metadata directory is not made anew.
+    // A new disk is formatted, but a lost metadata directory is not recreated.
     assert_eq!(format_dirs(&disk, &["/a", "/b", "/c"]), Ok(vec!["/c".to_owned()]));
     let lost = MemoryDisk::new();
     format_dirs(&lost, &["/a"]).expect("empty");

@@ -12,23 +12,24 @@ pub struct Broker {
     pub id: NodeId,
     /// The epoch of this incarnation.
     pub epoch: BrokerEpoch,
-    /// What the process drew at its start: another one means another incarnation.
+    /// The incarnation id, generated at each process start.
     pub incarnation_id: Uuid,
-    /// Where it can be reached, by listener name as registered.
+    /// Its advertised listeners, in registration order.
     pub endpoints: Vec<Endpoint>,
     /// The feature levels it supports.
     pub features: BTreeMap<String, SupportedVersions>,
     /// Its `broker.rack`.
     pub rack: Option<String>,
-    /// Whether it must not lead nor be listed: it has not caught up, or its session expired.
+    /// Whether it is fenced: it has not caught up, or its session expired. A fenced broker is neither elected
+    /// nor listed to clients.
     pub fenced: bool,
-    /// Whether it asked to shut down and hands its leaderships over.
+    /// Whether it is in controlled shutdown.
     pub in_controlled_shutdown: bool,
     /// Whether it is a ZooKeeper broker in migration; only in very old logs.
     pub is_migrating_zk_broker: bool,
     /// The ids of its log directories that are online, sorted.
     pub directories: Vec<DirectoryId>,
-    /// Those of them that must not get new replicas; `None` while the broker has not said (KIP-1066).
+    /// The directories that must not get new replicas; `None` until the broker reports them (KIP-1066).
     pub cordoned_directories: Option<Vec<DirectoryId>>,
 }
 
@@ -37,17 +38,17 @@ pub struct Broker {
 pub struct Controller {
     /// Its `node.id`.
     pub id: NodeId,
-    /// What the process drew at its start.
+    /// The incarnation id, generated at each process start.
     pub incarnation_id: Uuid,
     /// Whether it could have taken part in a migration from ZooKeeper.
     pub zk_migration_ready: bool,
-    /// Where it can be reached.
+    /// Its advertised listeners.
     pub endpoints: Vec<Endpoint>,
     /// The feature levels it supports.
     pub features: BTreeMap<String, SupportedVersions>,
 }
 
-/// Where a listener is reached.
+/// An advertised listener.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Endpoint {
     /// The listener's name.
@@ -63,24 +64,25 @@ pub struct Endpoint {
 /// A range of feature levels, both ends inclusive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SupportedVersions {
-    /// The lowest.
+    /// The minimum level.
     pub min: i16,
-    /// The highest.
+    /// The maximum level.
     pub max: i16,
 }
 
 impl Broker {
-    /// Whether leadership may be given to it.
+    /// Returns whether the broker may become a leader: it is unfenced and not in controlled shutdown.
     pub fn is_active(&self) -> bool {
         !self.fenced && !self.in_controlled_shutdown
     }
 
-    /// The endpoint of one listener.
+    /// Returns the endpoint of a listener.
     pub fn endpoint(&self, listener: &str) -> Option<&Endpoint> {
         self.endpoints.iter().find(|endpoint| endpoint.name == listener)
     }
 
-    /// Whether the directory is online. A broker that registered none has only online ones.
+    /// Returns whether the directory is online. All count as online if the broker registered none, and so do
+    /// `UNASSIGNED` and `MIGRATING`.
     pub fn has_online_directory(&self, directory: DirectoryId) -> bool {
         self.directories.is_empty()
             || directory == DirectoryId::UNASSIGNED
@@ -90,7 +92,7 @@ impl Broker {
 }
 
 impl SupportedVersions {
-    /// Whether the level is in the range.
+    /// Returns whether the level is in the range.
     pub fn contains(self, level: i16) -> bool {
         self.min <= level && level <= self.max
     }

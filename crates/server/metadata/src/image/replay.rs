@@ -1,7 +1,7 @@
 //! Applying records to an image.
 //!
-//! A record that contradicts the image means that log and code disagree: the caller must halt rather than go on with
-//! another state than its peers. Feature levels are not looked at: a record says by itself what it changes.
+//! A record that is inconsistent with the image is an error, and the caller must halt rather than diverge
+//! from its peers. Replay does not depend on feature levels: each record fully describes its change.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,26 +23,27 @@ use super::{Broker, Controller, Endpoint, Image, LeaderRecoveryState, Partition,
 use super::{SupportedVersions, Topic};
 use crate::controller::names::collision_key;
 
-/// What a `PartitionChange` says when it does not name a leader.
+/// The `leader` value of a `PartitionChangeRecord` that does not change the leader.
 pub(crate) const NO_LEADER_CHANGE: i32 = -2;
 
-/// Why a record cannot be applied.
+/// The error of a record that cannot be replayed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("metadata record at offset {}: {reason}", stamp.offset)]
 pub struct ReplayError {
-    /// Where the record stands.
+    /// The record's offset and epoch.
     pub stamp: Stamp,
-    /// What it contradicts.
+    /// The inconsistency.
     pub reason: String,
 }
 
 type Outcome = Result<(), String>;
 
 impl Image {
-    /// Applies one record. Records of metadata transactions mean nothing here; the state around it minds them.
+    /// Applies one record. Metadata transaction markers are ignored here; [`crate::state::State`] handles
+    /// them.
     ///
     /// # Errors
-    /// When the record contradicts the image; which must not be used any more then.
+    /// The record is inconsistent with the image. The image must be discarded afterwards.
     pub fn replay(&mut self, stamp: Stamp, record: &MetadataRecord) -> Result<(), ReplayError> {
         self.apply(record).map_err(|reason| ReplayError { stamp, reason })?;
         self.offset = stamp.offset;
@@ -341,7 +342,8 @@ impl Partition {
         })
     }
 
-    /// Applies a change: what it does not name stays. Naming a leader raises the leader epoch, even if it is the same.
+    /// Applies a change; unset fields keep their values. Setting the leader bumps the leader epoch, even if
+    /// the leader is the same.
     fn change(&mut self, record: &PartitionChangeRecord) -> Outcome {
         if let Some(replicas) = &record.replicas {
             // A replica that stays keeps its directory.
@@ -391,7 +393,7 @@ fn sorted_directories(ids: &[Uuid]) -> Vec<DirectoryId> {
     directories
 }
 
-/// One directory per replica; records of versions without directories stand for migrating ones.
+/// Returns one directory per replica. A record version without directories means `MIGRATING`.
 fn directories(ids: &[Uuid], replica_count: usize) -> Result<Vec<DirectoryId>, String> {
     if ids.is_empty() {
         return Ok(vec![DirectoryId::MIGRATING; replica_count]);

@@ -10,7 +10,8 @@ use security::acl::{Acl, AclIndex};
 
 use super::Image;
 
-/// Whom a quota is for: pairs of entity type (`user`, `client-id`, `ip`) and name, sorted; no name is the default entity.
+/// A quota entity: sorted pairs of entity type (`user`, `client-id`, `ip`) and name. `None` is the default
+/// entity.
 pub type QuotaEntity = Vec<(Arc<str>, Option<Arc<str>>)>;
 
 pub(crate) fn acl_of(record: &AccessControlEntryRecord) -> Acl {
@@ -21,41 +22,41 @@ pub(crate) fn acl_of(record: &AccessControlEntryRecord) -> Acl {
 }
 
 impl Image {
-    /// The ACLs, indexed for authorization.
+    /// Returns the ACLs, indexed for authorization.
     pub fn acl_index(&self) -> &AclIndex {
         &self.acl_index
     }
 
-    /// The value of one quota of an entity.
+    /// Returns the value of one quota of an entity.
     pub fn client_quota(&self, entity: &QuotaEntity, key: &str) -> Option<f64> {
         self.client_quotas.get(entity)?.get(key).copied()
     }
 
-    /// Whether the quotas may differ from those of an earlier image.
+    /// Returns whether the quotas may differ from those of an earlier image.
     pub fn has_other_quotas(&self, before: &Self) -> bool {
         !self.client_quotas.ptr_eq(&before.client_quotas)
     }
 
-    /// A user's credential for one SCRAM mechanism.
+    /// Returns a user's credential for one SCRAM mechanism.
     pub fn scram_credential(&self, user: &str, mechanism: i8) -> Option<&UserScramCredentialRecord> {
         self.scram.get(&(user.into(), mechanism)).map(Arc::as_ref)
     }
 
-    /// The delegation token with this id.
+    /// Returns the delegation token with this id.
     pub fn delegation_token(&self, id: &str) -> Option<&DelegationTokenRecord> {
         self.delegation_tokens.get(id).map(Arc::as_ref)
     }
-    /// All access control entries, sorted by id.
+    /// Returns all access control entries, sorted by id.
     pub fn acls(&self) -> impl Iterator<Item = &AccessControlEntryRecord> {
         self.acls.values().map(Arc::as_ref)
     }
 
-    /// The access control entry of this id.
+    /// Returns the access control entry with this id.
     pub fn acl(&self, id: Uuid) -> Option<&AccessControlEntryRecord> {
         self.acls.get(&id).map(Arc::as_ref)
     }
 
-    /// All quotas of client entities: entity, quota's name, value.
+    /// Returns all client quotas as entity, quota key and value.
     pub fn client_quotas(&self) -> impl Iterator<Item = (&QuotaEntity, &str, f64)> {
         let quotas = self.client_quotas.iter();
         quotas.flat_map(|(entity, values)| {
@@ -63,12 +64,12 @@ impl Image {
         })
     }
 
-    /// All SCRAM credentials, sorted by user and mechanism.
+    /// Returns all SCRAM credentials, sorted by user and mechanism.
     pub fn scram_credentials(&self) -> impl Iterator<Item = &UserScramCredentialRecord> {
         self.scram.values().map(Arc::as_ref)
     }
 
-    /// All delegation tokens, sorted by id.
+    /// Returns all delegation tokens, sorted by id.
     pub fn delegation_tokens(&self) -> impl Iterator<Item = &DelegationTokenRecord> {
         self.delegation_tokens.values().map(Arc::as_ref)
     }

@@ -1,7 +1,8 @@
-//! An image as records: what a snapshot holds.
+//! Converts an image to records, for a snapshot.
 //!
-//! Replaying them into an empty image gives the same image, except for offset and epoch. What the level of
-//! `metadata.version` has no field for is left out.
+//! Replaying them into an empty image gives the same image, except for the offset and epoch (tested by
+//! `a_snapshot_of_apaches_image_gives_the_same_image_back`). Fields that the `metadata.version` does not
+//! support are omitted.
 
 use protocol::metadata_record::MetadataRecord;
 use protocol::records::client_quota_record::{ClientQuotaRecord, EntityData};
@@ -19,8 +20,8 @@ use super::{Broker, Controller, Image, METADATA_VERSION, Partition, Topic};
 use crate::version::level;
 
 impl Image {
-    /// Hands out the records, `metadata.version` first, then in Kafka's order: features, brokers, controllers, topics,
-    /// configs, quotas, producer ids, ACLs, SCRAM, tokens.
+    /// Passes each record to `take`: `metadata.version` first, then in Kafka's order features, brokers,
+    /// controllers, topics, configs, quotas, producer ids, ACLs, SCRAM credentials and tokens.
     pub fn for_each_record(&self, mut take: impl FnMut(MetadataRecord)) {
         let metadata_version = self.feature(METADATA_VERSION);
         self.write_features(metadata_version, &mut take);
@@ -48,7 +49,7 @@ impl Image {
         self.delegation_tokens().for_each(|record| take(MetadataRecord::DelegationToken(record.clone())));
     }
 
-    /// The level of `metadata.version` comes first: readers need it to judge the rest.
+    /// Writes `metadata.version` first, because readers need it to interpret the rest.
     fn write_features(&self, metadata_version: i16, take: &mut impl FnMut(MetadataRecord)) {
         if metadata_version > 0 {
             take(feature_level(METADATA_VERSION, metadata_version));
@@ -92,7 +93,7 @@ impl Image {
     }
 }
 
-/// The record that finalizes a feature's level.
+/// Returns the record that finalizes a feature's level.
 pub(crate) fn feature_level(name: &str, level: i16) -> MetadataRecord {
     MetadataRecord::FeatureLevel(FeatureLevelRecord {
         name: name.to_owned(),
@@ -116,7 +117,7 @@ impl Topic {
 }
 
 impl Partition {
-    /// The record that sets this partition as a whole.
+    /// Returns the `PartitionRecord` with this partition's full state.
     pub(crate) fn to_record(
         &self,
         topic: base::uuid::Uuid,
@@ -151,7 +152,7 @@ impl Partition {
 }
 
 impl Broker {
-    /// The record that registers this broker.
+    /// Returns the record that registers this broker.
     pub(crate) fn to_record(&self, metadata_version: i16) -> RegisterBrokerRecord {
         let endpoints = self.endpoints.iter().map(|endpoint| BrokerEndpoint {
             name: endpoint.name.clone(),
@@ -191,7 +192,7 @@ impl Broker {
 }
 
 impl Controller {
-    /// The record that registers this controller.
+    /// Returns the record that registers this controller.
     pub(crate) fn to_record(&self) -> RegisterControllerRecord {
         let endpoints = self.endpoints.iter().map(|endpoint| ControllerEndpoint {
             name: endpoint.name.clone(),

@@ -1,5 +1,5 @@
-//! Hand in hand with Apache Kafka: it reads the metadata log and snapshot written here, starts on the directory, changes
-//! it, and is followed by this node again.
+//! Interoperability with Apache Kafka: it reads the metadata log and snapshot written here, starts on the
+//! directory and changes it, and then this node opens it again.
 //!
 //! Needs the script that starts Apache Kafka 4.3.0: `OTTLA_ORACLE=…/apache-kafka cargo test -p metadata apache`.
 
@@ -169,7 +169,7 @@ fn apache_kafka_goes_on_where_this_node_stopped_and_back() {
         assert!(dump.contains(expected), "{expected}: {dump}");
     }
 
-    // Apache starts on the directory, has the topics, and makes one of its own.
+    // Apache Kafka starts on the directory, has the topics, and creates and deletes one.
     oracle.start();
     let described = oracle.topics(&["--describe", "--topic", "ours"]);
     assert!(described.contains(&ours.to_string()) && described.contains("PartitionCount: 3"), "{described}");
@@ -178,7 +178,7 @@ fn apache_kafka_goes_on_where_this_node_stopped_and_back() {
     oracle.topics(&["--delete", "--topic", "also.ours"]);
     oracle.stop();
 
-    // And back.
+    // This node opens the directory again.
     let mut node = open(&disk, &settings, 200);
     let image = node.image();
     let names: Vec<_> = image.topics().map(|topic| &*topic.name).collect();

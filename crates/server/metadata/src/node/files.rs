@@ -1,4 +1,4 @@
-//! The files beside the metadata log's segments: the state file and the snapshots.
+//! The `quorum-state` file and the snapshot files in the metadata log's directory.
 
 use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
@@ -14,13 +14,13 @@ use storage::disk::{Disk, OpenMode, read_file, read_full, remove_if_there, repla
 use super::serve::is_shared;
 use crate::error::Error;
 
-/// The end of the name of a snapshot that Apache Kafka is about to remove.
+/// The suffix of a snapshot that Apache Kafka has marked for deletion.
 const DELETED_SUFFIX: &str = ".checkpoint.deleted";
 
-/// The first batch of a snapshot, with as many voters as a quorum ever has, is smaller.
+/// An upper bound for the size of a snapshot's first batch, which includes the voter set.
 const HEADER_BYTES_MAX: usize = 16 * 1024;
 
-/// The largest part of a snapshot that one answer holds.
+/// The largest snapshot chunk in one FetchSnapshot response.
 const PART_BYTES_MAX: usize = 8 << 20;
 
 /// One snapshot on disk.
@@ -43,7 +43,7 @@ impl Files {
         Self { disk, dir }
     }
 
-    /// Removes what an interrupted write or deletion of a snapshot left.
+    /// Removes the files left by an interrupted snapshot write or deletion.
     pub(super) fn remove_leftovers(&self) -> Result<(), Error> {
         for entry in self.disk.list(&self.dir).map_err(|error| io_error("list", &self.dir, error))? {
             if entry.name.ends_with(PART_SUFFIX) || entry.name.ends_with(DELETED_SUFFIX) {
@@ -53,7 +53,7 @@ impl Files {
         Ok(())
     }
 
-    /// The snapshots there are, oldest first.
+    /// Returns the snapshots on disk, oldest first.
     pub(super) fn snapshots(&self) -> Result<Vec<SnapshotFile>, Error> {
         let mut files = Vec::new();
         for entry in self.disk.list(&self.dir).map_err(|error| io_error("list", &self.dir, error))? {
@@ -67,7 +67,8 @@ impl Files {
         Ok(files)
     }
 
-    /// What the snapshot's header says of its last record; nothing when it cannot be read.
+    /// Returns the last contained log timestamp from a snapshot's header, or `None` if that cannot be
+    /// decoded.
     fn timestamp(&self, path: &Path) -> Result<Option<WallTime>, Error> {
         let mut bytes = vec![0; HEADER_BYTES_MAX];
         let mut read = || read_full(&*self.disk.open(path, OpenMode::Read)?, &mut bytes, 0);
@@ -88,7 +89,8 @@ impl Files {
         self.read_named(&id.file_name())
     }
 
-    /// The size of a snapshot and its bytes from `position` on, at most so many; or the error that Kafka answers with.
+    /// Returns a snapshot's size and up to `max_bytes` from `position` on, or the error code for the
+    /// response.
     pub(super) fn read_part(
         &self,
         id: SnapshotId,
@@ -115,7 +117,7 @@ impl Files {
         }
     }
 
-    /// Reads a snapshot or, in the parent directory, `bootstrap.checkpoint`.
+    /// Reads and decodes the snapshot file `name`.
     fn read_named(&self, name: &str) -> Result<Snapshot, Error> {
         let path = self.dir.join(name);
         let bytes = read_file(&*self.disk, &path).map_err(|error| io_error("read", &path, error))?;
@@ -123,7 +125,7 @@ impl Files {
         Snapshot::read(Bytes::from(bytes)).map_err(|error| Error::Quorum { path, error })
     }
 
-    /// Writes a snapshot so that a crash leaves it whole or not at all.
+    /// Writes a snapshot atomically: to a temporary file, which is fsynced and renamed.
     pub(super) fn write_snapshot(&self, id: SnapshotId, content: &[u8]) -> Result<(), Error> {
         let part = self.dir.join(id.part_name());
         let path = self.dir.join(id.file_name());
@@ -159,7 +161,7 @@ impl Files {
     }
 }
 
-/// An answer of the operating system, with what was tried.
+/// Wraps an I/O error with the action and path.
 pub(crate) fn io_error(action: &'static str, path: &Path, source: io::Error) -> Error {
     Error::Storage(storage::Error::Io { action, path: path.to_owned(), source })
 }

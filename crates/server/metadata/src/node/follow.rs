@@ -1,8 +1,11 @@
-//! A replica of the metadata log that follows its leader: what the leader says is appended, replayed and, once it is committed,
-//! published as if it had been decided here.
+//! The follower side of the metadata log: appends and replays fetched batches, truncates, and installs
+//! snapshots. Committed records are published as on the leader.
 //!
-//! Invariants: a record that cannot be read is not appended, so that a later version of this program finds the log whole and
-//! fetches it again; what was published is never taken back.
+//! Invariants:
+//! - A record that cannot be decoded is not appended, so that the log stays readable and an upgraded binary
+//!   fetches the record again. Tested by `an_undecodable_record_is_not_appended`.
+//! - The published image never goes backwards. Tested by
+//!   `no_topic_seems_deleted_during_truncation_or_voter_changes`.
 
 use base::ids::{LeaderEpoch, Offset};
 use base::time::Now;
@@ -20,22 +23,22 @@ use crate::delta::Delta;
 use crate::error::Error;
 use crate::image::ReplayError;
 
-/// How long the leader may wait for something new: Kafka's.
+/// How long the leader may delay a Fetch that has no new data, as in Kafka.
 const MAX_WAIT_MS: i32 = 500;
 
-/// A question to another replica, on its way.
+/// An outbound Raft request.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Message {
-    /// Comes back with the answer.
+    /// The request number, to pass back with the response or failure.
     pub number: u64,
-    /// Who is asked.
+    /// The destination.
     pub to: Endpoint,
-    /// What.
+    /// The request.
     pub request: Request,
 }
 
 impl MetadataReplica {
-    /// What to ask another replica now, if there is anything; there may be more. The answer goes to
+    /// Returns the next Raft request to send; call it until it returns `None`. Report each result to
     /// [`MetadataReplica::on_answer`].
     pub fn next_question(&mut self, now: Now) -> Option<Message> {
         let Asking { number, whom, question } = self.quorum.next_question(now)?;
@@ -48,10 +51,10 @@ impl MetadataReplica {
         Some(Message { number, to: whom, request: question.to_request(&asker) })
     }
 
-    /// What came of question `number`: an answer, or why there is none.
+    /// Handles the response to request `number`, or its failure.
     ///
     /// # Errors
-    /// This replica cannot go on: the process must halt.
+    /// A fatal error: the process must halt.
     pub fn on_answer(
         &mut self,
         number: u64,
@@ -77,7 +80,7 @@ impl MetadataReplica {
         self.apply(effects, now)
     }
 
-    /// Appends what the leader has, and replays it.
+    /// Decodes, appends and replays fetched batches.
     pub(super) fn replicate(&mut self, bytes: Bytes, now: Now) -> Result<(), Error> {
         let whole = bytes.slice(..whole_batches(&bytes));
         let mut batches = Vec::new();
@@ -103,7 +106,7 @@ impl MetadataReplica {
         Ok(())
     }
 
-    /// The records of a batch, each of which is known here.
+    /// Decodes the metadata records of a batch. Fails on an unknown record.
     fn read(&self, batch: &LogBatch) -> Result<Vec<MetadataRecord>, Error> {
         let Content::Data(values) = &batch.content else { return Ok(Vec::new()) };
         let read = |(offset, value): &(Offset, Bytes)| {
@@ -138,7 +141,7 @@ impl MetadataReplica {
         Ok(())
     }
 
-    /// Cuts off what the leader does not have.
+    /// Truncates the log where it diverges from the leader's, and reloads the state.
     pub(super) fn cut(&mut self, epoch: LeaderEpoch, end: Offset, now: Now) -> Result<(), Error> {
         let own = self.log.reader().end_offset_for_epoch(epoch);
         let to = logs::cut_at(own, epoch, end, self.log.ends().log_start);
@@ -147,7 +150,8 @@ impl MetadataReplica {
         self.reload(now)
     }
 
-    /// Begins anew with a snapshot of the leader, because its log does not go back to where this one ends.
+    /// Installs a snapshot fetched from the leader, whose log starts after this one ends, and reloads the
+    /// state.
     pub(super) fn take_snapshot(&mut self, id: SnapshotId, bytes: Vec<u8>, now: Now) -> Result<(), Error> {
         let path = self.log.dir().join(id.file_name());
         let size = bytes.len();
@@ -158,7 +162,7 @@ impl MetadataReplica {
         self.reload(now)
     }
 
-    /// Takes the state from the disk, as at a start.
+    /// Reloads the state from disk, as at startup.
     fn reload(&mut self, now: Now) -> Result<(), Error> {
         let settings = &self.settings;
         let loaded = load::load(

@@ -1,11 +1,12 @@
-//! Loading: the latest snapshot, then the log behind it.
+//! Loads the metadata state: the latest snapshot, then the log after it.
 //!
 //! ```text
 //! snapshots   0-0    57-2     64-2 (latest)
 //! log         0 ─────────────│64───────────── log end
 //!                             replayed
 //! ```
-//! The log must go on where the snapshot ends or before. A snapshot that knows more than the log takes its place.
+//! The log must start at or before the snapshot's end offset. If it ends before that offset, or diverges from
+//! the snapshot, it is discarded and restarts there.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -28,12 +29,12 @@ use crate::state::State;
 /// How much of the log is read at a time, at least one batch.
 const READ_BYTES: usize = 1 << 20;
 
-/// What the disk says.
+/// The state loaded from disk.
 pub(super) struct Loaded {
-    /// At the end of the latest snapshot.
+    /// The state at the end of the latest snapshot.
     pub(super) committed: State,
     pub(super) committed_end: Offset,
-    /// At the log's end.
+    /// The state at the log end offset.
     pub(super) state: State,
     pub(super) history: VoterHistory,
     pub(super) snapshots: Vec<SnapshotFile>,
@@ -41,11 +42,11 @@ pub(super) struct Loaded {
     pub(super) last_epoch: LeaderEpoch,
     /// When the last record was appended.
     pub(super) last_timestamp: WallTime,
-    /// Bytes of the log behind the latest snapshot.
+    /// The bytes of log after the latest snapshot.
     pub(super) bytes_since_snapshot: u64,
 }
 
-/// Reads everything.
+/// Loads the latest snapshot and replays the log.
 pub(super) fn load(
     log: &mut Log,
     files: &Files,
@@ -83,8 +84,8 @@ pub(super) fn load(
     Ok(loaded)
 }
 
-/// Whether the log lacks something of a snapshot. One that has another epoch where the snapshot ends does, however long it is: it
-/// parted from the leader's, and its records do not follow those of the snapshot.
+/// Returns whether the snapshot supersedes the log: the log ends before it, or has another epoch at the
+/// snapshot's last offset. In the latter case the log has diverged, however long it is.
 fn is_before(log: &Log, snapshot: SnapshotId) -> bool {
     let (reader, ends) = (log.reader(), log.ends());
     if reader.latest_epoch().is_none() {
@@ -124,7 +125,7 @@ impl Loaded {
         Ok(())
     }
 
-    /// The batch in which a snapshot ends holds records that the snapshot has: they are passed over.
+    /// Replays a batch, skipping the records that the snapshot already covers.
     fn take_batch(&mut self, batch: LogBatch, path: &Path) -> Result<(), Error> {
         let quorum_error = |error| Error::Quorum { path: path.to_owned(), error };
         self.last_epoch = batch.epoch;
@@ -191,7 +192,7 @@ pub(super) fn deleted_topics(log: &Log) -> Result<BTreeSet<TopicId>, Error> {
     Ok(deleted)
 }
 
-/// How many bytes the batches take that are there as a whole.
+/// Returns the length of `bytes` without a trailing incomplete batch.
 pub(super) fn whole_batches(bytes: &[u8]) -> usize {
     let mut batches = wire::batch::Batches::new(bytes);
     let torn = batches.by_ref().find_map(|batch| batch.err().filter(|tail| tail.is_torn()));

@@ -1,4 +1,5 @@
-//! A controller of a hundred brokers, with its disk in memory: a broker is lost, a topic is made, a snapshot is written and loaded.
+//! A scale test with a hundred brokers and an in-memory disk: topic creation, broker failure, and writing and
+//! loading a snapshot.
 //!
 //! `PARTITIONS=200000 cargo test --release -p metadata --lib scale -- --nocapture` prints what each takes.
 #![expect(clippy::disallowed_methods, reason = "it measures")]
@@ -33,7 +34,7 @@ fn timed(what: &str, deed: impl FnOnce()) {
     println!("{what}: {:?}", begin.elapsed());
 }
 
-/// Of this process, where the system says it.
+/// Returns this process's resident memory, if the operating system reports it.
 fn resident_kib() -> Option<i64> {
     let status = std::fs::read_to_string("/proc/self/status").ok()?;
     status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?.split_whitespace().next()?.parse().ok()

@@ -1,7 +1,7 @@
-//! What other replicas of the metadata log ask of this one: its batches, its snapshots, and who leads.
+//! Serves the Raft requests of other replicas: Fetch, FetchSnapshot and the election RPCs.
 //!
-//! Invariant: a question waits only for the log's end, the high watermark or the leader to change, and never longer than it asks
-//! for.
+//! Invariant: a Fetch is delayed only while it has no new records and no higher high watermark, and for at
+//! most its `max_wait_ms`. Tested by `a_fetch_is_delayed_until_new_records_or_its_deadline`.
 
 use base::error_code::ErrorCode;
 use base::ids::{LeaderEpoch, Offset};
@@ -14,17 +14,17 @@ use wire::piece::Piece;
 use super::MetadataReplica;
 use crate::error::Error;
 
-/// What happens with an answer.
+/// The callback that sends a response.
 pub type OnAnswer = Box<dyn FnOnce(Answer) + Send>;
 
-/// A question that waits for something new.
+/// A Fetch that waits for new data.
 pub(super) struct Parked {
     asked: Asked,
     until: MonoTime,
     on_answer: OnAnswer,
 }
 
-/// What a question may wait for.
+/// The state whose change may complete a delayed fetch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct News {
     log_end: Offset,
@@ -34,7 +34,7 @@ pub(super) struct News {
 }
 
 impl MetadataReplica {
-    /// Answers another replica, at once or when there is something new.
+    /// Handles a Raft request. `on_answer` is called at once, or later for a delayed Fetch.
     ///
     /// # Errors
     /// The disk failed: the process must halt.
@@ -42,7 +42,7 @@ impl MetadataReplica {
         if !matches!(asked.question, Question::Fetch { .. } | Question::Snapshot { .. }) {
             let mut effects = Vec::new();
             let answer = self.quorum.on_question(&asked, now, &mut effects);
-            // A vote is durable before it is given.
+            // The vote and epoch must be persisted before the response is sent.
             self.apply(effects, now)?;
             on_answer(answer);
             return Ok(());
@@ -52,7 +52,7 @@ impl MetadataReplica {
         self.look_at(parked, now)
     }
 
-    /// Looks again at every question that waits.
+    /// Retries the delayed fetches if the log state has changed or a deadline has passed.
     pub(super) fn answer_parked(&mut self, now: Now) -> Result<(), Error> {
         let news = News {
             log_end: self.log.ends().log_end,
@@ -68,7 +68,7 @@ impl MetadataReplica {
         Ok(())
     }
 
-    /// When the first question must be answered.
+    /// Returns the earliest deadline of a delayed fetch.
     pub(super) fn parked_until(&self) -> Option<MonoTime> {
         self.parked.iter().map(|parked| parked.until).min()
     }
@@ -110,7 +110,7 @@ impl MetadataReplica {
         Ok(Answer { leadership: self.quorum.leadership(code), content })
     }
 
-    /// The quorum learns how far another replica is.
+    /// Reports a replica's fetch to the Raft state machine.
     fn asked_by(&mut self, asked: &Asked, end: Option<Offset>, now: Now) -> Result<(), Error> {
         let mut effects = Vec::new();
         self.quorum.asked_by(asked.key, end, now, &mut effects);
@@ -126,7 +126,8 @@ impl MetadataReplica {
     ) -> Result<Payload, Error> {
         let ends = self.log.ends();
         let snapshots = self.snapshots.ids();
-        // One that was taken from another leader leaves a gap behind the older ones, of whose epochs nothing is known.
+        // A snapshot installed from an earlier leader leaves a gap after the older ones, with unknown epochs.
+        // Skip them.
         let oldest = snapshots.iter().find(|id| id.end_offset >= ends.log_start);
         let snapshots = oldest.copied().zip(snapshots.last().copied());
         let holdings = Holdings { log_start: ends.log_start, log_end: ends.log_end, snapshots };
@@ -139,7 +140,7 @@ impl MetadataReplica {
         let read = self.log.reader().read(offset, ends.log_end, max_bytes, true);
         let bytes = match read {
             Ok(read) => read.records.as_ref().map_or_else(|| Ok(Default::default()), Piece::to_bytes),
-            // It asks for more than there is: where this log ends both may still be the same.
+            // The fetch offset is beyond the log end offset. The logs may still match up to there.
             Err(storage::read::ReadError::OffsetOutOfRange { .. }) => {
                 let epoch = self.log.reader().latest_epoch().unwrap_or_default();
                 return Ok(Payload::Diverges { epoch, end: ends.log_end });
@@ -152,7 +153,7 @@ impl MetadataReplica {
     }
 }
 
-/// The snapshots that others may be pointed to: not the one that formatting left.
+/// Returns whether other replicas may fetch this snapshot. The bootstrap snapshot is excluded.
 pub(super) fn is_shared(id: SnapshotId) -> bool {
     id != SnapshotId::BOOTSTRAP
 }

@@ -1,9 +1,13 @@
-//! When a snapshot of the image is written, and which older ones stay.
+//! Snapshot generation and retention for the metadata log.
 //!
-//! A snapshot is due after so many bytes of records, or after so long if there is any; and, so that a start has little to
-//! replay, when there are more bytes than a few snapshots take, or some of them at a clean stop. Older ones go while log and
-//! snapshots together are larger than `metadata.max.retention.bytes`, or when they are older than
-//! `metadata.max.retention.ms`; the newest always stays, and the log begins where the oldest that stays ends.
+//! A snapshot is due after a configured number of record bytes, or after a configured interval if there are
+//! new records. To keep startup fast, one is also written when the log since the last snapshot is twice its
+//! size, and at a clean shutdown.
+//!
+//! Old snapshots are deleted while log and snapshots together exceed `metadata.max.retention.bytes`, or when
+//! they are older than `metadata.max.retention.ms`. The newest is always kept, and the log start offset
+//! advances to the end of the oldest one retained. Tested by
+//! `snapshots_preserve_the_image_and_retention_keeps_the_newest`.
 
 use base::ids::Offset;
 use base::time::{MonoTime, Now, WallTime};
@@ -17,14 +21,14 @@ use crate::error::Error;
 use crate::image::{Image, METADATA_VERSION};
 use crate::version::record_version;
 
-/// A start replays so much without anybody noticing.
+/// Replaying less log than this does not slow startup noticeably.
 const FEW_BYTES: u64 = 1 << 20;
-/// From so many on a clean stop writes a snapshot.
+/// A clean shutdown writes a snapshot if at least this many bytes follow the last one.
 const STOP_BYTES: u64 = 64 << 10;
-/// More bytes than a start should replay are taken into a snapshot when they have been there for so long.
+/// The minimum time since the last snapshot before one is written to shorten replay.
 const PATIENCE_MS: i64 = 10_000;
 
-/// The snapshots on disk, and what has happened since the newest.
+/// The snapshots on disk, and the progress since the newest.
 pub(super) struct Snapshots {
     due_bytes: u64,
     interval_ms: i64,
@@ -51,22 +55,22 @@ impl Snapshots {
         }
     }
 
-    /// The log was read anew.
+    /// Replaces the state after a reload from disk.
     pub(super) fn reloaded(&mut self, files: Vec<SnapshotFile>, bytes_since: u64, last_timestamp: WallTime) {
         (self.files, self.bytes_since, self.last_timestamp) = (files, bytes_since, last_timestamp);
     }
 
-    /// Those that other replicas may be pointed to, oldest first.
+    /// Returns the snapshots that other replicas may fetch, oldest first.
     pub(super) fn ids(&self) -> Vec<SnapshotId> {
         self.files.iter().map(|file| file.id).filter(|id| is_shared(*id)).collect()
     }
 
-    /// The append time of the last record that was loaded.
+    /// Sets the append time of the last loaded record.
     pub(super) fn set_last_timestamp(&mut self, timestamp: WallTime) {
         self.last_timestamp = timestamp;
     }
 
-    /// A batch of so many bytes was committed.
+    /// Records a committed batch of `size` bytes.
     pub(super) fn committed(&mut self, size: u64, timestamp: WallTime) {
         self.bytes_since += size;
         self.last_timestamp = timestamp;
@@ -77,12 +81,12 @@ impl Snapshots {
         self.bytes_since > 0 && (self.bytes_since >= self.due_bytes || late)
     }
 
-    /// Whether a clean stop should leave one.
+    /// Returns whether a clean shutdown should write a snapshot.
     pub(super) fn is_worth_at_stop(&self) -> bool {
         self.bytes_since >= STOP_BYTES.min(self.due_bytes)
     }
 
-    /// When one is due for the age of the last, or of what is new since: never while there is nothing new.
+    /// Returns when a snapshot is due by time, or `None` if there are no new records.
     pub(super) fn next_timeout(&self) -> Option<MonoTime> {
         let by_age = self.bytes_since > 0 && self.interval_ms > 0;
         let by_age = by_age.then(|| self.last_at.plus_ms(self.interval_ms));
@@ -114,7 +118,8 @@ impl Snapshots {
         Ok(())
     }
 
-    /// Removes what need not stay: first the log moves on, then the files go, so that a crash in between loses nothing.
+    /// Applies retention. The log start offset advances before a snapshot is deleted, so that a crash in
+    /// between loses nothing.
     pub(super) fn clean(
         &mut self,
         log: &mut Log,
@@ -141,7 +146,7 @@ impl Snapshots {
     }
 }
 
-/// The bytes of a snapshot.
+/// Encodes a snapshot of `image`.
 fn snapshot(
     image: &Image,
     history: &VoterHistory,

@@ -1,4 +1,4 @@
-//! The node as a whole: what survives crashes, what is published when, and what Apache Kafka's files say.
+//! Tests of a metadata replica: crash recovery, the order of publication, and Apache Kafka's files.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -45,7 +45,7 @@ fn names(image: &Image) -> Vec<String> {
     image.topics().map(|topic| topic.name.to_string()).collect()
 }
 
-/// The image but for where it stands.
+/// Returns the image without its offset and epoch.
 fn content(image: &Image) -> Image {
     Image { offset: Offset::NONE, epoch: LeaderEpoch(0), ..image.clone() }
 }
@@ -91,7 +91,7 @@ fn a_reply_waits_for_the_sync_and_comes_after_its_image() {
     harness.node().run(now, &mut effects).expect("a disk that works");
     let [super::NodeEffect::Sync(_)] = &effects[..] else { panic!("only a sync: {}", effects.len()) };
     assert!(harness.image().topic_by_name("a").is_none());
-    // What is decided while the sync is under way sees the topic, and waits for its own sync.
+    // A request handled during the fsync sees the topic, and its reply waits behind the first.
     harness.node().submit(create("a", 2), 78);
     let mut more = Vec::new();
     harness.node().run(now, &mut more).expect("a disk that works");
@@ -120,7 +120,7 @@ fn what_was_answered_survives_every_crash() {
             harness.submit(create(&format!("kept{round}"), 3));
             harness.submit(create(&format!("gone{round}"), 1));
             harness.submit(delete(&format!("gone{round}")));
-            // Written, but neither synced nor answered.
+            // Written, but neither fsynced nor acknowledged.
             harness.sync = false;
             harness.submit(create(&format!("unknown{round}"), 1));
             let before = harness.image();
@@ -346,7 +346,7 @@ fn a_log_without_its_snapshot_is_refused() {
     (0..5).for_each(|index| {
         harness.submit(create(&format!("t{index}"), 1));
     });
-    // The log begins anew behind a snapshot only with a new segment.
+    // Corrupt the newest snapshot by truncating it.
     harness.node = None;
     let newest = harness
         .disk
@@ -361,7 +361,7 @@ fn a_log_without_its_snapshot_is_refused() {
     assert!(error.contains(&*newest.to_string_lossy()), "{error}");
 }
 
-/// A directory as Apache Kafka left it; `with_snapshot` decides from what it is loaded.
+/// Returns a harness on a directory written by Apache Kafka, with or without its snapshot.
 fn apache(with_snapshot: bool) -> Harness {
     let mut harness = Harness::new();
     harness.disk = MemoryDisk::new();

@@ -1,4 +1,5 @@
-//! What is asked of the quorum itself and not of its log: how it stands, who votes, and where the voters are kept.
+//! Routes the requests that Raft handles instead of the controller: DescribeQuorum, voter changes, and the
+//! upgrade of `kraft.version`.
 
 use base::error_code::ErrorCode;
 use base::refusal::{Refusal, told};
@@ -15,7 +16,7 @@ use crate::controller::{ControllerReply, ControllerRequest, ControllerVerb};
 use crate::error::Error;
 use crate::image::KRAFT_VERSION;
 
-/// What a change of the voters that came to an end makes of its request.
+/// Builds the response to a voter change from its outcome.
 pub(super) type Told = fn(Result<(), Refusal>) -> ControllerReply;
 
 fn added(outcome: Result<(), Refusal>) -> ControllerReply {
@@ -43,14 +44,14 @@ fn upgraded(outcome: Result<(), Refusal>) -> ControllerReply {
 }
 
 impl MetadataReplica {
-    /// Takes up what the quorum answers; gives back what the controller decides on.
+    /// Handles a request that is for Raft. Returns any other request, for the controller.
     pub(super) fn ask_quorum(
         &mut self,
         id: u64,
         request: ControllerRequest,
         now: Now,
     ) -> Result<Option<ControllerRequest>, Error> {
-        // Who does not lead says so in its own way.
+        // On a non-leader, the shard fails every request with NOT_CONTROLLER.
         if !self.quorum.is_leader() {
             self.upgrading.remove(&id);
             return Ok(Some(request));
@@ -93,14 +94,15 @@ impl MetadataReplica {
         Ok(None)
     }
 
-    /// Whether the request moves the voters into the log. The quorum keeps that feature, not the controller.
+    /// Returns whether the request upgrades `kraft.version` to 1. Raft stores that feature, not the
+    /// controller.
     fn is_upgrade(&self, request: &UpdateFeaturesRequest) -> bool {
         let mut updates = request.feature_updates.iter();
         self.quorum.history().kraft_version() == 0
             && updates.any(|update| update.feature == KRAFT_VERSION && update.max_version_level == 1)
     }
 
-    /// A change of the voters came to its end.
+    /// Handles the outcome of a voter change.
     pub(super) fn changed(&mut self, id: u64, outcome: Result<(), Refusal>) {
         let told = self.changing.remove(&id).expect("each change was asked for");
         if outcome.is_ok()

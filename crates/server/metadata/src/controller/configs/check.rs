@@ -1,4 +1,4 @@
-//! What a resource may have, and whether it is there.
+//! Validates the configs of a resource, and that the resource exists.
 
 use base::config::client_metrics::{self, ClientMetricsError};
 use base::config::{ConfigError, Layers, Properties, group, topic};
@@ -24,7 +24,7 @@ pub(crate) fn length(value: &str) -> Result<(), Refusal> {
     Err(Refusal::new(ErrorCode::INVALID_CONFIG, message))
 }
 
-/// Checks all configs that a resource would have. Its existence comes last.
+/// Validates the complete set of configs that a resource would have. Its existence is checked last.
 pub(super) fn resource(
     image: &Image,
     layers: &Layers,

@@ -1,7 +1,8 @@
 //! CreateTopics (19).
 //!
-//! Every topic succeeds or fails alone, unless the request as a whole is too large; what succeeds is written as one batch. The order of the checks decides which
-//! error a topic with several faults gets: duplicates and permission, name, existence, configs, then its shape.
+//! Each topic succeeds or fails independently, unless the whole request is too large, and all records go into
+//! one batch. The order of the checks decides which error a topic with several faults gets: duplicates and
+//! authorization, name, existence, configs, then partitions and replicas.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,7 +29,7 @@ use crate::controller::request::{Access, ControllerSettings, Random};
 use crate::controller::{configs, names};
 use crate::image::{Image, METADATA_VERSION, Partition, ResourceType};
 
-/// What is decided on, and with what.
+/// The context for handling CreateTopics.
 pub(crate) struct CreateTopics<'a> {
     pub(crate) image: &'a Image,
     pub(crate) settings: &'a ControllerSettings,
@@ -37,14 +38,14 @@ pub(crate) struct CreateTopics<'a> {
     pub(crate) random: &'a mut dyn Random,
 }
 
-/// A topic that can be created.
+/// The records and result of a topic that passed validation.
 struct Created {
     records: Vec<MetadataRecord>,
     result: CreatableTopicResult,
 }
 
 impl CreateTopics<'_> {
-    /// The records and the answer.
+    /// Returns the records and the response.
     pub(crate) fn decide(
         mut self,
         request: &CreateTopicsRequest,
@@ -70,7 +71,7 @@ impl CreateTopics<'_> {
         }
     }
 
-    /// What the request as a whole must not ask for.
+    /// Checks the total number of partitions in the request.
     fn check_size(&self, topics: &[&CreatableTopic]) -> Result<(), Refusal> {
         let partitions = |topic: &&CreatableTopic| match (topic.assignments.len(), topic.num_partitions) {
             (0, -1) => i64::from(self.settings.num_partitions),
@@ -84,7 +85,7 @@ impl CreateTopics<'_> {
         Ok(())
     }
 
-    /// The records of all topics that can be created, and an answer for each topic.
+    /// Returns the records of all valid topics, and adds each topic's result to `response`.
     fn create_all(
         &mut self,
         topics: &[&CreatableTopic],
@@ -319,7 +320,7 @@ impl CreateTopics<'_> {
         }
     }
 
-    /// The topics that were not considered at all come last, as Kafka answers them.
+    /// Appends the results of duplicate, reserved and unauthorized topics. Kafka also lists them last.
     fn answer_others(
         &self,
         request: &CreateTopicsRequest,

@@ -1,6 +1,6 @@
 //! DeleteTopics (20), by name and, from version 6 on, by id.
 //!
-//! Kafka shuffles the answers, so their order means nothing; here they come in the order of the checks.
+//! Kafka shuffles the results, so their order has no meaning. Here they are in the order of the checks.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,7 +16,7 @@ use super::{RECORDS_PER_REQUEST_MAX, too_many_records};
 use crate::controller::request::{Access, ControllerSettings};
 use crate::image::Image;
 
-/// What is decided on, and with what.
+/// The context for handling DeleteTopics.
 pub(crate) struct DeleteTopics<'a> {
     pub(crate) image: &'a Image,
     pub(crate) settings: &'a ControllerSettings,
@@ -24,7 +24,7 @@ pub(crate) struct DeleteTopics<'a> {
     pub(crate) api_version: i16,
 }
 
-/// What a request names, each once.
+/// The topic names and ids in a request, with duplicates set apart.
 #[derive(Default)]
 struct Named<'a> {
     names: BTreeSet<&'a str>,
@@ -34,7 +34,7 @@ struct Named<'a> {
 }
 
 impl DeleteTopics<'_> {
-    /// The records and the answer.
+    /// Returns the records and the response.
     pub(crate) fn decide(
         &self,
         request: &DeleteTopicsRequest,
@@ -67,7 +67,7 @@ impl DeleteTopics<'_> {
         (records, response)
     }
 
-    /// Before version 3 there was no error for it.
+    /// Returns the error for `delete.topic.enable=false`. TOPIC_DELETION_DISABLED exists from version 3 on.
     fn disabled(&self) -> Refusal {
         if self.api_version < 3 {
             Refusal::new(ErrorCode::INVALID_REQUEST, "This version does not support topic deletion.")
@@ -76,7 +76,7 @@ impl DeleteTopics<'_> {
         }
     }
 
-    /// Resolves ids. A name that the caller must not know is not told.
+    /// Resolves topic ids. The name is omitted if the caller lacks DESCRIBE on the topic.
     fn find_ids(
         &self,
         named: &Named<'_>,
@@ -100,7 +100,7 @@ impl DeleteTopics<'_> {
         found
     }
 
-    /// Resolves names. A name whose id was named as well is refused, and so is the id.
+    /// Resolves topic names. A topic listed by both name and id is not deleted.
     fn find_names(
         &self,
         named: &mut Named<'_>,
@@ -135,7 +135,7 @@ impl DeleteTopics<'_> {
     }
 }
 
-/// The same answer for everything that is named.
+/// Returns a response with `refusal` for every listed topic.
 fn refuse_all(request: &DeleteTopicsRequest, refusal: Refusal) -> DeleteTopicsResponse {
     let by_name = request.topic_names.iter().map(|name| (Some(name.as_str()), TopicId::ZERO));
     let by_state = request.topics.iter().map(|topic| (topic.name.as_deref(), TopicId(topic.topic_id)));
@@ -143,7 +143,7 @@ fn refuse_all(request: &DeleteTopicsRequest, refusal: Refusal) -> DeleteTopicsRe
     DeleteTopicsResponse { responses: answers.collect(), ..Default::default() }
 }
 
-/// Sorts out what is named twice, or neither or both by name and id.
+/// Collects the names and ids. Rejects duplicates, and entries with neither or both.
 fn sort<'a>(request: &'a DeleteTopicsRequest, answers: &mut Vec<DeletableTopicResult>) -> Named<'a> {
     let mut named = Named::default();
     let invalid = |message: &str| Refusal::new(ErrorCode::INVALID_REQUEST, message);

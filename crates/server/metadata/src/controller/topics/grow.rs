@@ -1,6 +1,7 @@
-//! CreatePartitions (37): topics get more partitions.
+//! CreatePartitions (37): adds partitions to topics.
 //!
-//! Every topic succeeds or fails alone, unless all together would be too much; what succeeds is written as one batch.
+//! Each topic succeeds or fails independently, unless the whole request is too large, and all records go into
+//! one batch.
 
 use std::collections::BTreeSet;
 
@@ -18,7 +19,7 @@ use crate::controller::placement::place;
 use crate::controller::request::{Access, Random};
 use crate::image::{Image, METADATA_VERSION, Partition, Topic};
 
-/// What is decided on, and with what.
+/// The context for handling CreatePartitions.
 pub(crate) struct CreatePartitions<'a> {
     pub(crate) image: &'a Image,
     pub(crate) access: &'a dyn Access,
@@ -26,7 +27,7 @@ pub(crate) struct CreatePartitions<'a> {
 }
 
 impl CreatePartitions<'_> {
-    /// The records and the answer.
+    /// Returns the records and the response.
     pub(crate) fn decide(
         mut self,
         request: &CreatePartitionsRequest,
@@ -102,7 +103,7 @@ impl CreatePartitions<'_> {
 
     fn placed(&mut self, additional: usize, factor: usize) -> Result<Vec<Partition>, Refusal> {
         let cannot = |message: String| Refusal::new(ErrorCode::INVALID_REPLICATION_FACTOR, message);
-        // They cannot become one batch. Kafka answers the same and yet makes the first 10,000 of them.
+        // Too many for one batch. Kafka returns the same error, but still creates the first 10,000.
         if additional > RECORDS_PER_REQUEST_MAX {
             return Err(Refusal { code: ErrorCode::UNKNOWN_SERVER_ERROR, message: None });
         }
@@ -119,7 +120,7 @@ impl CreatePartitions<'_> {
     }
 }
 
-/// How many partitions the topic is to get.
+/// Returns the number of partitions to add.
 fn additional(topic: &Topic, request: &CreatePartitionsTopic) -> Result<usize, Refusal> {
     let invalid = |message: String| Err(Refusal::new(ErrorCode::INVALID_PARTITIONS, message));
     let (count, current) = (request.count, topic.partitions.len());

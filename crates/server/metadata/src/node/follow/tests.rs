@@ -1,4 +1,4 @@
-//! A broker's replica beside the controller that it follows: whatever happens to either, both end with the same image.
+//! Tests of an observer that follows a controller: after any fault, both end with the same image.
 
 use std::path::Path;
 use std::sync::mpsc::{Receiver, channel};
@@ -16,15 +16,15 @@ use crate::node::tests::create;
 use crate::node::{NodeEffect, NodeSettings};
 use crate::testing::{Counting, Harness, endpoints, settings};
 
-/// A broker alone, on a disk of its own.
+/// A broker-only node with its own disk.
 struct Follower {
     disk: MemoryDisk,
     node: MetadataReplica,
-    /// What it took for changed, publication by publication.
+    /// The delta of each published image.
     deltas: Vec<Delta>,
-    /// The number of its last question.
+    /// The number of its last request.
     asked: u64,
-    /// Its question waits at the leader.
+    /// The response to its fetch that is delayed at the leader.
     waiting: Option<Receiver<Answer>>,
 }
 
@@ -50,19 +50,19 @@ impl Follower {
         Self { node: open(&disk, now), disk, deltas: Vec::new(), asked: 0, waiting: None }
     }
 
-    /// It comes back with what its disk has.
+    /// Reopens the replica from its disk.
     fn restart(&mut self, now: Now) {
         self.node = open(&self.disk, now);
         self.waiting = None;
     }
 
-    /// Its question is lost.
+    /// Fails the request in flight.
     fn hear_nothing(&mut self, now: Now) {
         self.waiting = None;
         self.node.on_answer(self.asked, Err(Silence::Unknown), now).expect("it asks again");
     }
 
-    /// Asks the leader until it has nothing new.
+    /// Fetches until the leader has no new data.
     fn catch_up(&mut self, leader: &mut Harness) {
         loop {
             leader.run();
@@ -71,7 +71,7 @@ impl Follower {
                 Some(waiting) => waiting,
                 None => match self.ask(leader) {
                     Some(answer) => answer,
-                    // It pauses after an answer that was of no use.
+                    // It is backing off after a failed fetch.
                     None => {
                         leader.advance(1000);
                         continue;
@@ -127,7 +127,7 @@ impl Follower {
     }
 }
 
-/// The leader comes back with what the crash left, and syncs from now on.
+/// Crashes and reopens the leader, with fsyncs enabled from now on.
 fn restart(leader: &mut Harness, crash: Crash) {
     leader.node = None;
     leader.disk.crash(crash);
@@ -135,7 +135,7 @@ fn restart(leader: &mut Harness, crash: Crash) {
     leader.open().expect("what a crash leaves can be opened");
 }
 
-/// Both are the same but for the epoch of the last control record, which no image notes.
+/// Asserts that both have published the same image.
 fn assert_same(follower: &Follower, leader: &mut Harness) {
     let image: Image = leader.image().as_ref().clone();
     assert_eq!(*follower.node.image(), image);
@@ -154,7 +154,7 @@ fn a_broker_has_the_image_of_its_controller() {
     let topic = leader.image().topic_by_name("a").expect("created").id;
     assert_eq!(follower.deltas[1].topics_created, [topic].into_iter().collect());
 
-    // It comes back and goes on where it was.
+    // After a restart it resumes from its log end offset.
     follower.restart(leader.now);
     leader.submit(create("b", 1));
     follower.catch_up(&mut leader);
@@ -216,7 +216,7 @@ fn a_broker_that_comes_back_begins_with_all_that_is_committed() {
     leader.submit(create("a", 1));
     follower.catch_up(&mut leader);
     assert_eq!(follower.names(), ["a"]);
-    // Its log goes further than what is committed when it starts again.
+    // It restarts with uncommitted records in its log.
     leader.sync = false;
     leader.submit(create("b", 1));
     follower.catch_up(&mut leader);
@@ -263,7 +263,7 @@ fn a_broker_that_comes_late_begins_with_a_snapshot() {
     let mut late = Follower::new(leader.now);
     late.catch_up(&mut leader);
     assert_same(&late, &mut leader);
-    // It comes back with a snapshot of all that is committed, and with a log that goes further.
+    // It restarts with a snapshot of all committed records, followed by uncommitted ones in its log.
     leader.sync = false;
     leader.submit(create("after", 1));
     late.catch_up(&mut leader);
