@@ -71,24 +71,24 @@ pub struct Shard<S: Soft> {
     leading: Option<LeaderEpoch>,
     next_offset: Offset,
     high_watermark: Offset,
-    writes: VecDeque<Write<S>>,
+    writes: VecDeque<UncommittedWrite<S>>,
     timers: Timers<S::Timer>,
     /// How long a reply waits for the high watermark, in ms.
     write_timeout_ms: Option<i64>,
 }
 
 /// An uncommitted write.
-struct Write<S: Soft> {
+struct UncommittedWrite<S: Soft> {
     base: Offset,
     /// The offset after its last record.
     end: Offset,
     /// The state before the write, for committed reads and for rollback.
     before: S::Hard,
     /// The replies and effects that wait for its commit, in decision order.
-    parked: Vec<Parked<S>>,
+    parked: Vec<DeferredReplies<S>>,
 }
 
-struct Parked<S: Soft> {
+struct DeferredReplies<S: Soft> {
     answers: Vec<(Ticket, S::Reply)>,
     effects: Vec<S::Effect>,
     /// When the replies time out. Deadlines do not decrease in decision order.
@@ -183,8 +183,12 @@ impl<S: Soft> Shard<S> {
         assert!(high_watermark <= next_offset, "the high watermark is inside the log");
         self.writes.clear();
         if high_watermark < next_offset {
-            let write =
-                Write { base: high_watermark, end: next_offset, before: committed, parked: Vec::new() };
+            let write = UncommittedWrite {
+                base: high_watermark,
+                end: next_offset,
+                before: committed,
+                parked: Vec::new(),
+            };
             self.writes.push_back(write);
         }
         self.hard = hard;
@@ -214,7 +218,7 @@ impl<S: Soft> Shard<S> {
         for write in std::mem::take(&mut self.writes) {
             write.fail(Failure::NotLeader, out);
         }
-        self.dismiss(out);
+        self.fail_deferred(out);
     }
 
     /// Becomes a follower: fails all pending requests but keeps the uncommitted writes, as if they were
@@ -228,11 +232,11 @@ impl<S: Soft> Shard<S> {
             let waiting = parked.answers.into_iter();
             out.extend(waiting.map(|(ticket, _)| Output::Reply(ticket, Err(Failure::NotLeader))));
         }
-        self.dismiss(out);
+        self.fail_deferred(out);
     }
 
     /// Fails the requests that the state machine deferred, with `NotLeader`.
-    fn dismiss(&mut self, out: &mut Vec<Output<S>>) {
+    fn fail_deferred(&mut self, out: &mut Vec<Output<S>>) {
         let kept = self.soft.resigned();
         out.extend(kept.into_iter().map(|ticket| Output::Reply(ticket, Err(Failure::NotLeader))));
     }
@@ -266,19 +270,19 @@ impl<S: Soft> Shard<S> {
         base: Stamp,
         records: &[<S::Hard as Hard>::Record],
     ) -> Result<(), <S::Hard as Hard>::Error> {
-        assert!(self.leading.is_none(), "a leader's records are its own");
+        assert!(self.leading.is_none(), "a leader does not replicate from another node");
         assert!(self.next_offset <= base.offset, "the log only grows");
         let before = self.hard.clone();
         self.hard.replay_all(base, records)?;
         self.next_offset = base.offset.plus(records.len() as i64);
-        let write = Write { base: base.offset, end: self.next_offset, before, parked: Vec::new() };
+        let write = UncommittedWrite { base: base.offset, end: self.next_offset, before, parked: Vec::new() };
         self.writes.push_back(write);
         Ok(())
     }
 
     /// Advances a follower's high watermark to `offset`.
     pub fn followed_to(&mut self, offset: Offset) {
-        assert!(self.leading.is_none(), "a leader knows what is committed by itself");
+        assert!(self.leading.is_none(), "a leader advances its high watermark with committed_to");
         self.high_watermark = self.high_watermark.max(offset);
         while self.writes.pop_front_if(|write| write.end <= offset).is_some() {}
     }
@@ -326,8 +330,9 @@ impl<S: Soft> Shard<S> {
     pub fn next_timeout(&self) -> Option<MonoTime> {
         let timer = self.timers.due.first().map(|(at, _)| *at);
         let parked = self.writes.iter().flat_map(|write| &write.parked);
-        let given_up = parked.filter(|parked| !parked.answers.is_empty()).find_map(|parked| parked.deadline);
-        [timer, given_up].into_iter().flatten().min()
+        let reply_deadline =
+            parked.filter(|parked| !parked.answers.is_empty()).find_map(|parked| parked.deadline);
+        [timer, reply_deadline].into_iter().flatten().min()
     }
 
     /// Fails the replies that have timed out, and fires the expired timers.
@@ -336,7 +341,7 @@ impl<S: Soft> Shard<S> {
             if parked.deadline.is_none_or(|at| at > now.mono) {
                 break;
             }
-            parked.give_up(Failure::TimedOut, out);
+            parked.fail_replies(Failure::TimedOut, out);
         }
         while let Some(epoch) = self.leading
             && let Some(timer) = self.timers.pop_due(now.mono)
@@ -371,14 +376,14 @@ impl<S: Soft> Shard<S> {
         }
         let in_transaction = decision.in_transaction;
         let ends = matches!(in_transaction, InTransaction::End(_));
-        assert!(!ends || decision.records.is_empty(), "a marker stands alone");
+        assert!(!ends || decision.records.is_empty(), "a transaction marker has no records");
         if ends || !decision.records.is_empty() {
             self.write(epoch, decision.records, in_transaction, out);
         }
         let mut answers = decision.answers;
         answers.extend(ticket.zip(decision.reply));
         let deadline = self.write_timeout_ms.map(|ms| now.mono.plus_ms(ms));
-        let parked = Parked { answers, effects: decision.effects, deadline };
+        let parked = DeferredReplies { answers, effects: decision.effects, deadline };
         match self.writes.back_mut() {
             Some(write) => write.parked.push(parked),
             None => parked.release(out),
@@ -408,27 +413,27 @@ impl<S: Soft> Shard<S> {
         self.hard.replay_all(stamp, &records).expect("a decision's records can be replayed");
         let ends = matches!(in_transaction, InTransaction::End(_));
         self.next_offset = base.plus(records.len() as i64 + i64::from(ends));
-        self.writes.push_back(Write { base, end: self.next_offset, before, parked: Vec::new() });
+        self.writes.push_back(UncommittedWrite { base, end: self.next_offset, before, parked: Vec::new() });
         out.push(Output::Append { epoch, base, records, in_transaction });
     }
 }
 
-impl<S: Soft> Write<S> {
+impl<S: Soft> UncommittedWrite<S> {
     fn fail(self, failure: Failure, out: &mut Vec<Output<S>>) {
         // The effects of a rolled-back write are dropped.
         for mut parked in self.parked {
-            parked.give_up(failure, out);
+            parked.fail_replies(failure, out);
         }
     }
 }
 
-impl<S: Soft> Parked<S> {
+impl<S: Soft> DeferredReplies<S> {
     fn release(self, out: &mut Vec<Output<S>>) {
         out.extend(self.effects.into_iter().map(Output::Effect));
         out.extend(self.answers.into_iter().map(|(ticket, reply)| Output::Reply(ticket, Ok(reply))));
     }
 
-    fn give_up(&mut self, failure: Failure, out: &mut Vec<Output<S>>) {
+    fn fail_replies(&mut self, failure: Failure, out: &mut Vec<Output<S>>) {
         out.extend(self.answers.drain(..).map(|(ticket, _)| Output::Reply(ticket, Err(failure))));
     }
 }

@@ -5,15 +5,15 @@
 
 mod acls;
 mod activation;
+mod alter_partition;
 mod brokers;
 mod client_quotas;
 mod configs;
-mod controllers;
+mod controller_registration;
 pub mod delegation_tokens;
 mod directories;
 pub mod elect_leaders;
 mod election;
-mod in_sync;
 pub mod names;
 pub mod placement;
 mod producer_ids;
@@ -160,7 +160,7 @@ impl Controller {
         match self.brokers(view).register(request, &self.sessions) {
             Ok((records, epoch)) => {
                 let response = BrokerRegistrationResponse { broker_epoch: epoch.0, ..Default::default() };
-                let timers = vec![self.hear(id, epoch)];
+                let timers = vec![self.renew_session(id, epoch)];
                 Decision { timers, ..Decision::write(records, ControllerReply::RegisterBroker(response)) }
             }
             Err(refusal) => {
@@ -178,7 +178,7 @@ impl Controller {
         let id = NodeId(request.broker_id);
         match self.brokers(view).heartbeat(request, &mut self.sessions) {
             Ok(heartbeat) => {
-                let timers = vec![self.hear(id, BrokerEpoch(request.broker_epoch))];
+                let timers = vec![self.renew_session(id, BrokerEpoch(request.broker_epoch))];
                 if heartbeat.response.should_shut_down {
                     self.sessions.end(id);
                 }
@@ -238,7 +238,7 @@ impl Controller {
     }
 
     fn run_periodic_elections(&mut self, view: &View<'_, State>, now: Now) -> Decision<Self> {
-        self.follow_own_configs(view);
+        self.apply_dynamic_configs(view);
         let mut records = elect_leaders::elect_uncleanly(view.hard.image(), self.defaults);
         if self.next_balance.is_some_and(|at| at <= now.mono) {
             records.extend(elect_leaders::balance(view.hard.image(), self.defaults));
@@ -248,7 +248,7 @@ impl Controller {
     }
 
     /// Applies `unclean.leader.election.enable` if it was set dynamically for this node.
-    fn follow_own_configs(&mut self, view: &View<'_, State>) {
+    fn apply_dynamic_configs(&mut self, view: &View<'_, State>) {
         let config = self.settings.layers(view.hard.image(), self.local).broker_config();
         self.defaults.unclean = config.is_ok_and(|config| config.unclean_leader_election_enable);
     }
@@ -262,8 +262,8 @@ impl Controller {
     }
 
     /// Renews the broker's session, and returns the change to its expiry timer.
-    fn hear(&mut self, id: NodeId, epoch: BrokerEpoch) -> TimerChange<ControllerTimer> {
-        TimerChange::Arm(ControllerTimer::Session(id), self.sessions.hear(id, epoch))
+    fn renew_session(&mut self, id: NodeId, epoch: BrokerEpoch) -> TimerChange<ControllerTimer> {
+        TimerChange::Arm(ControllerTimer::Session(id), self.sessions.renew(id, epoch))
     }
 }
 
@@ -336,7 +336,7 @@ impl Soft for Controller {
                 Decision::write(records, ControllerReply::DeleteTopics(response))
             }
             ControllerVerb::CreatePartitions(body) => {
-                let decider = topics::grow::CreatePartitions {
+                let decider = topics::create_partitions::CreatePartitions {
                     image: view.hard.image(),
                     access: request.access.as_ref(),
                     random: self.random.as_mut(),
@@ -368,7 +368,7 @@ impl Soft for Controller {
             ControllerVerb::DescribeQuorum(_)
             | ControllerVerb::AddVoter(_)
             | ControllerVerb::RemoveVoter(_)
-            | ControllerVerb::UpdateVoter(_) => unreachable!("the quorum answers those"),
+            | ControllerVerb::UpdateVoter(_) => unreachable!("Raft handles these requests"),
             ControllerVerb::UpdateFeatures(body) => {
                 let (records, response) = self.update_features(view.hard.image(), body, request.api_version);
                 Decision::write(records, ControllerReply::UpdateFeatures(response))
@@ -379,7 +379,7 @@ impl Soft for Controller {
                 Decision::write(records, ControllerReply::UnregisterBroker(response))
             }
             ControllerVerb::RegisterBroker(body) => self.register(&view, body),
-            ControllerVerb::RegisterController(body) => controllers::register(&view, body),
+            ControllerVerb::RegisterController(body) => controller_registration::register(&view, body),
             ControllerVerb::Heartbeat(body) => self.heartbeat(&view, body),
             ControllerVerb::AllocateProducerIds(body) => self.allocate_producer_ids(&view, body),
             ControllerVerb::AssignReplicasToDirs(body) => self.assign_replicas(&view, body),
@@ -403,10 +403,10 @@ impl Soft for Controller {
                 let until = now.mono.plus_ms(self.settings.broker_session_timeout_ms);
                 timers.push(TimerChange::Arm(ControllerTimer::Session(broker.id), until));
             } else {
-                timers.push(self.hear(broker.id, broker.epoch));
+                timers.push(self.renew_session(broker.id, broker.epoch));
             }
         }
-        self.follow_own_configs(&view);
+        self.apply_dynamic_configs(&view);
         self.schedule_balance(now);
         timers.push(self.election_timer(now));
         timers.extend(self.tokens.next_sweep(now));

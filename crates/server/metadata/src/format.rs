@@ -9,7 +9,7 @@
 //! `kafka-storage format`. [`format_empty`] runs at startup, and never touches a directory that holds other
 //! files (tested by `a_nonempty_unformatted_directory_is_not_touched`).
 
-mod empty;
+mod auto_format;
 mod levels;
 #[cfg(test)]
 mod tests;
@@ -35,7 +35,7 @@ use crate::features::metadata_version_name;
 use crate::image::{METADATA_VERSION, feature_level};
 use crate::node::io_error;
 
-pub use empty::{EmptyFormat, format_empty};
+pub use auto_format::{EmptyFormat, format_empty};
 pub use levels::{Levels, effective_levels};
 
 /// The options of `storage format`.
@@ -181,8 +181,12 @@ impl Format {
     }
 
     fn target<'a>(&self, path: &'a Path, random: &mut dyn Random) -> Target<'a> {
-        let mut target =
-            Target { path, directory_id: draw_directory_id(random), voters: None, kind: "data directory" };
+        let mut target = Target {
+            path,
+            directory_id: generate_directory_id(random),
+            voters: None,
+            kind: "data directory",
+        };
         if path != self.metadata_dir {
             return target;
         }
@@ -266,7 +270,7 @@ pub fn draw_id(random: &mut dyn Random) -> Uuid {
     }
 }
 
-fn draw_directory_id(random: &mut dyn Random) -> DirectoryId {
+fn generate_directory_id(random: &mut dyn Random) -> DirectoryId {
     DirectoryId(draw_id(random))
 }
 

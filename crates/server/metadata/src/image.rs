@@ -9,8 +9,8 @@ mod broker;
 mod config;
 mod replay;
 mod security;
+mod to_records;
 mod topic;
-mod write;
 
 use std::sync::Arc;
 
@@ -28,8 +28,8 @@ pub use config::{ConfigOverrides, Resource, ResourceType};
 pub use replay::ReplayError;
 pub use security::QuotaEntity;
 pub(crate) use security::acl_of;
+pub(crate) use to_records::feature_level;
 pub use topic::{LeaderRecoveryState, Partition, Topic};
-pub(crate) use write::feature_level;
 
 /// The feature that selects which metadata record versions may be written.
 pub const METADATA_VERSION: &str = "metadata.version";

@@ -18,14 +18,14 @@
 mod apache;
 mod files;
 mod follow;
+mod inbound_requests;
 mod load;
 #[cfg(test)]
 mod scale;
-mod serve;
 mod snapshots;
 #[cfg(test)]
 mod tests;
-mod voters;
+mod voter_changes;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::PathBuf;
@@ -58,8 +58,8 @@ use crate::version::record_version;
 use files::Files;
 pub(crate) use files::io_error;
 pub use follow::Message;
-pub use serve::OnAnswer;
-use serve::Parked;
+use inbound_requests::DelayedFetch;
+pub use inbound_requests::OnAnswer;
 use snapshots::Snapshots;
 
 /// The levels of `kraft.version` that this node can follow.
@@ -142,33 +142,34 @@ pub struct MetadataReplica {
     snapshots: Snapshots,
     submitted: Vec<(u64, ControllerRequest)>,
     /// The requests waiting for a voter change, each with the function that builds its response.
-    changing: BTreeMap<u64, voters::Told>,
+    pending_voter_changes: BTreeMap<u64, voter_changes::ResponseBuilder>,
     /// UpdateFeatures requests that go to the controller once the quorum has raised `kraft.version`.
-    upgrading: BTreeMap<u64, ControllerRequest>,
+    pending_upgrades: BTreeMap<u64, ControllerRequest>,
     /// The shard's outputs that are not yet handled.
     outputs: Vec<Output<Controller>>,
     /// The effects that are not yet returned to the caller.
     effects: Vec<NodeEffect>,
     /// The batches that are appended but not yet published.
-    unpublished: VecDeque<Appended>,
+    unpublished: VecDeque<UnpublishedBatch>,
     /// The image at the log end offset, against which the next batch's delta is computed.
     appended: Image,
     published: Arc<Image>,
     /// Whether an image has been published since startup.
     has_published: bool,
     /// Whether the next delta must be computed by comparing images, because the state was loaded from disk.
-    is_compared: bool,
+    needs_image_diff: bool,
     /// The log end offset when the state was last loaded from disk.
     loaded_end: Offset,
-    /// The delayed fetches of other replicas, and below them the log state when they were last checked.
-    parked: Vec<Parked>,
-    parked_at: serve::News,
+    /// The delayed fetches of other replicas.
+    delayed_fetches: Vec<DelayedFetch>,
+    /// The log state when the delayed fetches were last checked.
+    last_log_state: inbound_requests::LogState,
     /// The leader's last reported high watermark, which may exceed the local log end offset.
-    committed_at_leader: Offset,
+    leader_high_watermark: Offset,
 }
 
 /// A batch that is appended but not yet published.
-struct Appended {
+struct UnpublishedBatch {
     /// The offset after its last record.
     end: Offset,
     delta: Delta,
@@ -207,19 +208,19 @@ impl MetadataReplica {
             shard,
             snapshots,
             submitted: Vec::new(),
-            changing: BTreeMap::new(),
-            upgrading: BTreeMap::new(),
+            pending_voter_changes: BTreeMap::new(),
+            pending_upgrades: BTreeMap::new(),
             outputs: Vec::new(),
             effects: Vec::new(),
             unpublished: VecDeque::new(),
             appended: loaded.state.image().clone(),
             published: Arc::new(Image::empty(cluster_id)),
             has_published: false,
-            is_compared: false,
+            needs_image_diff: false,
             loaded_end: log_end,
-            parked: Vec::new(),
-            parked_at: serve::News::default(),
-            committed_at_leader: Offset::ZERO,
+            delayed_fetches: Vec::new(),
+            last_log_state: inbound_requests::LogState::default(),
+            leader_high_watermark: Offset::ZERO,
         };
         node.snapshots.set_last_timestamp(loaded.last_timestamp);
         let mut effects = Vec::new();
@@ -246,13 +247,13 @@ impl MetadataReplica {
         self.shard.tick(now, &mut self.outputs);
         self.handle_outputs(now);
         for (id, request) in std::mem::take(&mut self.submitted) {
-            let Some(request) = self.ask_quorum(id, request, now)? else { continue };
+            let Some(request) = self.route_to_raft(id, request, now)? else { continue };
             self.shard.submit(id, request, now, &mut self.outputs);
             self.handle_outputs(now);
         }
         self.log.write_staged(now)?;
         self.maintain(now)?;
-        self.answer_parked(now)?;
+        self.retry_delayed_fetches(now)?;
         effects.append(&mut self.effects);
         effects.extend(self.log.sync_job().map(NodeEffect::Sync));
         Ok(())
@@ -275,7 +276,7 @@ impl MetadataReplica {
             self.shard.next_timeout(),
             self.snapshots.next_timeout(),
             self.quorum.next_timeout(),
-            self.parked_until(),
+            self.next_fetch_deadline(),
             (!self.submitted.is_empty()).then_some(MonoTime(0)),
         ];
         timers.into_iter().flatten().min()
@@ -350,7 +351,7 @@ impl MetadataReplica {
     /// # Errors
     /// The disk failed.
     pub fn close(mut self, now: Now) -> Result<(), Error> {
-        if self.snapshots.is_worth_at_stop() {
+        if self.snapshots.is_due_at_shutdown() {
             self.snapshot(now)?;
         }
         self.log.close(now)?;
@@ -371,9 +372,9 @@ impl MetadataReplica {
                     assert_eq!((staged.first_offset, staged.last_offset.next()), (base, end));
                     self.log.write_staged(now)?;
                     self.shard.skip_to(end);
-                    self.note_kraft_version();
+                    self.sync_kraft_version();
                 }
-                quorum::Effect::Changed(id, outcome) => self.changed(id, outcome),
+                quorum::Effect::Changed(id, outcome) => self.on_voter_change(id, outcome),
                 quorum::Effect::Elected(epoch) => {
                     tracing::info!(epoch = epoch.0, "this node leads the metadata quorum");
                     self.shard.elected(epoch, self.log.ends().log_end, now, &mut self.outputs);
@@ -389,13 +390,13 @@ impl MetadataReplica {
                 quorum::Effect::HighWatermark(offset) => self.commit(offset),
                 quorum::Effect::Replicate(bytes) => self.replicate(bytes, now)?,
                 quorum::Effect::Follow(offset) => {
-                    self.committed_at_leader = offset;
+                    self.leader_high_watermark = offset;
                     if let Some(offset) = self.quorum.follow_to(offset) {
                         self.commit(offset);
                     }
                 }
-                quorum::Effect::Cut { epoch, end } => self.cut(epoch, end, now)?,
-                quorum::Effect::TakeSnapshot(id, bytes) => self.take_snapshot(id, bytes, now)?,
+                quorum::Effect::Cut { epoch, end } => self.truncate(epoch, end, now)?,
+                quorum::Effect::TakeSnapshot(id, bytes) => self.install_snapshot(id, bytes, now)?,
             }
         }
         Ok(())
@@ -403,7 +404,7 @@ impl MetadataReplica {
 
     /// Returns whether this replica is the leader, or has reached the leader's last reported high watermark.
     pub fn is_current(&self) -> bool {
-        self.quorum.is_leader() || self.quorum.high_watermark() >= Some(self.committed_at_leader)
+        self.quorum.is_leader() || self.quorum.high_watermark() >= Some(self.leader_high_watermark)
     }
 
     /// Returns whether all records below `end` are committed locally, and published by the last
@@ -413,7 +414,7 @@ impl MetadataReplica {
     }
 
     /// Copies `kraft.version` from the quorum into the image, because no metadata record sets it.
-    fn note_kraft_version(&mut self) {
+    fn sync_kraft_version(&mut self) {
         let level = self.quorum.history().kraft_version();
         if self.shard.hard().image().feature(KRAFT_VERSION) != level {
             self.shard.amend(|state| state.set_kraft_version(level));
@@ -457,7 +458,7 @@ impl MetadataReplica {
         }
         let image = Arc::new(image.clone());
         let has_more = self.shard.committed_end() < self.loaded_end;
-        if std::mem::replace(&mut self.is_compared, has_more) {
+        if std::mem::replace(&mut self.needs_image_diff, has_more) {
             delta = Delta::between(&self.published, &image);
         }
         if !self.has_published {
@@ -500,7 +501,7 @@ impl MetadataReplica {
         let mut delta = Delta::default();
         records.iter().for_each(|record| delta.note(&self.appended, record));
         self.appended = self.shard.hard().image().clone();
-        self.unpublished.push_back(Appended { end, delta, timestamp: now.wall, size });
+        self.unpublished.push_back(UnpublishedBatch { end, delta, timestamp: now.wall, size });
     }
 
     fn release(&mut self, output: Output<Controller>) {

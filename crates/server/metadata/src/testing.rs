@@ -94,7 +94,7 @@ impl Harness {
 
     /// Runs until the replica is idle, or waits for a dropped fsync.
     pub(crate) fn run(&mut self) {
-        self.try_run().expect("the disk is well");
+        self.try_run().expect("no disk fault");
     }
 
     pub(crate) fn try_run(&mut self) -> Result<(), Error> {

@@ -46,7 +46,7 @@ use crate::delta::Delta;
 use crate::image::Image;
 use crate::testing::{Harness, registration};
 
-struct Play {
+struct Transcript {
     harness: Harness,
     /// The offset up to which the log has been printed.
     shown: Offset,
@@ -116,7 +116,7 @@ fn write(path: &Path, text: &str) {
 }
 
 fn play(script: &str) -> String {
-    let mut play = Play { harness: Harness::new(), shown: Offset::ZERO };
+    let mut play = Transcript { harness: Harness::new(), shown: Offset::ZERO };
     let mut out = String::new();
     for line in script.lines() {
         if let Some(step) = line.strip_prefix("> ") {
@@ -131,7 +131,7 @@ fn play(script: &str) -> String {
     out
 }
 
-impl Play {
+impl Transcript {
     fn step(&mut self, step: &str, out: &mut String) {
         let mut words = step.split_whitespace();
         let name = words.next().expect("a step has a name");

@@ -21,10 +21,10 @@ const SUSPICION_PROBES: u32 = 4;
 /// The liveness probe state of each unfenced broker.
 pub(crate) struct FailureDetector {
     session_timeout_ms: i64,
-    brokers: BTreeMap<NodeId, Watched>,
+    brokers: BTreeMap<NodeId, WatchedBroker>,
 }
 
-struct Watched {
+struct WatchedBroker {
     identity: Identity,
     endpoints: Vec<Endpoint>,
     /// The endpoint to probe.
@@ -66,7 +66,7 @@ impl FailureDetector {
                 endpoints.retain(is_usable);
                 endpoints.sort_by_key(|endpoint| endpoint.name != listener);
                 let identity = Identity::new(image.cluster_id(), broker.id, broker.epoch);
-                Watched {
+                WatchedBroker {
                     identity,
                     endpoints,
                     current: 0,

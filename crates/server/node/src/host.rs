@@ -14,7 +14,7 @@ use broker::shard::ShardQueue;
 use broker::share::Shares;
 use storage::disk::Disk;
 
-use crate::fetchers::FetcherThreads;
+use crate::fetcher_manager::FetcherThreads;
 use crate::peers::Dial;
 
 /// The runtime services that a node needs at startup. The host owns and stops whatever it starts.

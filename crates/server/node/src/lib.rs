@@ -8,20 +8,20 @@
 //! The crate starts no thread, opens no socket and reads no clock. A [`Host`] provides these, so that the
 //! `ottla` binary and the simulator run the same node.
 
-mod active;
-mod every;
+mod controller_registration;
+mod delayed_responses;
 mod failure_detector;
-mod fetchers;
-mod followers;
+mod fetcher_manager;
+mod forwarding;
 mod host;
 mod metadata;
 mod peers;
-mod registration;
+mod periodic_timer;
+mod replica_fetcher;
 pub mod settings;
 mod start;
-mod withheld;
 
-pub use fetchers::{Fetcher, FetcherEvent, FetcherQueue, FetcherThreads};
+pub use fetcher_manager::{Fetcher, FetcherEvent, FetcherQueue, FetcherThreads};
 pub use host::Host;
 pub use metadata::Metadata;
 pub use peers::Dial;

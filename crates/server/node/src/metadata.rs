@@ -9,7 +9,8 @@
 //! [`Metadata::next_timeout`], and executes the fsync that [`Metadata::take_sync`] returns.
 //!
 //! Invariant: the local controller's reply is sent only after the image with its changes is published.
-//! Effects are executed in order, and the `metadata` crate tests that order in `TEST_PUBLISH`.
+//! Effects are executed in order, and the `metadata` crate tests that order in
+//! `a_reply_waits_for_the_sync_and_comes_after_its_image`.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -36,18 +37,18 @@ use quorum::Silence;
 use storage::incarnation::Incarnation;
 use storage::sync::{SyncJob, Synced};
 
-use crate::active::Carried;
-use crate::every::Every;
+use crate::controller_registration::ControllerRegistration;
+use crate::delayed_responses::DelayedResponses;
 use crate::failure_detector::{FailureDetector, probe_route};
-use crate::fetchers::{FetcherThreads, Fetchers, Template};
+use crate::fetcher_manager::{FetcherManager, FetcherTemplate, FetcherThreads};
+use crate::forwarding::ForwardedRequest;
 use crate::peers::{Peers, Purpose};
-use crate::registration::Registration;
-use crate::withheld::Withheld;
+use crate::periodic_timer::PeriodicTimer;
 
 /// The longest that the quorum leader delays a Fetch without new data, in ms. It is added to the request
 /// timeout.
-const HELD_BACK_MS: i64 = 500;
-/// The interval of the free space check of the log directories, and below it the initial delay.
+const FETCH_MAX_WAIT_MS: i64 = 500;
+/// The interval of the free space check of the log directories.
 const SPACE_CHECK_MS: i64 = 1_000;
 const FIRST_SPACE_CHECK_MS: i64 = 100;
 
@@ -57,48 +58,48 @@ pub struct Metadata {
     broker: Arc<Broker>,
     handle: Arc<ControllerHandle>,
     dirs: Arc<LogDirs>,
-    member: Option<Member>,
+    member: Option<BrokerComponents>,
     /// The controller registration; `None` on a broker-only node.
-    registration: Option<Registration>,
+    registration: Option<ControllerRegistration>,
     peers: Peers,
     events: Arc<Queue<Event>>,
     /// The requests pending at the local controller, by id.
-    asked: HashMap<u64, Asked>,
+    local_requests: HashMap<u64, LocalRequest>,
     /// Whether the local controller was active in the previous run.
     was_active: bool,
     /// Whether a graceful shutdown is moving leadership to other nodes.
-    hands_over: bool,
+    is_handing_over: bool,
     next_id: u64,
     /// The requests waiting for an active controller to be known, or for their retry backoff.
-    carried: Vec<Carried>,
-    withheld: Withheld,
+    forwarded: Vec<ForwardedRequest>,
+    delayed_responses: DelayedResponses,
     sync: Option<SyncJob>,
     /// Writes the checkpoint files, every `log.flush.offset.checkpoint.interval.ms`.
-    checkpoints: Every,
+    checkpoints: PeriodicTimer,
     /// Applies retention, every `log.retention.check.interval.ms`.
-    retention: Every,
+    retention: PeriodicTimer,
     /// Shrinks ISRs, twice per `replica.lag.time.max.ms`.
-    in_sync: Every,
+    isr_shrink: PeriodicTimer,
     /// Expires idle producers, every `producer.id.expiration.check.interval.ms`.
-    producer_expiry: Every,
-    space: Every,
+    producer_expiry: PeriodicTimer,
+    space: PeriodicTimer,
     detector: FailureDetector,
     /// The inter-broker listener.
     listener: String,
 }
 
 /// The components of the broker role.
-struct Member {
+struct BrokerComponents {
     hosting: Hosting,
     lifecycle: Lifecycle,
-    fetchers: Fetchers,
+    fetchers: FetcherManager,
 }
 
 /// A request pending at the local controller.
-struct Asked {
+struct LocalRequest {
     on_reply: OnReply,
     /// The request and its deadline, kept to forward it if another controller becomes active.
-    again: Option<(ControllerRequest, MonoTime)>,
+    retry: Option<(ControllerRequest, MonoTime)>,
 }
 
 /// A response to a request that this node sent.
@@ -110,13 +111,13 @@ pub(crate) enum Event {
     /// The response to the Raft request with this number.
     Quorum(u64, Result<Response, PeerError>),
     /// The response to a request forwarded to the active controller.
-    Carried(Box<Carried>, Result<Response, PeerError>),
+    Forwarded(Box<ForwardedRequest>, Result<Response, PeerError>),
     /// The response to a liveness probe of a broker.
     Probed(NodeId, BrokerEpoch, Result<Response, PeerError>),
 }
 
 /// The parts of a [`Metadata`].
-pub(crate) struct Parts {
+pub(crate) struct MetadataParts {
     pub(crate) replica: MetadataReplica,
     pub(crate) broker: Arc<Broker>,
     pub(crate) handle: Arc<ControllerHandle>,
@@ -124,7 +125,7 @@ pub(crate) struct Parts {
     /// The broker role's components; `None` on a controller-only node.
     pub(crate) member: Option<(Hosting, Lifecycle)>,
     /// The controller registration; `None` on a broker-only node.
-    pub(crate) registration: Option<Registration>,
+    pub(crate) registration: Option<ControllerRegistration>,
     /// The inter-broker listener.
     pub(crate) listener: String,
     pub(crate) peers: Peers,
@@ -132,22 +133,35 @@ pub(crate) struct Parts {
 }
 
 impl Metadata {
-    pub(crate) fn new(parts: Parts, now: Now) -> Self {
-        let Parts { replica, broker, handle, dirs, member, registration, listener, peers, fetcher_threads } =
-            parts;
+    pub(crate) fn new(parts: MetadataParts, now: Now) -> Self {
+        let MetadataParts {
+            replica,
+            broker,
+            handle,
+            dirs,
+            member,
+            registration,
+            listener,
+            peers,
+            fetcher_threads,
+        } = parts;
         let events = Arc::new(Queue::new(handle.waker()));
         let member = member.map(|(hosting, lifecycle)| {
-            let template = Template {
+            let template = FetcherTemplate {
                 broker: broker.clone(),
                 dirs: dirs.clone(),
                 peers: peers.sibling(),
                 listener: listener.clone(),
             };
-            Member { hosting, lifecycle, fetchers: Fetchers::new(template, fetcher_threads, handle.waker()) }
+            BrokerComponents {
+                hosting,
+                lifecycle,
+                fetchers: FetcherManager::new(template, fetcher_threads, handle.waker()),
+            }
         });
         let config = broker.config();
         let first_ms = config.log_initial_task_delay_ms;
-        let every = |interval_ms| Every::new(now, first_ms, interval_ms);
+        let every = |interval_ms| PeriodicTimer::new(now, first_ms, interval_ms);
         let expiry_ms = i64::from(config.producer_id_expiration_check_interval_ms);
         Self {
             replica,
@@ -158,18 +172,22 @@ impl Metadata {
             member,
             registration,
             peers,
-            asked: HashMap::new(),
+            local_requests: HashMap::new(),
             was_active: false,
-            hands_over: false,
+            is_handing_over: false,
             next_id: 0,
-            carried: Vec::new(),
-            withheld: Withheld::default(),
+            forwarded: Vec::new(),
+            delayed_responses: DelayedResponses::default(),
             sync: None,
             checkpoints: every(config.log_flush_offset_checkpoint_interval_ms.into()),
             retention: every(config.log_retention_check_interval_ms),
-            in_sync: Every::new(now, config.replica_lag_time_max_ms / 2, config.replica_lag_time_max_ms / 2),
-            producer_expiry: Every::new(now, expiry_ms, expiry_ms),
-            space: Every::new(now, FIRST_SPACE_CHECK_MS, SPACE_CHECK_MS),
+            isr_shrink: PeriodicTimer::new(
+                now,
+                config.replica_lag_time_max_ms / 2,
+                config.replica_lag_time_max_ms / 2,
+            ),
+            producer_expiry: PeriodicTimer::new(now, expiry_ms, expiry_ms),
+            space: PeriodicTimer::new(now, FIRST_SPACE_CHECK_MS, SPACE_CHECK_MS),
             detector: FailureDetector::new(config.broker_session_timeout_ms.into()),
             listener,
         }
@@ -182,14 +200,14 @@ impl Metadata {
     /// A fatal error: the node must halt.
     pub fn run(&mut self, now: Now) -> Result<(), String> {
         self.on_timers(now)?;
-        self.take_events(now)?;
+        self.handle_responses(now)?;
         for submission in self.handle.drain() {
             self.submit(submission, now)?;
         }
-        self.carry_on(now);
-        self.ask_others(now);
+        self.forward_pending(now);
+        self.send_broker_requests(now);
         // Resign only after the broker's controlled shutdown, which needs an active controller.
-        if self.hands_over && self.has_led_last() {
+        if self.is_handing_over && self.is_controlled_shutdown_complete() {
             self.replica.shut_down(now).map_err(|error| failed(&error))?;
         }
         let mut effects = Vec::new();
@@ -204,17 +222,17 @@ impl Metadata {
                 NodeEffect::Publish { image, delta } => self.publish(image, delta, now),
                 NodeEffect::Reply { id, response } => self.reply(id, response, now),
                 NodeEffect::Sync(job) => {
-                    assert!(self.sync.replace(job).is_none(), "there is never a second sync under way");
+                    assert!(self.sync.replace(job).is_none(), "at most one fsync is in flight");
                 }
             }
         }
         if self.replica.is_current() && self.broker.image().offset() >= Offset::ZERO {
             self.broker.access().mark_loaded();
         }
-        self.withheld.release(|end| self.replica.has_committed(end), now);
-        self.ask_quorum(now);
+        self.delayed_responses.release(|end| self.replica.has_committed(end), now);
+        self.send_raft_requests(now);
         self.probe_brokers(now);
-        self.take_events(now)?;
+        self.handle_responses(now)?;
         if let Some(member) = &mut self.member {
             member.fetchers.run(now);
         }
@@ -249,12 +267,13 @@ impl Metadata {
             member.and_then(|member| member.lifecycle.next_timeout()),
             member.and_then(|member| member.hosting.next_timeout()),
             member.and_then(|member| member.fetchers.next_timeout()),
-            self.carried.iter().map(|carried| carried.not_before).min(),
-            self.withheld.next_timeout(),
+            self.forwarded.iter().map(|forwarded| forwarded.not_before).min(),
+            self.delayed_responses.next_timeout(),
             self.detector.next_timeout(),
         ];
-        let regular = [&self.retention, &self.in_sync, &self.producer_expiry, &self.checkpoints, &self.space]
-            .map(Every::next);
+        let regular =
+            [&self.retention, &self.isr_shrink, &self.producer_expiry, &self.checkpoints, &self.space]
+                .map(PeriodicTimer::next);
         timers.into_iter().flatten().chain(regular).fold(MonoTime(u64::MAX), MonoTime::min)
     }
 
@@ -275,19 +294,19 @@ impl Metadata {
     /// Begins a graceful shutdown: the broker requests a controlled shutdown, and then an active controller
     /// resigns. A node that is the cluster's only controller does neither.
     pub fn begin_hand_over(&mut self) {
-        self.hands_over = !self.replica.is_controller() || self.replica.has_other_voters();
-        if let Some(member) = self.member.as_mut().filter(|_| self.hands_over) {
+        self.is_handing_over = !self.replica.is_controller() || self.replica.has_other_voters();
+        if let Some(member) = self.member.as_mut().filter(|_| self.is_handing_over) {
             member.lifecycle.shut_down();
         }
     }
 
     /// Returns whether the graceful shutdown has handed over all leadership.
     pub fn has_handed_over(&self) -> bool {
-        !self.hands_over || (self.has_led_last() && self.replica.has_handed_over())
+        !self.is_handing_over || (self.is_controlled_shutdown_complete() && self.replica.has_handed_over())
     }
 
     /// Returns whether the broker's controlled shutdown is complete, or the node has no broker.
-    fn has_led_last(&self) -> bool {
+    fn is_controlled_shutdown_complete(&self) -> bool {
         self.member.as_ref().is_none_or(|member| member.lifecycle.may_stop())
     }
 
@@ -307,7 +326,7 @@ impl Metadata {
 
     fn on_timers(&mut self, now: Now) -> Result<(), String> {
         let (is_checkpoint, is_retention) = (self.checkpoints.is_due(now), self.retention.is_due(now));
-        let (is_expiry, is_in_sync) = (self.producer_expiry.is_due(now), self.in_sync.is_due(now));
+        let (is_expiry, is_isr_shrink) = (self.producer_expiry.is_due(now), self.isr_shrink.is_due(now));
         let registration = self.registration.as_mut();
         if let Some(verb) = registration.and_then(|one| one.next_request(&self.broker.image(), now)) {
             let events = self.events.clone();
@@ -322,7 +341,7 @@ impl Metadata {
         if is_retention {
             member.hosting.maintain();
         }
-        if is_in_sync {
+        if is_isr_shrink {
             member.hosting.check_in_sync();
         }
         if is_expiry {
@@ -347,19 +366,19 @@ impl Metadata {
             Submission::Active(request, on_reply) => {
                 let time_ms = match request.client {
                     Some(_) => i64::from(self.broker.config().request_timeout_ms),
-                    None => self.own_timeout_ms(),
+                    None => self.internal_timeout_ms(),
                 };
-                let until = now.mono.plus_ms(time_ms);
+                let deadline = now.mono.plus_ms(time_ms);
                 if self.replica.is_active() {
-                    let again = Some((request.clone(), until));
-                    self.decide_here(request, Asked { on_reply, again });
+                    let retry = Some((request.clone(), deadline));
+                    self.submit_locally(request, LocalRequest { on_reply, retry });
                 } else {
-                    self.carried.push(Carried::new(request, on_reply, until, now));
+                    self.forwarded.push(ForwardedRequest::new(request, on_reply, deadline, now));
                 }
                 Ok(())
             }
             Submission::Here(request, on_reply) => {
-                self.decide_here(request, Asked { on_reply, again: None });
+                self.submit_locally(request, LocalRequest { on_reply, retry: None });
                 Ok(())
             }
             Submission::Silent(broker, epoch) => {
@@ -372,8 +391,8 @@ impl Metadata {
         }
     }
 
-    fn decide_here(&mut self, request: ControllerRequest, asked: Asked) {
-        self.asked.insert(self.next_id, asked);
+    fn submit_locally(&mut self, request: ControllerRequest, pending: LocalRequest) {
+        self.local_requests.insert(self.next_id, pending);
         self.replica.submit(request, self.next_id);
         self.next_id += 1;
     }
@@ -381,9 +400,12 @@ impl Metadata {
     /// Handles the local controller's reply. On NOT_CONTROLLER the request is forwarded to the new active
     /// controller.
     fn reply(&mut self, id: u64, response: ControllerAnswer, now: Now) {
-        let Asked { on_reply, again } = self.asked.remove(&id).expect("each request is answered once");
-        match again.filter(|_| response == Err(ErrorCode::NOT_CONTROLLER)) {
-            Some((request, until)) => self.carried.push(Carried::new(request, on_reply, until, now)),
+        let LocalRequest { on_reply, retry } =
+            self.local_requests.remove(&id).expect("each request is answered once");
+        match retry.filter(|_| response == Err(ErrorCode::NOT_CONTROLLER)) {
+            Some((request, deadline)) => {
+                self.forwarded.push(ForwardedRequest::new(request, on_reply, deadline, now))
+            }
             None => on_reply(response),
         }
     }
@@ -398,7 +420,7 @@ impl Metadata {
             let events = self.events.clone();
             let on_answer = Box::new(move |result| events.submit_one(Event::Probed(id, epoch, result)));
             let request = Request::ApiVersions(Identity::request());
-            let call = Call { request, deadline: now.mono.plus_ms(self.own_timeout_ms()), on_answer };
+            let call = Call { request, deadline: now.mono.plus_ms(self.internal_timeout_ms()), on_answer };
             self.peers.call(
                 Some(id),
                 (&endpoint.host, endpoint.port),
@@ -415,40 +437,41 @@ impl Metadata {
     }
 
     /// Returns the timeout of this node's internal requests, in ms.
-    fn own_timeout_ms(&self) -> i64 {
+    fn internal_timeout_ms(&self) -> i64 {
         i64::from(self.broker.config().controller_quorum_request_timeout_ms)
     }
 
     /// Sends the waiting requests to the active controller, if one is known, and fails those that have
     /// expired.
-    fn carry_on(&mut self, now: Now) {
+    fn forward_pending(&mut self, now: Now) {
         let active = self.replica.active_controller().cloned();
-        for mut carried in std::mem::take(&mut self.carried) {
-            if carried.until <= now.mono {
-                carried.give_up();
+        for mut forwarded in std::mem::take(&mut self.forwarded) {
+            if forwarded.deadline <= now.mono {
+                forwarded.fail_on_timeout();
                 continue;
             }
             if self.replica.is_active() {
-                let (request, on_reply, until) = carried.into_parts();
-                let again = Some((request.clone(), until));
-                self.decide_here(request, Asked { on_reply, again });
+                let (request, on_reply, deadline) = forwarded.into_parts();
+                let retry = Some((request.clone(), deadline));
+                self.submit_locally(request, LocalRequest { on_reply, retry });
                 continue;
             }
-            let Some(endpoint) = active.as_ref().filter(|_| carried.not_before <= now.mono) else {
+            let Some(endpoint) = active.as_ref().filter(|_| forwarded.not_before <= now.mono) else {
                 // Discovering a controller triggers no wakeup, so poll.
-                carried.not_before = carried.not_before.max(now.mono.plus_ms(10));
-                self.carried.push(carried);
+                forwarded.not_before = forwarded.not_before.max(now.mono.plus_ms(10));
+                self.forwarded.push(forwarded);
                 continue;
             };
-            match carried.message() {
+            match forwarded.message() {
                 Ok(request) => {
                     let purpose = match request.api_key() {
                         ApiKey::BROKER_REGISTRATION | ApiKey::BROKER_HEARTBEAT => Purpose::Membership,
                         _ => Purpose::Requests,
                     };
-                    let (events, deadline) = (self.events.clone(), carried.until);
-                    let on_answer =
-                        Box::new(move |answer| events.submit_one(Event::Carried(Box::new(carried), answer)));
+                    let (events, deadline) = (self.events.clone(), forwarded.deadline);
+                    let on_answer = Box::new(move |answer| {
+                        events.submit_one(Event::Forwarded(Box::new(forwarded), answer))
+                    });
                     self.peers.call(
                         Some(self.replica.leader().0),
                         (&endpoint.host, endpoint.port),
@@ -456,25 +479,30 @@ impl Metadata {
                         Call { request, deadline, on_answer },
                     );
                 }
-                Err(code) => carried.refuse(code),
+                Err(code) => forwarded.refuse(code),
             }
         }
     }
 
     /// Handles the result of forwarding a request: retries, replies, or delays the reply until the local
     /// metadata has caught up.
-    fn carried_back(&mut self, mut carried: Carried, answer: Result<Response, PeerError>, now: Now) {
-        let Some(answer) = carried.answered(answer, now) else { return self.carried.push(carried) };
-        let (request, on_reply, _) = carried.into_parts();
+    fn on_forwarded_response(
+        &mut self,
+        mut forwarded: ForwardedRequest,
+        answer: Result<Response, PeerError>,
+        now: Now,
+    ) {
+        let Some(answer) = forwarded.on_response(answer, now) else { return self.forwarded.push(forwarded) };
+        let (request, on_reply, _) = forwarded.into_parts();
         let only_reads = matches!(request.verb, ControllerVerb::DescribeQuorum(_));
         if request.client.is_none() || answer.is_err() || only_reads {
             return on_reply(answer);
         }
-        self.handle.push(self.withheld.keep(answer, on_reply, now));
+        self.handle.push(self.delayed_responses.delay(answer, on_reply, now));
     }
 
     /// Sends the broker's queued requests to other brokers.
-    fn ask_others(&mut self, now: Now) {
+    fn send_broker_requests(&mut self, now: Now) {
         let mut questions = Vec::new();
         self.broker.others().drain(&mut questions);
         let image = self.broker.image();
@@ -501,15 +529,15 @@ impl Metadata {
     }
 
     /// Sends the Raft requests that are due.
-    fn ask_quorum(&mut self, now: Now) {
+    fn send_raft_requests(&mut self, now: Now) {
         while let Some(Message { number, to, request }) = self.replica.next_question(now) {
             let events = self.events.clone();
             let on_answer = Box::new(move |answer| events.submit_one(Event::Quorum(number, answer)));
-            let (purpose, held_back_ms) = match request.api_key() {
-                ApiKey::FETCH | ApiKey::FETCH_SNAPSHOT => (Purpose::MetadataLog, HELD_BACK_MS),
+            let (purpose, max_wait_ms) = match request.api_key() {
+                ApiKey::FETCH | ApiKey::FETCH_SNAPSHOT => (Purpose::MetadataLog, FETCH_MAX_WAIT_MS),
                 _ => (Purpose::Quorum, 0),
             };
-            let deadline = now.mono.plus_ms(held_back_ms + self.own_timeout_ms());
+            let deadline = now.mono.plus_ms(max_wait_ms + self.internal_timeout_ms());
             self.peers.call(
                 self.replica.voter_at(&to),
                 (&to.host, to.port),
@@ -519,13 +547,14 @@ impl Metadata {
         }
     }
 
-    fn take_events(&mut self, now: Now) -> Result<(), String> {
+    fn handle_responses(&mut self, now: Now) -> Result<(), String> {
         let mut events = Vec::new();
         self.events.drain(&mut events);
         for event in events {
             match event {
                 Event::Membership(answer) => {
-                    let member = self.member.as_mut().expect("only a broker asks to be a member");
+                    let member =
+                        self.member.as_mut().expect("only a broker sends registrations and heartbeats");
                     let before = self.broker.producer_ids().epoch();
                     member.lifecycle.on_answer(answer, now)?;
                     let epoch = self.broker.producer_ids().epoch();
@@ -536,7 +565,7 @@ impl Metadata {
                 Event::Registered(answer) => {
                     tracing::debug!(?answer, "this controller's registration was answered");
                     if let Some(registration) = &mut self.registration {
-                        registration.answered(now);
+                        registration.on_response(now);
                     }
                 }
                 Event::Quorum(number, answer) => {
@@ -555,7 +584,7 @@ impl Metadata {
                         self.fence_dead_broker(id, epoch);
                     }
                 }
-                Event::Carried(carried, answer) => self.carried_back(*carried, answer, now),
+                Event::Forwarded(forwarded, answer) => self.on_forwarded_response(*forwarded, answer, now),
             }
         }
         Ok(())

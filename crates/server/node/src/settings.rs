@@ -22,16 +22,16 @@ use quorum::{Endpoint, ReplicaKey, Timing, Voter, VoterSet};
 use storage::log_dir::LogDir;
 
 /// Adapts the node's random source to the controller's `Random` trait.
-pub(crate) struct Bits(pub(crate) Random);
+pub(crate) struct RandomAdapter(pub(crate) Random);
 
-impl metadata::controller::Random for Bits {
+impl metadata::controller::Random for RandomAdapter {
     fn bits(&mut self) -> u128 {
         (self.0)()
     }
 }
 
 /// Formats the log directories of a new node, and those newly added to an existing one.
-pub(crate) fn format_what_is_empty(
+pub(crate) fn format_empty_dirs(
     dirs: &mut [LogDir],
     config: &NodeConfig,
     random: &Random,
@@ -57,7 +57,7 @@ pub(crate) fn format_what_is_empty(
         metadata_dir: Path::new(&config.metadata_log_dir),
         endpoints: &controller_endpoints(config),
     };
-    let formatted = format_empty(dirs, &empty, now.wall, &mut Bits(random.clone()));
+    let formatted = format_empty(dirs, &empty, now.wall, &mut RandomAdapter(random.clone()));
     for path in formatted.map_err(|error| error.to_string())? {
         tracing::info!(%path, "formatted");
     }

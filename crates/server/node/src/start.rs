@@ -18,11 +18,11 @@ use protocol::messages::broker_registration_request::Listener;
 use storage::disk::Disk;
 use storage::disk::budgeted::BudgetedDisk;
 
+use crate::controller_registration::ControllerRegistration;
 use crate::host::Host;
-use crate::metadata::{Metadata, Parts};
+use crate::metadata::{Metadata, MetadataParts};
 use crate::peers::Peers;
-use crate::registration::Registration;
-use crate::settings::{self, Bits};
+use crate::settings::{self, RandomAdapter};
 
 /// A node that serves as soon as its [`Metadata`] is run.
 pub struct Node {
@@ -52,13 +52,14 @@ pub fn start(config: &NodeConfig, listeners: Vec<Listener>, host: &mut impl Host
     let paths = config.log_dirs.iter().chain([&config.metadata_log_dir]).map(Into::into).collect();
     let disk: Arc<dyn Disk> = Arc::new(BudgetedDisk::new(host.disk(), host.open_files_max(), paths));
     let now = host.now();
-    let mut dirs = LogDirs::open(&disk, config, &waker, |dirs| {
-        settings::format_what_is_empty(dirs, config, &random, now)
-    })?;
-    let of_replica = settings::replica(config, &dirs)?;
+    let mut dirs =
+        LogDirs::open(&disk, config, &waker, |dirs| settings::format_empty_dirs(dirs, config, &random, now))?;
+    let replica_settings = settings::replica(config, &dirs)?;
     let recovering = usize::try_from(config.broker.num_recovery_threads_per_data_dir).unwrap_or(1);
     // The metadata log and the partition logs are independent until the first image is published.
-    let open = || MetadataReplica::open(disk.clone(), of_replica, now, Box::new(Bits(random.clone())));
+    let open = || {
+        MetadataReplica::open(disk.clone(), replica_settings, now, Box::new(RandomAdapter(random.clone())))
+    };
     let (replica, found) =
         host.both(open, || dirs.open_logs(host.workers(), recovering, &Arc::default(), now));
     let (replica, found) = (replica.map_err(|error| error.to_string())?, found?);
@@ -93,11 +94,11 @@ pub fn start(config: &NodeConfig, listeners: Vec<Listener>, host: &mut impl Host
     let registration = config
         .roles
         .controller
-        .then(|| Registration::new(settings::controller_registration(config, &random)));
+        .then(|| ControllerRegistration::new(settings::controller_registration(config, &random)));
     let peers = Peers::new(host.dial(), format!("ottla-{}", config.node_id));
     let dirs = Arc::new(dirs);
     let listener = config.inter_broker_listener.clone();
-    let parts = Parts {
+    let parts = MetadataParts {
         replica,
         broker: broker.clone(),
         handle,

@@ -34,26 +34,26 @@ pub fn in_version(mut response: DescribeQuorumResponse, version: i16) -> Describ
 impl Quorum {
     /// Handles DescribeQuorum. Returns the replication progress of each voter and observer.
     pub fn describe(&self, request: &DescribeQuorumRequest, now: Now) -> DescribeQuorumResponse {
-        let is_this = match &request.topics[..] {
+        let is_metadata_partition = match &request.topics[..] {
             [topic] => {
                 topic.topic_name == TOPIC && topic.partitions.iter().all(|one| one.partition_index == 0)
             }
             _ => false,
         };
-        if !is_this {
+        if !is_metadata_partition {
             return refusal(request, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
         }
         let Role::Leader(leader) = &self.role else {
             return refusal(request, ErrorCode::NOT_LEADER_OR_FOLLOWER);
         };
-        let known = |key: ReplicaKey, at: Option<&crate::role::leader::Progress>| ReplicaState {
+        let replica_state = |key: ReplicaKey, at: Option<&crate::role::leader::Progress>| ReplicaState {
             replica_id: key.id.0,
             replica_directory_id: key.directory.0,
             log_end_offset: at.and_then(|at| at.end).map_or(-1, |end| end.0),
-            last_fetch_timestamp: at.map_or(-1, |at| at.heard.wall.0),
+            last_fetch_timestamp: at.map_or(-1, |at| at.last_fetch.wall.0),
             last_caught_up_timestamp: at.and_then(|at| at.caught_up).map_or(-1, |at| at.0),
         };
-        let own = ReplicaState {
+        let local_state = ReplicaState {
             replica_id: self.local.key.id.0,
             replica_directory_id: self.local.key.directory.0,
             log_end_offset: self.log_end.0,
@@ -62,18 +62,18 @@ impl Quorum {
         };
         let voters = self.history.voters();
         // Static voters have no directory id.
-        let is_configured = self.history.voters_offset().is_none();
+        let is_static = self.history.voters_offset().is_none();
         let state = |voter: &Voter| {
             let state = match voter.key.id == self.local.key.id {
-                true => own.clone(),
-                false => known(voter.key, leader.of(voter)),
+                true => local_state.clone(),
+                false => replica_state(voter.key, leader.progress_of(voter)),
             };
-            let directory = if is_configured { Uuid::default() } else { state.replica_directory_id };
+            let directory = if is_static { Uuid::default() } else { state.replica_directory_id };
             ReplicaState { replica_directory_id: directory, ..state }
         };
         let observers =
             leader.replicas.iter().filter(|(key, _)| !voters.contains(**key) && key.id >= NodeId(0));
-        let observers = observers.map(|(key, progress)| known(*key, Some(progress)));
+        let observers = observers.map(|(key, progress)| replica_state(*key, Some(progress)));
         let partition = PartitionData {
             partition_index: 0,
             error_code: ErrorCode::NONE,

@@ -14,7 +14,7 @@ use wire::piece::Piece;
 use crate::snapshot::SnapshotId;
 use crate::vote::Ballot;
 use crate::voters::{Endpoint, ReplicaKey, Voter};
-use crate::{election, joining};
+use crate::{election_messages, joining};
 
 /// The name of the metadata log's topic.
 pub const TOPIC: &str = "__cluster_metadata";
@@ -205,12 +205,12 @@ impl Question {
                     topics: vec![topic],
                 })
             }
-            Self::Vote(ballot) => Request::Vote(election::vote_request(ballot, asker)),
+            Self::Vote(ballot) => Request::Vote(election_messages::vote_request(ballot, asker)),
             Self::BeginEpoch { epoch, voter, endpoint } => {
-                Request::BeginQuorumEpoch(election::begin_request(epoch, voter, endpoint, asker))
+                Request::BeginQuorumEpoch(election_messages::begin_request(epoch, voter, endpoint, asker))
             }
             Self::EndEpoch { epoch, successors, endpoint } => {
-                Request::EndQuorumEpoch(election::end_request(epoch, &successors, endpoint, asker))
+                Request::EndQuorumEpoch(election_messages::end_request(epoch, &successors, endpoint, asker))
             }
             Self::Versions => Request::ApiVersions(joining::versions_request()),
             Self::AddVoter(voter) => Request::AddRaftVoter(joining::add_request(voter, asker)),
@@ -237,7 +237,7 @@ impl Answer {
             Response::ApiVersions(response) => Ok(joining::read_versions(&response)),
             Response::AddRaftVoter(response) => Ok(Self::refusal(response.error_code)),
             Response::RemoveRaftVoter(response) => Ok(Self::refusal(response.error_code)),
-            Response::UpdateRaftVoter(response) => Ok(joining::read_updated(response)),
+            Response::UpdateRaftVoter(response) => Ok(joining::read_update_response(response)),
             other => Err(format!("{} is no answer of the metadata quorum", other.api_key())),
         }
     }
@@ -344,13 +344,13 @@ impl Asked {
         check_cluster(request.cluster_id.as_deref(), cluster_id)?;
         let [topic] = &request.topics[..] else { return Err(ErrorCode::INVALID_REQUEST) };
         let [partition] = &topic.partitions[..] else { return Err(ErrorCode::INVALID_REQUEST) };
-        let is_this = TopicId(topic.topic_id) == TopicId::METADATA || topic.topic == TOPIC;
+        let is_metadata_partition = TopicId(topic.topic_id) == TopicId::METADATA || topic.topic == TOPIC;
         let is_valid = request.max_wait_ms >= 0
             && partition.partition == 0
             && partition.fetch_offset >= 0
             && partition.last_fetched_epoch >= 0
             && partition.current_leader_epoch >= 0;
-        if !is_this || !is_valid {
+        if !is_metadata_partition || !is_valid {
             return Err(ErrorCode::INVALID_REQUEST);
         }
         let id = request.replica_id.max(request.replica_state.replica_id);

@@ -19,7 +19,7 @@ use crate::voters::{Endpoint, ReplicaKey, Voter};
 /// The feature that selects static (0) or dynamic (1) voters.
 const KRAFT_VERSION: &str = "kraft.version";
 /// The timeout of the AddRaftVoter request that an auto-joining controller sends, in ms.
-const JOIN_MS: i32 = 30_000;
+const AUTO_JOIN_TIMEOUT_MS: i32 = 30_000;
 
 pub(crate) fn versions_request() -> ApiVersionsRequest {
     ApiVersionsRequest {
@@ -40,7 +40,7 @@ pub(crate) fn add_request(voter: Voter, asker: &Asker) -> AddRaftVoterRequest {
     let listener = |Endpoint { name, host, port }| add::Listener { name, host, port };
     AddRaftVoterRequest {
         cluster_id: Some(asker.cluster_id.clone()),
-        timeout_ms: JOIN_MS,
+        timeout_ms: AUTO_JOIN_TIMEOUT_MS,
         voter_id: voter.key.id.0,
         voter_directory_id: voter.key.directory.0,
         listeners: voter.endpoints.into_iter().map(listener).collect(),
@@ -72,7 +72,7 @@ pub(crate) fn update_request(epoch: LeaderEpoch, voter: Voter, asker: &Asker) ->
     }
 }
 
-pub(crate) fn read_updated(response: UpdateRaftVoterResponse) -> Answer {
+pub(crate) fn read_update_response(response: UpdateRaftVoterResponse) -> Answer {
     let leader = response.current_leader;
     let port = u16::try_from(leader.port).ok().filter(|port| *port > 0);
     let endpoint = port.map(|port| Endpoint { name: String::new(), host: leader.host, port });

@@ -12,16 +12,16 @@
 //! [`Effect::Cut`] log truncation.
 
 pub mod batch;
-mod chance;
 pub mod control;
 pub mod describe;
-mod election;
+mod election_messages;
 pub mod error;
 pub mod fetch;
 pub mod joining;
 pub mod logs;
 pub mod membership;
 pub mod node;
+mod rng;
 mod role;
 mod round;
 pub mod snapshot;

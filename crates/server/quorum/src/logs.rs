@@ -64,8 +64,8 @@ pub fn cut_at(
     log_start: Offset,
 ) -> Offset {
     match own {
-        Some((own_epoch, own_end)) if own_epoch == epoch => own_end.min(end),
-        Some((_, own_end)) => own_end,
+        Some((local_epoch, local_end)) if local_epoch == epoch => local_end.min(end),
+        Some((_, local_end)) => local_end,
         None => log_start,
     }
 }
@@ -75,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_log_that_ends_where_a_snapshot_does_is_the_same_only_in_its_epoch() {
+    fn a_fetch_at_a_snapshots_end_offset_must_match_its_epoch() {
         let (end, epoch) = (Offset(5), LeaderEpoch(1));
         let id = SnapshotId { end_offset: end, epoch };
         let holdings = Holdings { log_start: Offset::ZERO, log_end: Offset(9), snapshots: Some((id, id)) };

@@ -48,7 +48,7 @@ pub enum Change {
 
 /// A voter change in progress.
 #[derive(Clone, Debug)]
-pub(crate) struct Pending {
+pub(crate) struct PendingChange {
     /// The request id to report the outcome with, or `None` if no response is outstanding.
     id: Option<u64>,
     stage: Stage,
@@ -57,22 +57,22 @@ pub(crate) struct Pending {
 #[derive(Clone, Debug)]
 enum Stage {
     /// Waiting for the new voter's ApiVersions response. `in_flight` is the request number, once sent.
-    Greeting { voter: Voter, waits: bool, asked: Option<u64>, until: MonoTime },
+    AwaitingApiVersions { voter: Voter, waits: bool, in_flight: Option<u64>, deadline: MonoTime },
     /// Appended. The change is committed when the high watermark reaches this offset.
-    Written(Offset),
+    AwaitingCommit(Offset),
 }
 
 fn refuse<T>(code: ErrorCode, message: impl Into<String>) -> Result<T, Refusal> {
     Err(Refusal::new(code, message))
 }
 
-impl Pending {
+impl PendingChange {
     /// Returns when the change next needs attention, given the high watermark.
     pub(crate) fn next_timeout(&self, committed: Option<Offset>) -> Option<MonoTime> {
         match &self.stage {
-            Stage::Greeting { asked: None, .. } => Some(MonoTime(0)),
-            Stage::Greeting { until, .. } => Some(*until),
-            Stage::Written(end) => committed.filter(|committed| end <= committed).map(|_| MonoTime(0)),
+            Stage::AwaitingApiVersions { in_flight: None, .. } => Some(MonoTime(0)),
+            Stage::AwaitingApiVersions { deadline, .. } => Some(*deadline),
+            Stage::AwaitingCommit(end) => committed.filter(|committed| end <= committed).map(|_| MonoTime(0)),
         }
     }
 }
@@ -92,8 +92,8 @@ impl Quorum {
         now: Now,
         effects: &mut Vec<Effect>,
     ) -> Result<(), Refusal> {
-        self.check_reached(&change)?;
-        self.check_free()?;
+        self.check_default_listener(&change)?;
+        self.check_change_allowed()?;
         let level = self.history.kraft_version();
         let voters = self.history.voters();
         match change {
@@ -104,15 +104,15 @@ impl Quorum {
                         ErrorCode::DUPLICATE_VOTER,
                         format!(
                             "The voter id for {} is already part of the set of voters {}.",
-                            name(voter.key),
-                            names(voters)
+                            format_key(voter.key),
+                            format_voters(voters)
                         ),
                     );
                 }
-                let until = now.mono.plus_ms(timeout_ms);
-                self.set_pending(Pending {
+                let deadline = now.mono.plus_ms(timeout_ms);
+                self.set_pending(PendingChange {
                     id: Some(id),
-                    stage: Stage::Greeting { voter, waits, asked: None, until },
+                    stage: Stage::AwaitingApiVersions { voter, waits, in_flight: None, deadline },
                 });
             }
             Change::Remove(key) => {
@@ -120,11 +120,15 @@ impl Quorum {
                 if voters.get(key.id).is_none_or(|voter| voter.key != key) || voters.len() == 1 {
                     return refuse(
                         ErrorCode::VOTER_NOT_FOUND,
-                        format!("Cannot remove voter {} from the set of voters {}", name(key), names(voters)),
+                        format!(
+                            "Cannot remove voter {} from the set of voters {}",
+                            format_key(key),
+                            format_voters(voters)
+                        ),
                     );
                 }
                 let voters = voters.without(key.id);
-                self.write_voters(Some(id), voters, false, now, effects);
+                self.append_voters(Some(id), voters, false, now, effects);
             }
             Change::Update(voter) => {
                 if !voters.contains(voter.key) {
@@ -149,15 +153,15 @@ impl Quorum {
                     effects.push(Effect::Changed(id, Ok(())));
                 } else {
                     let voters = voters.with(voter);
-                    self.write_voters(Some(id), voters, false, now, effects);
+                    self.append_voters(Some(id), voters, false, now, effects);
                 }
             }
             Change::Upgrade { only_check } => {
-                let voters = self.upgraded()?;
+                let voters = self.upgraded_voters()?;
                 if only_check {
                     effects.push(Effect::Changed(id, Ok(())));
                 } else {
-                    self.write_voters(Some(id), voters, true, now, effects);
+                    self.append_voters(Some(id), voters, true, now, effects);
                 }
             }
         }
@@ -165,21 +169,21 @@ impl Quorum {
     }
 
     /// Checks that an added or updated voter has the default controller listener.
-    fn check_reached(&self, change: &Change) -> Result<(), Refusal> {
+    fn check_default_listener(&self, change: &Change) -> Result<(), Refusal> {
         let (Change::Add { voter, .. } | Change::Update(voter)) = change else { return Ok(()) };
         let listener = self.local.endpoints.first().map_or("", |endpoint| &endpoint.name);
         match voter.endpoints.iter().any(|endpoint| endpoint.name.eq_ignore_ascii_case(listener)) {
             true => Ok(()),
             false => refuse(
                 ErrorCode::INVALID_REQUEST,
-                format!("{} must have the default listener {listener}", name(voter.key)),
+                format!("{} must have the default listener {listener}", format_key(voter.key)),
             ),
         }
     }
 
     /// Checks that this replica is the leader, has committed a record of its epoch, and has no pending or
     /// uncommitted voter change.
-    fn check_free(&self) -> Result<(), Refusal> {
+    fn check_change_allowed(&self) -> Result<(), Refusal> {
         let Role::Leader(leader) = &self.role else {
             return refuse(ErrorCode::NOT_LEADER_OR_FOLLOWER, "This node does not lead the metadata quorum");
         };
@@ -207,7 +211,7 @@ impl Quorum {
     }
 
     /// Returns the voter set for `kraft.version` 1, with the directory ids reported by UpdateRaftVoter.
-    fn upgraded(&self) -> Result<VoterSet, Refusal> {
+    fn upgraded_voters(&self) -> Result<VoterSet, Refusal> {
         let Role::Leader(leader) = &self.role else { unreachable!("only a leader changes the voters") };
         let voters = self.history.voters().iter().map(|voter| {
             let known = match voter.key.id == self.local.key.id {
@@ -226,21 +230,23 @@ impl Quorum {
     }
 
     /// Returns the ApiVersions request for a voter being added, if it has not been sent yet.
-    pub(crate) fn next_greeting(&mut self, number: u64) -> Option<(Endpoint, Question)> {
+    pub(crate) fn next_api_versions_request(&mut self, number: u64) -> Option<(Endpoint, Question)> {
         let Role::Leader(leader) = &mut self.role else { return None };
-        let Some(Pending { stage: Stage::Greeting { voter, asked, .. }, .. }) = &mut leader.pending else {
+        let Some(PendingChange { stage: Stage::AwaitingApiVersions { voter, in_flight, .. }, .. }) =
+            &mut leader.pending
+        else {
             return None;
         };
-        if asked.is_some() {
+        if in_flight.is_some() {
             return None;
         }
-        *asked = Some(number);
+        *in_flight = Some(number);
         Some((voter.endpoints.first()?.clone(), Question::Versions))
     }
 
     /// Continues an AddRaftVoter with the new voter's `kraft.version` range. `levels` is `None` if the
     /// ApiVersions request failed.
-    pub(crate) fn greeted(
+    pub(crate) fn on_api_versions_response(
         &mut self,
         number: u64,
         levels: Option<(i16, i16)>,
@@ -248,20 +254,24 @@ impl Quorum {
         effects: &mut Vec<Effect>,
     ) {
         let Role::Leader(leader) = &mut self.role else { return };
-        let Some(Pending { stage: Stage::Greeting { asked, .. }, .. }) = &leader.pending else { return };
-        if *asked != Some(number) {
+        let Some(PendingChange { stage: Stage::AwaitingApiVersions { in_flight, .. }, .. }) = &leader.pending
+        else {
+            return;
+        };
+        if *in_flight != Some(number) {
             return;
         }
-        let Some(Pending { id, stage: Stage::Greeting { mut voter, waits, .. } }) = leader.pending.take()
+        let Some(PendingChange { id, stage: Stage::AwaitingApiVersions { mut voter, waits, .. } }) =
+            leader.pending.take()
         else {
-            unreachable!("it was just looked at")
+            unreachable!("the stage was just matched")
         };
-        let id = id.expect("nobody was answered yet");
+        let id = id.expect("no response was sent yet");
         let level = self.history.kraft_version();
         let checked = match levels {
             None => refuse(
                 ErrorCode::REQUEST_TIMED_OUT,
-                format!("New voter {} is not ready to receive requests", name(voter.key)),
+                format!("New voter {} is not ready to receive requests", format_key(voter.key)),
             ),
             Some(levels) => {
                 voter.kraft_versions = levels;
@@ -272,7 +282,7 @@ impl Quorum {
                         format!(
                             "Aborted add voter operation for {} since the kraft.version range [min_version:{}, \
                              max_version:{}] doesn't support the finalized version {level}",
-                            name(voter.key),
+                            format_key(voter.key),
                             levels.0,
                             levels.1
                         ),
@@ -287,7 +297,7 @@ impl Quorum {
         if !waits {
             effects.push(Effect::Changed(id, Ok(())));
         }
-        self.write_voters(waits.then_some(id), voters, false, now, effects);
+        self.append_voters(waits.then_some(id), voters, false, now, effects);
     }
 
     /// Checks that a new voter has caught up. A lagging voter could stall commits.
@@ -299,13 +309,16 @@ impl Quorum {
             true => Ok(()),
             false => refuse(
                 ErrorCode::REQUEST_TIMED_OUT,
-                format!("Aborted add voter operation for {} since it is lagging behind", name(voter.key)),
+                format!(
+                    "Aborted add voter operation for {} since it is lagging behind",
+                    format_key(voter.key)
+                ),
             ),
         }
     }
 
     /// Appends a `VotersRecord`. The new voter set takes effect at once, before it is committed.
-    fn write_voters(
+    fn append_voters(
         &mut self,
         id: Option<u64>,
         voters: VoterSet,
@@ -326,38 +339,38 @@ impl Quorum {
         self.last_epoch = self.epoch();
         let batch = control_batch(base, self.epoch(), now.wall, &records);
         effects.push(Effect::Append { base, end: self.log_end, batch });
-        self.await_change(id);
+        self.await_commit(id);
         let others: Vec<_> = self.other_voters().collect();
-        let look_at = self.look_at(now);
+        let check_quorum_at = self.check_quorum_at(now);
         if let Role::Leader(leader) = &mut self.role {
-            leader.look_at = look_at;
-            others.into_iter().for_each(|id| leader.begun.again(id, now));
+            leader.check_quorum_at = check_quorum_at;
+            others.into_iter().for_each(|id| leader.begin_epoch_round.resend(id, now));
         }
     }
 
     /// Marks a change as pending until the current log end offset is committed.
-    pub(crate) fn await_change(&mut self, id: Option<u64>) {
-        self.set_pending(Pending { id, stage: Stage::Written(self.log_end) });
+    pub(crate) fn await_commit(&mut self, id: Option<u64>) {
+        self.set_pending(PendingChange { id, stage: Stage::AwaitingCommit(self.log_end) });
     }
 
-    fn set_pending(&mut self, pending: Pending) {
+    fn set_pending(&mut self, pending: PendingChange) {
         let Role::Leader(leader) = &mut self.role else { unreachable!("only a leader changes the voters") };
         leader.pending = Some(pending);
     }
 
     /// Completes the pending change if it is committed or has timed out. A leader that removed itself then
     /// resigns.
-    pub(crate) fn settle_change(&mut self, now: Now, effects: &mut Vec<Effect>) {
+    pub(crate) fn complete_change(&mut self, now: Now, effects: &mut Vec<Effect>) {
         let committed = self.high_watermark;
         let Role::Leader(leader) = &mut self.role else { return };
-        let is_done = |pending: &mut Pending| match &pending.stage {
-            Stage::Written(end) => committed.is_some_and(|committed| *end <= committed),
-            Stage::Greeting { until, .. } => *until <= now.mono,
+        let is_done = |pending: &mut PendingChange| match &pending.stage {
+            Stage::AwaitingCommit(end) => committed.is_some_and(|committed| *end <= committed),
+            Stage::AwaitingApiVersions { deadline, .. } => *deadline <= now.mono,
         };
-        let Some(Pending { id, stage }) = leader.pending.take_if(is_done) else { return };
+        let Some(PendingChange { id, stage }) = leader.pending.take_if(is_done) else { return };
         let outcome = match stage {
-            Stage::Written(_) => Ok(()),
-            Stage::Greeting { .. } => {
+            Stage::AwaitingCommit(_) => Ok(()),
+            Stage::AwaitingApiVersions { .. } => {
                 refuse(ErrorCode::REQUEST_TIMED_OUT, "New voter is not ready to receive requests")
             }
         };
@@ -368,9 +381,9 @@ impl Quorum {
     }
 
     /// Fails the pending change with NOT_LEADER_OR_FOLLOWER when leadership is lost.
-    pub(crate) fn drop_change(&mut self, effects: &mut Vec<Effect>) {
+    pub(crate) fn abort_change(&mut self, effects: &mut Vec<Effect>) {
         let Role::Leader(leader) = &mut self.role else { return };
-        if let Some(Pending { id: Some(id), .. }) = leader.pending.take() {
+        if let Some(PendingChange { id: Some(id), .. }) = leader.pending.take() {
             let refused = refuse(
                 ErrorCode::NOT_LEADER_OR_FOLLOWER,
                 "This node does not lead the metadata quorum any more",
@@ -381,13 +394,13 @@ impl Quorum {
 }
 
 /// Formats a replica key as Kafka's error messages do.
-fn name(key: ReplicaKey) -> String {
+fn format_key(key: ReplicaKey) -> String {
     format!("ReplicaKey(id={}, directoryId={})", key.id, key.directory)
 }
 
-fn names(voters: &VoterSet) -> String {
-    let names: Vec<_> = voters.iter().map(|voter| name(voter.key)).collect();
-    format!("[{}]", names.join(", "))
+fn format_voters(voters: &VoterSet) -> String {
+    let format_voters: Vec<_> = voters.iter().map(|voter| format_key(voter.key)).collect();
+    format!("[{}]", format_voters.join(", "))
 }
 
 fn supports(voter: &Voter, level: i16) -> bool {
@@ -408,48 +421,52 @@ fn check_level(level: i16, what: &str) -> Result<(), Refusal> {
 impl Quorum {
     /// Returns the membership request that is due: UpdateRaftVoter from a voter, or AddRaftVoter or
     /// RemoveRaftVoter from an observer with `controller.quorum.auto.join.enable`.
-    pub(crate) fn next_join(&mut self, number: u64, now: Now) -> Option<(Endpoint, Question)> {
-        let question = self.wish()?;
+    pub(crate) fn next_membership_request(&mut self, number: u64, now: Now) -> Option<(Endpoint, Question)> {
+        let question = self.needed_membership_request()?;
         let fetch_ms = self.timing.fetch_ms;
         let Role::Follower(follower) = &mut self.role else { return None };
-        if follower.join_at > now.mono {
+        if follower.membership_request_at > now.mono {
             return None;
         }
-        follower.join_at = now.mono.plus_ms(fetch_ms);
-        follower.joining = Some(number);
+        follower.membership_request_at = now.mono.plus_ms(fetch_ms);
+        follower.membership_request = Some(number);
         Some((follower.endpoint.clone(), question))
     }
 
     /// Returns when the next membership request is due, if one is needed.
-    pub(crate) fn join_at(&self) -> Option<MonoTime> {
+    pub(crate) fn membership_request_at(&self) -> Option<MonoTime> {
         let Role::Follower(follower) = &self.role else { return None };
-        self.wish().map(|_| follower.join_at)
+        self.needed_membership_request().map(|_| follower.membership_request_at)
     }
 
-    fn wish(&self) -> Option<Question> {
+    fn needed_membership_request(&self) -> Option<Question> {
         let Role::Follower(follower) = &self.role else { return None };
-        if !self.is_controller || self.is_stopping || !follower.hears_leader {
+        if !self.is_controller || self.is_stopping || !follower.has_live_leader {
             return None;
         }
         let (voters, level) = (self.history.voters(), self.history.kraft_version());
-        let joins = self.auto_join && level > 0;
+        let may_auto_join = self.auto_join && level > 0;
         match voters.get(self.local.key.id) {
             Some(voter) if voter.key.is_same(self.local.key) => {
-                let is_news = if level == 0 { !follower.is_known } else { *voter != self.local };
-                is_news.then(|| Question::UpdateVoter { epoch: self.epoch(), voter: self.local.clone() })
+                let needs_update =
+                    if level == 0 { !follower.is_update_acknowledged } else { *voter != self.local };
+                needs_update.then(|| Question::UpdateVoter { epoch: self.epoch(), voter: self.local.clone() })
             }
             // Same node id but another directory id: the disk was replaced. Remove the old voter first.
-            Some(voter) => joins.then_some(Question::RemoveVoter(voter.key)),
-            None => joins.then(|| Question::AddVoter(self.local.clone())),
+            Some(voter) => may_auto_join.then_some(Question::RemoveVoter(voter.key)),
+            None => may_auto_join.then(|| Question::AddVoter(self.local.clone())),
         }
     }
 
     /// Handles the leader's response to a membership request.
-    pub(crate) fn joined(&mut self, number: u64, code: ErrorCode) {
+    pub(crate) fn on_membership_response(&mut self, number: u64, code: ErrorCode) {
         if let Role::Follower(follower) = &mut self.role
-            && follower.joining.take_if(|joining| *joining == number).is_some()
+            && follower
+                .membership_request
+                .take_if(|membership_request| *membership_request == number)
+                .is_some()
         {
-            follower.is_known = code == ErrorCode::NONE;
+            follower.is_update_acknowledged = code == ErrorCode::NONE;
         }
     }
 }

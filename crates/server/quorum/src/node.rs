@@ -29,11 +29,11 @@ use base::refusal::Refusal;
 use base::time::{MonoTime, Now};
 use bytes::Bytes;
 
-use crate::chance::Chance;
 use crate::control::ControlRecord;
 use crate::error::Error;
 use crate::fetch::{Answer, Leadership, Payload, Question};
-use crate::role::{Candidate, Follower, Prospective, Questions, Role, Unattached};
+use crate::rng::Rng;
+use crate::role::{Candidate, FetchState, Follower, Prospective, Role, Unattached};
 use crate::snapshot::SnapshotId;
 use crate::state_file::StateFile;
 use crate::vote::Ballot;
@@ -46,7 +46,7 @@ mod tests;
 
 /// The maximum delay before the first pre-vote after startup, in ms. It can be short because a pre-vote does
 /// not disrupt a live leader.
-const START_MS: i64 = 100;
+const STARTUP_JITTER_MS: i64 = 100;
 /// The base of the exponential backoff after a lost election, in ms.
 const BACKOFF_MS: i64 = 50;
 
@@ -164,7 +164,7 @@ pub struct Quorum {
     pub(crate) is_controller: bool,
     pub(crate) auto_join: bool,
     pub(crate) timing: Timing,
-    pub(crate) chance: Chance,
+    pub(crate) rng: Rng,
     pub(crate) history: VoterHistory,
     pub(crate) role: Role,
     pub(crate) state: StateFile,
@@ -174,8 +174,8 @@ pub struct Quorum {
     pub(crate) durable_end: Offset,
     pub(crate) high_watermark: Option<Offset>,
     /// The number of the most recent outbound request.
-    pub(crate) asked: u64,
-    pub(crate) questions: Questions,
+    pub(crate) last_request: u64,
+    pub(crate) fetch_state: FetchState,
     /// Consecutive elections that this replica started and did not win.
     pub(crate) elections: u32,
     /// Whether shutdown has begun. The replica then starts no election.
@@ -203,7 +203,7 @@ impl Quorum {
             is_controller,
             auto_join,
             timing,
-            chance: Chance::new(seed),
+            rng: Rng::new(seed),
             history,
             role: Role::Unattached(Unattached { election_at: MonoTime(0) }),
             state,
@@ -211,8 +211,8 @@ impl Quorum {
             last_epoch,
             durable_end: Offset::ZERO,
             high_watermark: None,
-            asked: 0,
-            questions: Questions::default(),
+            last_request: 0,
+            fetch_state: FetchState::default(),
             elections: 0,
             is_stopping: false,
         })
@@ -221,32 +221,32 @@ impl Quorum {
     /// Starts the replica. A sole voter elects itself at once, in a new epoch, because it may have lost
     /// records that it appended in the old one. Any other replica starts by discovering the leader.
     pub fn start(&mut self, now: Now, effects: &mut Vec<Effect>) {
-        if self.is_voter() && self.is_alone() {
-            return self.stand(now, effects);
+        if self.is_voter() && self.is_sole_voter() {
+            return self.start_election(now, effects);
         }
         if self.leader() == Some(self.local.key.id) {
             // Records that it replicated as leader may be lost locally, so it must never resume that epoch.
-            self.take_part_again(now, effects);
+            self.leave_resigned_epoch(now, effects);
         }
-        let wait_ms = self.chance.below(START_MS);
-        self.detach(wait_ms, now, effects);
+        let wait_ms = self.rng.below(STARTUP_JITTER_MS);
+        self.become_unattached(wait_ms, now, effects);
     }
 
     /// Handles expired timeouts, and completes a committed voter change.
     pub fn tick(&mut self, now: Now, effects: &mut Vec<Effect>) {
-        self.settle_change(now, effects);
-        let stands = self.may_stand();
+        self.complete_change(now, effects);
+        let may_start = self.may_start_election();
         let is_due = |at: MonoTime| at <= now.mono;
         match &self.role {
-            Role::Leader(role) if role.look_at.is_some_and(is_due) => self.look_at_voters(now, effects),
-            Role::Resigned(role) if is_due(role.until) => self.take_part_again(now, effects),
+            Role::Leader(role) if role.check_quorum_at.is_some_and(is_due) => self.check_quorum(now, effects),
+            Role::Resigned(role) if is_due(role.deadline) => self.leave_resigned_epoch(now, effects),
             Role::Unattached(Unattached { election_at: at })
-            | Role::Follower(Follower { fetch_until: at, .. })
-            | Role::Prospective(Prospective { until: at, .. })
-            | Role::Candidate(Candidate { until: at, .. })
-                if stands && is_due(*at) =>
+            | Role::Follower(Follower { fetch_deadline: at, .. })
+            | Role::Prospective(Prospective { deadline: at, .. })
+            | Role::Candidate(Candidate { deadline: at, .. })
+                if may_start && is_due(*at) =>
             {
-                self.sound_out(now, effects);
+                self.start_pre_vote(now, effects);
             }
             _ => {}
         }
@@ -258,42 +258,42 @@ impl Quorum {
             Role::Leader(leader) => {
                 leader.pending.as_ref().and_then(|pending| pending.next_timeout(self.high_watermark))
             }
-            _ => self.join_at(),
+            _ => self.membership_request_at(),
         };
         [self.role_timeout(), self.fetch_at(), change].into_iter().flatten().min()
     }
 
     /// Returns the role's next timeout. Observers and stopping replicas have no election timeout.
     fn role_timeout(&self) -> Option<MonoTime> {
-        let stands = self.may_stand();
-        let leads = matches!(self.role, Role::Leader(_) | Role::Resigned(_));
-        (stands || leads).then(|| self.role.next_timeout()).flatten()
+        let may_start = self.may_start_election();
+        let is_or_was_leader = matches!(self.role, Role::Leader(_) | Role::Resigned(_));
+        (may_start || is_or_was_leader).then(|| self.role.next_timeout()).flatten()
     }
 
     /// Returns the next request to send. Report the result to [`Quorum::on_answer`] or
     /// [`Quorum::on_silence`].
     pub fn next_question(&mut self, now: Now) -> Option<Asking> {
-        self.asked += 1;
-        let number = self.asked;
-        if let Some((whom, question)) = self.next_greeting(number) {
-            return Some(Asking { number, whom, question });
+        self.last_request += 1;
+        let number = self.last_request;
+        if let Some((destination, question)) = self.next_api_versions_request(number) {
+            return Some(Asking { number, whom: destination, question });
         }
         let (epoch, log_end, last_epoch) = (self.epoch(), self.log_end, self.last_epoch);
         let endpoint = self.local.endpoints.first().cloned();
         let (round, is_pre_vote) = match &mut self.role {
             Role::Unattached(_) | Role::Follower(_) => {
-                let asked = self.next_fetch(now).or_else(|| self.next_join(number, now));
-                return asked.map(|(whom, question)| Asking { number, whom, question });
+                let request = self.next_fetch(now).or_else(|| self.next_membership_request(number, now));
+                return request.map(|(destination, question)| Asking { number, whom: destination, question });
             }
             Role::Prospective(role) => (&mut role.round, true),
             Role::Candidate(role) => (&mut role.round, false),
-            Role::Leader(role) => (&mut role.begun, false),
-            Role::Resigned(role) => (&mut role.told, false),
+            Role::Leader(role) => (&mut role.begin_epoch_round, false),
+            Role::Resigned(role) => (&mut role.end_epoch_round, false),
         };
         let id = round.next(number, now)?;
         // Skip a voter that was removed after the round started.
         let voter = self.history.voters().get(id)?;
-        let whom = voter.endpoints.first()?.clone();
+        let destination = voter.endpoints.first()?.clone();
         let question = match &self.role {
             Role::Leader(_) => Question::BeginEpoch { epoch, voter: Some(voter.key), endpoint },
             Role::Resigned(role) => {
@@ -301,7 +301,7 @@ impl Quorum {
             }
             _ => Question::Vote(Ballot { epoch, voter: Some(voter.key), log_end, last_epoch, is_pre_vote }),
         };
-        Some(Asking { number, whom, question })
+        Some(Asking { number, whom: destination, question })
     }
 
     /// Handles the response to request `number`.
@@ -315,32 +315,32 @@ impl Quorum {
         now: Now,
         effects: &mut Vec<Effect>,
     ) -> Result<(), Error> {
-        if self.questions.take(number) {
-            return self.on_fetched(answer, now, effects);
+        if self.fetch_state.take(number) {
+            return self.on_fetch_response(answer, now, effects);
         }
-        self.learn(&answer.leadership, now, effects);
+        self.update_leader_and_epoch(&answer.leadership, now, effects);
         let is_leader = self.is_leader();
         // For a leader the round is BeginQuorumEpoch, where any response counts as an acknowledgement.
-        let yes = answer.content == Payload::Vote(true) || is_leader;
-        if self.role.round().is_some_and(|round| round.answered(number, yes)) {
-            self.on_pre_vote(now, effects);
-            self.on_vote(now, effects);
+        let granted = answer.content == Payload::Vote(true) || is_leader;
+        if self.role.round().is_some_and(|round| round.on_response(number, granted)) {
+            self.count_pre_votes(now, effects);
+            self.count_votes(now, effects);
         } else if is_leader {
             let levels = match answer.content {
                 Payload::Versions(levels) => Some(levels),
                 _ => None,
             };
-            self.greeted(number, levels, now, effects);
+            self.on_api_versions_response(number, levels, now, effects);
         } else {
-            self.joined(number, answer.leadership.code);
+            self.on_membership_response(number, answer.leadership.code);
         }
         Ok(())
     }
 
     /// Handles the failure of request `number`.
     pub fn on_silence(&mut self, number: u64, silence: Silence, now: Now, effects: &mut Vec<Effect>) {
-        if self.questions.take(number) {
-            return self.on_fetch_silence(silence == Silence::Gone, now);
+        if self.fetch_state.take(number) {
+            return self.on_fetch_failure(silence == Silence::Gone, now);
         }
         let is_prospective = matches!(self.role, Role::Prospective(_));
         let is_resigned = matches!(self.role, Role::Resigned(_));
@@ -348,16 +348,16 @@ impl Quorum {
             match silence {
                 // A voter does not support pre-vote: go straight to a real election (KIP-996).
                 Silence::Unsupported if is_prospective => {
-                    if round.answered(number, false) {
-                        self.stand(now, effects);
+                    if round.on_response(number, false) {
+                        self.start_election(now, effects);
                     }
                 }
                 // Do not retry EndQuorumEpoch to a voter that is down.
-                Silence::Gone if is_resigned => drop(round.answered(number, false)),
-                _ => round.failed(number, now),
+                Silence::Gone if is_resigned => drop(round.on_response(number, false)),
+                _ => round.on_failure(number, now),
             }
         }
-        self.greeted(number, None, now, effects);
+        self.on_api_versions_response(number, None, now, effects);
     }
 
     /// Records that the caller, as leader, appended records up to the new log end offset `log_end`.
@@ -453,11 +453,13 @@ impl Quorum {
     /// Returns whether this replica may start an election. A removed voter may until it knows that its
     /// removal is committed: the others may still need its vote, and it rejects any candidate whose log lacks
     /// that record (Ongaro's thesis, section 4.2.2).
-    fn may_stand(&self) -> bool {
-        let open = self.history.voters_offset().filter(|offset| Some(*offset) >= self.high_watermark);
-        let before = open.and_then(|offset| self.history.before(offset).1);
-        let is_leaving = self.is_controller && before.is_some_and(|voters| voters.contains(self.local.key));
-        (self.is_voter() || is_leaving) && !self.is_stopping
+    fn may_start_election(&self) -> bool {
+        let uncommitted_change =
+            self.history.voters_offset().filter(|offset| Some(*offset) >= self.high_watermark);
+        let before = uncommitted_change.and_then(|offset| self.history.before(offset).1);
+        let is_removal_uncommitted =
+            self.is_controller && before.is_some_and(|voters| voters.contains(self.local.key));
+        (self.is_voter() || is_removal_uncommitted) && !self.is_stopping
     }
 
     /// Returns whether `others` granted votes elect this replica. Its own vote counts only if it is a voter.
@@ -466,7 +468,7 @@ impl Quorum {
     }
 
     /// Returns whether the voter set has no other node.
-    pub(crate) fn is_alone(&self) -> bool {
+    pub(crate) fn is_sole_voter(&self) -> bool {
         self.other_voters().next().is_none()
     }
 
@@ -482,25 +484,25 @@ impl Quorum {
 
     /// Returns an election timeout, randomized to avoid split votes.
     pub(crate) fn election_ms(&mut self) -> i64 {
-        self.timing.election_ms + self.chance.below(self.timing.election_ms)
+        self.timing.election_ms + self.rng.below(self.timing.election_ms)
     }
 
     /// Returns a randomized exponential backoff for after a lost election.
     pub(crate) fn backoff_ms(&mut self) -> i64 {
-        let longest = BACKOFF_MS << self.elections.min(10);
-        self.chance.below(longest.min(self.timing.backoff_ms_max))
+        let max_ms = BACKOFF_MS << self.elections.min(10);
+        self.rng.below(max_ms.min(self.timing.backoff_ms_max))
     }
 
     /// Changes the role. Responses to requests sent in the old role no longer count.
-    pub(crate) fn become_role(&mut self, role: Role, now: Now, effects: &mut Vec<Effect>) {
-        let led = self.is_leader();
-        self.drop_change(effects);
+    pub(crate) fn transition_to(&mut self, role: Role, now: Now, effects: &mut Vec<Effect>) {
+        let was_leader = self.is_leader();
+        self.abort_change(effects);
         self.role = role;
-        self.questions.begin_anew(now);
-        effects.extend(led.then_some(Effect::Resigned));
+        self.fetch_state.reset(now);
+        effects.extend(was_leader.then_some(Effect::Resigned));
     }
 
-    pub(crate) fn write_state(&self) -> Effect {
+    pub(crate) fn persist_state(&self) -> Effect {
         Effect::WriteState(self.state.to_json(self.history.kraft_version(), self.history.voters()))
     }
 }

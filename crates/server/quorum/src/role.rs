@@ -3,16 +3,16 @@
 mod candidate;
 mod follower;
 pub(crate) mod leader;
-mod observer;
+mod leader_discovery;
 mod prospective;
 mod resigned;
 mod unattached;
 
 use base::time::MonoTime;
 
-use crate::round::Round;
+use crate::round::RequestRound;
 pub(crate) use candidate::Candidate;
-pub(crate) use follower::{Follower, Questions};
+pub(crate) use follower::{FetchState, Follower};
 pub(crate) use leader::Leader;
 pub(crate) use prospective::Prospective;
 pub(crate) use resigned::Resigned;
@@ -37,26 +37,26 @@ pub(crate) enum Role {
 
 impl Role {
     /// Returns the role's round of requests to the other voters, if it has one.
-    pub(crate) fn round(&mut self) -> Option<&mut Round> {
+    pub(crate) fn round(&mut self) -> Option<&mut RequestRound> {
         match self {
             Self::Unattached(_) | Self::Follower(_) => None,
             Self::Prospective(role) => Some(&mut role.round),
             Self::Candidate(role) => Some(&mut role.round),
-            Self::Leader(role) => Some(&mut role.begun),
-            Self::Resigned(role) => Some(&mut role.told),
+            Self::Leader(role) => Some(&mut role.begin_epoch_round),
+            Self::Resigned(role) => Some(&mut role.end_epoch_round),
         }
     }
 
     /// Returns the earlier of the role's timeout and the time when its next request is due.
     pub(crate) fn next_timeout(&self) -> Option<MonoTime> {
-        let (by_itself, round) = match self {
+        let (role_timeout, round) = match self {
             Self::Unattached(role) => (Some(role.election_at), None),
-            Self::Follower(role) => (Some(role.fetch_until), None),
-            Self::Prospective(role) => (Some(role.until), Some(&role.round)),
-            Self::Candidate(role) => (Some(role.until), Some(&role.round)),
-            Self::Leader(role) => (role.look_at, Some(&role.begun)),
-            Self::Resigned(role) => (Some(role.until), Some(&role.told)),
+            Self::Follower(role) => (Some(role.fetch_deadline), None),
+            Self::Prospective(role) => (Some(role.deadline), Some(&role.round)),
+            Self::Candidate(role) => (Some(role.deadline), Some(&role.round)),
+            Self::Leader(role) => (role.check_quorum_at, Some(&role.begin_epoch_round)),
+            Self::Resigned(role) => (Some(role.deadline), Some(&role.end_epoch_round)),
         };
-        by_itself.into_iter().chain(round.and_then(|round| round.next_timeout())).min()
+        role_timeout.into_iter().chain(round.and_then(|round| round.next_timeout())).min()
     }
 }

@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn anything_else_is_refused() {
+    fn malformed_files_are_rejected() {
         let check = |text: &str, expect: &str| {
             let error = StateFile::from_json(text.as_bytes()).expect_err(text).to_string();
             assert!(error.contains(expect), "{error}");

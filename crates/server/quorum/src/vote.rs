@@ -17,7 +17,7 @@ use crate::role::Role;
 use crate::voters::{Endpoint, ReplicaKey};
 
 /// The election delay per position in EndQuorumEpoch's preferred candidates, in ms. The first has none.
-const SUCCESSION_MS: i64 = 100;
+const SUCCESSOR_BACKOFF_MS: i64 = 100;
 
 /// A Vote request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,31 +39,36 @@ impl Quorum {
     /// after executing the effects.
     pub fn on_question(&mut self, asked: &Asked, now: Now, effects: &mut Vec<Effect>) -> Answer {
         let (code, content) = match &asked.question {
-            Question::Vote(ballot) => self.on_ballot(asked.key, ballot, now, effects),
+            Question::Vote(ballot) => self.handle_vote_request(asked.key, ballot, now, effects),
             Question::BeginEpoch { epoch, voter, endpoint } => {
-                let code = self.on_leader(*epoch, asked.key, endpoint.clone(), now, effects);
-                let is_meant = voter.is_none_or(|voter| voter.is_same(self.local.key));
-                let code =
-                    if code == ErrorCode::NONE && !is_meant { ErrorCode::INVALID_VOTER_KEY } else { code };
+                let code = self.handle_leader_epoch(*epoch, asked.key, endpoint.clone(), now, effects);
+                let is_recipient = voter.is_none_or(|voter| voter.is_same(self.local.key));
+                let code = if code == ErrorCode::NONE && !is_recipient {
+                    ErrorCode::INVALID_VOTER_KEY
+                } else {
+                    code
+                };
                 (code, Payload::Nothing)
             }
             Question::EndEpoch { epoch, successors, endpoint } => {
-                let code = self.on_leader(*epoch, asked.key, endpoint.clone(), now, effects);
+                let code = self.handle_leader_epoch(*epoch, asked.key, endpoint.clone(), now, effects);
                 if code == ErrorCode::NONE {
-                    self.succeed(successors, now);
+                    self.on_leader_resigned(successors, now);
                 }
                 (code, Payload::Nothing)
             }
-            Question::Fetch { .. } | Question::Snapshot { .. } => unreachable!("the log answers those"),
+            Question::Fetch { .. } | Question::Snapshot { .. } => {
+                unreachable!("the caller serves fetches from its log")
+            }
             Question::Versions
             | Question::AddVoter(_)
             | Question::RemoveVoter(_)
-            | Question::UpdateVoter { .. } => unreachable!("the controller answers those"),
+            | Question::UpdateVoter { .. } => unreachable!("the caller routes voter changes and ApiVersions"),
         };
         Answer { leadership: self.leadership(code), content }
     }
 
-    fn on_ballot(
+    fn handle_vote_request(
         &mut self,
         candidate: ReplicaKey,
         ballot: &Ballot,
@@ -74,33 +79,33 @@ impl Quorum {
             return (ErrorCode::FENCED_LEADER_EPOCH, Payload::Nothing);
         }
         if ballot.epoch > self.epoch() {
-            self.enter(ballot.epoch, None, now, effects);
+            self.advance_epoch(ballot.epoch, None, now, effects);
         }
         if ballot.voter.is_some_and(|voter| !voter.is_same(self.local.key)) {
             return (ErrorCode::INVALID_VOTER_KEY, Payload::Nothing);
         }
-        let has_as_much = (ballot.last_epoch, ballot.log_end) >= (self.last_epoch, self.log_end);
+        let is_log_up_to_date = (ballot.last_epoch, ballot.log_end) >= (self.last_epoch, self.log_end);
         let granted = match ballot.is_pre_vote {
-            true => has_as_much && !self.hears_leader(),
-            false => self.vote(candidate, has_as_much, now, effects),
+            true => is_log_up_to_date && !self.has_live_leader(),
+            false => self.try_grant_vote(candidate, is_log_up_to_date, now, effects),
         };
         (ErrorCode::NONE, Payload::Vote(granted))
     }
 
-    fn hears_leader(&self) -> bool {
+    fn has_live_leader(&self) -> bool {
         match &self.role {
             Role::Leader(_) => true,
-            Role::Follower(follower) => follower.hears_leader,
+            Role::Follower(follower) => follower.has_live_leader,
             _ => false,
         }
     }
 
     /// Returns whether the vote is granted. It is if the candidate's log is up to date, and this replica has
     /// neither voted for another candidate nor learned of a leader in this epoch.
-    fn vote(
+    fn try_grant_vote(
         &mut self,
         candidate: ReplicaKey,
-        has_as_much: bool,
+        is_log_up_to_date: bool,
         now: Now,
         effects: &mut Vec<Effect>,
     ) -> bool {
@@ -108,20 +113,20 @@ impl Quorum {
             return false;
         }
         if let Some(voted) = self.state.voted {
-            return voted.is_same(candidate) && has_as_much;
+            return voted.is_same(candidate) && is_log_up_to_date;
         }
-        if self.leader().is_some() || !has_as_much {
+        if self.leader().is_some() || !is_log_up_to_date {
             return false;
         }
         self.state.voted = Some(candidate);
-        effects.push(self.write_state());
+        effects.push(self.persist_state());
         let wait_ms = self.election_ms();
-        self.detach(wait_ms, now, effects);
+        self.become_unattached(wait_ms, now, effects);
         true
     }
 
     /// Validates and applies the leader and epoch of a BeginQuorumEpoch or EndQuorumEpoch request.
-    fn on_leader(
+    fn handle_leader_epoch(
         &mut self,
         epoch: LeaderEpoch,
         leader: ReplicaKey,
@@ -136,28 +141,28 @@ impl Quorum {
             tracing::error!(%epoch, one = ?self.leader(), other = %leader, "two nodes say that they lead the same epoch");
             return ErrorCode::INVALID_REQUEST;
         }
-        let told = Leadership { code: ErrorCode::NONE, epoch, leader: Some(leader.id), endpoint };
-        self.learn(&told, now, effects);
+        let reported = Leadership { code: ErrorCode::NONE, epoch, leader: Some(leader.id), endpoint };
+        self.update_leader_and_epoch(&reported, now, effects);
         // A prospective voter abandons its pre-vote and follows this leader.
         if matches!(self.role, Role::Prospective(_))
-            && let Some(endpoint) = self.endpoint_of(leader.id, told.endpoint.as_ref())
+            && let Some(endpoint) = self.endpoint_of(leader.id, reported.endpoint.as_ref())
         {
-            self.attach(endpoint, now, effects);
+            self.become_follower(endpoint, now, effects);
         }
         ErrorCode::NONE
     }
 
     /// Shortens the fetch timeout after EndQuorumEpoch, by this replica's position among `successors`.
-    fn succeed(&mut self, successors: &[ReplicaKey], now: Now) {
-        let place = successors.iter().position(|key| key.is_same(self.local.key));
-        let wait_ms = match place {
+    fn on_leader_resigned(&mut self, successors: &[ReplicaKey], now: Now) {
+        let position = successors.iter().position(|key| key.is_same(self.local.key));
+        let wait_ms = match position {
             Some(0) => 0,
-            Some(place) => SUCCESSION_MS * place as i64 + self.chance.below(SUCCESSION_MS),
+            Some(position) => SUCCESSOR_BACKOFF_MS * position as i64 + self.rng.below(SUCCESSOR_BACKOFF_MS),
             None => self.timing.backoff_ms_max,
         };
         if let Role::Follower(follower) = &mut self.role {
-            follower.hears_leader = false;
-            follower.fetch_until = follower.fetch_until.min(now.mono.plus_ms(wait_ms));
+            follower.has_live_leader = false;
+            follower.fetch_deadline = follower.fetch_deadline.min(now.mono.plus_ms(wait_ms));
         }
     }
 }

@@ -303,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_that_nobody_knows_agrees_with_any() {
+    fn an_unknown_directory_id_matches_any() {
         let voters = set(&[1]);
         let check = |id: i32, directory: u128, expect: bool| {
             let key = ReplicaKey::new(NodeId(id), DirectoryId(Uuid::from_u128(directory)));
@@ -333,7 +333,7 @@ mod tests {
     }
 
     #[test]
-    fn history_rolls_back_with_the_log_and_forgets_with_its_start() {
+    fn history_follows_truncation_and_the_log_start_offset() {
         let mut history = VoterHistory::new(set(&[9]));
         assert_eq!((history.voters(), history.voters_offset()), (&set(&[9]), None));
         history.set_kraft_version(Offset(-1), 1);

@@ -130,15 +130,15 @@ struct FetchSession {
     last_used: MonoTime,
     /// The read order. A partition that returned data moves to the end, for fairness.
     order: BTreeMap<u64, PartitionKey>,
-    partitions: HashMap<PartitionKey, Cached>,
-    next_place: u64,
+    partitions: HashMap<PartitionKey, CachedPartition>,
+    next_position: u64,
     /// The changed partitions; only for a follower that uses topic ids.
     news: Option<Arc<News>>,
 }
 
 #[derive(Debug)]
-struct Cached {
-    place: u64,
+struct CachedPartition {
+    position: u64,
     request: FetchPartition,
     high_watermark: Offset,
     log_start_offset: Offset,
@@ -207,10 +207,10 @@ impl FetchSessions {
         if session.by_id != request.by_id {
             return Err(ErrorCode::FETCH_SESSION_TOPIC_ID_ERROR);
         }
-        let mut named = BTreeSet::new();
+        let mut listed = BTreeSet::new();
         for partition in request.partitions {
             if session.news.is_some() {
-                named.insert(partition.key.clone());
+                listed.insert(partition.key.clone());
             }
             session.put(partition);
         }
@@ -225,12 +225,12 @@ impl FetchSessions {
         session.next_epoch = if session.next_epoch == i32::MAX { 1 } else { session.next_epoch + 1 };
         session.last_used = now;
         // If the follower's broker epoch changed, read all partitions, so that each records the new epoch.
-        let is_same =
+        let is_same_broker_epoch =
             std::mem::replace(&mut session.replica_epoch, request.replica_epoch) == request.replica_epoch;
-        let partitions = match session.news.as_ref().filter(|_| is_same) {
+        let partitions = match session.news.as_ref().filter(|_| is_same_broker_epoch) {
             Some(news) => {
-                named.extend(news.take().into_iter().map(PartitionKey::from));
-                session.in_order(&named)
+                listed.extend(news.take().into_iter().map(PartitionKey::from));
+                session.in_order(&listed)
             }
             None => session.order.values().map(|key| session.partitions[key].request.clone()).collect(),
         };
@@ -259,7 +259,9 @@ impl FetchSessions {
             .partitions
             .iter()
             .zip(outcomes)
-            .map(|(partition, outcome)| session.tell(&partition.key, outcome) || !fetch.incremental)
+            .map(|(partition, outcome)| {
+                session.update_cached_result(&partition.key, outcome) || !fetch.incremental
+            })
             .collect()
     }
 
@@ -274,10 +276,10 @@ impl FetchSessions {
         let old = |since: MonoTime| now > since.plus_ms(EVICTION_MS);
         let stale = self.sessions.iter().filter(|(_, session)| old(session.last_used));
         let victim = stale.min_by_key(|(_, session)| session.last_used).or_else(|| {
-            let lesser = self.sessions.iter().filter(|(_, session)| {
+            let evictable = self.sessions.iter().filter(|(_, session)| {
                 old(session.created) && (session.privileged, session.partitions.len()) < (privileged, size)
             });
-            lesser.min_by_key(|(_, session)| (session.privileged, session.partitions.len()))
+            evictable.min_by_key(|(_, session)| (session.privileged, session.partitions.len()))
         });
         let Some(id) = victim.map(|(id, _)| *id) else { return false };
         self.sessions.remove(&id);
@@ -297,15 +299,16 @@ impl FetchSession {
             last_used: now,
             order: BTreeMap::new(),
             partitions: HashMap::new(),
-            next_place: 0,
+            next_position: 0,
             news: (by_id && privileged).then(Arc::default),
         }
     }
 
     /// Returns those of `keys` that are in the session, in read order.
     fn in_order(&self, keys: &BTreeSet<PartitionKey>) -> Vec<FetchPartition> {
-        let mut found: Vec<&Cached> = keys.iter().filter_map(|key| self.partitions.get(key)).collect();
-        found.sort_unstable_by_key(|cached| cached.place);
+        let mut found: Vec<&CachedPartition> =
+            keys.iter().filter_map(|key| self.partitions.get(key)).collect();
+        found.sort_unstable_by_key(|cached| cached.position);
         found.into_iter().map(|cached| cached.request.clone()).collect()
     }
 
@@ -314,24 +317,26 @@ impl FetchSession {
             cached.request = request;
             return;
         }
-        let place = self.next_place;
-        self.next_place += 1;
-        self.order.insert(place, request.key.clone());
+        let position = self.next_position;
+        self.next_position += 1;
+        self.order.insert(position, request.key.clone());
         let unknown = Offset::NONE;
         let key = request.key.clone();
-        self.partitions
-            .insert(key, Cached { place, request, high_watermark: unknown, log_start_offset: unknown });
+        self.partitions.insert(
+            key,
+            CachedPartition { position, request, high_watermark: unknown, log_start_offset: unknown },
+        );
     }
 
     fn forget(&mut self, key: &PartitionKey) {
         if let Some(cached) = self.partitions.remove(key) {
-            self.order.remove(&cached.place);
+            self.order.remove(&cached.position);
         }
     }
 
-    fn tell(&mut self, key: &PartitionKey, outcome: &Outcome) -> bool {
+    fn update_cached_result(&mut self, key: &PartitionKey, outcome: &Outcome) -> bool {
         let Some(cached) = self.partitions.get_mut(key) else { return true };
-        let news = outcome.must_be_told
+        let has_changed = outcome.must_be_told
             || outcome.error != ErrorCode::NONE
             || cached.high_watermark != outcome.high_watermark
             || cached.log_start_offset != outcome.log_start_offset;
@@ -340,12 +345,12 @@ impl FetchSession {
         cached.high_watermark = if failed { Offset::NONE } else { outcome.high_watermark };
         cached.log_start_offset = outcome.log_start_offset;
         if outcome.must_be_told && !failed {
-            let place = std::mem::replace(&mut cached.place, self.next_place);
-            self.next_place += 1;
-            let key = self.order.remove(&place).expect("each partition has its place");
-            self.order.insert(cached.place, key);
+            let position = std::mem::replace(&mut cached.position, self.next_position);
+            self.next_position += 1;
+            let key = self.order.remove(&position).expect("each partition has its place");
+            self.order.insert(cached.position, key);
         }
-        news
+        has_changed
     }
 }
 

@@ -163,10 +163,10 @@ mod tests {
     }
 
     #[test]
-    fn what_all_in_sync_have_is_committed() {
+    fn the_high_watermark_is_the_minimum_over_the_isr() {
         let mut followers = Followers::new(Offset(10));
         assert_eq!(committed(&followers, 20, &[]), Some(20));
-        assert_eq!(committed(&followers, 20, &[2]), None, "nobody knows what it has");
+        assert_eq!(committed(&followers, 20, &[2]), None, "it has not fetched in this epoch");
         followers.fetched(by(2, 12), Offset(20), at(0));
         followers.fetched(by(3, 15), Offset(20), at(0));
         assert_eq!(committed(&followers, 20, &[2, 3]), Some(12));
@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn who_lacks_what_the_epoch_began_with_is_not_in_sync() {
+    fn a_follower_below_the_epoch_start_offset_cannot_join_the_isr() {
         let mut followers = Followers::new(Offset(10));
         for (end, high_watermark, expect) in [(9, 5, false), (10, 5, true), (10, 11, false), (11, 11, true)] {
             followers.fetched(by(2, end), Offset(20), at(0));
@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn what_an_earlier_process_had_does_not_count() {
+    fn progress_from_an_earlier_broker_epoch_is_discarded() {
         let mut followers = Followers::new(Offset(10));
         let (earlier, later) = (BrokerEpoch(7), BrokerEpoch(8));
         followers.fetched(Fetched { epoch: earlier, ..by(2, 20) }, Offset(20), at(0));
@@ -201,17 +201,17 @@ mod tests {
         assert_eq!(committed(&followers, 20, &[2]), Some(5));
         assert!(!followers.is_alive(NodeId(2), earlier), "another one fetches");
         assert!(followers.is_alive(NodeId(2), later));
-        assert!(!followers.may_join(NodeId(2), Offset(5)), "it lacks what the epoch began with");
+        assert!(!followers.may_join(NodeId(2), Offset(5)), "it is below the epoch start offset");
         assert_eq!(followers.epoch_of(NodeId(2)), later);
     }
 
     #[test]
-    fn who_is_behind_a_busy_leader_does_not_lag() {
+    fn a_follower_that_keeps_up_with_a_busy_leader_does_not_lag() {
         let mut followers = Followers::new(Offset(0));
         let lags =
             |followers: &Followers, end, ms| followers.lags(NodeId(2), Offset(end), MonoTime(0), 100, at(ms));
-        assert!(!lags(&followers, 5, 100), "it has its time");
-        assert!(lags(&followers, 5, 101), "it was never heard");
+        assert!(!lags(&followers, 5, 100), "still within the lag time");
+        assert!(lags(&followers, 5, 101), "it never fetched");
         for round in 1..10 {
             // Each fetch is at the leader's log end offset as of the previous fetch.
             followers.fetched(by(2, 10 * (round - 1)), Offset(10 * round), at(60 * round));

@@ -17,11 +17,11 @@ use base::ids::{PartitionIndex, TopicId};
 /// The changed partitions of one fetch session.
 #[derive(Debug, Default)]
 pub struct News {
-    state: Mutex<State>,
+    state: Mutex<ChangedPartitions>,
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct ChangedPartitions {
     changed: BTreeSet<(TopicId, PartitionIndex)>,
     waker: Option<Waker>,
 }
@@ -60,7 +60,7 @@ impl News {
         self.state().waker = None;
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, ChangedPartitions> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -70,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_changed_is_told_once_and_urgent_news_wake() {
+    fn changes_are_returned_once_and_urgent_ones_wake() {
         let news = News::default();
         let id = |index| (TopicId::ZERO, PartitionIndex(index));
         news.wait(Waker::noop().clone());

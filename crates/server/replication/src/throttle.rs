@@ -53,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_came_is_paid_off_before_more_comes() {
+    fn the_debt_is_paid_off_before_the_next_transfer() {
         let at = |ms| Now { mono: MonoTime(0).plus_ms(ms), wall: WallTime(0) };
         let mut throttle = Throttle::default();
         assert_eq!(throttle.until(at(0)), None);

@@ -92,18 +92,22 @@ impl Soft for Counter {
 const EPOCH: LeaderEpoch = LeaderEpoch(3);
 
 /// Drives a shard, and renders the outputs of each step as text.
-struct Play {
+struct Driver {
     shard: Shard<Counter>,
     now: Now,
 }
 
-impl Play {
+impl Driver {
     /// Returns a leader in epoch 3 whose first record is committed.
     fn elected() -> Self {
-        let mut play = Self { shard: Shard::new(Total::default(), Counter::default()), now: Now::default() };
-        assert_eq!(play.step(|shard, now, out| shard.elected(EPOCH, Offset(0), now, out)), "append 0 [1000]");
-        assert_eq!(play.commit(1), "");
-        play
+        let mut driver =
+            Self { shard: Shard::new(Total::default(), Counter::default()), now: Now::default() };
+        assert_eq!(
+            driver.step(|shard, now, out| shard.elected(EPOCH, Offset(0), now, out)),
+            "append 0 [1000]"
+        );
+        assert_eq!(driver.commit(1), "");
+        driver
     }
 
     fn step(&mut self, act: impl FnOnce(&mut Shard<Counter>, Now, &mut Vec<Output<Counter>>)) -> String {
@@ -141,69 +145,69 @@ impl Play {
 
 #[test]
 fn replies_wait_for_a_lagging_high_watermark_in_the_order_of_decisions() {
-    let mut play = Play::elected();
-    assert_eq!(play.submit(1, Verb::Add(vec![1, 2])), "append 1 [1, 2]");
-    assert_eq!(play.submit(2, Verb::Get), "", "parked behind the write, though it writes nothing");
-    assert_eq!(play.submit(3, Verb::Add(vec![4])), "append 3 [4]");
-    assert_eq!(play.shard.hard().sum, 1007, "replay happened at append");
-    assert_eq!(play.shard.committed().sum, 1000);
-    assert_eq!(play.commit(2), "", "half a batch is not committed");
-    assert_eq!(play.shard.committed().sum, 1000);
-    assert_eq!(play.commit(3), "added, reply 1: 1003, reply 2: 1000");
-    assert_eq!(play.shard.committed().sum, 1003);
-    assert_eq!(play.commit(3), "");
-    assert_eq!(play.commit(4), "added, reply 3: 1007");
-    assert_eq!(play.submit(4, Verb::Get), "reply 4: 1007", "nothing is written, nothing to wait for");
-    assert_eq!(play.submit(5, Verb::Park), "", "the machine kept the ticket");
+    let mut driver = Driver::elected();
+    assert_eq!(driver.submit(1, Verb::Add(vec![1, 2])), "append 1 [1, 2]");
+    assert_eq!(driver.submit(2, Verb::Get), "", "parked behind the write, though it writes nothing");
+    assert_eq!(driver.submit(3, Verb::Add(vec![4])), "append 3 [4]");
+    assert_eq!(driver.shard.hard().sum, 1007, "replay happened at append");
+    assert_eq!(driver.shard.committed().sum, 1000);
+    assert_eq!(driver.commit(2), "", "half a batch is not committed");
+    assert_eq!(driver.shard.committed().sum, 1000);
+    assert_eq!(driver.commit(3), "added, reply 1: 1003, reply 2: 1000");
+    assert_eq!(driver.shard.committed().sum, 1003);
+    assert_eq!(driver.commit(3), "");
+    assert_eq!(driver.commit(4), "added, reply 3: 1007");
+    assert_eq!(driver.submit(4, Verb::Get), "reply 4: 1007", "nothing is written, nothing to wait for");
+    assert_eq!(driver.submit(5, Verb::Park), "", "the machine kept the ticket");
 }
 
 #[test]
 fn a_failed_append_restores_the_state_before_it_and_fails_what_was_built_on_it() {
-    let mut play = Play::elected();
-    play.submit(1, Verb::Add(vec![1]));
-    play.submit(2, Verb::Add(vec![2]));
-    play.submit(3, Verb::Get);
-    play.submit(4, Verb::Add(vec![4, 4]));
-    assert_eq!(play.fail(2), "reply 2: AppendFailed, reply 3: AppendFailed, reply 4: Undone");
-    assert_eq!(play.shard.hard(), &Total { sum: 1001, last: Some(Offset(1)) });
-    assert_eq!(play.shard.next_offset(), Offset(2));
-    assert_eq!(play.shard.soft().restored, 1);
-    assert_eq!(play.submit(5, Verb::Add(vec![8])), "append 2 [8]", "the offset is free again");
-    assert_eq!(play.commit(3), "added, reply 1: 1001, added, reply 5: 1009");
-    assert_eq!(play.fail(2), "", "what is committed cannot fail");
-    assert_eq!(play.shard.hard().sum, 1009);
+    let mut driver = Driver::elected();
+    driver.submit(1, Verb::Add(vec![1]));
+    driver.submit(2, Verb::Add(vec![2]));
+    driver.submit(3, Verb::Get);
+    driver.submit(4, Verb::Add(vec![4, 4]));
+    assert_eq!(driver.fail(2), "reply 2: AppendFailed, reply 3: AppendFailed, reply 4: Undone");
+    assert_eq!(driver.shard.hard(), &Total { sum: 1001, last: Some(Offset(1)) });
+    assert_eq!(driver.shard.next_offset(), Offset(2));
+    assert_eq!(driver.shard.soft().restored, 1);
+    assert_eq!(driver.submit(5, Verb::Add(vec![8])), "append 2 [8]", "the offset is free again");
+    assert_eq!(driver.commit(3), "added, reply 1: 1001, added, reply 5: 1009");
+    assert_eq!(driver.fail(2), "", "what is committed cannot fail");
+    assert_eq!(driver.shard.hard().sum, 1009);
 }
 
 #[test]
 fn other_epochs_have_no_effect() {
-    let mut play = Play::elected();
-    play.submit(1, Verb::Add(vec![1]));
+    let mut driver = Driver::elected();
+    driver.submit(1, Verb::Add(vec![1]));
     for epoch in [2, 4] {
-        assert_eq!(play.step(|shard, _, out| shard.committed_to(LeaderEpoch(epoch), Offset(9), out)), "");
+        assert_eq!(driver.step(|shard, _, out| shard.committed_to(LeaderEpoch(epoch), Offset(9), out)), "");
         assert_eq!(
-            play.step(|shard, now, out| shard.append_failed(LeaderEpoch(epoch), Offset(1), now, out)),
+            driver.step(|shard, now, out| shard.append_failed(LeaderEpoch(epoch), Offset(1), now, out)),
             ""
         );
     }
-    assert_eq!(play.shard.hard().sum, 1001);
-    assert_eq!(play.shard.high_watermark(), Offset(1));
+    assert_eq!(driver.shard.hard().sum, 1001);
+    assert_eq!(driver.shard.high_watermark(), Offset(1));
 }
 
 #[test]
-fn resigning_tells_everybody_and_goes_back_to_what_is_committed() {
-    let mut play = Play::elected();
-    play.submit(1, Verb::Add(vec![1]));
-    play.submit(2, Verb::Get);
-    play.submit(3, Verb::RemindIn(5));
+fn resigning_fails_pending_requests_and_restores_the_committed_state() {
+    let mut driver = Driver::elected();
+    driver.submit(1, Verb::Add(vec![1]));
+    driver.submit(2, Verb::Get);
+    driver.submit(3, Verb::RemindIn(5));
     assert_eq!(
-        play.step(|shard, _, out| shard.resigned(out)),
+        driver.step(|shard, _, out| shard.resigned(out)),
         "reply 1: NotLeader, reply 2: NotLeader, reply 3: NotLeader"
     );
-    assert_eq!(play.shard.hard().sum, 1000);
-    assert_eq!(play.shard.next_timeout(), None);
-    assert_eq!(play.submit(4, Verb::Get), "reply 4: NotLeader");
-    assert_eq!(play.shard.soft().decided, 0);
-    assert_eq!(play.step(|shard, _, out| shard.resigned(out)), "");
+    assert_eq!(driver.shard.hard().sum, 1000);
+    assert_eq!(driver.shard.next_timeout(), None);
+    assert_eq!(driver.submit(4, Verb::Get), "reply 4: NotLeader");
+    assert_eq!(driver.shard.soft().decided, 0);
+    assert_eq!(driver.step(|shard, _, out| shard.resigned(out)), "");
 }
 
 #[test]
@@ -212,61 +216,61 @@ fn a_loaded_state_is_committed_only_up_to_the_high_watermark() {
     let committed = Total { sum: 5, last: Some(Offset(4)) };
     let all = Total { sum: 6, last: Some(Offset(5)) };
     shard.load(committed.clone(), Offset(5), all.clone(), Offset(6));
-    let mut play = Play { shard, now: Now::default() };
-    assert_eq!((play.shard.committed(), play.shard.hard()), (&committed, &all));
+    let mut driver = Driver { shard, now: Now::default() };
+    assert_eq!((driver.shard.committed(), driver.shard.hard()), (&committed, &all));
     // The leader's own control batch lies between the loaded log and the machine's first record.
-    assert_eq!(play.step(|shard, now, out| shard.elected(EPOCH, Offset(7), now, out)), "append 7 [1000]");
-    assert_eq!(play.commit(7), "");
-    assert_eq!(play.shard.committed(), &all);
+    assert_eq!(driver.step(|shard, now, out| shard.elected(EPOCH, Offset(7), now, out)), "append 7 [1000]");
+    assert_eq!(driver.commit(7), "");
+    assert_eq!(driver.shard.committed(), &all);
 }
 
 #[test]
 fn timers_fire_once_and_can_be_armed_again_and_cancelled() {
-    let mut play = Play::elected();
-    play.submit(1, Verb::RemindIn(5));
-    play.submit(2, Verb::RemindIn(10));
-    assert_eq!(play.shard.next_timeout(), Some(MonoTime(10_000_000)), "arming again replaces");
-    assert_eq!(play.tick(9), "");
-    assert_eq!(play.tick(10), "append 1 [7]");
-    assert_eq!(play.tick(20), "");
-    play.commit(2);
-    play.submit(3, Verb::RemindIn(5));
-    play.submit(4, Verb::Forget);
-    assert_eq!(play.shard.next_timeout(), None);
-    assert_eq!(play.tick(100), "");
+    let mut driver = Driver::elected();
+    driver.submit(1, Verb::RemindIn(5));
+    driver.submit(2, Verb::RemindIn(10));
+    assert_eq!(driver.shard.next_timeout(), Some(MonoTime(10_000_000)), "arming again replaces");
+    assert_eq!(driver.tick(9), "");
+    assert_eq!(driver.tick(10), "append 1 [7]");
+    assert_eq!(driver.tick(20), "");
+    driver.commit(2);
+    driver.submit(3, Verb::RemindIn(5));
+    driver.submit(4, Verb::Forget);
+    assert_eq!(driver.shard.next_timeout(), None);
+    assert_eq!(driver.tick(100), "");
 }
 
 #[test]
 fn records_that_are_not_the_machines_move_its_offsets() {
-    let mut play = Play::elected();
-    play.shard.skip_to(Offset(4));
-    assert_eq!(play.submit(1, Verb::Add(vec![1])), "append 4 [1]");
-    assert_eq!(play.commit(5), "added, reply 1: 1001");
+    let mut driver = Driver::elected();
+    driver.shard.skip_to(Offset(4));
+    assert_eq!(driver.submit(1, Verb::Add(vec![1])), "append 4 [1]");
+    assert_eq!(driver.commit(5), "added, reply 1: 1001");
 }
 
 #[test]
-fn a_kept_ticket_is_answered_by_a_later_decision_or_when_the_leader_goes() {
-    let mut play = Play::elected();
-    play.submit(1, Verb::Park);
-    play.submit(2, Verb::Park);
-    assert_eq!(play.submit(3, Verb::AnswerParked), "append 1 [1]");
-    play.submit(4, Verb::Park);
-    assert_eq!(play.commit(2), "reply 1: 1000, reply 2: 1000, reply 3: 0");
-    assert_eq!(play.step(|shard, _, out| shard.resigned(out)), "reply 4: NotLeader");
+fn a_deferred_request_gets_its_reply_from_a_later_decision_or_on_resignation() {
+    let mut driver = Driver::elected();
+    driver.submit(1, Verb::Park);
+    driver.submit(2, Verb::Park);
+    assert_eq!(driver.submit(3, Verb::AnswerParked), "append 1 [1]");
+    driver.submit(4, Verb::Park);
+    assert_eq!(driver.commit(2), "reply 1: 1000, reply 2: 1000, reply 3: 0");
+    assert_eq!(driver.step(|shard, _, out| shard.resigned(out)), "reply 4: NotLeader");
 }
 
 #[test]
-fn an_answer_that_waits_too_long_is_given_up_and_its_write_is_not() {
-    let mut play = Play::elected();
-    play.shard = std::mem::replace(&mut play.shard, Shard::new(Total::default(), Counter::default()))
+fn a_reply_times_out_but_its_write_still_commits() {
+    let mut driver = Driver::elected();
+    driver.shard = std::mem::replace(&mut driver.shard, Shard::new(Total::default(), Counter::default()))
         .with_write_timeout_ms(10);
-    play.submit(1, Verb::Add(vec![1]));
-    assert_eq!(play.shard.next_timeout(), Some(MonoTime(10_000_000)));
-    assert_eq!(play.tick(4), "");
-    play.submit(2, Verb::Get);
-    assert_eq!(play.tick(10), "reply 1: TimedOut");
-    assert_eq!(play.shard.next_timeout(), Some(MonoTime(14_000_000)));
-    assert_eq!(play.commit(2), "added, reply 2: 1000");
-    assert_eq!(play.shard.committed().sum, 1001);
-    assert_eq!(play.shard.next_timeout(), None);
+    driver.submit(1, Verb::Add(vec![1]));
+    assert_eq!(driver.shard.next_timeout(), Some(MonoTime(10_000_000)));
+    assert_eq!(driver.tick(4), "");
+    driver.submit(2, Verb::Get);
+    assert_eq!(driver.tick(10), "reply 1: TimedOut");
+    assert_eq!(driver.shard.next_timeout(), Some(MonoTime(14_000_000)));
+    assert_eq!(driver.commit(2), "added, reply 2: 1000");
+    assert_eq!(driver.shard.committed().sum, 1001);
+    assert_eq!(driver.shard.next_timeout(), None);
 }

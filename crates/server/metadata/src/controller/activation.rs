@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bootstrap_is_whole_or_begun_anew() {
+    fn an_interrupted_bootstrap_is_aborted_and_repeated() {
         let begin = || MetadataRecord::BeginTransaction(BeginTransactionRecord::default());
         let end = || MetadataRecord::EndTransaction(EndTransactionRecord::default());
         let feature = || feature_level(METADATA_VERSION, 30);

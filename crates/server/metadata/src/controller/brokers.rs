@@ -23,7 +23,7 @@ use protocol::records::broker_registration_change_record::BrokerRegistrationChan
 use protocol::records::register_broker_record::{BrokerEndpoint, BrokerFeature, RegisterBrokerRecord};
 use protocol::records::unregister_broker_record::UnregisterBrokerRecord;
 
-use super::election::{Change, Defaults, elect, leads_any};
+use super::election::{BrokerEvent, Defaults, elect, leads_any};
 use super::sessions::Sessions;
 use crate::image::{Broker, Image, METADATA_VERSION, SupportedVersions};
 use crate::state::State;
@@ -73,7 +73,8 @@ impl Brokers<'_> {
             None => {
                 let is_clean = known.is_none_or(|known| known.epoch.0 == request.previous_broker_epoch);
                 let has_elr = self.metadata_version() >= level::ELIGIBLE_LEADER_REPLICAS;
-                let change = if is_clean || !has_elr { Change::leaving(id) } else { Change::unclean(id) };
+                let change =
+                    if is_clean || !has_elr { BrokerEvent::leaving(id) } else { BrokerEvent::unclean(id) };
                 records = elect(self.image(), change, self.defaults);
                 (BrokerEpoch(self.next_offset.0), true, false)
             }
@@ -273,12 +274,12 @@ impl Brokers<'_> {
             BrokerState::Fenced | BrokerState::ShutdownNow => self.fence(broker),
             BrokerState::Unfenced => {
                 let mut records = vec![change(-1, 0)];
-                records.extend(elect(self.image(), Change::joining(broker.id), self.defaults));
+                records.extend(elect(self.image(), BrokerEvent::joining(broker.id), self.defaults));
                 records
             }
             BrokerState::ControlledShutdown => {
                 let mut records = vec![change(0, 1)];
-                records.extend(elect(self.image(), Change::leaving(broker.id), self.defaults));
+                records.extend(elect(self.image(), BrokerEvent::leaving(broker.id), self.defaults));
                 records
             }
         }
@@ -286,7 +287,7 @@ impl Brokers<'_> {
 
     /// Returns the records that fence a broker, and remove it as a leader and from the ISRs.
     pub(crate) fn fence(&self, broker: &Broker) -> Vec<MetadataRecord> {
-        let mut records = elect(self.image(), Change::leaving(broker.id), self.defaults);
+        let mut records = elect(self.image(), BrokerEvent::leaving(broker.id), self.defaults);
         let change = BrokerRegistrationChangeRecord { fenced: 1, ..self.change_of(broker) };
         records.push(MetadataRecord::BrokerRegistrationChange(change));
         records
@@ -305,7 +306,7 @@ impl Brokers<'_> {
             };
             return (Vec::new(), response);
         };
-        let mut records = elect(self.image(), Change::leaving(broker.id), self.defaults);
+        let mut records = elect(self.image(), BrokerEvent::leaving(broker.id), self.defaults);
         records.push(MetadataRecord::UnregisterBroker(UnregisterBrokerRecord {
             broker_id: broker.id.0,
             broker_epoch: broker.epoch.0,
@@ -325,7 +326,7 @@ impl Brokers<'_> {
             let is_lost = |directory: &DirectoryId| request.offline_log_dirs.contains(&directory.0);
             let lost: Vec<_> = broker.directories.iter().copied().filter(is_lost).collect();
             for directory in &lost {
-                let change = Change::lost(broker.id, *directory);
+                let change = BrokerEvent::lost(broker.id, *directory);
                 records.extend(elect(self.image(), change, self.defaults));
             }
             if !lost.is_empty() {

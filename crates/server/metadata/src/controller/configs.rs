@@ -60,17 +60,18 @@ impl AlterConfigs<'_> {
         let is_known = |config: &incremental_alter_configs_request::AlterableConfig| {
             Operation::from_number(config.config_operation).is_some()
         };
-        let understood = request.resources.iter().all(|resource| resource.configs.iter().all(is_known));
+        let are_operations_valid =
+            request.resources.iter().all(|resource| resource.configs.iter().all(is_known));
         let mut records = Vec::new();
-        let mut answers = Vec::new();
+        let mut results = Vec::new();
         for resource in &request.resources {
             let allowed = self.access.check_alter_configs(resource.resource_type, &resource.resource_name);
-            answers.push(allowed.and_then(|()| {
-                if understood { self.change(resource, &mut records) } else { Err(unknown()) }
+            results.push(allowed.and_then(|()| {
+                if are_operations_valid { self.change(resource, &mut records) } else { Err(unknown()) }
             }));
         }
-        let (records, told) = self.finish(request.validate_only, answers, records);
-        let rows = request.resources.iter().zip(told).map(|(resource, (error_code, error_message))| {
+        let (records, errors) = self.finish(request.validate_only, results, records);
+        let rows = request.resources.iter().zip(errors).map(|(resource, (error_code, error_message))| {
             AlterConfigsResourceResponse {
                 error_code,
                 error_message,
@@ -89,13 +90,13 @@ impl AlterConfigs<'_> {
     ) -> (Vec<MetadataRecord>, AlterConfigsResponse) {
         use alter_configs_response::AlterConfigsResourceResponse;
         let mut records = Vec::new();
-        let mut answers = Vec::new();
+        let mut results = Vec::new();
         for resource in &request.resources {
             let allowed = self.access.check_alter_configs(resource.resource_type, &resource.resource_name);
-            answers.push(allowed.and_then(|()| self.replace_one(resource, &mut records)));
+            results.push(allowed.and_then(|()| self.replace_one(resource, &mut records)));
         }
-        let (records, told) = self.finish(request.validate_only, answers, records);
-        let rows = request.resources.iter().zip(told).map(|(resource, (error_code, error_message))| {
+        let (records, errors) = self.finish(request.validate_only, results, records);
+        let rows = request.resources.iter().zip(errors).map(|(resource, (error_code, error_message))| {
             AlterConfigsResourceResponse {
                 error_code,
                 error_message,
@@ -111,12 +112,12 @@ impl AlterConfigs<'_> {
     fn finish(
         &self,
         validate_only: bool,
-        mut answers: Vec<Result<(), Refusal>>,
+        mut results: Vec<Result<(), Refusal>>,
         mut records: Vec<MetadataRecord>,
     ) -> (Vec<MetadataRecord>, impl Iterator<Item = (ErrorCode, Option<String>)> + use<>) {
-        clear_what_cannot_be_said(&mut answers, &mut records);
+        fail_all_if_message_too_long(&mut results, &mut records);
         let records = if validate_only { Vec::new() } else { self.with_cleared_elr(records) };
-        (records, answers.into_iter().map(told))
+        (records, results.into_iter().map(told))
     }
 
     fn change(
@@ -323,13 +324,13 @@ fn unknown() -> Refusal {
 }
 
 /// If any error message is too long to encode, fails every resource and drops all records.
-fn clear_what_cannot_be_said(answers: &mut [Result<(), Refusal>], records: &mut Vec<MetadataRecord>) {
+fn fail_all_if_message_too_long(results: &mut [Result<(), Refusal>], records: &mut Vec<MetadataRecord>) {
     let too_long = |answer: &Result<(), Refusal>| {
         let message = answer.as_ref().err().and_then(|refusal| refusal.message.as_ref());
         message.is_some_and(|message| message.len() > MESSAGE_LENGTH_MAX)
     };
-    if answers.iter().any(too_long) {
-        answers.fill(Err(unknown()));
+    if results.iter().any(too_long) {
+        results.fill(Err(unknown()));
         records.clear();
     }
 }

@@ -12,7 +12,7 @@ use protocol::messages::elect_leaders_response::{
 };
 use protocol::metadata_record::MetadataRecord;
 
-use super::election::{Defaults, Target, Wish, change, may_elect_uncleanly};
+use super::election::{Defaults, ElectionType, Target, change, may_elect_uncleanly};
 use super::topics::{RECORDS_PER_REQUEST_MAX, too_many_records};
 use crate::image::{Image, Topic};
 
@@ -22,14 +22,14 @@ pub(crate) fn elect_leaders(
     request: &ElectLeadersRequest,
     defaults: Defaults,
 ) -> (Vec<MetadataRecord>, ElectLeadersResponse) {
-    let wish = match request.election_type {
-        0 => Wish::Preferred,
-        1 => Wish::Anybody,
+    let election_type = match request.election_type {
+        0 => ElectionType::Preferred,
+        1 => ElectionType::Unclean,
         other => return (Vec::new(), refusal(request, &unknown_type(other))),
     };
     let mut records = Vec::new();
     let mut elect_one = |topic: &str, index: i32| {
-        let elected = elect(image, topic, PartitionIndex(index), wish, defaults);
+        let elected = elect(image, topic, PartitionIndex(index), election_type, defaults);
         let (error_code, error_message) = told(elected.map(|record| records.push(record)));
         PartitionResult { partition_id: index, error_code, error_message }
     };
@@ -47,8 +47,9 @@ pub(crate) fn elect_leaders(
             let mut result = |topic: &Topic| {
                 let partitions = topic.partitions.keys().map(|index| elect_one(&topic.name, index.0));
                 // When electing all partitions, omit those that need no election.
-                let told = partitions.filter(|result| result.error_code != ErrorCode::ELECTION_NOT_NEEDED);
-                ReplicaElectionResult { topic: topic.name.to_string(), partition_result: told.collect() }
+                let reported =
+                    partitions.filter(|result| result.error_code != ErrorCode::ELECTION_NOT_NEEDED);
+                ReplicaElectionResult { topic: topic.name.to_string(), partition_result: reported.collect() }
             };
             image.topics().map(&mut result).collect()
         }
@@ -86,7 +87,7 @@ pub(crate) fn balance(image: &Image, defaults: Defaults) -> Vec<MetadataRecord> 
         let indexes: Vec<_> = away.map(|(index, _)| *index).collect();
         indexes
             .into_iter()
-            .filter_map(|index| elect(image, &topic.name, index, Wish::Preferred, defaults).ok())
+            .filter_map(|index| elect(image, &topic.name, index, ElectionType::Preferred, defaults).ok())
             .collect::<Vec<_>>()
     };
     image.topics().flat_map(of_topic).take(RECORDS_PER_REQUEST_MAX).collect()
@@ -97,7 +98,8 @@ pub(crate) fn elect_uncleanly(image: &Image, defaults: Defaults) -> Vec<Metadata
     let allowed = image.topics().filter(|topic| may_elect_uncleanly(image, topic, defaults));
     let records = allowed.flat_map(|topic| {
         let leaderless = topic.partitions.iter().filter(|(_, partition)| partition.leader == NodeId::NONE);
-        leaderless.filter_map(|(index, _)| elect(image, &topic.name, *index, Wish::Anybody, defaults).ok())
+        leaderless
+            .filter_map(|(index, _)| elect(image, &topic.name, *index, ElectionType::Unclean, defaults).ok())
     });
     records.take(RECORDS_PER_REQUEST_MAX).collect()
 }
@@ -106,24 +108,24 @@ fn elect(
     image: &Image,
     name: &str,
     index: PartitionIndex,
-    wish: Wish,
+    election_type: ElectionType,
     defaults: Defaults,
 ) -> Result<MetadataRecord, Refusal> {
     let unknown = |message: String| Refusal::new(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, message);
     let topic = image.topic_by_name(name).ok_or_else(|| unknown(format!("No such topic as {name}")))?;
     let partition =
         topic.partition(index).ok_or_else(|| unknown(format!("No such partition as {name}-{index}")))?;
-    let is_there = match wish {
-        Wish::Preferred => partition.replicas.first() == Some(&partition.leader),
-        Wish::Anybody | Wish::Same => partition.leader != NodeId::NONE,
+    let has_wanted_leader = match election_type {
+        ElectionType::Preferred => partition.replicas.first() == Some(&partition.leader),
+        ElectionType::Unclean | ElectionType::KeepLeader => partition.leader != NodeId::NONE,
     };
-    if is_there {
+    if has_wanted_leader {
         return Err(Refusal::of(ErrorCode::ELECTION_NOT_NEEDED));
     }
-    let record = change(image, topic, index, Target { wish, ..Target::of(partition) }, defaults);
-    let code = match wish {
-        Wish::Preferred => ErrorCode::PREFERRED_LEADER_NOT_AVAILABLE,
-        Wish::Anybody | Wish::Same => ErrorCode::ELIGIBLE_LEADERS_NOT_AVAILABLE,
+    let record = change(image, topic, index, Target { election_type, ..Target::of(partition) }, defaults);
+    let code = match election_type {
+        ElectionType::Preferred => ErrorCode::PREFERRED_LEADER_NOT_AVAILABLE,
+        ElectionType::Unclean | ElectionType::KeepLeader => ErrorCode::ELIGIBLE_LEADERS_NOT_AVAILABLE,
     };
     record.map(MetadataRecord::PartitionChange).ok_or_else(|| Refusal::of(code))
 }

@@ -45,7 +45,7 @@ pub(crate) struct Defaults {
 
 /// A broker event that triggers elections. At most one field is set.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Change {
+pub(crate) struct BrokerEvent {
     /// This broker is fenced or shutting down: it loses its leaderships and leaves the ISRs.
     pub(crate) leaving: Option<NodeId>,
     /// Like `leaving`, for a broker that shut down uncleanly. It also leaves the ELRs.
@@ -57,13 +57,13 @@ pub(crate) struct Change {
 }
 
 /// Returns the records for all partitions that `change` affects.
-pub(crate) fn elect(image: &Image, change: Change, defaults: Defaults) -> Vec<MetadataRecord> {
+pub(crate) fn elect(image: &Image, change: BrokerEvent, defaults: Defaults) -> Vec<MetadataRecord> {
     let has_elr = image.feature(ELIGIBLE_LEADER_REPLICAS) > 0;
     let mut records = Vec::new();
     for topic in image.topics() {
-        let concerned = topic.partitions.iter().filter(|(_, partition)| change.concerns(partition));
+        let affected = topic.partitions.iter().filter(|(_, partition)| change.affects(partition));
         let mut election = None;
-        for (index, partition) in concerned {
+        for (index, partition) in affected {
             let election =
                 election.get_or_insert_with(|| Election::of(image, topic, change, has_elr, defaults));
             let record = election.run(topic.id, *index, partition);
@@ -83,18 +83,18 @@ pub(crate) fn reassign_directory(
     defaults: Defaults,
 ) -> Option<PartitionChangeRecord> {
     let mut partition = topic.partition(index)?.clone();
-    let place = partition.replicas.iter().position(|id| *id == replica)?;
-    if partition.directories.get(place) == Some(&directory) {
+    let position = partition.replicas.iter().position(|id| *id == replica)?;
+    if partition.directories.get(position) == Some(&directory) {
         return None;
     }
     partition.directories.resize(partition.replicas.len(), DirectoryId::UNASSIGNED);
-    partition.directories[place] = directory;
+    partition.directories[position] = directory;
     let is_online = image.broker(replica).is_some_and(|broker| broker.has_online_directory(directory));
-    let change = if is_online { Change::default() } else { Change::lost(replica, directory) };
+    let change = if is_online { BrokerEvent::default() } else { BrokerEvent::lost(replica, directory) };
     let has_elr = image.feature(ELIGIBLE_LEADER_REPLICAS) > 0;
     let election = Election::of(image, topic, change, has_elr, defaults);
     let is_candidate = partition.elr.contains(&replica) || partition.last_known_elr.contains(&replica);
-    let elects = change.concerns(&partition) || partition.leader == NodeId::NONE || is_candidate;
+    let elects = change.affects(&partition) || partition.leader == NodeId::NONE || is_candidate;
     let record = elects.then(|| election.run(topic.id, index, &partition)).flatten();
     let mut record = record.unwrap_or_else(|| PartitionChangeRecord {
         partition_id: index.0,
@@ -114,18 +114,18 @@ pub(crate) fn change(
     defaults: Defaults,
 ) -> Option<PartitionChangeRecord> {
     let has_elr = image.feature(ELIGIBLE_LEADER_REPLICAS) > 0;
-    let election = Election::of(image, topic, Change::default(), has_elr, defaults);
+    let election = Election::of(image, topic, BrokerEvent::default(), has_elr, defaults);
     election.change(topic.id, index, topic.partition(index)?, target)
 }
 
 /// Returns the topic's effective `unclean.leader.election.enable`.
 pub(crate) fn may_elect_uncleanly(image: &Image, topic: &Topic, defaults: Defaults) -> bool {
-    Election::of(image, topic, Change::default(), false, defaults).unclean
+    Election::of(image, topic, BrokerEvent::default(), false, defaults).unclean
 }
 
 /// Returns the topic's effective `min.insync.replicas`.
 pub(crate) fn min_insync_replicas(image: &Image, topic: &Topic, defaults: Defaults) -> usize {
-    Election::of(image, topic, Change::default(), true, defaults).min_insync_replicas.unwrap_or(1)
+    Election::of(image, topic, BrokerEvent::default(), true, defaults).min_insync_replicas.unwrap_or(1)
 }
 
 /// The target state of a partition. The leader is elected from it.
@@ -142,18 +142,18 @@ pub(crate) struct Target {
     /// Whether the leader has recovered from an unclean election.
     pub(crate) recovery: LeaderRecoveryState,
     /// The type of election to run.
-    pub(crate) wish: Wish,
+    pub(crate) election_type: ElectionType,
 }
 
 /// The type of a leader election.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Wish {
+pub(crate) enum ElectionType {
     /// Keeps the current leader if possible.
-    Same,
+    KeepLeader,
     /// Elects the first replica of the assignment if possible.
     Preferred,
     /// Allows any live replica, which may lose committed records.
-    Anybody,
+    Unclean,
 }
 
 impl Target {
@@ -165,20 +165,20 @@ impl Target {
             removing: partition.removing_replicas.clone(),
             isr: partition.isr.clone(),
             recovery: partition.leader_recovery_state,
-            wish: Wish::Same,
+            election_type: ElectionType::KeepLeader,
         }
     }
 
     /// Returns whether a reassignment is in progress.
-    pub(crate) fn is_reassigned(&self) -> bool {
+    pub(crate) fn is_reassigning(&self) -> bool {
         !self.adding.is_empty() || !self.removing.is_empty()
     }
 
     /// Completes a reassignment once all added replicas are in the ISR or, if the replication factor shrinks,
     /// all remaining ones. Unlike Kafka, it also requires `min_in_sync` remaining replicas in the ISR,
     /// because the removed replicas are deleted.
-    fn end_reassignment(&mut self, min_in_sync: usize) {
-        if !self.is_reassigned() {
+    fn complete_reassignment(&mut self, min_in_sync: usize) {
+        if !self.is_reassigning() {
             return;
         }
         let stays = |id: &&NodeId| !self.removing.contains(id);
@@ -202,7 +202,7 @@ pub(crate) fn leads_any(image: &Image, broker: NodeId) -> bool {
 /// The context for elections in one topic.
 struct Election<'a> {
     image: &'a Image,
-    change: Change,
+    change: BrokerEvent,
     unclean: bool,
     /// The topic's `min.insync.replicas`, or `None` if ELR is disabled.
     min_insync_replicas: Option<usize>,
@@ -214,10 +214,10 @@ enum Leader {
     Clean(NodeId),
     /// The leader may lack committed records.
     Unclean(NodeId),
-    Nobody,
+    Offline,
 }
 
-impl Change {
+impl BrokerEvent {
     /// Returns the event of a broker that is fenced or shutting down.
     pub(crate) fn leaving(broker: NodeId) -> Self {
         Self { leaving: Some(broker), ..Self::default() }
@@ -238,16 +238,16 @@ impl Change {
         Self { lost: Some((broker, directory)), ..Self::default() }
     }
 
-    fn concerns(self, partition: &Partition) -> bool {
+    fn affects(self, partition: &Partition) -> bool {
         let leaves = self.leaving.is_some_and(|broker| partition.isr.contains(&broker));
-        let lacks = self
+        let is_unclean_member = self
             .unclean
             .is_some_and(|broker| partition.isr.contains(&broker) || partition.elr.contains(&broker));
         let joins = self.joining.is_some() && partition.leader == NodeId::NONE;
         let loses = self.lost.is_some_and(|(broker, directory)| {
             partition.directory(broker) == Some(directory) && partition.isr.contains(&broker)
         });
-        leaves || lacks || joins || loses
+        leaves || is_unclean_member || joins || loses
     }
 
     /// Returns the broker to remove from the ISR of the affected partitions.
@@ -258,7 +258,7 @@ impl Change {
 
 impl<'a> Election<'a> {
     /// Resolves each config from the topic, then the cluster-wide default, then the node's `defaults`.
-    fn of(image: &'a Image, topic: &Topic, change: Change, has_elr: bool, defaults: Defaults) -> Self {
+    fn of(image: &'a Image, topic: &Topic, change: BrokerEvent, has_elr: bool, defaults: Defaults) -> Self {
         let of_topic = image.config(&Resource::topic(topic.name.clone()));
         let of_all = image.config(&Resource::broker(""));
         let config = |name: &str| of_topic.get(name).or_else(|| of_all.get(name));
@@ -290,7 +290,7 @@ impl<'a> Election<'a> {
         partition: &Partition,
         mut target: Target,
     ) -> Option<PartitionChangeRecord> {
-        target.end_reassignment(self.min_insync_replicas.unwrap_or(1));
+        target.complete_reassignment(self.min_insync_replicas.unwrap_or(1));
         let Target { replicas, adding, removing, isr, recovery, .. } = &target;
         let (mut elr, mut last_known) = self.eligible(partition, isr);
         elr.retain(|id| replicas.contains(id));
@@ -299,11 +299,11 @@ impl<'a> Election<'a> {
         let (id, is_clean) = match self.leader(partition, &target, &elr) {
             Leader::Clean(id) => (id, true),
             Leader::Unclean(id) => (id, false),
-            Leader::Nobody => (NodeId::NONE, true),
+            Leader::Offline => (NodeId::NONE, true),
         };
         // Removing a replica must fence it. Setting the leader, even to the same one, bumps the leader epoch.
-        let is_one_less = partition.replicas.iter().any(|id| !replicas.contains(id));
-        if id != partition.leader || is_one_less {
+        let removes_replica = partition.replicas.iter().any(|id| !replicas.contains(id));
+        if id != partition.leader || removes_replica {
             record.leader = id.0;
         }
         let recovery = if is_clean { *recovery } else { LeaderRecoveryState::Recovering };
@@ -312,13 +312,13 @@ impl<'a> Election<'a> {
         }
         // A leader from outside the ISR becomes its only member. The rest of the ELR stays eligible only if
         // the election was clean.
-        let is_alone = id != NodeId::NONE && (!is_clean || !isr.contains(&id));
-        if is_alone {
+        let resets_isr = id != NodeId::NONE && (!is_clean || !isr.contains(&id));
+        if resets_isr {
             elr.retain(|eligible| is_clean && *eligible != id);
             last_known.clear();
         }
         let may_be_empty = self.min_insync_replicas.is_some();
-        if is_alone {
+        if resets_isr {
             record.isr = Some(vec![id.0]);
         } else if (may_be_empty || !isr.is_empty()) && *isr != partition.isr {
             record.isr = Some(numbers(isr));
@@ -369,12 +369,12 @@ impl<'a> Election<'a> {
     }
 
     fn leader(&self, partition: &Partition, target: &Target, elr: &[NodeId]) -> Leader {
-        let Target { replicas, isr, wish, .. } = target;
+        let Target { replicas, isr, election_type, .. } = target;
         let eligible = |id: &NodeId| isr.contains(id) || (isr.is_empty() && elr.contains(id));
         let can_lead = |id: &NodeId| self.can_lead(partition, *id);
-        let preferred = replicas.first().filter(|_| *wish == Wish::Preferred);
-        let mut wished = preferred.into_iter().chain([&partition.leader]);
-        if let Some(id) = wished.find(|id| eligible(id) && can_lead(id)) {
+        let preferred = replicas.first().filter(|_| *election_type == ElectionType::Preferred);
+        let mut candidates = preferred.into_iter().chain([&partition.leader]);
+        if let Some(id) = candidates.find(|id| eligible(id) && can_lead(id)) {
             return Leader::Clean(*id);
         }
         if let Some(id) = replicas.iter().find(|id| eligible(id) && can_lead(id)) {
@@ -389,10 +389,10 @@ impl<'a> Election<'a> {
         {
             return Leader::Unclean(*last);
         }
-        let may_lose = self.unclean || *wish == Wish::Anybody;
+        let allows_unclean = self.unclean || *election_type == ElectionType::Unclean;
         let lost = || replicas.iter().find(|id| partition.is_lost(**id) && self.is_active(**id));
-        let any = replicas.iter().find(|id| can_lead(id)).or_else(lost).filter(|_| may_lose);
-        any.map_or(Leader::Nobody, |id| Leader::Unclean(*id))
+        let any = replicas.iter().find(|id| can_lead(id)).or_else(lost).filter(|_| allows_unclean);
+        any.map_or(Leader::Offline, |id| Leader::Unclean(*id))
     }
 
     fn can_lead(&self, partition: &Partition, id: NodeId) -> bool {

@@ -23,7 +23,7 @@ use protocol::messages::list_partition_reassignments_response::{
 };
 use protocol::metadata_record::MetadataRecord;
 
-use super::election::{Defaults, Target, Wish, change, may_elect_uncleanly};
+use super::election::{Defaults, ElectionType, Target, change, may_elect_uncleanly};
 use super::topics::{RECORDS_PER_REQUEST_MAX, check_assignment, too_many_records};
 use crate::image::{Image, Partition, Topic};
 
@@ -96,15 +96,15 @@ fn alter_one(
     let target = match &wanted.replicas {
         Some(replicas) => {
             let replicas: Vec<_> = replicas.iter().map(|id| NodeId(*id)).collect();
-            move_to(image, partition, replicas, may_resize)?
+            reassign_to(image, partition, replicas, may_resize)?
         }
-        None => back(image, topic, index, partition, defaults)?,
+        None => cancel(image, topic, index, partition, defaults)?,
     };
     Ok(change(image, topic, index, target, defaults).map(MetadataRecord::PartitionChange))
 }
 
 /// Returns the target for a reassignment to `replicas`. Removed replicas stay until the new ones are in sync.
-fn move_to(
+fn reassign_to(
     image: &Image,
     partition: &Partition,
     replicas: Vec<NodeId>,
@@ -127,7 +127,7 @@ fn move_to(
 }
 
 /// Returns the target that cancels a reassignment and restores the original replicas.
-fn back(
+fn cancel(
     image: &Image,
     topic: &Topic,
     index: PartitionIndex,
@@ -135,7 +135,7 @@ fn back(
     defaults: Defaults,
 ) -> Result<Target, Refusal> {
     let mut target = Target::of(partition);
-    if !target.is_reassigned() {
+    if !target.is_reassigning() {
         return Err(Refusal { code: ErrorCode::NO_REASSIGNMENT_IN_PROGRESS, message: None });
     }
     let added = std::mem::take(&mut target.adding);
@@ -154,7 +154,7 @@ fn back(
             ));
         }
         target.isr.extend(target.replicas.first());
-        target.wish = Wish::Anybody;
+        target.election_type = ElectionType::Unclean;
     }
     Ok(target)
 }
@@ -167,7 +167,7 @@ pub(crate) fn list(
     let ongoing = |topic: &Topic, indexes: &mut dyn Iterator<Item = PartitionIndex>| {
         let partitions = indexes.filter_map(|index| {
             let partition = topic.partition(index)?;
-            Target::of(partition).is_reassigned().then(|| of_partition(index, partition))
+            Target::of(partition).is_reassigning().then(|| of_partition(index, partition))
         });
         let partitions: Vec<_> = partitions.collect();
         let name = topic.name.to_string();

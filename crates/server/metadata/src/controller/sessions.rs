@@ -13,11 +13,11 @@ pub(crate) struct Sessions {
     now: MonoTime,
     /// When the session of each broker id and epoch expires.
     valid: BTreeMap<(NodeId, BrokerEpoch), MonoTime>,
-    brokers: BTreeMap<NodeId, Heard>,
+    brokers: BTreeMap<NodeId, HeartbeatState>,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Heard {
+struct HeartbeatState {
     /// Neither fenced nor shutting down.
     active: bool,
     /// The metadata offset in its last heartbeat; negative before the first.
@@ -26,8 +26,8 @@ struct Heard {
     controlled_shutdown_offset: Offset,
 }
 
-const UNHEARD: Heard =
-    Heard { active: false, metadata_offset: Offset::NONE, controlled_shutdown_offset: Offset::NONE };
+const NO_HEARTBEAT: HeartbeatState =
+    HeartbeatState { active: false, metadata_offset: Offset::NONE, controlled_shutdown_offset: Offset::NONE };
 
 impl Sessions {
     pub(crate) fn new(timeout_ms: i64) -> Self {
@@ -40,7 +40,7 @@ impl Sessions {
     }
 
     /// Starts or renews a broker's session. Returns when it expires.
-    pub(crate) fn hear(&mut self, id: NodeId, epoch: BrokerEpoch) -> MonoTime {
+    pub(crate) fn renew(&mut self, id: NodeId, epoch: BrokerEpoch) -> MonoTime {
         let until = self.now.plus_ms(self.timeout_ms);
         self.valid.retain(|(other, other_epoch), _| *other != id || *other_epoch == epoch);
         self.valid.insert((id, epoch), until);
@@ -59,26 +59,26 @@ impl Sessions {
 
     /// Records a broker's state and metadata offset after a heartbeat.
     pub(crate) fn touch(&mut self, id: NodeId, fenced: bool, shutting_down: bool, metadata_offset: Offset) {
-        let heard = self.brokers.entry(id).or_insert(UNHEARD);
-        heard.active = !fenced && !shutting_down;
-        heard.metadata_offset = metadata_offset;
+        let state = self.brokers.entry(id).or_insert(NO_HEARTBEAT);
+        state.active = !fenced && !shutting_down;
+        state.metadata_offset = metadata_offset;
         if !shutting_down {
-            heard.controlled_shutdown_offset = Offset::NONE;
+            state.controlled_shutdown_offset = Offset::NONE;
         }
     }
 
     /// Sets the metadata offset that all active brokers must reach before this broker may shut down.
     pub(crate) fn set_controlled_shutdown_offset(&mut self, id: NodeId, offset: Offset) {
-        let heard = self.brokers.entry(id).or_insert(UNHEARD);
-        heard.controlled_shutdown_offset = heard.controlled_shutdown_offset.max(offset);
+        let state = self.brokers.entry(id).or_insert(NO_HEARTBEAT);
+        state.controlled_shutdown_offset = state.controlled_shutdown_offset.max(offset);
     }
 
     /// Returns whether all active brokers have reached this broker's controlled shutdown offset.
     pub(crate) fn others_have_seen_shutdown(&self, id: NodeId) -> bool {
         let Some(stopping) = self.brokers.get(&id) else { return true };
-        let active = self.brokers.values().filter(|heard| heard.active);
+        let active = self.brokers.values().filter(|state| state.active);
         active
-            .map(|heard| heard.metadata_offset)
+            .map(|state| state.metadata_offset)
             .min()
             .is_none_or(|low| stopping.controlled_shutdown_offset <= low)
     }

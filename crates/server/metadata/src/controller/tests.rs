@@ -23,7 +23,7 @@ use protocol::records::register_broker_record::RegisterBrokerRecord;
 use protocol::records::topic_record::TopicRecord;
 use serde_json::Value;
 
-use super::election::{Change, Defaults, MIN_INSYNC_REPLICAS, elect};
+use super::election::{BrokerEvent, Defaults, MIN_INSYNC_REPLICAS, elect};
 use super::{Access, AllowAll, ControllerReply, ControllerRequest, ControllerVerb};
 use crate::features::ELIGIBLE_LEADER_REPLICAS;
 use crate::image::{Image, Resource, ResourceType, feature_level};
@@ -152,7 +152,7 @@ fn creation(names: &[&str]) -> ControllerVerb {
 }
 
 #[test]
-fn what_a_caller_may_not_do_is_refused_without_telling_more() {
+fn unauthorized_topics_are_rejected_without_leaking_details() {
     let mut harness = Harness::serving();
     let as_caller = |verb: ControllerVerb| ControllerRequest {
         verb,
@@ -287,10 +287,11 @@ fn partition_with_elr(isr: &[i32], elr: &[i32], last_known: &[i32], leader: i32)
 
 #[test]
 fn with_elr_the_last_member_of_an_isr_stays_eligible_unless_it_may_have_lost_records() {
-    let check = |image: &Image, change: Change, min_insync_replicas: i32, expect: PartitionChangeRecord| {
-        let records = elect(image, change, Defaults { min_insync_replicas, ..DEFAULTS });
-        assert_eq!(records, [MetadataRecord::PartitionChange(expect)]);
-    };
+    let check =
+        |image: &Image, change: BrokerEvent, min_insync_replicas: i32, expect: PartitionChangeRecord| {
+            let records = elect(image, change, Defaults { min_insync_replicas, ..DEFAULTS });
+            assert_eq!(records, [MetadataRecord::PartitionChange(expect)]);
+        };
     let change = |leader: i32, isr: Option<&[i32]>, elr: Option<&[i32]>, last_known: Option<&[i32]>| {
         PartitionChangeRecord {
             leader,
@@ -301,9 +302,9 @@ fn with_elr_the_last_member_of_an_isr_stays_eligible_unless_it_may_have_lost_rec
         }
     };
     let (same, none) = (-2, -1);
-    let leaving = |id: i32| Change::leaving(NodeId(id));
-    let unclean = |id: i32| Change::unclean(NodeId(id));
-    let joining = |id: i32| Change::joining(NodeId(id));
+    let leaving = |id: i32| BrokerEvent::leaving(NodeId(id));
+    let unclean = |id: i32| BrokerEvent::unclean(NodeId(id));
+    let joining = |id: i32| BrokerEvent::joining(NodeId(id));
     // A clean shutdown and restart.
     let whole = partition_with_elr(&[1], &[], &[], 1);
     check(&whole, leaving(1), 1, change(none, Some(&[]), Some(&[1]), Some(&[1])));
@@ -334,8 +335,8 @@ fn with_elr_the_last_member_of_an_isr_stays_eligible_unless_it_may_have_lost_rec
 }
 
 #[test]
-fn elections_follow_the_isr_then_the_elr_then_the_topics_will() {
-    let check = |image: &Image, change: Change, expect: Option<PartitionChangeRecord>| {
+fn elections_prefer_the_isr_then_the_elr_then_unclean_if_enabled() {
+    let check = |image: &Image, change: BrokerEvent, expect: Option<PartitionChangeRecord>| {
         let records = elect(image, change, DEFAULTS);
         assert_eq!(records, expect.map(MetadataRecord::PartitionChange).into_iter().collect::<Vec<_>>());
     };
@@ -343,8 +344,8 @@ fn elections_follow_the_isr_then_the_elr_then_the_topics_will() {
         Some(PartitionChangeRecord { leader, isr: isr.map(<[i32]>::to_vec), ..Default::default() })
     };
     let (same, none) = (-2, -1);
-    let leaving = |id: i32| Change::leaving(NodeId(id));
-    let joining = |id: i32| Change::joining(NodeId(id));
+    let leaving = |id: i32| BrokerEvent::leaving(NodeId(id));
+    let joining = |id: i32| BrokerEvent::joining(NodeId(id));
     // Removing a follower shrinks the ISR and keeps the leader.
     check(&partition(&[], &[1, 2, 3], &[], 1, false), leaving(3), change(same, Some(&[1, 2])));
     check(&partition(&[], &[1, 2], &[], 1, false), leaving(3), None);
@@ -367,7 +368,7 @@ fn elections_follow_the_isr_then_the_elr_then_the_topics_will() {
 }
 
 #[test]
-fn leaders_whose_knowledge_is_not_the_controllers_change_no_isr() {
+fn alter_partition_requires_the_current_leader_and_partition_epochs() {
     let mut harness = Harness::serving();
     harness.call(creation(&["a"]));
     let image = harness.image();

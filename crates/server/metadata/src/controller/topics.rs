@@ -1,8 +1,8 @@
 //! Creating and deleting topics, and adding partitions.
 
 pub(crate) mod create;
+pub(crate) mod create_partitions;
 pub(crate) mod delete;
-pub(crate) mod grow;
 
 use base::error_code::ErrorCode;
 use base::ids::{LeaderEpoch, NodeId};

@@ -163,14 +163,14 @@ impl UpdateFeatures<'_> {
     fn unsupported(&self, feature: &str, to: i16) -> Option<String> {
         // A node that does not list one of Kafka's features supports it at level 0.
         let is_known = self.supported.contains_key(feature) || FeatureDefinition::find(feature).is_some();
-        let reason = |who: String, range: Option<SupportedVersions>| match range {
+        let reason = |node: String, range: Option<SupportedVersions>| match range {
             None if to == 0 && is_known => None,
-            None => Some(format!("{who} does not support this feature.")),
+            None => Some(format!("{node} does not support this feature.")),
             Some(range) if range.contains(to) => None,
             Some(range) if range.min == range.max => {
-                Some(format!("{who} only supports versions {}", range.min))
+                Some(format!("{node} only supports versions {}", range.min))
             }
-            Some(range) => Some(format!("{who} only supports versions {}-{}", range.min, range.max)),
+            Some(range) => Some(format!("{node} only supports versions {}-{}", range.min, range.max)),
         };
         let own = reason(format!("Local controller {}", self.local), self.supported.get(feature).copied());
         let controllers = self.image.controllers().filter(|controller| controller.id != self.local);

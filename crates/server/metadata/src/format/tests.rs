@@ -263,7 +263,7 @@ fn format_dirs(disk: &MemoryDisk, dirs: &[&str]) -> Result<Vec<String>, String> 
 }
 
 #[test]
-fn a_node_formats_only_what_is_empty() {
+fn a_node_formats_only_empty_directories() {
     let disk = MemoryDisk::new();
     assert_eq!(format_dirs(&disk, &["/a", "/b"]), Ok(vec!["/a".to_owned(), "/b".to_owned()]));
     let ids: Vec<_> = open(&disk, &["/a", "/b"])
@@ -284,7 +284,7 @@ fn a_node_formats_only_what_is_empty() {
 }
 
 #[test]
-fn what_is_neither_empty_nor_formatted_is_not_touched() {
+fn a_nonempty_unformatted_directory_is_not_touched() {
     for name in ["notes.txt", "__cluster_metadata-0/quorum-state", "orders-0/00000000000000000000.log"] {
         let disk = MemoryDisk::new();
         let path = Path::new("/a").join(name);

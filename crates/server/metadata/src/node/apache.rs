@@ -84,7 +84,7 @@ fn drive(node: &mut MetadataReplica, request: Option<ControllerRequest>) -> Opti
     let mut reply = None;
     loop {
         let mut effects = Vec::new();
-        node.run(NOW, &mut effects).expect("the disk is well");
+        node.run(NOW, &mut effects).expect("no disk fault");
         let mut job = None;
         for effect in effects {
             match effect {
@@ -156,7 +156,7 @@ fn apache_kafka_goes_on_where_this_node_stopped_and_back() {
     let ours = node.image().topic_by_name("ours").expect("created").id;
     drive(&mut node, Some(heartbeat(true, 100)));
     let snapshot = node.image().offset();
-    node.close(NOW).expect("the disk is well");
+    node.close(NOW).expect("no disk fault");
 
     // Apache reads every record, and the newest snapshot.
     let dump = oracle.dump("00000000000000000000.log");
@@ -189,7 +189,7 @@ fn apache_kafka_goes_on_where_this_node_stopped_and_back() {
     assert!(
         node.image().topic_by_name("theirs").and_then(|topic| topic.partition(PartitionIndex(1))).is_some()
     );
-    node.close(NOW).expect("the disk is well");
+    node.close(NOW).expect("no disk fault");
     oracle.start();
     let list = oracle.topics(&["--list"]);
     oracle.stop();

@@ -11,7 +11,7 @@ use quorum::snapshot::PART_SUFFIX;
 use quorum::{Content, ControlRecord, LogBatches, Snapshot, SnapshotId, StateFile, state_file};
 use storage::disk::{Disk, OpenMode, read_file, read_full, remove_if_there, replace_file};
 
-use super::serve::is_shared;
+use super::inbound_requests::is_fetchable;
 use crate::error::Error;
 
 /// The suffix of a snapshot that Apache Kafka has marked for deletion.
@@ -21,7 +21,7 @@ const DELETED_SUFFIX: &str = ".checkpoint.deleted";
 const HEADER_BYTES_MAX: usize = 16 * 1024;
 
 /// The largest snapshot chunk in one FetchSnapshot response.
-const PART_BYTES_MAX: usize = 8 << 20;
+const CHUNK_BYTES_MAX: usize = 8 << 20;
 
 /// One snapshot on disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -91,7 +91,7 @@ impl Files {
 
     /// Returns a snapshot's size and up to `max_bytes` from `position` on, or the error code for the
     /// response.
-    pub(super) fn read_part(
+    pub(super) fn read_chunk(
         &self,
         id: SnapshotId,
         position: u64,
@@ -104,13 +104,13 @@ impl Files {
                 return Ok(Err(ErrorCode::POSITION_OUT_OF_RANGE));
             }
             let left = usize::try_from(size - position).unwrap_or(usize::MAX);
-            let mut bytes = vec![0; left.min(max_bytes).min(PART_BYTES_MAX)];
+            let mut bytes = vec![0; left.min(max_bytes).min(CHUNK_BYTES_MAX)];
             let length = read_full(&*self.disk.open(&path, OpenMode::Read)?, &mut bytes, position)?;
             bytes.truncate(length);
             Ok(Ok((size, Bytes::from(bytes))))
         };
         match read() {
-            _ if !is_shared(id) => Ok(Err(ErrorCode::SNAPSHOT_NOT_FOUND)),
+            _ if !is_fetchable(id) => Ok(Err(ErrorCode::SNAPSHOT_NOT_FOUND)),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Err(ErrorCode::SNAPSHOT_NOT_FOUND)),
             Err(error) => Err(io_error("read", &path, error)),
             Ok(part) => Ok(part),

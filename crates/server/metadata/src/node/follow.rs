@@ -18,7 +18,7 @@ use quorum::{
 };
 
 use super::load::{self, whole_batches};
-use super::{Appended, MetadataReplica};
+use super::{MetadataReplica, UnpublishedBatch};
 use crate::delta::Delta;
 use crate::error::Error;
 use crate::image::ReplayError;
@@ -41,14 +41,14 @@ impl MetadataReplica {
     /// Returns the next Raft request to send; call it until it returns `None`. Report each result to
     /// [`MetadataReplica::on_answer`].
     pub fn next_question(&mut self, now: Now) -> Option<Message> {
-        let Asking { number, whom, question } = self.quorum.next_question(now)?;
+        let Asking { number, whom: to, question } = self.quorum.next_question(now)?;
         let asker = Asker {
             cluster_id: self.settings.cluster_id.clone(),
             key: self.quorum.local().key,
             max_wait_ms: MAX_WAIT_MS,
             max_bytes: self.settings.fetch_max_bytes,
         };
-        Some(Message { number, to: whom, request: question.to_request(&asker) })
+        Some(Message { number, to, request: question.to_request(&asker) })
     }
 
     /// Handles the response to request `number`, or its failure.
@@ -128,7 +128,7 @@ impl MetadataReplica {
                 taken.map_err(|error| Error::Quorum { path: path(), error })?;
             }
             self.shard.skip_to(batch.end);
-            self.note_kraft_version();
+            self.sync_kraft_version();
             return Ok(());
         }
         let replayed = self.shard.replicated(Stamp::new(batch.base, batch.epoch), &records);
@@ -137,12 +137,12 @@ impl MetadataReplica {
         records.iter().for_each(|record| delta.note(&self.appended, record));
         self.appended = self.shard.hard().image().clone();
         let (end, timestamp, size) = (batch.end, batch.timestamp, batch.size as u64);
-        self.unpublished.push_back(Appended { end, delta, timestamp, size });
+        self.unpublished.push_back(UnpublishedBatch { end, delta, timestamp, size });
         Ok(())
     }
 
     /// Truncates the log where it diverges from the leader's, and reloads the state.
-    pub(super) fn cut(&mut self, epoch: LeaderEpoch, end: Offset, now: Now) -> Result<(), Error> {
+    pub(super) fn truncate(&mut self, epoch: LeaderEpoch, end: Offset, now: Now) -> Result<(), Error> {
         let own = self.log.reader().end_offset_for_epoch(epoch);
         let to = logs::cut_at(own, epoch, end, self.log.ends().log_start);
         tracing::info!(%to, "the metadata log is cut where it parts from the leader's");
@@ -152,7 +152,7 @@ impl MetadataReplica {
 
     /// Installs a snapshot fetched from the leader, whose log starts after this one ends, and reloads the
     /// state.
-    pub(super) fn take_snapshot(&mut self, id: SnapshotId, bytes: Vec<u8>, now: Now) -> Result<(), Error> {
+    pub(super) fn install_snapshot(&mut self, id: SnapshotId, bytes: Vec<u8>, now: Now) -> Result<(), Error> {
         let path = self.log.dir().join(id.file_name());
         let size = bytes.len();
         let bytes = Bytes::from(bytes);
@@ -176,7 +176,7 @@ impl MetadataReplica {
         self.quorum.reloaded(loaded.history, log_end, loaded.last_epoch);
         self.appended = loaded.state.image().clone();
         self.unpublished.clear();
-        self.is_compared = true;
+        self.needs_image_diff = true;
         self.loaded_end = log_end;
         self.shard.load(loaded.committed, loaded.committed_end, loaded.state, log_end);
         self.snapshots.reloaded(loaded.snapshots, loaded.bytes_since_snapshot, loaded.last_timestamp);

@@ -67,8 +67,8 @@ pub(super) fn load(
         bytes_since_snapshot: 0,
     };
     if let Some(latest) = loaded.snapshots.last().copied() {
-        loaded.take_snapshot(latest.id, log, files)?;
-        if is_before(log, latest.id) {
+        loaded.load_snapshot(latest.id, log, files)?;
+        if is_superseded(log, latest.id) {
             log.truncate_fully_and_start_at(latest.id.end_offset, now)?;
         }
     }
@@ -80,30 +80,31 @@ pub(super) fn load(
             log.dir().display()
         )));
     }
-    loaded.take_log(log)?;
+    loaded.replay_log(log)?;
     Ok(loaded)
 }
 
 /// Returns whether the snapshot supersedes the log: the log ends before it, or has another epoch at the
 /// snapshot's last offset. In the latter case the log has diverged, however long it is.
-fn is_before(log: &Log, snapshot: SnapshotId) -> bool {
+fn is_superseded(log: &Log, snapshot: SnapshotId) -> bool {
     let (reader, ends) = (log.reader(), log.ends());
     if reader.latest_epoch().is_none() {
         return ends.log_end != snapshot.end_offset;
     }
     let last = snapshot.end_offset.plus(-1);
-    let parted = ends.log_start <= last && reader.epoch_of(last).is_some_and(|epoch| epoch != snapshot.epoch);
-    ends.log_end <= last || parted
+    let has_diverged =
+        ends.log_start <= last && reader.epoch_of(last).is_some_and(|epoch| epoch != snapshot.epoch);
+    ends.log_end <= last || has_diverged
 }
 
 impl Loaded {
-    fn take_snapshot(&mut self, id: SnapshotId, log: &Log, files: &Files) -> Result<(), Error> {
+    fn load_snapshot(&mut self, id: SnapshotId, log: &Log, files: &Files) -> Result<(), Error> {
         let snapshot = files.read_snapshot(id)?;
-        let said_at = id.end_offset.plus(-1);
-        let stamp = Stamp::new(said_at, id.epoch);
+        let last_offset = id.end_offset.plus(-1);
+        let stamp = Stamp::new(last_offset, id.epoch);
         if let Some(voters) = snapshot.voters {
-            self.history.set_kraft_version(said_at, snapshot.kraft_version);
-            self.history.set_voters(said_at, voters);
+            self.history.set_kraft_version(last_offset, snapshot.kraft_version);
+            self.history.set_voters(last_offset, voters);
         }
         let path = log.dir().join(id.file_name());
         for value in snapshot.records {
@@ -117,16 +118,16 @@ impl Loaded {
         Ok(())
     }
 
-    fn take_log(&mut self, log: &Log) -> Result<(), Error> {
+    fn replay_log(&mut self, log: &Log) -> Result<(), Error> {
         read_batches(log, self.committed_end..log.ends().log_end, |batch| {
-            self.take_batch(batch, &log.dir())
+            self.replay_batch(batch, &log.dir())
         })?;
         self.state.set_kraft_version(self.history.kraft_version());
         Ok(())
     }
 
     /// Replays a batch, skipping the records that the snapshot already covers.
-    fn take_batch(&mut self, batch: LogBatch, path: &Path) -> Result<(), Error> {
+    fn replay_batch(&mut self, batch: LogBatch, path: &Path) -> Result<(), Error> {
         let quorum_error = |error| Error::Quorum { path: path.to_owned(), error };
         self.last_epoch = batch.epoch;
         self.last_timestamp = batch.timestamp;

@@ -66,9 +66,9 @@ fn what_a_lost_broker_led_is_led_again_also_after_a_snapshot() {
     assert_eq!((led_by(&image, LOST), led_by(&image, NodeId::NONE)), (0, 0));
 
     let now = harness.now;
-    timed("snapshot written", || harness.node().snapshot(now).expect("the disk is well"));
+    timed("snapshot written", || harness.node().snapshot(now).expect("no disk fault"));
     harness.node = None;
-    timed("snapshot loaded", || harness.open().expect("the disk is well"));
+    timed("snapshot loaded", || harness.open().expect("no disk fault"));
     harness.run();
     assert!(harness.image().topics().eq(image.topics()));
 }

@@ -16,17 +16,17 @@ use storage::log::Log;
 
 use super::NodeSettings;
 use super::files::{Files, SnapshotFile};
-use super::serve::is_shared;
+use super::inbound_requests::is_fetchable;
 use crate::error::Error;
 use crate::image::{Image, METADATA_VERSION};
 use crate::version::record_version;
 
 /// Replaying less log than this does not slow startup noticeably.
-const FEW_BYTES: u64 = 1 << 20;
+const REPLAY_BYTES_MIN: u64 = 1 << 20;
 /// A clean shutdown writes a snapshot if at least this many bytes follow the last one.
-const STOP_BYTES: u64 = 64 << 10;
+const SHUTDOWN_SNAPSHOT_BYTES: u64 = 64 << 10;
 /// The minimum time since the last snapshot before one is written to shorten replay.
-const PATIENCE_MS: i64 = 10_000;
+const REPLAY_SNAPSHOT_DELAY_MS: i64 = 10_000;
 
 /// The snapshots on disk, and the progress since the newest.
 pub(super) struct Snapshots {
@@ -62,7 +62,7 @@ impl Snapshots {
 
     /// Returns the snapshots that other replicas may fetch, oldest first.
     pub(super) fn ids(&self) -> Vec<SnapshotId> {
-        self.files.iter().map(|file| file.id).filter(|id| is_shared(*id)).collect()
+        self.files.iter().map(|file| file.id).filter(|id| is_fetchable(*id)).collect()
     }
 
     /// Sets the append time of the last loaded record.
@@ -82,8 +82,8 @@ impl Snapshots {
     }
 
     /// Returns whether a clean shutdown should write a snapshot.
-    pub(super) fn is_worth_at_stop(&self) -> bool {
-        self.bytes_since >= STOP_BYTES.min(self.due_bytes)
+    pub(super) fn is_due_at_shutdown(&self) -> bool {
+        self.bytes_since >= SHUTDOWN_SNAPSHOT_BYTES.min(self.due_bytes)
     }
 
     /// Returns when a snapshot is due by time, or `None` if there are no new records.
@@ -91,8 +91,8 @@ impl Snapshots {
         let by_age = self.bytes_since > 0 && self.interval_ms > 0;
         let by_age = by_age.then(|| self.last_at.plus_ms(self.interval_ms));
         let by_replay =
-            self.bytes_since >= FEW_BYTES.max(2 * self.files.last().map_or(0, |newest| newest.size));
-        let by_replay = by_replay.then(|| self.last_at.plus_ms(PATIENCE_MS));
+            self.bytes_since >= REPLAY_BYTES_MIN.max(2 * self.files.last().map_or(0, |newest| newest.size));
+        let by_replay = by_replay.then(|| self.last_at.plus_ms(REPLAY_SNAPSHOT_DELAY_MS));
         by_age.into_iter().chain(by_replay).min()
     }
 

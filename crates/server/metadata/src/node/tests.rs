@@ -113,7 +113,7 @@ fn a_reply_waits_for_the_sync_and_comes_after_its_image() {
 }
 
 #[test]
-fn what_was_answered_survives_every_crash() {
+fn acknowledged_changes_survive_every_crash() {
     for crash in [Crash::LoseUnsynced, Crash::KeepAll, Crash::Torn(1), Crash::Torn(2), Crash::Torn(3)] {
         let mut harness = Harness::serving();
         for round in 0..4 {
@@ -156,7 +156,7 @@ fn the_logs_own_name_is_durable_before_anything_in_it() {
     harness.disk.create_dir_all(dir).unwrap();
     harness.disk.sync_dir(Path::new("/")).unwrap();
     harness.settings.metadata_dir = dir.to_owned();
-    assert!(harness.open().is_err(), "nobody votes");
+    assert!(harness.open().is_err(), "there is no voter");
     harness.disk.crash(Crash::LoseUnsynced);
     assert!(harness.disk.metadata(&dir.join("__cluster_metadata-0")).unwrap().is_dir);
 }
@@ -210,14 +210,14 @@ fn a_failed_sync_or_write_halts() {
         let now = harness.now;
         harness.node().submit(create("a", 1), 1);
         assert!(harness.try_run().is_err(), "{operation:?}");
-        assert!(harness.replies.is_empty(), "nobody may be told what nobody knows");
+        assert!(harness.replies.is_empty(), "no reply is sent for a write of unknown outcome");
         let mut effects = Vec::new();
         assert!(harness.node().run(now, &mut effects).is_err() || effects.is_empty());
     }
 }
 
 #[test]
-fn a_batch_that_the_log_refuses_takes_only_itself() {
+fn a_rejected_batch_fails_only_its_own_request() {
     let mut harness = Harness::serving();
     // One topic after another fits; all at once they would be larger than a batch may be.
     let names: Vec<_> = (0..270).map(|index| format!("{index:0>249}")).collect();
@@ -265,7 +265,7 @@ fn producer_ids_come_in_blocks_and_never_twice() {
 }
 
 #[test]
-fn a_broker_that_falls_silent_is_fenced() {
+fn a_broker_is_fenced_when_its_session_expires() {
     let mut harness = Harness::serving();
     harness.submit(create("a", 1));
     let timeout = harness.node().next_timeout().expect("the session's end");
@@ -283,7 +283,7 @@ fn a_broker_that_falls_silent_is_fenced() {
 }
 
 #[test]
-fn snapshots_hold_the_image_and_let_the_log_go() {
+fn snapshots_preserve_the_image_and_retention_keeps_the_newest() {
     let mut harness = Harness::serving();
     harness.settings.snapshot_bytes = 2000;
     harness.settings.retention_bytes = 1;
@@ -336,7 +336,7 @@ fn a_snapshot_is_due_after_its_interval_if_there_is_anything_new() {
 }
 
 #[test]
-fn a_log_without_its_snapshot_is_refused() {
+fn a_truncated_snapshot_is_rejected() {
     let mut harness = Harness::serving();
     harness.settings.snapshot_bytes = 1;
     harness.settings.retention_bytes = 1;
@@ -489,12 +489,12 @@ fn an_unknown_record_halts() {
     batch.append(0, None, Some(&[1, 99, 0, 0]), &[]);
     log.extend_from_slice(&batch.finish());
     harness.disk.set_content(&path, &log);
-    let error = harness.open().expect_err("a record that nobody knows").to_string();
+    let error = harness.open().expect_err("an unknown record type").to_string();
     assert!(error.contains("unknown record type 99"), "{error}");
 }
 
 #[test]
-fn a_change_of_one_partition_among_many_is_named_alone() {
+fn a_delta_lists_only_the_change_and_the_rest_is_shared() {
     let mut harness = Harness::serving();
     for index in 0..10 {
         harness.submit(create(&format!("topic{index}"), 1000));

@@ -138,7 +138,7 @@ fn static_voters_leave_no_trace_in_the_log() {
 }
 
 #[test]
-fn voters_are_told_with_the_directories_that_the_log_knows() {
+fn describe_reports_directory_ids_only_for_dynamic_voters() {
     let asked = PartitionData::default();
     let topic = TopicData { topic_name: crate::fetch::TOPIC.to_owned(), partitions: vec![asked] };
     let request = DescribeQuorumRequest { topics: vec![topic] };
@@ -154,7 +154,7 @@ fn voters_are_told_with_the_directories_that_the_log_knows() {
 }
 
 #[test]
-fn a_quorum_that_nobody_could_lead_is_refused() {
+fn a_voter_set_that_cannot_elect_a_leader_is_rejected() {
     let check = |voters: &[Voter], expect: &str| {
         let loaded = Loaded {
             state: None,
@@ -172,7 +172,7 @@ fn a_quorum_that_nobody_could_lead_is_refused() {
 }
 
 #[test]
-fn one_vote_an_epoch_outlasts_a_restart_and_none_is_given_for_an_earlier_one() {
+fn one_vote_per_epoch_survives_restart_and_stale_epochs_are_rejected() {
     let voters = [1, 2, 3].map(|id| voter(id, 9093));
     // The voter restarts from its persisted state before each request.
     let mut written = StateFile { leader_epoch: LeaderEpoch(5), leader_id: None, voted: None };

@@ -9,41 +9,42 @@ use base::time::{MonoTime, Now};
 
 use super::Role;
 use crate::node::{Effect, Quorum};
-use crate::round::Round;
+use crate::round::RequestRound;
 use crate::state_file::StateFile;
 
 /// The state of a candidate.
 #[derive(Clone, Debug)]
 pub(crate) struct Candidate {
-    pub(crate) round: Round,
+    pub(crate) round: RequestRound,
     /// When the election times out.
-    pub(crate) until: MonoTime,
+    pub(crate) deadline: MonoTime,
 }
 
 impl Quorum {
     /// Increments the epoch, votes for this replica and requests votes. A sole voter wins at once.
-    pub(crate) fn stand(&mut self, now: Now, effects: &mut Vec<Effect>) {
+    pub(crate) fn start_election(&mut self, now: Now, effects: &mut Vec<Effect>) {
         let epoch = LeaderEpoch(self.epoch().0 + 1);
         self.state = StateFile { leader_epoch: epoch, leader_id: None, voted: Some(self.local.key) };
-        effects.push(self.write_state());
-        let until = now.mono.plus_ms(self.election_ms());
-        let round = Round::of(self.other_voters(), now);
+        effects.push(self.persist_state());
+        let deadline = now.mono.plus_ms(self.election_ms());
+        let round = RequestRound::new(self.other_voters(), now);
         self.elections += 1;
-        self.become_role(Role::Candidate(Candidate { round, until }), now, effects);
-        self.on_vote(now, effects);
+        self.transition_to(Role::Candidate(Candidate { round, deadline }), now, effects);
+        self.count_votes(now, effects);
     }
 
     /// Counts the votes. Becomes leader on a majority, and backs off once a majority is impossible.
-    pub(crate) fn on_vote(&mut self, now: Now, effects: &mut Vec<Effect>) {
+    pub(crate) fn count_votes(&mut self, now: Now, effects: &mut Vec<Effect>) {
         let Role::Candidate(role) = &mut self.role else { return };
-        let (yes, no) = (role.round.who(true).count(), role.round.who(false).count());
-        if self.is_elected_by(yes) {
-            return self.lead(now, effects);
+        let (granted, rejected) =
+            (role.round.voters_with_result(true).count(), role.round.voters_with_result(false).count());
+        if self.is_elected_by(granted) {
+            return self.become_leader(now, effects);
         }
-        if !self.is_majority(self.history.voters().len().saturating_sub(no)) {
+        if !self.is_majority(self.history.voters().len().saturating_sub(rejected)) {
             // Most likely a split vote. The random backoff lets one candidate start first next time.
             let wait_ms = self.backoff_ms();
-            self.detach(wait_ms, now, effects);
+            self.become_unattached(wait_ms, now, effects);
         }
     }
 }

@@ -31,7 +31,7 @@ const BACKOFF_MS_MAX: i64 = 1_000;
 const SNAPSHOT_BYTES_MAX: u64 = 4 << 30;
 /// When the leader is known to be down, the fetch timeout is cut to a random delay below this, in ms. The
 /// jitter makes split votes rare.
-const GONE_MS: i64 = 50;
+const LEADER_DOWN_JITTER_MS: i64 = 50;
 
 /// The state of a follower.
 #[derive(Clone, Debug)]
@@ -39,23 +39,23 @@ pub(crate) struct Follower {
     /// The leader's endpoint.
     pub(crate) endpoint: Endpoint,
     /// When the fetch timeout expires. A voter then starts a pre-vote.
-    pub(crate) fetch_until: MonoTime,
+    pub(crate) fetch_deadline: MonoTime,
     /// Whether a fetch has succeeded in this role, and the leader is not known to be down or resigned since.
     /// While true, pre-votes are rejected.
-    pub(crate) hears_leader: bool,
+    pub(crate) has_live_leader: bool,
     /// The earliest time for the next membership request (see `next_membership_request`).
-    pub(crate) join_at: MonoTime,
+    pub(crate) membership_request_at: MonoTime,
     /// The number of the membership request in flight.
-    pub(crate) joining: Option<u64>,
+    pub(crate) membership_request: Option<u64>,
     /// Whether the leader accepted the last membership request.
-    pub(crate) is_known: bool,
+    pub(crate) is_update_acknowledged: bool,
 }
 
 /// The fetch state of a follower or an unattached replica.
 #[derive(Debug, Default)]
-pub(crate) struct Questions {
+pub(crate) struct FetchState {
     /// The number of the fetch in flight.
-    asked: Option<u64>,
+    in_flight: Option<u64>,
     /// Consecutive failed fetches.
     failures: u32,
     next_at: MonoTime,
@@ -65,16 +65,16 @@ pub(crate) struct Questions {
     snapshot: Option<(SnapshotId, Vec<u8>)>,
 }
 
-impl Questions {
+impl FetchState {
     /// Records a failed fetch and backs off.
     fn fail(&mut self, now: Now) {
-        let pause_ms = BACKOFF_MS.saturating_mul(1 << self.failures.min(10)).min(BACKOFF_MS_MAX);
+        let backoff_ms = BACKOFF_MS.saturating_mul(1 << self.failures.min(10)).min(BACKOFF_MS_MAX);
         self.failures += 1;
-        self.next_at = now.mono.plus_ms(pause_ms);
+        self.next_at = now.mono.plus_ms(backoff_ms);
     }
 
     /// Resets the state on a role change, which abandons the fetch in flight.
-    pub(crate) fn begin_anew(&mut self, now: Now) {
+    pub(crate) fn reset(&mut self, now: Now) {
         *self = Self { next_server: self.next_server, next_at: now.mono, ..Self::default() };
     }
 
@@ -83,31 +83,31 @@ impl Questions {
     }
 
     pub(crate) fn next_server(&mut self, count: usize) -> Option<usize> {
-        let place = self.next_server.checked_rem(count);
+        let index = self.next_server.checked_rem(count);
         self.next_server = self.next_server.wrapping_add(1);
-        place
+        index
     }
 
     /// Returns whether request `number` is the fetch in flight, and if so marks it complete.
     pub(crate) fn take(&mut self, number: u64) -> bool {
-        self.asked.take_if(|asked| *asked == number).is_some()
+        self.in_flight.take_if(|in_flight| *in_flight == number).is_some()
     }
 }
 
 impl Quorum {
     /// Becomes a follower of the current epoch's leader at `endpoint`.
-    pub(crate) fn attach(&mut self, endpoint: Endpoint, now: Now, effects: &mut Vec<Effect>) {
-        let fetch_until = now.mono.plus_ms(self.timing.fetch_ms);
+    pub(crate) fn become_follower(&mut self, endpoint: Endpoint, now: Now, effects: &mut Vec<Effect>) {
+        let fetch_deadline = now.mono.plus_ms(self.timing.fetch_ms);
         self.elections = 0;
         let role = Follower {
             endpoint,
-            fetch_until,
-            hears_leader: false,
-            join_at: now.mono,
-            joining: None,
-            is_known: false,
+            fetch_deadline,
+            has_live_leader: false,
+            membership_request_at: now.mono,
+            membership_request: None,
+            is_update_acknowledged: false,
         };
-        self.become_role(Role::Follower(role), now, effects);
+        self.transition_to(Role::Follower(role), now, effects);
     }
 
     /// Returns the Fetch or FetchSnapshot request that is due, and its destination.
@@ -115,10 +115,10 @@ impl Quorum {
         if self.fetch_at()? > now.mono {
             return None;
         }
-        let server = self.whom_to_ask()?;
-        self.questions.asked = Some(self.asked);
+        let server = self.fetch_destination()?;
+        self.fetch_state.in_flight = Some(self.last_request);
         let epoch = self.epoch();
-        let question = match &self.questions.snapshot {
+        let question = match &self.fetch_state.snapshot {
             Some((id, bytes)) => Question::Snapshot { epoch, id: *id, position: bytes.len() as u64 },
             None => Question::Fetch {
                 epoch,
@@ -134,30 +134,30 @@ impl Quorum {
     /// flight, and while a controller waits for an fsync.
     pub(crate) fn fetch_at(&self) -> Option<MonoTime> {
         let follows = matches!(self.role, Role::Unattached(_) | Role::Follower(_));
-        let may_ask = !self.is_controller || self.durable_end >= self.log_end;
-        (follows && may_ask && self.questions.asked.is_none()).then_some(self.questions.next_at)
+        let may_fetch = !self.is_controller || self.durable_end >= self.log_end;
+        (follows && may_fetch && self.fetch_state.in_flight.is_none()).then_some(self.fetch_state.next_at)
     }
 
     /// Handles a fetch that got no response. `is_down` means that the peer's process is known to be down.
-    pub(crate) fn on_fetch_silence(&mut self, is_gone: bool, now: Now) {
-        let asked_leader = self.questions.failures.is_multiple_of(2);
-        self.questions.fail(now);
-        if is_gone && asked_leader {
-            self.leader_is_gone(now);
+    pub(crate) fn on_fetch_failure(&mut self, is_down: bool, now: Now) {
+        let sent_to_leader = self.fetch_state.failures.is_multiple_of(2);
+        self.fetch_state.fail(now);
+        if is_down && sent_to_leader {
+            self.on_leader_down(now);
         }
     }
 
     /// Shortens the fetch timeout, because the leader is known to be down or to have resigned.
-    fn leader_is_gone(&mut self, now: Now) {
-        let wait_ms = self.chance.below(GONE_MS);
+    fn on_leader_down(&mut self, now: Now) {
+        let wait_ms = self.rng.below(LEADER_DOWN_JITTER_MS);
         if let Role::Follower(follower) = &mut self.role {
-            follower.hears_leader = false;
-            follower.fetch_until = follower.fetch_until.min(now.mono.plus_ms(wait_ms));
+            follower.has_live_leader = false;
+            follower.fetch_deadline = follower.fetch_deadline.min(now.mono.plus_ms(wait_ms));
         }
     }
 
     /// Handles the response to the Fetch or FetchSnapshot request in flight.
-    pub(crate) fn on_fetched(
+    pub(crate) fn on_fetch_response(
         &mut self,
         answer: Answer,
         now: Now,
@@ -169,25 +169,25 @@ impl Quorum {
                     .to_owned(),
             ));
         }
-        let asked_leader = self.questions.failures.is_multiple_of(2);
-        if self.learn(&answer.leadership, now, effects) {
+        let sent_to_leader = self.fetch_state.failures.is_multiple_of(2);
+        if self.update_leader_and_epoch(&answer.leadership, now, effects) {
             return Ok(());
         }
         if answer.leadership.code != ErrorCode::NONE {
             // The snapshot may have been replaced by a newer one. The next Fetch response gives its id.
-            self.questions.snapshot = None;
-            self.questions.fail(now);
+            self.fetch_state.snapshot = None;
+            self.fetch_state.fail(now);
             let resigned = answer.leadership.code == ErrorCode::NOT_LEADER_OR_FOLLOWER
                 && answer.leadership.epoch == self.epoch();
-            if resigned && asked_leader {
-                self.leader_is_gone(now);
+            if resigned && sent_to_leader {
+                self.on_leader_down(now);
             }
             return Ok(());
         }
-        (self.questions.failures, self.questions.next_at) = (0, now.mono);
+        (self.fetch_state.failures, self.fetch_state.next_at) = (0, now.mono);
         if let Role::Follower(follower) = &mut self.role {
-            follower.hears_leader = true;
-            follower.fetch_until = now.mono.plus_ms(self.timing.fetch_ms);
+            follower.has_live_leader = true;
+            follower.fetch_deadline = now.mono.plus_ms(self.timing.fetch_ms);
         }
         match answer.content {
             Payload::Nothing | Payload::Vote(_) | Payload::Versions(_) => {}
@@ -206,63 +206,81 @@ impl Quorum {
                 }
                 effects.push(Effect::Cut { epoch, end });
             }
-            Payload::SeeSnapshot(id) => self.questions.snapshot = Some((id, Vec::new())),
-            Payload::Part { id, size, position, bytes } => self.on_part(id, size, position, &bytes, effects),
+            Payload::SeeSnapshot(id) => self.fetch_state.snapshot = Some((id, Vec::new())),
+            Payload::Part { id, size, position, bytes } => {
+                self.on_snapshot_chunk(id, size, position, &bytes, effects)
+            }
         }
         Ok(())
     }
 
-    fn on_part(&mut self, id: SnapshotId, size: u64, position: u64, part: &[u8], effects: &mut Vec<Effect>) {
-        let Some((wanted, bytes)) = &mut self.questions.snapshot else { return };
-        let goes_on = *wanted == id && position == bytes.len() as u64 && size <= SNAPSHOT_BYTES_MAX;
-        if !goes_on || part.is_empty() {
+    fn on_snapshot_chunk(
+        &mut self,
+        id: SnapshotId,
+        size: u64,
+        position: u64,
+        part: &[u8],
+        effects: &mut Vec<Effect>,
+    ) {
+        let Some((wanted, bytes)) = &mut self.fetch_state.snapshot else { return };
+        let is_next_chunk = *wanted == id && position == bytes.len() as u64 && size <= SNAPSHOT_BYTES_MAX;
+        if !is_next_chunk || part.is_empty() {
             // Abandon the download. The next Fetch response gives the id of the current snapshot.
-            self.questions.snapshot = None;
+            self.fetch_state.snapshot = None;
             return;
         }
         bytes.extend_from_slice(part);
         if bytes.len() as u64 >= size {
-            let (id, bytes) = self.questions.snapshot.take().expect("it was there");
+            let (id, bytes) = self.fetch_state.snapshot.take().expect("it was there");
             effects.push(Effect::TakeSnapshot(id, bytes));
         }
     }
 
     /// Applies the epoch and leader reported by a peer. Returns `true` if they change the state: the epoch is
     /// higher, or a leader is discovered in the current one.
-    pub(crate) fn learn(&mut self, told: &Leadership, now: Now, effects: &mut Vec<Effect>) -> bool {
-        if told.epoch < self.epoch() || told.epoch < LeaderEpoch(0) {
+    pub(crate) fn update_leader_and_epoch(
+        &mut self,
+        reported: &Leadership,
+        now: Now,
+        effects: &mut Vec<Effect>,
+    ) -> bool {
+        if reported.epoch < self.epoch() || reported.epoch < LeaderEpoch(0) {
             return false;
         }
         // Ignore a peer that names this replica as the leader: only winning an election makes it one.
-        let leader = told.leader.filter(|leader| *leader != self.local.key.id);
-        let endpoint = leader.and_then(|id| self.endpoint_of(id, told.endpoint.as_ref()));
-        if told.epoch > self.epoch() {
-            self.enter(told.epoch, leader, now, effects);
+        let leader = reported.leader.filter(|leader| *leader != self.local.key.id);
+        let endpoint = leader.and_then(|id| self.endpoint_of(id, reported.endpoint.as_ref()));
+        if reported.epoch > self.epoch() {
+            self.advance_epoch(reported.epoch, leader, now, effects);
         } else {
-            let looks = match &self.role {
+            let is_discovering = match &self.role {
                 // After a restart the state file may name a leader whose endpoint only the response gives.
                 Role::Unattached(_) => endpoint.is_some() || self.leader().is_none(),
                 Role::Prospective(_) | Role::Candidate(_) => self.leader().is_none(),
                 Role::Follower(_) | Role::Leader(_) | Role::Resigned(_) => false,
             };
-            if !looks || leader.is_none() {
+            if !is_discovering || leader.is_none() {
                 return false;
             }
             if self.leader().is_none() {
                 self.state.leader_id = leader;
-                effects.push(self.write_state());
+                effects.push(self.persist_state());
             }
         }
         if let Some(endpoint) = endpoint {
-            self.attach(endpoint, now, effects);
+            self.become_follower(endpoint, now, effects);
         }
         true
     }
 
     /// Returns the leader's endpoint as the peer reported it, or else from the voter set.
-    pub(crate) fn endpoint_of(&self, leader: base::ids::NodeId, told: Option<&Endpoint>) -> Option<Endpoint> {
+    pub(crate) fn endpoint_of(
+        &self,
+        leader: base::ids::NodeId,
+        reported: Option<&Endpoint>,
+    ) -> Option<Endpoint> {
         let voter = self.history().voters().get(leader);
-        told.cloned().or_else(|| voter?.endpoints.first().cloned())
+        reported.cloned().or_else(|| voter?.endpoints.first().cloned())
     }
 
     /// Returns the leader's endpoint while this replica is a follower.
@@ -275,7 +293,7 @@ impl Quorum {
 
     /// Records a follower's log end offset and last epoch after an append, a truncation or a snapshot.
     pub fn followed(&mut self, log_end: Offset, last_epoch: LeaderEpoch) {
-        assert!(!self.is_leader(), "a leader's log ends where it says");
+        assert!(!self.is_leader(), "a leader does not replicate from another node");
         self.log_end = log_end;
         self.last_epoch = last_epoch;
         self.durable_end = self.durable_end.min(log_end);
@@ -286,7 +304,7 @@ impl Quorum {
     /// new high watermark if it advanced.
     pub fn follow_to(&mut self, offset: Offset) -> Option<Offset> {
         let offset = offset.min(self.log_end);
-        let is_news = self.high_watermark.is_none_or(|known| known < offset);
-        is_news.then(|| *self.high_watermark.insert(offset))
+        let has_advanced = self.high_watermark.is_none_or(|known| known < offset);
+        has_advanced.then(|| *self.high_watermark.insert(offset))
     }
 }

@@ -17,14 +17,14 @@ use protocol::records::leader_change_message::{self, LeaderChangeMessage};
 
 use super::Role;
 use crate::control::{ControlRecord, control_batch};
-use crate::membership::Pending;
+use crate::membership::PendingChange;
 use crate::node::{Effect, Quorum};
-use crate::round::Round;
+use crate::round::RequestRound;
 use crate::voters::{ReplicaKey, Voter, VoterSet};
 
 /// The progress of a replica that has not fetched for this long is dropped, in ms. It is Kafka's observer
 /// session timeout.
-const FORGOTTEN_MS: i64 = 300_000;
+const REPLICA_EXPIRY_MS: i64 = 300_000;
 
 /// The state of the leader.
 #[derive(Clone, Debug)]
@@ -34,11 +34,11 @@ pub(crate) struct Leader {
     /// The replication progress of the other voters and of observers.
     pub(crate) replicas: BTreeMap<ReplicaKey, Progress>,
     /// The BeginQuorumEpoch requests to the other voters.
-    pub(crate) begun: Round,
+    pub(crate) begin_epoch_round: RequestRound,
     /// When `check_quorum` next runs; `None` if there is no other voter.
-    pub(crate) look_at: Option<MonoTime>,
+    pub(crate) check_quorum_at: Option<MonoTime>,
     /// The voter change in progress.
-    pub(crate) pending: Option<Pending>,
+    pub(crate) pending: Option<PendingChange>,
     /// The UpdateRaftVoter data received at `kraft.version` 0, kept for an upgrade.
     pub(crate) updated: BTreeMap<NodeId, Voter>,
     elected_at: MonoTime,
@@ -51,7 +51,7 @@ pub(crate) struct Progress {
     /// the last fetch offset was not valid in the leader's log.
     pub(crate) end: Option<Offset>,
     /// The time of its last fetch.
-    pub(crate) heard: Now,
+    pub(crate) last_fetch: Now,
     /// The last time at which it was caught up with the leader's log end offset.
     pub(crate) caught_up: Option<WallTime>,
     /// The leader's log end offset at the last fetch.
@@ -61,57 +61,62 @@ pub(crate) struct Progress {
 impl Leader {
     /// Returns a voter's progress. If its directory id is unknown and several directories of that node have
     /// fetched, the most recent fetch counts.
-    pub(crate) fn of(&self, voter: &Voter) -> Option<&Progress> {
+    pub(crate) fn progress_of(&self, voter: &Voter) -> Option<&Progress> {
         let first = ReplicaKey::new(voter.key.id, DirectoryId::default());
         let same = self.replicas.range(first..).take_while(|(key, _)| key.id == voter.key.id);
         let same = same.filter(|(key, _)| key.is_same(voter.key)).map(|(_, progress)| progress);
-        same.max_by_key(|progress| progress.heard.mono)
+        same.max_by_key(|progress| progress.last_fetch.mono)
     }
 
     /// Returns the other voters by descending match offset.
     pub(crate) fn successors(&self, voters: &VoterSet, local: ReplicaKey) -> Vec<ReplicaKey> {
         let others = voters.iter().filter(|voter| voter.key.id != local.id);
-        let mut others: Vec<_> =
-            others.map(|voter| (self.of(voter).and_then(|progress| progress.end), voter.key)).collect();
+        let mut others: Vec<_> = others
+            .map(|voter| (self.progress_of(voter).and_then(|progress| progress.end), voter.key))
+            .collect();
         others.sort_by_key(|(end, _)| std::cmp::Reverse(*end));
         others.into_iter().map(|(_, key)| key).collect()
     }
 
     /// Returns the latest time since which a majority has fetched, or `None` if the leader alone is a
     /// majority.
-    fn heard_by_majority(&self, voters: &VoterSet, local: NodeId) -> Option<MonoTime> {
+    fn last_majority_fetch(&self, voters: &VoterSet, local: NodeId) -> Option<MonoTime> {
         let others = voters.iter().filter(|voter| voter.key.id != local);
-        let mut heard: Vec<MonoTime> = others
-            .map(|voter| self.of(voter).map_or(self.elected_at, |one| one.heard.mono.max(self.elected_at)))
+        let mut last_fetch: Vec<MonoTime> = others
+            .map(|voter| {
+                self.progress_of(voter)
+                    .map_or(self.elected_at, |one| one.last_fetch.mono.max(self.elected_at))
+            })
             .collect();
-        heard.sort_unstable_by(|left, right| right.cmp(left));
-        let needed = voters.len() / 2 + usize::from(heard.len() == voters.len());
-        needed.checked_sub(1).and_then(|last| heard.get(last).copied())
+        last_fetch.sort_unstable_by(|left, right| right.cmp(left));
+        let needed = voters.len() / 2 + usize::from(last_fetch.len() == voters.len());
+        needed.checked_sub(1).and_then(|last| last_fetch.get(last).copied())
     }
 }
 
 impl Quorum {
     /// Becomes the leader after winning an election.
-    pub(crate) fn lead(&mut self, now: Now, effects: &mut Vec<Effect>) {
+    pub(crate) fn become_leader(&mut self, now: Now, effects: &mut Vec<Effect>) {
         let Role::Candidate(candidate) = &self.role else { unreachable!("only a candidate is elected") };
-        let granting: Vec<_> = [self.local.key.id].into_iter().chain(candidate.round.who(true)).collect();
+        let granting: Vec<_> =
+            [self.local.key.id].into_iter().chain(candidate.round.voters_with_result(true)).collect();
         self.state.leader_id = Some(self.local.key.id);
         self.state.voted = None;
         self.elections = 0;
-        effects.push(self.write_state());
+        effects.push(self.persist_state());
         let leader = Leader {
             epoch_start: self.log_end,
             replicas: BTreeMap::new(),
-            begun: Round::of(self.other_voters(), now),
-            look_at: self.look_at(now),
+            begin_epoch_round: RequestRound::new(self.other_voters(), now),
+            check_quorum_at: self.check_quorum_at(now),
             pending: None,
             updated: BTreeMap::new(),
             elected_at: now.mono,
         };
-        self.become_role(Role::Leader(leader), now, effects);
+        self.transition_to(Role::Leader(leader), now, effects);
         effects.push(self.append_epoch_start(&granting, now));
         if !self.is_voter() {
-            self.await_change(None);
+            self.await_commit(None);
         }
         effects.push(Effect::Elected(self.epoch()));
     }
@@ -153,14 +158,15 @@ impl Quorum {
         if key.id == self.local.key.id {
             return;
         }
-        let before = leader.replicas.get(&key).copied();
-        let had_all = |end: Offset| match before {
+        let previous = leader.replicas.get(&key).copied();
+        let caught_up_time = |end: Offset| match previous {
             _ if end >= log_end => Some(now.wall),
-            Some(before) if end >= before.log_end => Some(before.heard.wall),
+            Some(previous) if end >= previous.log_end => Some(previous.last_fetch.wall),
             _ => None,
         };
-        let caught_up = end.and_then(had_all).or_else(|| before.and_then(|before| before.caught_up));
-        leader.replicas.insert(key, Progress { end, heard: now, caught_up, log_end });
+        let caught_up =
+            end.and_then(caught_up_time).or_else(|| previous.and_then(|previous| previous.caught_up));
+        leader.replicas.insert(key, Progress { end, last_fetch: now, caught_up, log_end });
         self.advance_high_watermark(effects);
     }
 
@@ -168,7 +174,7 @@ impl Quorum {
         let Role::Leader(leader) = &self.role else { return };
         let durable = |voter: &Voter| match voter.key.id == self.local.key.id {
             true => Some(self.durable_end),
-            false => leader.of(voter).and_then(|progress| progress.end),
+            false => leader.progress_of(voter).and_then(|progress| progress.end),
         };
         let majority = self.history.voters().majority_offset(durable);
         // Records of older epochs commit only together with the first record of this epoch.
@@ -181,29 +187,29 @@ impl Quorum {
 
     /// Resigns if a majority has stopped fetching. Otherwise resends BeginQuorumEpoch to each voter that has
     /// not fetched recently, and drops expired replicas.
-    pub(crate) fn look_at_voters(&mut self, now: Now, effects: &mut Vec<Effect>) {
-        let look_at = self.look_at(now);
+    pub(crate) fn check_quorum(&mut self, now: Now, effects: &mut Vec<Effect>) {
+        let check_quorum_at = self.check_quorum_at(now);
         let voters = self.history.voters();
         let Role::Leader(leader) = &mut self.role else { return };
-        let heard = leader.heard_by_majority(voters, self.local.key.id);
-        if heard.is_some_and(|heard| heard.plus_ms(self.timing.fetch_ms * 3 / 2) <= now.mono) {
+        let last_fetch = leader.last_majority_fetch(voters, self.local.key.id);
+        if last_fetch.is_some_and(|last_fetch| last_fetch.plus_ms(self.timing.fetch_ms * 3 / 2) <= now.mono) {
             tracing::warn!(
                 "a majority of the metadata quorum is silent: this node does not lead it any more"
             );
             return self.resign(now, effects);
         }
         for voter in voters.iter().filter(|voter| voter.key.id != self.local.key.id) {
-            let heard = leader.of(voter).map(|progress| progress.heard.mono);
-            if heard.is_none_or(|heard| heard.plus_ms(self.timing.fetch_ms / 2) <= now.mono) {
-                leader.begun.again(voter.key.id, now);
+            let last_fetch = leader.progress_of(voter).map(|progress| progress.last_fetch.mono);
+            if last_fetch.is_none_or(|last_fetch| last_fetch.plus_ms(self.timing.fetch_ms / 2) <= now.mono) {
+                leader.begin_epoch_round.resend(voter.key.id, now);
             }
         }
-        leader.replicas.retain(|_, progress| progress.heard.mono.plus_ms(FORGOTTEN_MS) > now.mono);
-        leader.look_at = look_at;
+        leader.replicas.retain(|_, progress| progress.last_fetch.mono.plus_ms(REPLICA_EXPIRY_MS) > now.mono);
+        leader.check_quorum_at = check_quorum_at;
     }
 
-    pub(crate) fn look_at(&self, now: Now) -> Option<MonoTime> {
-        let is_awaited = self.other_voters().next().is_some();
-        is_awaited.then(|| now.mono.plus_ms(self.timing.fetch_ms / 4))
+    pub(crate) fn check_quorum_at(&self, now: Now) -> Option<MonoTime> {
+        let has_other_voters = self.other_voters().next().is_some();
+        has_other_voters.then(|| now.mono.plus_ms(self.timing.fetch_ms / 4))
     }
 }

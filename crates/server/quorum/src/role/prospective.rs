@@ -8,44 +8,45 @@ use base::time::{MonoTime, Now};
 
 use super::Role;
 use crate::node::{Effect, Quorum};
-use crate::round::Round;
+use crate::round::RequestRound;
 
 /// The state of a prospective voter.
 #[derive(Clone, Debug)]
 pub(crate) struct Prospective {
-    pub(crate) round: Round,
+    pub(crate) round: RequestRound,
     /// When the pre-vote times out and restarts.
-    pub(crate) until: MonoTime,
+    pub(crate) deadline: MonoTime,
 }
 
 impl Quorum {
     /// Requests pre-votes from the other voters. A sole voter starts an election at once.
-    pub(crate) fn sound_out(&mut self, now: Now, effects: &mut Vec<Effect>) {
-        if self.is_alone() {
-            return self.stand(now, effects);
+    pub(crate) fn start_pre_vote(&mut self, now: Now, effects: &mut Vec<Effect>) {
+        if self.is_sole_voter() {
+            return self.start_election(now, effects);
         }
-        let until = now.mono.plus_ms(self.election_ms());
-        let round = Round::of(self.other_voters(), now);
-        self.become_role(Role::Prospective(Prospective { round, until }), now, effects);
+        let deadline = now.mono.plus_ms(self.election_ms());
+        let round = RequestRound::new(self.other_voters(), now);
+        self.transition_to(Role::Prospective(Prospective { round, deadline }), now, effects);
     }
 
     /// Counts the pre-votes. Starts an election on a majority, and gives up once a majority is impossible.
-    pub(crate) fn on_pre_vote(&mut self, now: Now, effects: &mut Vec<Effect>) {
+    pub(crate) fn count_pre_votes(&mut self, now: Now, effects: &mut Vec<Effect>) {
         let Role::Prospective(role) = &self.role else { return };
-        let (yes, no) = (role.round.who(true).count(), role.round.who(false).count());
-        if self.is_elected_by(yes) {
-            return self.stand(now, effects);
+        let (granted, rejected) =
+            (role.round.voters_with_result(true).count(), role.round.voters_with_result(false).count());
+        if self.is_elected_by(granted) {
+            return self.start_election(now, effects);
         }
-        if self.is_majority(self.history.voters().len().saturating_sub(no)) {
+        if self.is_majority(self.history.voters().len().saturating_sub(rejected)) {
             return;
         }
         // Other voters have a live leader or a more up-to-date log. Return to the leader, or discover it.
         let leader = self.leader().filter(|leader| *leader != self.local.key.id);
         match leader.and_then(|leader| self.endpoint_of(leader, None)) {
-            Some(endpoint) => self.attach(endpoint, now, effects),
+            Some(endpoint) => self.become_follower(endpoint, now, effects),
             None => {
                 let wait_ms = self.backoff_ms();
-                self.detach(wait_ms, now, effects);
+                self.become_unattached(wait_ms, now, effects);
             }
         }
     }

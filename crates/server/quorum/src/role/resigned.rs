@@ -9,17 +9,17 @@ use base::time::{MonoTime, Now};
 
 use super::Role;
 use crate::node::{Effect, Quorum};
-use crate::round::Round;
+use crate::round::RequestRound;
 use crate::voters::ReplicaKey;
 
 /// The state of a resigned leader.
 #[derive(Clone, Debug)]
 pub(crate) struct Resigned {
-    pub(crate) told: Round,
+    pub(crate) end_epoch_round: RequestRound,
     /// The preferred candidates, by descending match offset.
     pub(crate) successors: Vec<ReplicaKey>,
     /// When this replica moves on to the next epoch.
-    pub(crate) until: MonoTime,
+    pub(crate) deadline: MonoTime,
 }
 
 impl Quorum {
@@ -33,7 +33,7 @@ impl Quorum {
     /// request outstanding.
     pub fn has_handed_over(&self) -> bool {
         match &self.role {
-            Role::Resigned(role) => role.told.is_over(),
+            Role::Resigned(role) => role.end_epoch_round.is_complete(),
             Role::Leader(_) => false,
             _ => true,
         }
@@ -43,13 +43,13 @@ impl Quorum {
     pub(crate) fn resign(&mut self, now: Now, effects: &mut Vec<Effect>) {
         let Role::Leader(leader) = &self.role else { return };
         let successors = leader.successors(self.history.voters(), self.local.key);
-        let told = Round::of(self.other_voters(), now);
-        let until = now.mono.plus_ms(self.election_ms());
-        self.become_role(Role::Resigned(Resigned { told, successors, until }), now, effects);
+        let end_epoch_round = RequestRound::new(self.other_voters(), now);
+        let deadline = now.mono.plus_ms(self.election_ms());
+        self.transition_to(Role::Resigned(Resigned { end_epoch_round, successors, deadline }), now, effects);
     }
 
     /// Leaves the epoch that this replica led, and becomes unattached in the next one.
-    pub(crate) fn take_part_again(&mut self, now: Now, effects: &mut Vec<Effect>) {
-        self.enter(LeaderEpoch(self.epoch().0 + 1), None, now, effects);
+    pub(crate) fn leave_resigned_epoch(&mut self, now: Now, effects: &mut Vec<Effect>) {
+        self.advance_epoch(LeaderEpoch(self.epoch().0 + 1), None, now, effects);
     }
 }

@@ -17,7 +17,7 @@ pub(crate) struct Unattached {
 
 impl Quorum {
     /// Moves to a higher epoch, clears the vote, persists both, and becomes unattached.
-    pub(crate) fn enter(
+    pub(crate) fn advance_epoch(
         &mut self,
         epoch: LeaderEpoch,
         leader: Option<NodeId>,
@@ -26,14 +26,14 @@ impl Quorum {
     ) {
         assert!(epoch > self.epoch(), "epochs only grow");
         self.state = StateFile { leader_epoch: epoch, leader_id: leader, voted: None };
-        effects.push(self.write_state());
+        effects.push(self.persist_state());
         let wait_ms = self.election_ms();
-        self.detach(wait_ms, now, effects);
+        self.become_unattached(wait_ms, now, effects);
     }
 
     /// Becomes unattached, with an election timeout of `wait_ms`.
-    pub(crate) fn detach(&mut self, wait_ms: i64, now: Now, effects: &mut Vec<Effect>) {
-        self.become_role(
+    pub(crate) fn become_unattached(&mut self, wait_ms: i64, now: Now, effects: &mut Vec<Effect>) {
+        self.transition_to(
             Role::Unattached(Unattached { election_at: now.mono.plus_ms(wait_ms) }),
             now,
             effects,

@@ -21,20 +21,20 @@ impl Snapshot {
             voters: None,
             records: Vec::new(),
         };
-        let (mut begun, mut ended) = (false, false);
+        let (mut has_header, mut has_footer) = (false, false);
         for batch in LogBatches::new(bytes) {
-            if ended {
+            if has_footer {
                 return Err(Error::Snapshot("something follows the footer".to_owned()));
             }
             match batch?.content {
                 Content::Control(records) => {
                     for (_, record) in records {
-                        begun |= matches!(record, ControlRecord::SnapshotHeader(_));
-                        ended |= matches!(record, ControlRecord::SnapshotFooter(_));
-                        snapshot.take(record)?;
+                        has_header |= matches!(record, ControlRecord::SnapshotHeader(_));
+                        has_footer |= matches!(record, ControlRecord::SnapshotFooter(_));
+                        snapshot.apply_control(record)?;
                     }
                 }
-                Content::Data(_) if !begun => {
+                Content::Data(_) if !has_header => {
                     return Err(Error::Snapshot("it does not begin with a header".to_owned()));
                 }
                 Content::Data(records) => {
@@ -42,14 +42,14 @@ impl Snapshot {
                 }
             }
         }
-        if !begun || !ended {
-            let missing = if begun { "footer" } else { "header" };
+        if !has_header || !has_footer {
+            let missing = if has_header { "footer" } else { "header" };
             return Err(Error::Snapshot(format!("it has no {missing}")));
         }
         Ok(snapshot)
     }
 
-    fn take(&mut self, record: ControlRecord) -> Result<(), Error> {
+    fn apply_control(&mut self, record: ControlRecord) -> Result<(), Error> {
         match record {
             ControlRecord::SnapshotHeader(header) => {
                 self.last_contained_log_timestamp = WallTime(header.last_contained_log_timestamp);

@@ -56,7 +56,7 @@ fn records_are_written_as_kafka_storage_writes_them() {
 }
 
 #[test]
-fn a_snapshot_without_its_end_is_no_snapshot() {
+fn a_snapshot_without_a_footer_is_rejected() {
     let check = |bytes: Vec<u8>, expect: &str| {
         let error = Snapshot::read(bytes.into()).expect_err(expect).to_string();
         assert!(error.contains(expect), "{error}");

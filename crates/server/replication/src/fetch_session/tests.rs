@@ -43,7 +43,7 @@ fn order(fetch: &OpenFetch) -> Vec<i32> {
 const AT: MonoTime = MonoTime(0);
 
 #[test]
-fn a_session_tells_only_news() {
+fn an_incremental_response_has_only_changed_partitions() {
     let mut sessions = FetchSessions::new(10);
     let full = sessions.open(request(0, 0, &[0, 1, 2]), AT, || 42).unwrap();
     assert_eq!((full.session_id, full.incremental), (42, false));
@@ -53,8 +53,8 @@ fn a_session_tells_only_news() {
     let next = sessions.open(request(42, 1, &[]), AT, || 0).unwrap();
     assert!(next.incremental);
     assert_eq!(order(&next), [0, 1, 2]);
-    let told = sessions.answer(&next, &[outcome(5, false), outcome(6, false), outcome(5, true)]);
-    assert_eq!(told, [false, true, true]);
+    let included = sessions.answer(&next, &[outcome(5, false), outcome(6, false), outcome(5, true)]);
+    assert_eq!(included, [false, true, true]);
 
     let next = sessions.open(request(42, 2, &[]), AT, || 0).unwrap();
     assert_eq!(order(&next), [0, 1, 2], "2 had data and was last already");
@@ -63,8 +63,8 @@ fn a_session_tells_only_news() {
     assert_eq!(sessions.answer(&next, &[failed, outcome(6, false), outcome(5, false)]), [true, false, false]);
 
     let next = sessions.open(request(42, 3, &[]), AT, || 0).unwrap();
-    let told = sessions.answer(&next, &[outcome(5, false), outcome(6, false), outcome(5, false)]);
-    assert_eq!(told, [true, false, false], "recovery from an error is news");
+    let included = sessions.answer(&next, &[outcome(5, false), outcome(6, false), outcome(5, false)]);
+    assert_eq!(included, [true, false, false], "recovery from an error is news");
 }
 
 #[test]
@@ -118,7 +118,7 @@ fn of_a_replicas_session_only_what_changed_is_read() {
     assert_eq!(
         order(&sessions.open(registered, AT, || 0).unwrap()),
         [0, 1, 2, 3],
-        "all are of another process"
+        "the broker epoch changed"
     );
 }
 

@@ -39,7 +39,7 @@ pub(crate) struct CreateTopics<'a> {
 }
 
 /// The records and result of a topic that passed validation.
-struct Created {
+struct CreatedTopic {
     records: Vec<MetadataRecord>,
     result: CreatableTopicResult,
 }
@@ -60,7 +60,7 @@ impl CreateTopics<'_> {
         let mut response = CreateTopicsResponse::default();
         match self.check_size(&topics).and_then(|()| self.create_all(&topics, &mut response)) {
             Ok(records) => {
-                self.answer_others(request, &duplicates, &mut response);
+                self.add_rejected_topics(request, &duplicates, &mut response);
                 response.throttle_time_ms = self.access.throttle_time_ms();
                 (if request.validate_only { Vec::new() } else { records }, response)
             }
@@ -108,7 +108,11 @@ impl CreateTopics<'_> {
     }
 
     /// `earlier` are the records of the request's topics before this one.
-    fn create(&mut self, topic: &CreatableTopic, earlier: &[MetadataRecord]) -> Result<Created, Refusal> {
+    fn create(
+        &mut self,
+        topic: &CreatableTopic,
+        earlier: &[MetadataRecord],
+    ) -> Result<CreatedTopic, Refusal> {
         self.check_name(&topic.name)?;
         let overrides = self.check_configs(topic)?;
         let mut partitions = self.partitions(topic)?;
@@ -118,7 +122,7 @@ impl CreateTopics<'_> {
             partitions.values_mut().for_each(|partition| partition.leader_epoch = restore.leader_epoch);
         }
         self.access.admit_mutations(partitions.len())?;
-        let id = restore.map_or_else(|| self.draw_topic_id(), |restore| restore.topic_id);
+        let id = restore.map_or_else(|| self.generate_topic_id(), |restore| restore.topic_id);
         let result = self.success(topic, id, &partitions, &overrides);
         let metadata_version = self.image.feature(METADATA_VERSION);
         let mut records = vec![MetadataRecord::Topic(TopicRecord {
@@ -144,7 +148,7 @@ impl CreateTopics<'_> {
                 ..Default::default()
             }));
         }
-        Ok(Created { records, result })
+        Ok(CreatedTopic { records, result })
     }
 
     /// A restore exposes whatever the store holds under the topic's name and id, so it needs ALTER_CONFIGS on the cluster.
@@ -275,7 +279,7 @@ impl CreateTopics<'_> {
         Ok(partitions)
     }
 
-    fn draw_topic_id(&mut self) -> TopicId {
+    fn generate_topic_id(&mut self) -> TopicId {
         loop {
             let id = Uuid::from_random(self.random.bits()).map(TopicId);
             if let Some(id) = id.filter(|id| self.image.topic_by_id(*id).is_none()) {
@@ -321,7 +325,7 @@ impl CreateTopics<'_> {
     }
 
     /// Appends the results of duplicate, reserved and unauthorized topics. Kafka also lists them last.
-    fn answer_others(
+    fn add_rejected_topics(
         &self,
         request: &CreateTopicsRequest,
         duplicates: &BTreeSet<&str>,

@@ -26,7 +26,7 @@ pub(crate) struct DeleteTopics<'a> {
 
 /// The topic names and ids in a request, with duplicates set apart.
 #[derive(Default)]
-struct Named<'a> {
+struct RequestedTopics<'a> {
     names: BTreeSet<&'a str>,
     duplicate_names: BTreeSet<&'a str>,
     ids: BTreeSet<TopicId>,
@@ -43,10 +43,10 @@ impl DeleteTopics<'_> {
         if !self.settings.delete_topic_enable {
             return (Vec::new(), refuse_all(request, self.disabled()));
         }
-        let answers = &mut response.responses;
-        let mut named = sort(request, answers);
-        let mut to_delete = self.find_ids(&named, answers);
-        self.find_names(&mut named, &mut to_delete, answers);
+        let results = &mut response.responses;
+        let mut requested = collect_topics(request, results);
+        let mut to_delete = self.find_ids(&requested, results);
+        self.find_names(&mut requested, &mut to_delete, results);
         if to_delete.len() > RECORDS_PER_REQUEST_MAX {
             return (Vec::new(), refuse_all(request, too_many_records()));
         }
@@ -54,14 +54,14 @@ impl DeleteTopics<'_> {
         for (id, name) in &to_delete {
             let partitions = self.image.topic_by_id(*id).map_or(0, |topic| topic.partitions.len());
             if let Err(refusal) = self.access.admit_mutations(partitions) {
-                answers.push(failure(Some(name), *id, refusal));
+                results.push(failure(Some(name), *id, refusal));
                 continue;
             }
             records.push(MetadataRecord::RemoveTopic(RemoveTopicRecord {
                 topic_id: id.0,
                 ..Default::default()
             }));
-            answers.push(answer(Some(name), *id));
+            results.push(success(Some(name), *id));
         }
         response.throttle_time_ms = self.access.throttle_time_ms();
         (records, response)
@@ -79,20 +79,20 @@ impl DeleteTopics<'_> {
     /// Resolves topic ids. The name is omitted if the caller lacks DESCRIBE on the topic.
     fn find_ids(
         &self,
-        named: &Named<'_>,
-        answers: &mut Vec<DeletableTopicResult>,
+        requested: &RequestedTopics<'_>,
+        results: &mut Vec<DeletableTopicResult>,
     ) -> BTreeMap<TopicId, String> {
         let mut found = BTreeMap::new();
-        for id in &named.ids {
+        for id in &requested.ids {
             let Some(topic) = self.image.topic_by_id(*id) else {
-                answers.push(failure(None, *id, Refusal::of(ErrorCode::UNKNOWN_TOPIC_ID)));
+                results.push(failure(None, *id, Refusal::of(ErrorCode::UNKNOWN_TOPIC_ID)));
                 continue;
             };
             let denied = Refusal::of(ErrorCode::TOPIC_AUTHORIZATION_FAILED);
             if !self.access.may_describe(&topic.name) {
-                answers.push(failure(None, *id, denied));
+                results.push(failure(None, *id, denied));
             } else if !self.access.may_delete(&topic.name) {
-                answers.push(failure(Some(&topic.name), *id, denied));
+                results.push(failure(Some(&topic.name), *id, denied));
             } else {
                 found.insert(*id, topic.name.to_string());
             }
@@ -103,27 +103,27 @@ impl DeleteTopics<'_> {
     /// Resolves topic names. A topic listed by both name and id is not deleted.
     fn find_names(
         &self,
-        named: &mut Named<'_>,
+        requested: &mut RequestedTopics<'_>,
         to_delete: &mut BTreeMap<TopicId, String>,
-        answers: &mut Vec<DeletableTopicResult>,
+        results: &mut Vec<DeletableTopicResult>,
     ) {
-        for name in &named.names {
+        for name in &requested.names {
             let refused = |code: ErrorCode| failure(Some(name), TopicId::ZERO, Refusal::of(code));
             if !self.access.may_describe(name) {
-                answers.push(refused(ErrorCode::TOPIC_AUTHORIZATION_FAILED));
+                results.push(refused(ErrorCode::TOPIC_AUTHORIZATION_FAILED));
                 continue;
             }
             let Some(topic) = self.image.topic_by_name(name) else {
-                answers.push(refused(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION));
+                results.push(refused(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION));
                 continue;
             };
             if !self.access.may_delete(name) {
-                answers.push(refused(ErrorCode::TOPIC_AUTHORIZATION_FAILED));
-            } else if named.duplicate_ids.contains(&topic.id) || to_delete.contains_key(&topic.id) {
-                named.duplicate_ids.insert(topic.id);
+                results.push(refused(ErrorCode::TOPIC_AUTHORIZATION_FAILED));
+            } else if requested.duplicate_ids.contains(&topic.id) || to_delete.contains_key(&topic.id) {
+                requested.duplicate_ids.insert(topic.id);
                 to_delete.remove(&topic.id);
                 let message = "The provided topic name maps to an ID that was already supplied.";
-                answers.push(failure(
+                results.push(failure(
                     Some(name),
                     topic.id,
                     Refusal::new(ErrorCode::INVALID_REQUEST, message),
@@ -139,38 +139,41 @@ impl DeleteTopics<'_> {
 fn refuse_all(request: &DeleteTopicsRequest, refusal: Refusal) -> DeleteTopicsResponse {
     let by_name = request.topic_names.iter().map(|name| (Some(name.as_str()), TopicId::ZERO));
     let by_state = request.topics.iter().map(|topic| (topic.name.as_deref(), TopicId(topic.topic_id)));
-    let answers = by_name.chain(by_state).map(|(name, id)| failure(name, id, refusal.clone()));
-    DeleteTopicsResponse { responses: answers.collect(), ..Default::default() }
+    let results = by_name.chain(by_state).map(|(name, id)| failure(name, id, refusal.clone()));
+    DeleteTopicsResponse { responses: results.collect(), ..Default::default() }
 }
 
 /// Collects the names and ids. Rejects duplicates, and entries with neither or both.
-fn sort<'a>(request: &'a DeleteTopicsRequest, answers: &mut Vec<DeletableTopicResult>) -> Named<'a> {
-    let mut named = Named::default();
+fn collect_topics<'a>(
+    request: &'a DeleteTopicsRequest,
+    results: &mut Vec<DeletableTopicResult>,
+) -> RequestedTopics<'a> {
+    let mut requested = RequestedTopics::default();
     let invalid = |message: &str| Refusal::new(ErrorCode::INVALID_REQUEST, message);
-    request.topic_names.iter().for_each(|name| named.add_name(name));
+    request.topic_names.iter().for_each(|name| requested.add_name(name));
     for topic in &request.topics {
         let id = TopicId(topic.topic_id);
         match topic.name.as_deref() {
             None if id == TopicId::ZERO => {
-                answers.push(failure(None, id, invalid("Neither topic name nor id were specified.")));
+                results.push(failure(None, id, invalid("Neither topic name nor id were specified.")));
             }
-            None => named.add_id(id),
-            Some(name) if id == TopicId::ZERO => named.add_name(name),
+            None => requested.add_id(id),
+            Some(name) if id == TopicId::ZERO => requested.add_name(name),
             name => {
-                answers.push(failure(name, id, invalid("You may not specify both topic name and topic id.")))
+                results.push(failure(name, id, invalid("You may not specify both topic name and topic id.")))
             }
         }
     }
-    for name in &named.duplicate_names {
-        answers.push(failure(Some(name), TopicId::ZERO, invalid("Duplicate topic name.")));
+    for name in &requested.duplicate_names {
+        results.push(failure(Some(name), TopicId::ZERO, invalid("Duplicate topic name.")));
     }
-    for id in &named.duplicate_ids {
-        answers.push(failure(None, *id, invalid("Duplicate topic id.")));
+    for id in &requested.duplicate_ids {
+        results.push(failure(None, *id, invalid("Duplicate topic id.")));
     }
-    named
+    requested
 }
 
-impl<'a> Named<'a> {
+impl<'a> RequestedTopics<'a> {
     fn add_name(&mut self, name: &'a str) {
         if self.duplicate_names.contains(name) || !self.names.insert(name) {
             self.duplicate_names.insert(name);
@@ -186,7 +189,7 @@ impl<'a> Named<'a> {
     }
 }
 
-fn answer(name: Option<&str>, id: TopicId) -> DeletableTopicResult {
+fn success(name: Option<&str>, id: TopicId) -> DeletableTopicResult {
     DeletableTopicResult {
         name: name.map(str::to_owned),
         topic_id: id.0,
@@ -196,5 +199,5 @@ fn answer(name: Option<&str>, id: TopicId) -> DeletableTopicResult {
 }
 
 fn failure(name: Option<&str>, id: TopicId, refusal: Refusal) -> DeletableTopicResult {
-    DeletableTopicResult { error_code: refusal.code, error_message: refusal.message, ..answer(name, id) }
+    DeletableTopicResult { error_code: refusal.code, error_message: refusal.message, ..success(name, id) }
 }

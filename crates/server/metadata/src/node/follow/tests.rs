@@ -57,7 +57,7 @@ impl Follower {
     }
 
     /// Fails the request in flight.
-    fn hear_nothing(&mut self, now: Now) {
+    fn fail_request(&mut self, now: Now) {
         self.waiting = None;
         self.node.on_answer(self.asked, Err(Silence::Unknown), now).expect("it asks again");
     }
@@ -112,11 +112,11 @@ impl Follower {
 
     fn publish(&mut self, now: Now) {
         let mut effects = Vec::new();
-        self.node.run(now, &mut effects).expect("the disk is well");
+        self.node.run(now, &mut effects).expect("no disk fault");
         for effect in effects {
             match effect {
                 NodeEffect::Publish { delta, .. } => self.deltas.push(delta),
-                NodeEffect::Sync(job) => self.node.synced(job.run(), now).expect("the disk is well"),
+                NodeEffect::Sync(job) => self.node.synced(job.run(), now).expect("no disk fault"),
                 NodeEffect::Reply { .. } => panic!("it was asked nothing"),
             }
         }
@@ -162,7 +162,7 @@ fn a_broker_has_the_image_of_its_controller() {
 }
 
 #[test]
-fn nothing_is_published_that_the_controller_could_still_lose() {
+fn uncommitted_records_are_never_published() {
     let mut leader = Harness::serving();
     let mut follower = Follower::new(leader.now);
     leader.sync = false;
@@ -176,7 +176,7 @@ fn nothing_is_published_that_the_controller_could_still_lose() {
     assert!(
         leader.node().log.reader().end_offset_for_epoch(LeaderEpoch(1)) < Some((LeaderEpoch(1), fetched))
     );
-    follower.hear_nothing(leader.now);
+    follower.fail_request(leader.now);
     leader.submit(create("kept", 1));
     follower.catch_up(&mut leader);
     assert_eq!(follower.names(), ["kept"]);
@@ -184,7 +184,7 @@ fn nothing_is_published_that_the_controller_could_still_lose() {
 }
 
 #[test]
-fn no_topic_seems_deleted_while_the_log_is_cut_or_voters_change() {
+fn no_topic_seems_deleted_during_truncation_or_voter_changes() {
     for moves in [false, true] {
         let mut leader = Harness::serving();
         let mut follower = Follower::new(leader.now);
@@ -197,11 +197,11 @@ fn no_topic_seems_deleted_while_the_log_is_cut_or_voters_change() {
             let endpoint = quorum::Endpoint { name: "OTHER".to_owned(), ..endpoints().remove(0) };
             leader.settings.endpoints.push(endpoint);
             restart(&mut leader, Crash::KeepAll);
-            follower.hear_nothing(leader.now);
+            follower.fail_request(leader.now);
             follower.catch_up(&mut leader);
         } else {
             let end = follower.node.log.ends().log_end;
-            follower.node.cut(LeaderEpoch(1), end, leader.now).expect("the disk is well");
+            follower.node.truncate(LeaderEpoch(1), end, leader.now).expect("no disk fault");
             follower.publish(leader.now);
         }
         assert!(follower.deltas.iter().all(|delta| delta.topics_deleted.is_empty()), "{:?}", follower.deltas);
@@ -210,7 +210,7 @@ fn no_topic_seems_deleted_while_the_log_is_cut_or_voters_change() {
 }
 
 #[test]
-fn a_broker_that_comes_back_begins_with_all_that_is_committed() {
+fn the_first_image_after_a_restart_has_all_committed_records() {
     let mut leader = Harness::serving();
     let mut follower = Follower::new(leader.now);
     leader.submit(create("a", 1));
@@ -225,7 +225,7 @@ fn a_broker_that_comes_back_begins_with_all_that_is_committed() {
     follower.catch_up(&mut leader);
     assert!(follower.deltas.is_empty(), "an image without a would make strays of its logs");
     restart(&mut leader, Crash::KeepAll);
-    follower.hear_nothing(leader.now);
+    follower.fail_request(leader.now);
     follower.catch_up(&mut leader);
     assert_eq!(follower.deltas.len(), 1);
     assert_eq!(follower.names(), ["a", "b"]);
@@ -245,7 +245,7 @@ fn a_broker_that_comes_late_begins_with_a_snapshot() {
     leader.heartbeat(1);
     leader.submit(create("gone", 1));
     early.catch_up(&mut leader);
-    early.hear_nothing(leader.now);
+    early.fail_request(leader.now);
     for round in 0..20 {
         leader.submit(create(&format!("t{round}"), 2));
     }
@@ -272,7 +272,7 @@ fn a_broker_that_comes_late_begins_with_a_snapshot() {
     late.catch_up(&mut leader);
     assert_eq!(late.deltas.len(), 1);
     restart(&mut leader, Crash::KeepAll);
-    late.hear_nothing(leader.now);
+    late.fail_request(leader.now);
     late.catch_up(&mut leader);
     assert_same(&late, &mut leader);
     let after = leader.image().topic_by_name("after").expect("it is committed").id;

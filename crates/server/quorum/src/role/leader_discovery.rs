@@ -11,9 +11,9 @@ impl Quorum {
     /// Returns the destination of the next fetch. That is the leader while its fetches succeed. After
     /// failures, every second fetch goes round-robin to the bootstrap servers and other voters, as does every
     /// fetch without a leader.
-    pub(crate) fn whom_to_ask(&mut self) -> Option<Endpoint> {
+    pub(crate) fn fetch_destination(&mut self) -> Option<Endpoint> {
         if let Role::Follower(Follower { endpoint, .. }) = &self.role
-            && self.questions.failures().is_multiple_of(2)
+            && self.fetch_state.failures().is_multiple_of(2)
         {
             return Some(endpoint.clone());
         }
@@ -23,7 +23,7 @@ impl Quorum {
             !self.local.endpoints.iter().any(|own| (&own.host, own.port) == (&server.host, server.port))
         };
         let servers: Vec<_> = self.servers.iter().filter(is_other).chain(others).collect();
-        let place = self.questions.next_server(servers.len())?;
-        Some(servers[place].clone())
+        let index = self.fetch_state.next_server(servers.len())?;
+        Some(servers[index].clone())
     }
 }

@@ -4,9 +4,9 @@
 use base::error_code::ErrorCode;
 use base::ids::{DirectoryId, LeaderEpoch, NodeId, Offset};
 use protocol::messages::begin_quorum_epoch_request::{self as begin, BeginQuorumEpochRequest};
-use protocol::messages::begin_quorum_epoch_response as begun;
+use protocol::messages::begin_quorum_epoch_response as begin_response;
 use protocol::messages::end_quorum_epoch_request::{self as end, EndQuorumEpochRequest};
-use protocol::messages::end_quorum_epoch_response as ended;
+use protocol::messages::end_quorum_epoch_response as end_response;
 use protocol::messages::vote_request::{self, VoteRequest};
 use protocol::messages::vote_response;
 
@@ -40,20 +40,20 @@ pub(crate) fn vote_request(ballot: Ballot, asker: &Asker) -> VoteRequest {
 
 pub(crate) fn begin_request(
     epoch: LeaderEpoch,
-    meant: Option<ReplicaKey>,
+    recipient: Option<ReplicaKey>,
     endpoint: Option<Endpoint>,
     asker: &Asker,
 ) -> BeginQuorumEpochRequest {
     let partition = begin::PartitionData {
         partition_index: 0,
-        voter_directory_id: meant.map_or(DirectoryId::default(), |voter| voter.directory).0,
+        voter_directory_id: recipient.map_or(DirectoryId::default(), |voter| voter.directory).0,
         leader_id: asker.key.id.0,
         leader_epoch: epoch.0,
     };
     let endpoints = endpoint.map(|Endpoint { name, host, port }| begin::LeaderEndpoint { name, host, port });
     BeginQuorumEpochRequest {
         cluster_id: Some(asker.cluster_id.clone()),
-        voter_id: meant.map_or(NodeId::NONE, |voter| voter.id).0,
+        voter_id: recipient.map_or(NodeId::NONE, |voter| voter.id).0,
         topics: vec![begin::TopicData { topic_name: TOPIC.to_owned(), partitions: vec![partition] }],
         leader_endpoints: endpoints.into_iter().collect(),
     }
@@ -86,7 +86,7 @@ pub(crate) fn end_request(
 
 impl Asked {
     /// Returns an inbound request without fetch limits.
-    fn about(question: Question, id: i32, directory: base::uuid::Uuid) -> Self {
+    fn without_limits(question: Question, id: i32, directory: base::uuid::Uuid) -> Self {
         let key = ReplicaKey::new(NodeId(id), DirectoryId(directory));
         Self { question, key, max_wait_ms: 0, max_bytes: 0 }
     }
@@ -102,13 +102,13 @@ impl Asked {
         let [partition] = &topic.partitions[..] else { return Err(ErrorCode::INVALID_REQUEST) };
         let (epoch, last_epoch) = (partition.replica_epoch, partition.last_offset_epoch);
         // A candidate has incremented its epoch past that of its last record; a pre-vote sender has not.
-        let is_possible = if partition.pre_vote { last_epoch <= epoch } else { last_epoch < epoch };
+        let has_valid_epochs = if partition.pre_vote { last_epoch <= epoch } else { last_epoch < epoch };
         let is_valid = topic.topic_name == TOPIC
             && partition.partition_index == 0
             && partition.replica_id >= 0
             && last_epoch >= 0
             && partition.last_offset >= 0
-            && is_possible;
+            && has_valid_epochs;
         if !is_valid {
             return Err(ErrorCode::INVALID_REQUEST);
         }
@@ -119,7 +119,7 @@ impl Asked {
             last_epoch: LeaderEpoch(last_epoch),
             is_pre_vote: partition.pre_vote,
         };
-        Ok(Self::about(Question::Vote(ballot), partition.replica_id, partition.replica_directory_id))
+        Ok(Self::without_limits(Question::Vote(ballot), partition.replica_id, partition.replica_directory_id))
     }
 
     /// Validates and converts a BeginQuorumEpoch request.
@@ -130,8 +130,8 @@ impl Asked {
         check_cluster(request.cluster_id.as_deref(), cluster_id)?;
         let [topic] = &request.topics[..] else { return Err(ErrorCode::INVALID_REQUEST) };
         let [partition] = &topic.partitions[..] else { return Err(ErrorCode::INVALID_REQUEST) };
-        let is_this = topic.topic_name == TOPIC && partition.partition_index == 0;
-        if !is_this || partition.leader_id < 0 || partition.leader_epoch < 0 {
+        let is_metadata_partition = topic.topic_name == TOPIC && partition.partition_index == 0;
+        if !is_metadata_partition || partition.leader_id < 0 || partition.leader_epoch < 0 {
             return Err(ErrorCode::INVALID_REQUEST);
         }
         let endpoint = request.leader_endpoints.first();
@@ -144,7 +144,7 @@ impl Asked {
                 port: one.port,
             }),
         };
-        Ok(Self::about(question, partition.leader_id, DirectoryId::default().0))
+        Ok(Self::without_limits(question, partition.leader_id, DirectoryId::default().0))
     }
 
     /// Validates and converts an EndQuorumEpoch request.
@@ -155,12 +155,12 @@ impl Asked {
         check_cluster(request.cluster_id.as_deref(), cluster_id)?;
         let [topic] = &request.topics[..] else { return Err(ErrorCode::INVALID_REQUEST) };
         let [partition] = &topic.partitions[..] else { return Err(ErrorCode::INVALID_REQUEST) };
-        let is_this = topic.topic_name == TOPIC && partition.partition_index == 0;
-        if !is_this || partition.leader_id < 0 || partition.leader_epoch < 0 {
+        let is_metadata_partition = topic.topic_name == TOPIC && partition.partition_index == 0;
+        if !is_metadata_partition || partition.leader_id < 0 || partition.leader_epoch < 0 {
             return Err(ErrorCode::INVALID_REQUEST);
         }
-        let named = partition.preferred_candidates.iter();
-        let mut successors: Vec<_> = named
+        let candidates = partition.preferred_candidates.iter();
+        let mut successors: Vec<_> = candidates
             .map(|one| ReplicaKey::new(NodeId(one.candidate_id), DirectoryId(one.candidate_directory_id)))
             .collect();
         if successors.is_empty() {
@@ -177,12 +177,12 @@ impl Asked {
                 port: one.port,
             }),
         };
-        Ok(Self::about(question, partition.leader_id, DirectoryId::default().0))
+        Ok(Self::without_limits(question, partition.leader_id, DirectoryId::default().0))
     }
 }
 
 /// Defines the conversions of an election response. The three differ only in Vote's `vote_granted`.
-macro_rules! answers {
+macro_rules! response_conversions {
     ($module:ident :: $response:ident, $from:ident, $to:ident, $read:expr $(, $field:ident = $write:expr)?) => {
         impl Answer {
             pub(crate) fn $from(response: $module::$response) -> Result<Self, String> {
@@ -226,12 +226,12 @@ macro_rules! answers {
     };
 }
 
-answers!(
+response_conversions!(
     vote_response::VoteResponse,
     from_vote,
     to_vote,
     |partition: &vote_response::PartitionData| Payload::Vote(partition.vote_granted),
     vote_granted = |content: &Payload| *content == Payload::Vote(true)
 );
-answers!(begun::BeginQuorumEpochResponse, from_begin, to_begin, |_| Payload::Nothing);
-answers!(ended::EndQuorumEpochResponse, from_end, to_end, |_| Payload::Nothing);
+response_conversions!(begin_response::BeginQuorumEpochResponse, from_begin, to_begin, |_| Payload::Nothing);
+response_conversions!(end_response::EndQuorumEpochResponse, from_end, to_end, |_| Payload::Nothing);

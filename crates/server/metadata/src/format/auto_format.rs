@@ -15,7 +15,7 @@ use storage::disk::Disk;
 use storage::log_dir::{LOCK_FILE, LogDir};
 use storage::meta_properties::{self, MetaProperties};
 
-use super::{Levels, Target, draw_directory_id, draw_id, effective_levels, write_files};
+use super::{Levels, Target, draw_id, effective_levels, generate_directory_id, write_files};
 use crate::bootstrap;
 use crate::controller::Random;
 use crate::error::Error;
@@ -83,7 +83,7 @@ fn format_one(
     now: WallTime,
     random: &mut dyn Random,
 ) -> Result<(), Error> {
-    let directory_id = draw_directory_id(random);
+    let directory_id = generate_directory_id(random);
     let voters = (dir.path() == format.metadata_dir).then(|| voter(format, directory_id));
     let path = dir.path().to_owned();
     let target = Target { path: &path, directory_id, voters, kind: "" };
@@ -114,7 +114,7 @@ fn is_empty(dir: &LogDir) -> Result<bool, Error> {
     for entry in list(&**disk, dir.path())? {
         let known = match entry.name.as_str() {
             LOCK_FILE | "lost+found" | bootstrap::NAME => true,
-            name if name == metadata_dir => is_unborn(&**disk, &dir.path().join(name))?,
+            name if name == metadata_dir => is_unused(&**disk, &dir.path().join(name))?,
             name => name.strip_suffix(".tmp") == Some(meta_properties::FILE_NAME),
         };
         if !known {
@@ -126,7 +126,7 @@ fn is_empty(dir: &LogDir) -> Result<bool, Error> {
 
 /// Returns whether the metadata log's directory holds at most the bootstrap snapshot, so no node has run in
 /// it.
-fn is_unborn(disk: &dyn Disk, dir: &Path) -> Result<bool, Error> {
+fn is_unused(disk: &dyn Disk, dir: &Path) -> Result<bool, Error> {
     let voters = quorum::SnapshotId::BOOTSTRAP.file_name();
     Ok(list(disk, dir)?.iter().all(|entry| entry.name == voters))
 }

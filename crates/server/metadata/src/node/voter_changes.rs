@@ -17,24 +17,24 @@ use crate::error::Error;
 use crate::image::KRAFT_VERSION;
 
 /// Builds the response to a voter change from its outcome.
-pub(super) type Told = fn(Result<(), Refusal>) -> ControllerReply;
+pub(super) type ResponseBuilder = fn(Result<(), Refusal>) -> ControllerReply;
 
-fn added(outcome: Result<(), Refusal>) -> ControllerReply {
+fn add_voter_response(outcome: Result<(), Refusal>) -> ControllerReply {
     let (error_code, error_message) = told(outcome);
     ControllerReply::AddVoter(AddRaftVoterResponse { error_code, error_message, ..Default::default() })
 }
 
-fn removed(outcome: Result<(), Refusal>) -> ControllerReply {
+fn remove_voter_response(outcome: Result<(), Refusal>) -> ControllerReply {
     let (error_code, error_message) = told(outcome);
     ControllerReply::RemoveVoter(RemoveRaftVoterResponse { error_code, error_message, ..Default::default() })
 }
 
-fn updated(outcome: Result<(), Refusal>) -> ControllerReply {
+fn update_voter_response(outcome: Result<(), Refusal>) -> ControllerReply {
     let (error_code, _) = told(outcome);
     ControllerReply::UpdateVoter(UpdateRaftVoterResponse { error_code, ..Default::default() })
 }
 
-fn upgraded(outcome: Result<(), Refusal>) -> ControllerReply {
+fn upgrade_response(outcome: Result<(), Refusal>) -> ControllerReply {
     let (error_code, error_message) = told(outcome);
     ControllerReply::UpdateFeatures(UpdateFeaturesResponse {
         error_code,
@@ -45,7 +45,7 @@ fn upgraded(outcome: Result<(), Refusal>) -> ControllerReply {
 
 impl MetadataReplica {
     /// Handles a request that is for Raft. Returns any other request, for the controller.
-    pub(super) fn ask_quorum(
+    pub(super) fn route_to_raft(
         &mut self,
         id: u64,
         request: ControllerRequest,
@@ -53,11 +53,11 @@ impl MetadataReplica {
     ) -> Result<Option<ControllerRequest>, Error> {
         // On a non-leader, the shard fails every request with NOT_CONTROLLER.
         if !self.quorum.is_leader() {
-            self.upgrading.remove(&id);
+            self.pending_upgrades.remove(&id);
             return Ok(Some(request));
         }
         let cluster_id = &self.settings.cluster_id;
-        let (change, told): (_, Told) = match &request.verb {
+        let (change, respond): (_, ResponseBuilder) = match &request.verb {
             ControllerVerb::DescribeQuorum(body) => {
                 let described =
                     quorum::describe::in_version(self.quorum.describe(body, now), request.api_version);
@@ -65,11 +65,15 @@ impl MetadataReplica {
                 self.effects.push(NodeEffect::Reply { id, response: Ok(response) });
                 return Ok(None);
             }
-            ControllerVerb::AddVoter(body) => (Change::from_add(body, cluster_id), added),
-            ControllerVerb::RemoveVoter(body) => (Change::from_remove(body, cluster_id), removed),
-            ControllerVerb::UpdateVoter(body) => (Change::from_update(body, cluster_id), updated),
+            ControllerVerb::AddVoter(body) => (Change::from_add(body, cluster_id), add_voter_response),
+            ControllerVerb::RemoveVoter(body) => {
+                (Change::from_remove(body, cluster_id), remove_voter_response)
+            }
+            ControllerVerb::UpdateVoter(body) => {
+                (Change::from_update(body, cluster_id), update_voter_response)
+            }
             ControllerVerb::UpdateFeatures(body)
-                if self.upgrading.remove(&id).is_none() && self.is_upgrade(body) =>
+                if self.pending_upgrades.remove(&id).is_none() && self.is_upgrade(body) =>
             {
                 // All levels change or none, so the controller checks the request before the quorum acts on it.
                 let (_, checked) =
@@ -77,19 +81,19 @@ impl MetadataReplica {
                 if checked.error_code != ErrorCode::NONE {
                     return Ok(Some(request));
                 }
-                self.upgrading.insert(id, request.clone());
-                (Ok(Change::Upgrade { only_check: body.validate_only }), upgraded)
+                self.pending_upgrades.insert(id, request.clone());
+                (Ok(Change::Upgrade { only_check: body.validate_only }), upgrade_response)
             }
             _ => return Ok(Some(request)),
         };
         match change {
             Ok(change) => {
-                self.changing.insert(id, told);
+                self.pending_voter_changes.insert(id, respond);
                 let mut effects = Vec::new();
                 self.quorum.change_voters(id, change, now, &mut effects);
                 self.apply(effects, now)?;
             }
-            Err(refusal) => self.effects.push(NodeEffect::Reply { id, response: Ok(told(Err(refusal))) }),
+            Err(refusal) => self.effects.push(NodeEffect::Reply { id, response: Ok(respond(Err(refusal))) }),
         }
         Ok(None)
     }
@@ -103,17 +107,18 @@ impl MetadataReplica {
     }
 
     /// Handles the outcome of a voter change.
-    pub(super) fn changed(&mut self, id: u64, outcome: Result<(), Refusal>) {
-        let told = self.changing.remove(&id).expect("each change was asked for");
+    pub(super) fn on_voter_change(&mut self, id: u64, outcome: Result<(), Refusal>) {
+        let respond =
+            self.pending_voter_changes.remove(&id).expect("each voter change has a pending request");
         if outcome.is_ok()
-            && let Some(request) = self.upgrading.get(&id)
+            && let Some(request) = self.pending_upgrades.get(&id)
         {
             return self.submitted.push((id, request.clone()));
         }
-        self.upgrading.remove(&id);
+        self.pending_upgrades.remove(&id);
         let response = match outcome {
             Err(Refusal { code: ErrorCode::NOT_LEADER_OR_FOLLOWER, .. }) => Err(ErrorCode::NOT_CONTROLLER),
-            outcome => Ok(told(outcome)),
+            outcome => Ok(respond(outcome)),
         };
         self.effects.push(NodeEffect::Reply { id, response });
     }

@@ -39,12 +39,12 @@ impl CreatePartitions<'_> {
         let mut results: Vec<_> = duplicates.iter().map(|name| result(name, Err(invalid.clone()))).collect();
         let mut records = Vec::new();
         for topic in request.topics.iter().filter(|topic| !duplicates.contains(topic.name.as_str())) {
-            let grown = if self.access.may_alter(&topic.name) {
-                self.grow(topic, &mut records)
+            let outcome = if self.access.may_alter(&topic.name) {
+                self.add_partitions(topic, &mut records)
             } else {
                 Err(Refusal { code: ErrorCode::TOPIC_AUTHORIZATION_FAILED, message: None })
             };
-            results.push(result(&topic.name, grown));
+            results.push(result(&topic.name, outcome));
             if records.len() > RECORDS_PER_REQUEST_MAX {
                 let all = request.topics.iter().map(|topic| result(&topic.name, Err(too_many_records())));
                 return (
@@ -57,7 +57,7 @@ impl CreatePartitions<'_> {
         (if request.validate_only { Vec::new() } else { records }, response)
     }
 
-    fn grow(
+    fn add_partitions(
         &mut self,
         request: &CreatePartitionsTopic,
         records: &mut Vec<MetadataRecord>,
@@ -148,8 +148,8 @@ fn additional(topic: &Topic, request: &CreatePartitionsTopic) -> Result<usize, R
     }
 }
 
-fn result(name: &str, grown: Result<(), Refusal>) -> CreatePartitionsTopicResult {
-    let (error_code, error_message) = match grown {
+fn result(name: &str, outcome: Result<(), Refusal>) -> CreatePartitionsTopicResult {
+    let (error_code, error_message) = match outcome {
         Ok(()) => (ErrorCode::NONE, None),
         Err(refusal) => (refusal.code, refusal.message),
     };

@@ -25,24 +25,24 @@ use wire::reader::Reader;
 const RETRY_MS: i64 = 50;
 
 /// A request being forwarded to the active controller.
-pub(crate) struct Carried {
+pub(crate) struct ForwardedRequest {
     request: ControllerRequest,
     on_reply: OnReply,
     /// The deadline.
-    pub(crate) until: MonoTime,
+    pub(crate) deadline: MonoTime,
     /// The earliest time of the next attempt.
     pub(crate) not_before: MonoTime,
 }
 
-impl Carried {
+impl ForwardedRequest {
     /// Returns a request that is ready to send.
-    pub(crate) fn new(request: ControllerRequest, on_reply: OnReply, until: MonoTime, now: Now) -> Self {
-        Self { request, on_reply, until, not_before: now.mono }
+    pub(crate) fn new(request: ControllerRequest, on_reply: OnReply, deadline: MonoTime, now: Now) -> Self {
+        Self { request, on_reply, deadline, not_before: now.mono }
     }
 
     /// Returns the request, its reply callback and its deadline.
     pub(crate) fn into_parts(self) -> (ControllerRequest, OnReply, MonoTime) {
-        (self.request, self.on_reply, self.until)
+        (self.request, self.on_reply, self.deadline)
     }
 
     /// Returns the message to send: an Envelope for a client's request, otherwise the request itself.
@@ -70,7 +70,7 @@ impl Carried {
 
     /// Returns the result of an attempt, or `None` to retry: the peer was unreachable or not the active
     /// controller, and the deadline has not passed.
-    pub(crate) fn answered(&mut self, answer: Result<Response, PeerError>, now: Now) -> Option<Answer> {
+    pub(crate) fn on_response(&mut self, answer: Result<Response, PeerError>, now: Now) -> Option<Answer> {
         let answer = match answer {
             Ok(response) => self.read(response),
             Err(error @ PeerError::Unsupported(_)) => {
@@ -82,7 +82,7 @@ impl Carried {
                 Err(ErrorCode::NOT_CONTROLLER)
             }
         };
-        if answer == Err(ErrorCode::NOT_CONTROLLER) && now.mono < self.until {
+        if answer == Err(ErrorCode::NOT_CONTROLLER) && now.mono < self.deadline {
             self.not_before = now.mono.plus_ms(RETRY_MS);
             return None;
         }
@@ -90,7 +90,7 @@ impl Carried {
     }
 
     /// Fails the request because its deadline passed without reaching an active controller.
-    pub(crate) fn give_up(self) {
+    pub(crate) fn fail_on_timeout(self) {
         // A client gets a timeout. Internal callers retry on NOT_CONTROLLER.
         let code = match self.request.client {
             Some(_) => ErrorCode::REQUEST_TIMED_OUT,

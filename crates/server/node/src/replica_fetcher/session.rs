@@ -21,30 +21,30 @@ pub(super) struct Session {
     id: i32,
     epoch: i32,
     known: BTreeSet<TopicIdPartition>,
-    to_name: BTreeSet<TopicIdPartition>,
+    to_list: BTreeSet<TopicIdPartition>,
     to_forget: BTreeSet<TopicIdPartition>,
 }
 
 /// The session fields of the next Fetch request.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Next {
+pub(super) struct SessionUpdate {
     pub(super) id: i32,
     pub(super) epoch: i32,
-    pub(super) named: Vec<TopicIdPartition>,
+    pub(super) listed: Vec<TopicIdPartition>,
     pub(super) forgotten: Vec<TopicIdPartition>,
     /// Whether partitions remain to be added again once the leader has forgotten them.
-    pub(super) is_half: bool,
+    pub(super) has_more_to_list: bool,
 }
 
 impl Session {
     /// Marks a partition for the next request, because it is new or its fetch position has changed.
-    pub(super) fn name(&mut self, replica: TopicIdPartition) {
-        self.to_name.insert(replica);
+    pub(super) fn mark(&mut self, replica: TopicIdPartition) {
+        self.to_list.insert(replica);
     }
 
     /// Removes a partition from the session.
     pub(super) fn forget(&mut self, replica: TopicIdPartition) {
-        self.to_name.remove(&replica);
+        self.to_list.remove(&replica);
         if self.known.remove(&replica) {
             self.to_forget.insert(replica);
         }
@@ -52,27 +52,27 @@ impl Session {
 
     /// Returns whether there is nothing to fetch.
     pub(super) fn is_empty(&self) -> bool {
-        self.known.is_empty() && self.to_name.is_empty()
+        self.known.is_empty() && self.to_list.is_empty()
     }
 
     /// Returns the session fields of the next request, and treats them as sent.
-    pub(super) fn next(&mut self) -> Next {
+    pub(super) fn next(&mut self) -> SessionUpdate {
         let mut forgotten = std::mem::take(&mut self.to_forget);
         let is_full = self.epoch == 0;
         if is_full {
             forgotten.clear();
         }
-        let named: Vec<TopicIdPartition> = self.to_name.difference(&forgotten).copied().collect();
-        self.to_name.retain(|replica| forgotten.contains(replica));
-        self.known.extend(named.iter().copied());
-        let named = if is_full { self.known.iter().copied().collect() } else { named };
-        let (forgotten, is_half) = (forgotten.into_iter().collect(), !self.to_name.is_empty());
-        Next { id: self.id, epoch: self.epoch, named, forgotten, is_half }
+        let listed: Vec<TopicIdPartition> = self.to_list.difference(&forgotten).copied().collect();
+        self.to_list.retain(|replica| forgotten.contains(replica));
+        self.known.extend(listed.iter().copied());
+        let listed = if is_full { self.known.iter().copied().collect() } else { listed };
+        let (forgotten, has_more_to_list) = (forgotten.into_iter().collect(), !self.to_list.is_empty());
+        SessionUpdate { id: self.id, epoch: self.epoch, listed, forgotten, has_more_to_list }
     }
 
     /// Advances the epoch after a successful response with session `id`, which is 0 if the leader keeps no
     /// session.
-    pub(super) fn answered(&mut self, id: i32) {
+    pub(super) fn on_response(&mut self, id: i32) {
         self.epoch = match id {
             0 => 0,
             _ if id == self.id && self.epoch != i32::MAX => self.epoch + 1,
@@ -82,7 +82,7 @@ impl Session {
     }
 
     /// Makes the next request a full fetch, after an error or a lost response.
-    pub(super) fn lost(&mut self) {
+    pub(super) fn reset(&mut self) {
         self.epoch = 0;
     }
 }
@@ -102,33 +102,33 @@ mod tests {
         let next = session.next();
         let indexes =
             |replicas: Vec<TopicIdPartition>| replicas.into_iter().map(|(_, index)| index.0).collect();
-        (next.id, next.epoch, indexes(next.named), indexes(next.forgotten))
+        (next.id, next.epoch, indexes(next.listed), indexes(next.forgotten))
     }
 
     #[test]
-    fn only_what_changed_is_named() {
+    fn only_changed_partitions_are_listed() {
         let mut session = Session::default();
         assert!(session.is_empty());
-        (0..3).for_each(|index| session.name(replica(index)));
+        (0..3).for_each(|index| session.mark(replica(index)));
         assert_eq!(next(&mut session), (0, 0, vec![0, 1, 2], vec![]));
-        session.answered(7);
+        session.on_response(7);
         assert_eq!(next(&mut session), (7, 1, vec![], vec![]));
-        session.answered(7);
-        session.name(replica(1));
+        session.on_response(7);
+        session.mark(replica(1));
         session.forget(replica(2));
         assert_eq!(next(&mut session), (7, 2, vec![1], vec![2]));
-        session.lost();
+        session.reset();
         session.forget(replica(0));
         assert_eq!(next(&mut session), (7, 0, vec![1], vec![]), "all that is left, in a new session");
-        session.answered(8);
+        session.on_response(8);
         assert_eq!(next(&mut session), (8, 1, vec![], vec![]));
-        session.answered(8);
+        session.on_response(8);
         // Forget and add again, so that the leader resends what the follower discarded.
         session.forget(replica(1));
-        session.name(replica(1));
-        session.name(replica(3));
+        session.mark(replica(1));
+        session.mark(replica(3));
         assert_eq!(next(&mut session), (8, 2, vec![3], vec![1]));
-        session.answered(8);
+        session.on_response(8);
         assert_eq!(next(&mut session), (8, 3, vec![1], vec![]));
         session.forget(replica(1));
         session.forget(replica(3));
@@ -136,12 +136,12 @@ mod tests {
     }
 
     #[test]
-    fn without_a_session_all_are_named_each_time() {
+    fn without_a_session_every_request_is_full() {
         let mut session = Session::default();
-        session.name(replica(1));
+        session.mark(replica(1));
         for _ in 0..2 {
             assert_eq!(next(&mut session), (0, 0, vec![1], vec![]));
-            session.answered(0);
+            session.on_response(0);
         }
     }
 }

@@ -14,38 +14,38 @@ use base::time::{MonoTime, Now};
 use broker::controller::{Answer, OnReply, Submission, describe_high_watermark};
 
 /// The maximum delay of a response.
-const LONGEST_MS: i64 = 2000;
+const DELAY_MS_MAX: i64 = 2000;
 
 /// The delayed responses, oldest first.
 #[derive(Default)]
-pub(crate) struct Withheld(Vec<Waiting>);
+pub(crate) struct DelayedResponses(Vec<DelayedResponse>);
 
-struct Waiting {
+struct DelayedResponse {
     answer: Answer,
     on_reply: OnReply,
     /// The controller's high watermark after it responded, once known.
     committed: Arc<OnceLock<Offset>>,
-    until: MonoTime,
+    deadline: MonoTime,
 }
 
-impl Withheld {
+impl DelayedResponses {
     /// Delays a response. Returns the DescribeQuorum request to send to the active controller.
-    pub(crate) fn keep(&mut self, answer: Answer, on_reply: OnReply, now: Now) -> Submission {
-        let (committed, until) = (Arc::new(OnceLock::new()), now.mono.plus_ms(LONGEST_MS));
-        self.0.push(Waiting { answer, on_reply, committed: committed.clone(), until });
+    pub(crate) fn delay(&mut self, answer: Answer, on_reply: OnReply, now: Now) -> Submission {
+        let (committed, deadline) = (Arc::new(OnceLock::new()), now.mono.plus_ms(DELAY_MS_MAX));
+        self.0.push(DelayedResponse { answer, on_reply, committed: committed.clone(), deadline });
         describe_high_watermark(move |offset| _ = committed.set(offset.unwrap_or(Offset::ZERO)))
     }
 
     /// Sends each response whose high watermark `is_published` locally, or whose deadline has passed.
     pub(crate) fn release(&mut self, is_published: impl Fn(Offset) -> bool, now: Now) {
-        let may_go = |one: &mut Waiting| {
-            one.until <= now.mono || one.committed.get().is_some_and(|end| is_published(*end))
+        let is_ready = |one: &mut DelayedResponse| {
+            one.deadline <= now.mono || one.committed.get().is_some_and(|end| is_published(*end))
         };
-        self.0.extract_if(.., may_go).for_each(|one| (one.on_reply)(one.answer));
+        self.0.extract_if(.., is_ready).for_each(|one| (one.on_reply)(one.answer));
     }
 
     /// Returns the earliest deadline.
     pub(crate) fn next_timeout(&self) -> Option<MonoTime> {
-        self.0.first().map(|one| one.until)
+        self.0.first().map(|one| one.deadline)
     }
 }

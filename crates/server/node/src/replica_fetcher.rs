@@ -4,7 +4,7 @@
 //! ```text
 //!  metadata update ─► Fetch to each leader ─► response ─► shards append or truncate ─► all applied ─► Fetch …
 //! ```
-//! Invariants, asserted in `ReplicaFetcher::run` and `ReplicaFetcher::apply`:
+//! Invariants, asserted in `ReplicaFetcher::run` and `ReplicaFetcher::on_answer`:
 //! - Each leader has at most one Fetch in flight, and gets the next only after the shards have applied the
 //!   whole previous response.
 //! - After a leader change, a partition is not fetched from the new leader until its shard has applied the
@@ -36,7 +36,7 @@ use protocol::request::{Request, Response};
 use replication::throttle::Throttle;
 use wire::piece::Piece;
 
-use crate::fetchers::{Event, FetcherEvent, FetcherQueue};
+use crate::fetcher_manager::{Event, FetcherEvent, FetcherQueue};
 use crate::peers::{Peers, Purpose};
 use session::Session;
 
@@ -51,7 +51,7 @@ const EARLIEST: i64 = -2;
 const FIRST_BACKOFF_MS: i64 = 5;
 
 /// The completion of a request to a leader, or of an operation on a shard.
-pub(crate) enum Answer {
+pub(crate) enum Completion {
     /// A Fetch response.
     Fetched(Result<Response, PeerError>),
     /// A ListOffsets response, with the timestamp that was requested (`LATEST` or `EARLIEST`).
@@ -76,50 +76,50 @@ impl Share {
 }
 
 /// The follower partitions of one fetcher, grouped by leader.
-pub(crate) struct Followers {
+pub(crate) struct ReplicaFetcher {
     broker: Arc<Broker>,
     events: Arc<FetcherQueue>,
     listener: String,
     share: Option<Share>,
     /// Shared by all fetchers of the broker.
     throttle: Arc<Mutex<Throttle>>,
-    leaders: BTreeMap<NodeId, Leader>,
+    leaders: BTreeMap<NodeId, LeaderState>,
     followed: BTreeMap<TopicIdPartition, NodeId>,
     /// The partitions with a shard operation in flight.
-    changing: BTreeSet<TopicIdPartition>,
+    pending_on_shard: BTreeSet<TopicIdPartition>,
     /// Whether a log was truncated since the checkpoints were last written.
-    was_cut: bool,
+    was_truncated: bool,
 }
 
 /// The fetch state for one leader.
 #[derive(Default)]
-struct Leader {
-    partitions: BTreeMap<TopicIdPartition, Partition>,
+struct LeaderState {
+    partitions: BTreeMap<TopicIdPartition, PartitionState>,
     session: Session,
     /// The partitions that are backing off after an error or are throttled, by the time when they resume.
     delayed: BTreeSet<(MonoTime, TopicIdPartition)>,
-    is_asked: bool,
+    is_fetch_in_flight: bool,
     /// Whether the last Fetch succeeded.
     has_responded: bool,
     /// The number of shard operations and ListOffsets requests outstanding for the last response.
-    applying: usize,
+    pending_operations: usize,
     /// The earliest time of the next Fetch.
     next_at: MonoTime,
 }
 
-struct Partition {
+struct PartitionState {
     handle: PartitionHandle,
     epoch: LeaderEpoch,
     /// Whether it is in `follower.replication.throttled.replicas`.
     is_throttled: bool,
     /// Whether a Fetch has listed it with the current leader epoch and log. Until then, response data for it
     /// is stale and is ignored.
-    is_named: bool,
+    is_listed: bool,
     /// Consecutive errors.
     failures: u32,
 }
 
-impl Followers {
+impl ReplicaFetcher {
     /// Returns a fetcher without partitions. `listener` is the inter-broker listener.
     pub(crate) fn new(
         broker: Arc<Broker>,
@@ -127,8 +127,18 @@ impl Followers {
         throttle: Arc<Mutex<Throttle>>,
         listener: String,
     ) -> Self {
-        let (leaders, followed, changing) = Default::default();
-        Self { broker, events, listener, share: None, throttle, leaders, followed, changing, was_cut: false }
+        let (leaders, followed, pending_on_shard) = Default::default();
+        Self {
+            broker,
+            events,
+            listener,
+            share: None,
+            throttle,
+            leaders,
+            followed,
+            pending_on_shard,
+            was_truncated: false,
+        }
     }
 
     /// Starts fetching the follower partitions in `share`.
@@ -137,7 +147,7 @@ impl Followers {
         let mut hosted: Vec<TopicIdPartition> =
             self.broker.partitions().iter().map(|handle| handle.shared.replica()).collect();
         hosted.sort_unstable();
-        hosted.into_iter().for_each(|replica| self.look_at(image, replica));
+        hosted.into_iter().for_each(|replica| self.update_partition(image, replica));
     }
 
     /// Stops fetching. Another fetcher may take the partitions once this one [is settled](Self::is_settled).
@@ -149,18 +159,18 @@ impl Followers {
 
     /// Returns whether no shard operation of this fetcher is in flight.
     pub(crate) fn is_settled(&self) -> bool {
-        self.changing.is_empty()
+        self.pending_on_shard.is_empty()
     }
 
     /// Returns whether the checkpoints must be written before the next fetch.
     pub(crate) fn needs_checkpoint(&self) -> bool {
-        self.was_cut
+        self.was_truncated
             && (self.is_settled()
                 || self.leaders.values().any(|leader| leader.is_idle() && !leader.partitions.is_empty()))
     }
 
     pub(crate) fn checkpointed(&mut self) {
-        self.was_cut = false;
+        self.was_truncated = false;
     }
 
     /// Applies a metadata update that the local logs already reflect.
@@ -174,12 +184,12 @@ impl Followers {
         let created = delta.topics_created.iter().filter_map(|id| image.topic_by_id(*id));
         let created = created.flat_map(|topic| topic.partitions.keys().map(|index| (topic.id, *index)));
         for replica in created.chain(delta.partitions_changed.iter().copied()) {
-            self.look_at(image, replica);
+            self.update_partition(image, replica);
         }
         if delta.brokers_changed.contains(&self.broker.node()) {
             // The repair of lost replicas can start once this broker is registered.
             let all: Vec<TopicIdPartition> = self.followed.keys().copied().collect();
-            all.into_iter().for_each(|replica| self.look_at(image, replica));
+            all.into_iter().for_each(|replica| self.update_partition(image, replica));
         }
         let configured = delta.configs_changed.iter().filter(|resource| resource.kind == ResourceType::Topic);
         let configured: Vec<TopicId> =
@@ -191,7 +201,7 @@ impl Followers {
         }
     }
 
-    fn look_at(&mut self, image: &Image, replica: TopicIdPartition) {
+    fn update_partition(&mut self, image: &Image, replica: TopicIdPartition) {
         if !self.share.is_some_and(|share| share.contains(replica)) {
             return;
         }
@@ -219,10 +229,16 @@ impl Followers {
         let is_throttled = is_taken_slowly(image, replica, node);
         leader.partitions.insert(
             replica,
-            Partition { handle, epoch: partition.leader_epoch, is_throttled, is_named: false, failures: 0 },
+            PartitionState {
+                handle,
+                epoch: partition.leader_epoch,
+                is_throttled,
+                is_listed: false,
+                failures: 0,
+            },
         );
-        if !self.changing.contains(&replica) {
-            leader.session.name(replica);
+        if !self.pending_on_shard.contains(&replica) {
+            leader.session.mark(replica);
         }
         self.followed.insert(replica, partition.leader);
     }
@@ -276,11 +292,14 @@ impl Followers {
                 leader.hold_throttled(until);
             }
             let Some(request) = leader.fetch(&self.broker) else { continue };
-            assert!(!self.was_cut, "the checkpoints are written between a truncation and the next fetch");
-            leader.is_asked = true;
+            assert!(
+                !self.was_truncated,
+                "the checkpoints are written between a truncation and the next fetch"
+            );
+            leader.is_fetch_in_flight = true;
             leader.next_at = now.mono;
             let (events, id) = (self.events.clone(), *id);
-            let on_answer = Box::new(move |answer| submit(&events, id, Answer::Fetched(answer)));
+            let on_answer = Box::new(move |answer| submit(&events, id, Completion::Fetched(answer)));
             let deadline = now.mono.plus_ms(i64::from(self.broker.config().replica_socket_timeout_ms));
             let call = Call { request: Request::Fetch(request), deadline, on_answer };
             peers.call(Some(id), (&endpoint.host, endpoint.port), Purpose::Replicas, call);
@@ -288,22 +307,22 @@ impl Followers {
     }
 
     /// Handles a response from leader `id`, or the completion of a shard operation.
-    pub(crate) fn on_answer(&mut self, id: NodeId, answer: Answer, peers: &mut Peers, now: Now) {
+    pub(crate) fn on_answer(&mut self, id: NodeId, answer: Completion, peers: &mut Peers, now: Now) {
         let backoff = now.mono.plus_ms(i64::from(self.broker.config().replica_fetch_backoff_ms));
         let Some(leader) = self.leaders.get_mut(&id) else { return };
         match answer {
-            Answer::Fetched(Ok(Response::Fetch(response))) if response.error_code == ErrorCode::NONE => {
-                leader.is_asked = false;
+            Completion::Fetched(Ok(Response::Fetch(response))) if response.error_code == ErrorCode::NONE => {
+                leader.is_fetch_in_flight = false;
                 leader.has_responded = true;
-                leader.session.answered(response.session_id);
+                leader.session.on_response(response.session_id);
                 for topic in response.responses {
                     for data in topic.partitions {
                         let replica = (TopicId(topic.topic_id), PartitionIndex(data.partition_index));
-                        self.take(id, replica, data, peers, now);
+                        self.handle_partition_data(id, replica, data, peers, now);
                     }
                 }
             }
-            Answer::Fetched(other) => {
+            Completion::Fetched(other) => {
                 if other.is_err() && std::mem::take(&mut leader.has_responded) {
                     self.broker.failover().doubt(id, now);
                 }
@@ -312,38 +331,38 @@ impl Followers {
                     _ => None,
                 };
                 tracing::debug!(leader = %id, ?refusal, failure = ?other.err(), "a leader did not answer");
-                leader.is_asked = false;
-                leader.session.lost();
+                leader.is_fetch_in_flight = false;
+                leader.session.reset();
                 // Keep this short: the connection has its own backoff, and the leader may change meanwhile.
-                let forgot = refusal == Some(ErrorCode::FETCH_SESSION_ID_NOT_FOUND);
-                leader.next_at = if forgot { now.mono } else { now.mono.plus_ms(20) };
+                let is_session_unknown = refusal == Some(ErrorCode::FETCH_SESSION_ID_NOT_FOUND);
+                leader.next_at = if is_session_unknown { now.mono } else { now.mono.plus_ms(20) };
             }
-            Answer::Offset(replica, place, answer) => {
-                leader.applying -= 1;
+            Completion::Offset(replica, timestamp, answer) => {
+                leader.pending_operations -= 1;
                 match offset_in(answer) {
-                    Some(offset) => self.bring_inside(id, replica, place, offset, peers, now),
+                    Some(offset) => self.handle_out_of_range(id, replica, timestamp, offset, peers, now),
                     None => leader.delay(replica, backoff),
                 }
             }
-            Answer::Applied(replica, followed) => {
-                leader.applying -= 1;
-                self.changing.remove(&replica);
-                self.was_cut |= followed == Followed::Cut;
+            Completion::Applied(replica, followed) => {
+                leader.pending_operations -= 1;
+                self.pending_on_shard.remove(&replica);
+                self.was_truncated |= followed == Followed::Cut;
                 if followed == Followed::Refused {
                     leader.delay(replica, backoff);
                 } else if let Some(partition) = leader.partitions.get_mut(&replica) {
                     partition.failures = 0;
                 }
                 if let Some(next) = self.followed.get(&replica).and_then(|id| self.leaders.get_mut(id))
-                    && (followed == Followed::Cut || !next.partitions[&replica].is_named)
+                    && (followed == Followed::Cut || !next.partitions[&replica].is_listed)
                 {
-                    next.session.name(replica);
+                    next.session.mark(replica);
                 }
             }
         }
     }
 
-    fn take(
+    fn handle_partition_data(
         &mut self,
         id: NodeId,
         replica: TopicIdPartition,
@@ -352,7 +371,7 @@ impl Followers {
         now: Now,
     ) {
         let backoff = now.mono.plus_ms(i64::from(self.broker.config().replica_fetch_backoff_ms));
-        let leader = self.leaders.get_mut(&id).expect("it has just answered");
+        let leader = self.leaders.get_mut(&id).expect("the response is from a known leader");
         match data.error_code {
             ErrorCode::NONE if data.diverging_epoch.end_offset >= 0 => {
                 let epoch = LeaderEpoch(data.diverging_epoch.epoch);
@@ -377,7 +396,7 @@ impl Followers {
                 }
                 self.apply(id, replica, Follow::Append { batches, high_watermark, log_start });
             }
-            ErrorCode::OFFSET_OUT_OF_RANGE => self.ask_offset(id, replica, LATEST, peers, now),
+            ErrorCode::OFFSET_OUT_OF_RANGE => self.list_offset(id, replica, LATEST, peers, now),
             ErrorCode::OFFSET_MOVED_TO_TIERED_STORAGE
                 if let Some((tiers, partition)) =
                     self.broker.tiered_storage().zip(leader.partitions.get(&replica))
@@ -398,49 +417,56 @@ impl Followers {
 
     /// Submits an append or truncation to the partition's shard, unless the response is stale.
     fn apply(&mut self, id: NodeId, replica: TopicIdPartition, follow: Follow) {
-        let leader = self.leaders.get_mut(&id).expect("it has just answered");
-        let meant = leader.partitions.get(&replica).filter(|partition| partition.is_named);
-        let Some(partition) = meant else { return };
-        leader.applying += 1;
-        self.changing.insert(replica);
+        let leader = self.leaders.get_mut(&id).expect("the response is from a known leader");
+        let current = leader.partitions.get(&replica).filter(|partition| partition.is_listed);
+        let Some(partition) = current else { return };
+        leader.pending_operations += 1;
+        self.pending_on_shard.insert(replica);
         let own_start = partition.handle.shared.reader().ends().log_start;
         let changes_nothing = matches!(
             &follow,
             Follow::Append { batches, log_start, .. } if batches.is_empty() && *log_start <= own_start
         );
         if !changes_nothing {
-            leader.session.name(replica);
+            leader.session.mark(replica);
         }
         let events = self.events.clone();
         let on_followed = Box::new(move |followed| {
-            submit(&events, id, Answer::Applied(replica, followed));
+            submit(&events, id, Completion::Applied(replica, followed));
         });
         let (handle, epoch) = (partition.handle.clone(), partition.epoch);
         handle.shard.submit_one(Op::Follow(handle.slot, epoch, follow, on_followed));
     }
 
     /// Requests the leader's log end or log start offset, after OFFSET_OUT_OF_RANGE.
-    fn ask_offset(&mut self, id: NodeId, replica: TopicIdPartition, place: i64, peers: &mut Peers, now: Now) {
+    fn list_offset(
+        &mut self,
+        id: NodeId,
+        replica: TopicIdPartition,
+        timestamp: i64,
+        peers: &mut Peers,
+        now: Now,
+    ) {
         let image = self.broker.image();
-        let leader = self.leaders.get_mut(&id).expect("it has just answered");
+        let leader = self.leaders.get_mut(&id).expect("the response is from a known leader");
         let endpoint = image.broker(id).and_then(|broker| broker.endpoint(&self.listener));
         let asked = leader.partitions.get(&replica).zip(endpoint);
         let Some((partition, endpoint)) = asked else { return };
-        leader.applying += 1;
-        let of_partition = ListOffsetsPartition {
+        leader.pending_operations += 1;
+        let partition_data = ListOffsetsPartition {
             partition_index: replica.1.0,
             current_leader_epoch: partition.epoch.0,
-            timestamp: place,
+            timestamp,
         };
         let name = partition.handle.shared.topic.to_string();
         let request = ListOffsetsRequest {
             replica_id: self.broker.node().0,
-            topics: vec![ListOffsetsTopic { name, partitions: vec![of_partition] }],
+            topics: vec![ListOffsetsTopic { name, partitions: vec![partition_data] }],
             ..ListOffsetsRequest::default()
         };
         let events = self.events.clone();
         let on_answer = Box::new(move |answer| {
-            submit(&events, id, Answer::Offset(replica, place, answer));
+            submit(&events, id, Completion::Offset(replica, timestamp, answer));
         });
         let deadline = now.mono.plus_ms(i64::from(self.broker.config().replica_socket_timeout_ms));
         let call = Call { request: Request::ListOffsets(request), deadline, on_answer };
@@ -448,17 +474,17 @@ impl Followers {
     }
 
     /// Handles that ListOffsets response: truncates the log, or restarts it at the leader's log start offset.
-    fn bring_inside(
+    fn handle_out_of_range(
         &mut self,
         id: NodeId,
         replica: TopicIdPartition,
-        place: i64,
+        timestamp: i64,
         offset: Offset,
         peers: &mut Peers,
         now: Now,
     ) {
-        let leader = self.leaders.get(&id).expect("it has just answered");
-        let Some(partition) = leader.partitions.get(&replica).filter(|partition| partition.is_named) else {
+        let leader = self.leaders.get(&id).expect("the response is from a known leader");
+        let Some(partition) = leader.partitions.get(&replica).filter(|partition| partition.is_listed) else {
             return;
         };
         let own = partition.handle.shared.reader().ends().log_end;
@@ -477,25 +503,25 @@ impl Followers {
                 false => self.leaders.entry(id).or_default().delay(replica, now.mono.plus_ms(100)),
             };
         }
-        match place {
+        match timestamp {
             // The leader's log is shorter only after an unclean leader election.
             LATEST if offset < own => self.apply(id, replica, Follow::CutAt(offset)),
-            LATEST => self.ask_offset(id, replica, EARLIEST, peers, now),
+            LATEST => self.list_offset(id, replica, EARLIEST, peers, now),
             _ if offset > own => self.apply(id, replica, Follow::BeginAt(offset)),
             // The fetch offset is back within the leader's range. Fetch again.
-            _ => self.leaders.entry(id).or_default().session.name(replica),
+            _ => self.leaders.entry(id).or_default().session.mark(replica),
         }
     }
 }
 
-impl Leader {
+impl LeaderState {
     fn is_idle(&self) -> bool {
-        !self.is_asked && self.applying == 0
+        !self.is_fetch_in_flight && self.pending_operations == 0
     }
 
     /// Removes the partition from the session until `until`. Otherwise every response would repeat its error.
     fn delay(&mut self, replica: TopicIdPartition, until: MonoTime) {
-        if self.partitions.get(&replica).is_some_and(|partition| partition.is_named) {
+        if self.partitions.get(&replica).is_some_and(|partition| partition.is_listed) {
             self.session.forget(replica);
             self.delayed.insert((until, replica));
         }
@@ -513,9 +539,9 @@ impl Leader {
         while let Some((at, replica)) = self.delayed.first().copied().filter(|(at, _)| *at <= now.mono) {
             self.delayed.remove(&(at, replica));
             let partition = self.partitions.get(&replica);
-            if partition.is_some_and(|partition| partition.is_named && !partition.handle.shared.is_offline())
+            if partition.is_some_and(|partition| partition.is_listed && !partition.handle.shared.is_offline())
             {
-                self.session.name(replica);
+                self.session.mark(replica);
             }
         }
     }
@@ -528,9 +554,10 @@ impl Leader {
         let config = broker.config();
         let next = self.session.next();
         let mut topics: Vec<FetchTopic> = Vec::new();
-        for replica in next.named {
-            let partition = self.partitions.get_mut(&replica).expect("the session names what is followed");
-            partition.is_named = true;
+        for replica in next.listed {
+            let partition =
+                self.partitions.get_mut(&replica).expect("the session lists only fetched partitions");
+            partition.is_listed = true;
             let reader = partition.handle.shared.reader();
             let ends = reader.ends();
             let (topic, index) = replica;
@@ -556,7 +583,7 @@ impl Leader {
                 replica_id: broker.node().0,
                 replica_epoch: broker.producer_ids().epoch().0,
             },
-            max_wait_ms: if next.is_half { 0 } else { config.replica_fetch_wait_max_ms },
+            max_wait_ms: if next.has_more_to_list { 0 } else { config.replica_fetch_wait_max_ms },
             min_bytes: config.replica_fetch_min_bytes,
             max_bytes: config.replica_fetch_response_max_bytes,
             session_id: next.id,
@@ -568,8 +595,8 @@ impl Leader {
     }
 }
 
-fn submit(events: &FetcherQueue, leader: NodeId, answer: Answer) {
-    events.submit_one(FetcherEvent(Event::Answered(leader, Box::new(answer))));
+fn submit(events: &FetcherQueue, leader: NodeId, answer: Completion) {
+    events.submit_one(FetcherEvent(Event::Completed(leader, Box::new(answer))));
 }
 
 fn lock(throttle: &Mutex<Throttle>) -> MutexGuard<'_, Throttle> {
@@ -578,12 +605,12 @@ fn lock(throttle: &Mutex<Throttle>) -> MutexGuard<'_, Throttle> {
 
 fn forgotten(replicas: &[TopicIdPartition]) -> Vec<ForgottenTopic> {
     let of_topic = replicas.chunk_by(|one, next| one.0 == next.0);
-    let told = of_topic.map(|replicas| ForgottenTopic {
+    let topics = of_topic.map(|replicas| ForgottenTopic {
         topic_id: replicas[0].0.0,
         partitions: replicas.iter().map(|(_, index)| index.0).collect(),
         ..ForgottenTopic::default()
     });
-    told.collect()
+    topics.collect()
 }
 
 fn offset_in(answer: Result<Response, PeerError>) -> Option<Offset> {

@@ -18,19 +18,19 @@ use crate::error::Error;
 pub type OnAnswer = Box<dyn FnOnce(Answer) + Send>;
 
 /// A Fetch that waits for new data.
-pub(super) struct Parked {
+pub(super) struct DelayedFetch {
     asked: Asked,
-    until: MonoTime,
+    deadline: MonoTime,
     on_answer: OnAnswer,
 }
 
 /// The state whose change may complete a delayed fetch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct News {
+pub(super) struct LogState {
     log_end: Offset,
     high_watermark: Option<Offset>,
     epoch: LeaderEpoch,
-    leads: bool,
+    is_leader: bool,
 }
 
 impl MetadataReplica {
@@ -47,49 +47,51 @@ impl MetadataReplica {
             on_answer(answer);
             return Ok(());
         }
-        let until = now.mono.plus_ms(i64::from(asked.max_wait_ms));
-        let parked = Parked { asked, until, on_answer };
-        self.look_at(parked, now)
+        let deadline = now.mono.plus_ms(i64::from(asked.max_wait_ms));
+        let fetch = DelayedFetch { asked, deadline, on_answer };
+        self.complete_or_delay(fetch, now)
     }
 
     /// Retries the delayed fetches if the log state has changed or a deadline has passed.
-    pub(super) fn answer_parked(&mut self, now: Now) -> Result<(), Error> {
-        let news = News {
+    pub(super) fn retry_delayed_fetches(&mut self, now: Now) -> Result<(), Error> {
+        let state = LogState {
             log_end: self.log.ends().log_end,
             high_watermark: self.quorum.high_watermark(),
             epoch: self.quorum.epoch(),
-            leads: self.quorum.is_leader(),
+            is_leader: self.quorum.is_leader(),
         };
-        let has_moved = self.parked_at != news;
-        self.parked_at = news;
-        if has_moved || self.parked_until().is_some_and(|at| at <= now.mono) {
-            std::mem::take(&mut self.parked).into_iter().try_for_each(|parked| self.look_at(parked, now))?;
+        let has_moved = self.last_log_state != state;
+        self.last_log_state = state;
+        if has_moved || self.next_fetch_deadline().is_some_and(|at| at <= now.mono) {
+            std::mem::take(&mut self.delayed_fetches)
+                .into_iter()
+                .try_for_each(|fetch| self.complete_or_delay(fetch, now))?;
         }
         Ok(())
     }
 
     /// Returns the earliest deadline of a delayed fetch.
-    pub(super) fn parked_until(&self) -> Option<MonoTime> {
-        self.parked.iter().map(|parked| parked.until).min()
+    pub(super) fn next_fetch_deadline(&self) -> Option<MonoTime> {
+        self.delayed_fetches.iter().map(|fetch| fetch.deadline).min()
     }
 
-    fn look_at(&mut self, parked: Parked, now: Now) -> Result<(), Error> {
-        let answer = self.try_answer(&parked.asked, now)?;
-        let has_news = match (&answer.content, &parked.asked.question) {
+    fn complete_or_delay(&mut self, fetch: DelayedFetch, now: Now) -> Result<(), Error> {
+        let answer = self.build_response(&fetch.asked, now)?;
+        let is_ready = match (&answer.content, &fetch.asked.question) {
             (Payload::Batches { bytes, high_watermark }, Question::Fetch { high_watermark: known, .. }) => {
                 !bytes.is_empty() || high_watermark > known
             }
             _ => true,
         };
-        if has_news || parked.until <= now.mono {
-            (parked.on_answer)(answer);
+        if is_ready || fetch.deadline <= now.mono {
+            (fetch.on_answer)(answer);
         } else {
-            self.parked.push(parked);
+            self.delayed_fetches.push(fetch);
         }
         Ok(())
     }
 
-    fn try_answer(&mut self, asked: &Asked, now: Now) -> Result<Answer, Error> {
+    fn build_response(&mut self, asked: &Asked, now: Now) -> Result<Answer, Error> {
         let (code, content) = match asked.question {
             Question::Fetch { epoch, offset, last_epoch, .. } => match self.quorum.check_epoch(epoch) {
                 ErrorCode::NONE => (ErrorCode::NONE, self.read_log(asked, offset, last_epoch, now)?),
@@ -97,21 +99,21 @@ impl MetadataReplica {
             },
             Question::Snapshot { epoch, id, position } => match self.quorum.check_epoch(epoch) {
                 ErrorCode::NONE => {
-                    self.asked_by(asked, None, now)?;
-                    match self.files.read_part(id, position, asked.max_bytes)? {
+                    self.record_fetch(asked, None, now)?;
+                    match self.files.read_chunk(id, position, asked.max_bytes)? {
                         Ok((size, bytes)) => (ErrorCode::NONE, Payload::Part { id, size, position, bytes }),
                         Err(code) => (code, Payload::Nothing),
                     }
                 }
                 code => (code, Payload::Nothing),
             },
-            _ => unreachable!("all else is answered at once"),
+            _ => unreachable!("only fetches are delayed"),
         };
         Ok(Answer { leadership: self.quorum.leadership(code), content })
     }
 
     /// Reports a replica's fetch to the Raft state machine.
-    fn asked_by(&mut self, asked: &Asked, end: Option<Offset>, now: Now) -> Result<(), Error> {
+    fn record_fetch(&mut self, asked: &Asked, end: Option<Offset>, now: Now) -> Result<(), Error> {
         let mut effects = Vec::new();
         self.quorum.asked_by(asked.key, end, now, &mut effects);
         self.apply(effects, now)
@@ -132,9 +134,10 @@ impl MetadataReplica {
         let snapshots = oldest.copied().zip(snapshots.last().copied());
         let holdings = Holdings { log_start: ends.log_start, log_end: ends.log_end, snapshots };
         let reader = self.log.reader();
-        if let Some(parts) = holdings.part(offset, last_epoch, |epoch| reader.end_offset_for_epoch(epoch)) {
-            self.asked_by(asked, None, now)?;
-            return Ok(parts);
+        if let Some(redirect) = holdings.part(offset, last_epoch, |epoch| reader.end_offset_for_epoch(epoch))
+        {
+            self.record_fetch(asked, None, now)?;
+            return Ok(redirect);
         }
         let max_bytes = asked.max_bytes.min(usize::try_from(self.settings.fetch_max_bytes).unwrap_or(0));
         let read = self.log.reader().read(offset, ends.log_end, max_bytes, true);
@@ -148,12 +151,12 @@ impl MetadataReplica {
             Err(storage::read::ReadError::Storage(error)) => return Err(Error::Storage(error)),
         };
         let bytes = bytes.map_err(|error| super::io_error("read", &self.log.dir(), error))?;
-        self.asked_by(asked, Some(offset), now)?;
+        self.record_fetch(asked, Some(offset), now)?;
         Ok(Payload::Batches { bytes, high_watermark: self.quorum.high_watermark() })
     }
 }
 
 /// Returns whether other replicas may fetch this snapshot. The bootstrap snapshot is excluded.
-pub(super) fn is_shared(id: SnapshotId) -> bool {
+pub(super) fn is_fetchable(id: SnapshotId) -> bool {
     id != SnapshotId::BOOTSTRAP
 }

@@ -9,7 +9,7 @@
 //! ```
 //! Invariant: a partition has at most one fetcher. When the number of fetchers changes, all of them release
 //! their partitions and wait for their pending shard operations before any gets a new share. Asserted in
-//! `Fetchers::assign`.
+//! `FetcherManager::assign`.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
@@ -24,8 +24,8 @@ use metadata::delta::Delta;
 use metadata::image::Image;
 use replication::throttle::Throttle;
 
-use crate::followers::{Answer, Followers, Share};
 use crate::peers::Peers;
+use crate::replica_fetcher::{Completion, ReplicaFetcher, Share};
 
 /// More fetchers than this would only add connections.
 const FETCHERS_MAX: usize = 64;
@@ -49,7 +49,7 @@ pub(crate) enum Event {
     Published(Arc<Image>, Arc<Delta>),
     Assigned(Arc<Image>, Share),
     Released(Arc<Release>),
-    Answered(NodeId, Box<Answer>),
+    Completed(NodeId, Box<Completion>),
 }
 
 /// Counts the fetchers that still have partitions of their former share.
@@ -60,7 +60,7 @@ pub(crate) struct Release {
 
 /// One replica fetcher. Its driver calls [`Fetcher::run`] when its queue has events or [`Fetcher::next_timeout`] has passed.
 pub struct Fetcher {
-    followers: Followers,
+    replica_fetcher: ReplicaFetcher,
     peers: Peers,
     broker: Arc<Broker>,
     dirs: Arc<LogDirs>,
@@ -73,39 +73,43 @@ impl Fetcher {
     pub fn run(&mut self, events: &mut Vec<FetcherEvent>, may_block: bool, now: Now) {
         for FetcherEvent(event) in events.drain(..) {
             match event {
-                Event::Published(image, delta) => self.followers.published(&image, &delta),
-                Event::Assigned(image, share) => self.followers.assign(&image, share),
+                Event::Published(image, delta) => self.replica_fetcher.published(&image, &delta),
+                Event::Assigned(image, share) => self.replica_fetcher.assign(&image, share),
                 Event::Released(release) => {
-                    self.followers.release();
+                    self.replica_fetcher.release();
                     self.release = Some(release);
                 }
-                Event::Answered(leader, answer) => {
-                    self.followers.on_answer(leader, *answer, &mut self.peers, now)
+                Event::Completed(leader, answer) => {
+                    self.replica_fetcher.on_answer(leader, *answer, &mut self.peers, now)
                 }
             }
         }
-        if self.followers.needs_checkpoint() {
+        if self.replica_fetcher.needs_checkpoint() {
             if !may_block {
                 return;
             }
             self.dirs.write_checkpoints(&self.broker);
-            self.followers.checkpointed();
+            self.replica_fetcher.checkpointed();
         }
-        if let Some(release) = self.release.take_if(|_| self.followers.is_settled()) {
+        if let Some(release) = self.release.take_if(|_| self.replica_fetcher.is_settled()) {
             release.pending.fetch_sub(1, Ordering::AcqRel);
             release.waker.wake_by_ref();
         }
-        self.followers.run(&mut self.peers, now);
+        self.replica_fetcher.run(&mut self.peers, now);
     }
 
     /// Returns when [`Fetcher::run`] must be called even without an event.
     pub fn next_timeout(&self) -> Option<MonoTime> {
-        if self.followers.needs_checkpoint() { Some(MonoTime(0)) } else { self.followers.next_timeout() }
+        if self.replica_fetcher.needs_checkpoint() {
+            Some(MonoTime(0))
+        } else {
+            self.replica_fetcher.next_timeout()
+        }
     }
 }
 
 /// The shared parts from which each fetcher is built.
-pub(crate) struct Template {
+pub(crate) struct FetcherTemplate {
     pub(crate) broker: Arc<Broker>,
     pub(crate) dirs: Arc<LogDirs>,
     pub(crate) peers: Peers,
@@ -114,8 +118,8 @@ pub(crate) struct Template {
 }
 
 /// The metadata thread's manager of all fetchers.
-pub(crate) struct Fetchers {
-    template: Template,
+pub(crate) struct FetcherManager {
+    template: FetcherTemplate,
     throttle: Arc<Mutex<Throttle>>,
     threads: Option<Box<dyn FetcherThreads>>,
     /// Wakes the metadata thread.
@@ -128,8 +132,12 @@ pub(crate) struct Fetchers {
     release: Option<Arc<Release>>,
 }
 
-impl Fetchers {
-    pub(crate) fn new(template: Template, threads: Option<Box<dyn FetcherThreads>>, waker: Waker) -> Self {
+impl FetcherManager {
+    pub(crate) fn new(
+        template: FetcherTemplate,
+        threads: Option<Box<dyn FetcherThreads>>,
+        waker: Waker,
+    ) -> Self {
         let (throttle, queues, local) = Default::default();
         Self { template, throttle, threads, waker, queues, local, count: 0, release: None }
     }
@@ -184,9 +192,14 @@ impl Fetchers {
     }
 
     fn add_fetcher(&mut self) {
-        let Template { broker, dirs, peers, listener } = &self.template;
+        let FetcherTemplate { broker, dirs, peers, listener } = &self.template;
         let make = |queue: &Arc<FetcherQueue>| Fetcher {
-            followers: Followers::new(broker.clone(), queue.clone(), self.throttle.clone(), listener.clone()),
+            replica_fetcher: ReplicaFetcher::new(
+                broker.clone(),
+                queue.clone(),
+                self.throttle.clone(),
+                listener.clone(),
+            ),
             peers: peers.sibling(),
             broker: broker.clone(),
             dirs: dirs.clone(),

@@ -18,7 +18,7 @@ use super::election::{Target, change};
 use crate::image::{LeaderRecoveryState, Partition};
 
 /// The `leader` value of a `PartitionChangeRecord` that does not change the leader.
-const SAME_LEADER: i32 = -2;
+const NO_LEADER_CHANGE: i32 = -2;
 
 impl Brokers<'_> {
     /// Handles AlterPartition. Returns the records and the response.
@@ -71,8 +71,8 @@ impl Brokers<'_> {
         let recovery =
             LeaderRecoveryState::from_number(data.leader_recovery_state).ok_or(ErrorCode::INVALID_REQUEST)?;
         let recovering = LeaderRecoveryState::Recovering;
-        let is_step_back = recovery == recovering && partition.leader_recovery_state != recovering;
-        if is_step_back || (recovery == recovering && isr.len() > 1) {
+        let reenters_recovery = recovery == recovering && partition.leader_recovery_state != recovering;
+        if reenters_recovery || (recovery == recovering && isr.len() > 1) {
             return Err(ErrorCode::INVALID_REQUEST);
         }
         let target = Target { isr, recovery, ..Target::of(partition) };
@@ -80,21 +80,21 @@ impl Brokers<'_> {
         let changed = |numbers: &Option<Vec<i32>>, before: &[NodeId]| {
             numbers.clone().unwrap_or_else(|| before.iter().map(|id| id.0).collect())
         };
-        let told = record.clone().unwrap_or_default();
+        let change_record = record.clone().unwrap_or_default();
         let partition_epoch = partition.partition_epoch + i32::from(record.is_some());
         records.extend(record.map(MetadataRecord::PartitionChange));
         // Completing a reassignment may remove the leader. The change applies, and the sender learns that it
         // was replaced.
-        if told.leader != SAME_LEADER && told.leader != leader.0 {
+        if change_record.leader != NO_LEADER_CHANGE && change_record.leader != leader.0 {
             return Err(ErrorCode::NEW_LEADER_ELECTED);
         }
-        let bumps = i32::from(told.leader != SAME_LEADER);
+        let bumps = i32::from(change_record.leader != NO_LEADER_CHANGE);
         Ok(response::PartitionData {
             partition_index: index.0,
             error_code: ErrorCode::NONE,
             leader_id: partition.leader.0,
             leader_epoch: partition.leader_epoch.0 + bumps,
-            isr: changed(&told.isr, &partition.isr),
+            isr: changed(&change_record.isr, &partition.isr),
             leader_recovery_state: recovery.number(),
             partition_epoch,
         })

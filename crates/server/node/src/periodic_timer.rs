@@ -3,12 +3,12 @@
 use base::time::{MonoTime, Now};
 
 /// The schedule of a periodic task.
-pub(crate) struct Every {
+pub(crate) struct PeriodicTimer {
     next: MonoTime,
     interval_ms: i64,
 }
 
-impl Every {
+impl PeriodicTimer {
     /// Returns a timer that fires after `first_ms` and then every `interval_ms`. With an interval of 0 it
     /// fires once, as in Apache Kafka.
     pub(crate) fn new(now: Now, first_ms: i64, interval_ms: i64) -> Self {
@@ -36,10 +36,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_has_no_interval_is_done_once() {
+    fn a_timer_without_an_interval_fires_once() {
         let at = |ms: u64| Now { mono: MonoTime(ms * 1_000_000), ..Now::default() };
         let check = |interval_ms, expect: &[u64]| {
-            let mut every = Every::new(at(0), 30, interval_ms);
+            let mut every = PeriodicTimer::new(at(0), 30, interval_ms);
             let due: Vec<u64> = (0..100).filter(|ms| every.is_due(at(*ms))).collect();
             assert_eq!(due, expect, "{interval_ms}");
         };
