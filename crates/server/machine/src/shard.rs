@@ -189,7 +189,7 @@ impl<S: Soft> Shard<S> {
                 before: committed,
                 parked: Vec::new(),
             };
-            self.writes.push_back(write);
+            self.push_write(write);
         }
         self.hard = hard;
         self.high_watermark = high_watermark;
@@ -276,7 +276,7 @@ impl<S: Soft> Shard<S> {
         self.hard.replay_all(base, records)?;
         self.next_offset = base.offset.plus(records.len() as i64);
         let write = UncommittedWrite { base: base.offset, end: self.next_offset, before, parked: Vec::new() };
-        self.writes.push_back(write);
+        self.push_write(write);
         Ok(())
     }
 
@@ -352,6 +352,14 @@ impl<S: Soft> Shard<S> {
         }
     }
 
+    fn push_write(&mut self, write: UncommittedWrite<S>) {
+        assert!(
+            self.writes.back().is_none_or(|last| last.end <= write.base),
+            "uncommitted writes are in offset order and do not overlap"
+        );
+        self.writes.push_back(write);
+    }
+
     fn split(&mut self, epoch: LeaderEpoch) -> (&mut S, View<'_, S::Hard>) {
         let view = View {
             hard: &self.hard,
@@ -413,7 +421,7 @@ impl<S: Soft> Shard<S> {
         self.hard.replay_all(stamp, &records).expect("a decision's records can be replayed");
         let ends = matches!(in_transaction, InTransaction::End(_));
         self.next_offset = base.plus(records.len() as i64 + i64::from(ends));
-        self.writes.push_back(UncommittedWrite { base, end: self.next_offset, before, parked: Vec::new() });
+        self.push_write(UncommittedWrite { base, end: self.next_offset, before, parked: Vec::new() });
         out.push(Output::Append { epoch, base, records, in_transaction });
     }
 }

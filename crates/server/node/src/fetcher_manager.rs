@@ -178,6 +178,7 @@ impl FetcherManager {
     }
 
     fn assign(&mut self, count: usize) {
+        assert!(self.count == 0 && self.release.is_none(), "every fetcher has released its former share");
         while self.queues.len() < count {
             self.add_fetcher();
         }

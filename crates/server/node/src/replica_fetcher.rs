@@ -296,6 +296,14 @@ impl ReplicaFetcher {
                 !self.was_truncated,
                 "the checkpoints are written between a truncation and the next fetch"
             );
+            debug_assert!(
+                request.topics.iter().all(|topic| topic.partitions.iter().all(|data| {
+                    !self
+                        .pending_on_shard
+                        .contains(&(TopicId(topic.topic_id), PartitionIndex(data.partition)))
+                })),
+                "no partition is fetched while a shard is changing its log"
+            );
             leader.is_fetch_in_flight = true;
             leader.next_at = now.mono;
             let (events, id) = (self.events.clone(), *id);
@@ -310,6 +318,11 @@ impl ReplicaFetcher {
     pub(crate) fn on_answer(&mut self, id: NodeId, answer: Completion, peers: &mut Peers, now: Now) {
         let backoff = now.mono.plus_ms(i64::from(self.broker.config().replica_fetch_backoff_ms));
         let Some(leader) = self.leaders.get_mut(&id) else { return };
+        assert!(
+            !matches!(answer, Completion::Fetched(_))
+                || (leader.is_fetch_in_flight && leader.pending_operations == 0),
+            "a Fetch is the only operation in flight for its leader"
+        );
         match answer {
             Completion::Fetched(Ok(Response::Fetch(response))) if response.error_code == ErrorCode::NONE => {
                 leader.is_fetch_in_flight = false;

@@ -326,6 +326,10 @@ impl Quorum {
         now: Now,
         effects: &mut Vec<Effect>,
     ) {
+        assert!(
+            matches!(&self.role, Role::Leader(leader) if leader.pending.is_none()),
+            "only the leader changes the voter set, one change at a time"
+        );
         let base = self.log_end;
         let mut records = Vec::new();
         if is_upgrade {

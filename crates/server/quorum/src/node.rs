@@ -496,6 +496,17 @@ impl Quorum {
     /// Changes the role. Responses to requests sent in the old role no longer count.
     pub(crate) fn transition_to(&mut self, role: Role, now: Now, effects: &mut Vec<Effect>) {
         let was_leader = self.is_leader();
+        match role {
+            Role::Candidate(_) => {
+                assert_eq!(self.state.voted, Some(self.local.key), "a candidate has voted for itself");
+            }
+            Role::Leader(_) => {
+                assert!(matches!(self.role, Role::Candidate(_)), "only a candidate becomes the leader");
+                assert_eq!(self.leader(), Some(self.local.key.id), "a leader is recorded in the state file");
+            }
+            Role::Resigned(_) => assert!(was_leader, "only a leader resigns"),
+            Role::Unattached(_) | Role::Follower(_) | Role::Prospective(_) => {}
+        }
         self.abort_change(effects);
         self.role = role;
         self.fetch_state.reset(now);

@@ -116,6 +116,11 @@ impl Quorum {
             return None;
         }
         let server = self.fetch_destination()?;
+        assert!(self.fetch_state.in_flight.is_none(), "at most one fetch is in flight");
+        assert!(
+            !self.is_controller || self.durable_end >= self.log_end,
+            "a controller's fetch offset is fsynced"
+        );
         self.fetch_state.in_flight = Some(self.last_request);
         let epoch = self.epoch();
         let question = match &self.fetch_state.snapshot {

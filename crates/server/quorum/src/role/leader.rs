@@ -100,6 +100,7 @@ impl Quorum {
         let Role::Candidate(candidate) = &self.role else { unreachable!("only a candidate is elected") };
         let granting: Vec<_> =
             [self.local.key.id].into_iter().chain(candidate.round.voters_with_result(true)).collect();
+        assert!(self.is_elected_by(granting.len() - 1), "a leader has the votes of a majority");
         self.state.leader_id = Some(self.local.key.id);
         self.state.voted = None;
         self.elections = 0;
@@ -125,6 +126,7 @@ impl Quorum {
     /// voter set, so the batch includes it if it is only in the bootstrap snapshot, or if this voter's entry
     /// has changed.
     fn append_epoch_start(&mut self, granting: &[NodeId], now: Now) -> Effect {
+        assert!(self.is_leader(), "only the leader appends");
         let voter = |id: NodeId| leader_change_message::Voter { voter_id: id.0, ..Default::default() };
         let mut records = vec![ControlRecord::LeaderChange(LeaderChangeMessage {
             version: 0,
