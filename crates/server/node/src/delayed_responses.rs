@@ -49,3 +49,34 @@ impl DelayedResponses {
         self.0.first().map(|one| one.deadline)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc::channel;
+
+    use base::error_code::ErrorCode;
+
+    use super::*;
+
+    #[test]
+    fn a_response_is_sent_once_when_the_metadata_catches_up_or_at_the_deadline() {
+        let at = |ms| Now { mono: MonoTime(0).plus_ms(ms), ..Now::default() };
+        let (first, second) = (Err(ErrorCode::INVALID_REQUEST), Err(ErrorCode::INVALID_CONFIG));
+        let (sender, sent) = channel();
+        let mut delayed = DelayedResponses::default();
+        for answer in [first.clone(), second.clone()] {
+            let sender = sender.clone();
+            delayed.delay(answer, Box::new(move |answer| sender.send(answer).expect("a receiver")), at(0));
+        }
+        // Only the second response learns the controller's high watermark.
+        delayed.0[1].committed.set(Offset(7)).expect("not yet set");
+        let mut release = |published, ms| {
+            delayed.release(|end| end <= Offset(published), at(ms));
+            sent.try_iter().collect::<Vec<_>>()
+        };
+        assert_eq!(release(6, 1), []);
+        assert_eq!(release(7, DELAY_MS_MAX - 1), [second]);
+        assert_eq!(release(7, DELAY_MS_MAX), [first]);
+        assert_eq!(delayed.next_timeout(), None);
+    }
+}

@@ -27,7 +27,7 @@ use super::election::{BrokerEvent, Defaults, MIN_INSYNC_REPLICAS, elect};
 use super::{Access, AllowAll, ControllerReply, ControllerRequest, ControllerVerb};
 use crate::features::ELIGIBLE_LEADER_REPLICAS;
 use crate::image::{Image, Resource, ResourceType, feature_level};
-use crate::testing::Harness;
+use crate::testing::{Harness, registration};
 
 const RECORDED: &str = include_str!("../../testdata/topics/recorded.txt");
 
@@ -437,4 +437,30 @@ fn with_eligible_leader_replicas_there_is_one_minimum_for_all_brokers() {
     assert_eq!((minimum(&mut harness, "1").as_deref(), minimum(&mut harness, "")), (Some("2"), None));
     level(&mut harness, 1);
     assert_eq!((minimum(&mut harness, "1"), minimum(&mut harness, "").as_deref()), (None, Some("1")));
+}
+
+#[test]
+fn a_feature_level_is_finalized_only_if_every_broker_supports_it() {
+    let mut harness = Harness::serving();
+    let update = |harness: &mut Harness, level: i16| {
+        let update = FeatureUpdateKey {
+            feature: ELIGIBLE_LEADER_REPLICAS.to_owned(),
+            max_version_level: level,
+            upgrade_type: if level == 0 { 2 } else { 1 },
+            allow_downgrade: level == 0,
+        };
+        let request = UpdateFeaturesRequest { feature_updates: vec![update], ..Default::default() };
+        let ControllerReply::UpdateFeatures(reply) = harness.call(ControllerVerb::UpdateFeatures(request))
+        else {
+            panic!("an UpdateFeatures response")
+        };
+        (reply.error_code, harness.image().feature(ELIGIBLE_LEADER_REPLICAS))
+    };
+    assert_eq!(update(&mut harness, 0), (ErrorCode::NONE, 0));
+    let mut older = registration(2, 2);
+    older.features.retain(|feature| feature.name != ELIGIBLE_LEADER_REPLICAS);
+    harness.call(ControllerVerb::RegisterBroker(older));
+    assert_eq!(update(&mut harness, 1), (ErrorCode::INVALID_UPDATE_VERSION, 0));
+    harness.register(2, 2);
+    assert_eq!(update(&mut harness, 1), (ErrorCode::NONE, 1));
 }

@@ -1,5 +1,6 @@
 //! Tests of a single replica: persisted state, elections and the high watermark.
 
+use base::error_code::ErrorCode;
 use base::ids::{DirectoryId, LeaderEpoch, NodeId, Offset};
 use base::time::{MonoTime, Now, WallTime};
 use base::uuid::Uuid;
@@ -7,7 +8,7 @@ use protocol::messages::describe_quorum_request::{DescribeQuorumRequest, Partiti
 use wire::batch::Batch;
 
 use super::{Effect, Loaded, Quorum, Settings, Timing};
-use crate::fetch::{Asked, Payload, Question};
+use crate::fetch::{Answer, Asked, Payload, Question};
 use crate::state_file::StateFile;
 use crate::vote::Ballot;
 use crate::voters::{Endpoint, ReplicaKey, Voter, VoterHistory, VoterSet};
@@ -188,4 +189,41 @@ fn one_vote_per_epoch_survives_restart_and_stale_epochs_are_rejected() {
         answer.content == Payload::Vote(true)
     };
     assert_eq!([grants(3, 4), grants(2, 5), grants(3, 5), grants(2, 5)], [false, true, false, true]);
+}
+
+fn at(ms: i64) -> Now {
+    Now { mono: NOW.mono.plus_ms(ms), ..NOW }
+}
+
+/// Returns voter 1 of three at the start of its first pre-vote, and the effects so far.
+fn prospective() -> (Quorum, Vec<Effect>) {
+    let mut quorum = open(formatted(&[1, 2, 3].map(|id| voter(id, 9093))), None, 0, 0);
+    let mut effects = Vec::new();
+    quorum.start(NOW, &mut effects);
+    quorum.tick(at(100), &mut effects);
+    (quorum, effects)
+}
+
+#[test]
+fn a_pre_vote_changes_no_persistent_state() {
+    let (mut quorum, effects) = prospective();
+    let request = quorum.next_question(at(100)).expect("a pre-vote request");
+    assert!(matches!(request.question, Question::Vote(Ballot { is_pre_vote: true, .. })));
+    assert_eq!((effects, quorum.state), (Vec::new(), StateFile::NOTHING));
+}
+
+#[test]
+fn a_leader_resigns_when_a_majority_stops_fetching() {
+    let (mut quorum, mut effects) = prospective();
+    // One pre-vote and one vote are a majority together with its own.
+    for _ in 0..2 {
+        let request = quorum.next_question(at(100)).expect("a Vote request");
+        let granted = Answer { content: Payload::Vote(true), ..Answer::refusal(ErrorCode::NONE) };
+        quorum.on_answer(request.number, granted, at(100), &mut effects).expect("no fatal error");
+    }
+    quorum.asked_by(voter(2, 9093).key, Some(Offset::ZERO), at(1_000), &mut effects);
+    quorum.tick(at(3_500), &mut effects);
+    assert!(quorum.is_leader(), "one follower has fetched within 1.5 fetch timeouts");
+    quorum.tick(at(4_000), &mut effects);
+    assert_eq!((quorum.is_leader(), effects.last()), (false, Some(&Effect::Resigned)));
 }

@@ -298,3 +298,47 @@ fn a_controller_of_another_cluster_ends_the_node() {
     };
     assert_eq!((epoch, leader.node().leader().1), (LeaderEpoch(0), LeaderEpoch(1)));
 }
+
+#[test]
+fn an_undecodable_record_is_not_appended() {
+    let mut leader = Harness::serving();
+    let mut follower = Follower::new(leader.now);
+    follower.catch_up(&mut leader);
+    let end = follower.node.log.ends().log_end;
+    let mut batch = wire::builder::BatchBuilder::new(wire::compress::Compression::None)
+        .base_offset(end)
+        .partition_leader_epoch(LeaderEpoch(1));
+    batch.append(0, None, Some(&[1, 99, 0, 0]), &[]);
+    let error = follower.node.replicate(batch.finish(), leader.now).expect_err("an unknown record type");
+    assert!(error.to_string().contains("unknown record type 99"), "{error}");
+    follower.restart(leader.now);
+    assert_eq!(follower.node.log.ends().log_end, end);
+}
+
+#[test]
+fn a_fetch_is_delayed_until_new_records_or_its_deadline() {
+    let mut leader = Harness::serving();
+    let mut follower = Follower::new(leader.now);
+    let mut delayed_fetch = |leader: &mut Harness| {
+        follower.catch_up(leader);
+        let response = follower.waiting.take().expect("a delayed fetch");
+        follower.fail_request(leader.now);
+        response
+    };
+    let has_records = |response: &Receiver<Answer>| {
+        let content = response.try_recv().ok()?.content;
+        Some(matches!(content, quorum::fetch::Payload::Batches { bytes, .. } if !bytes.is_empty()))
+    };
+
+    let response = delayed_fetch(&mut leader);
+    leader.advance(i64::from(MAX_WAIT_MS) - 1);
+    leader.run();
+    assert_eq!(has_records(&response), None);
+    leader.advance(1);
+    leader.run();
+    assert_eq!(has_records(&response), Some(false));
+
+    let response = delayed_fetch(&mut leader);
+    leader.submit(create("a", 1));
+    assert_eq!(has_records(&response), Some(true));
+}
