@@ -16,7 +16,8 @@ use crate::image::{Image, Resource, ResourceType};
 pub struct Delta {
     /// Topics that were created, with all their partitions.
     pub topics_created: BTreeSet<TopicId>,
-    /// Topics that were deleted, with the names they had. A topic that was created and deleted since is in neither.
+    /// Topics that were deleted, with the names they had. A topic that was created and deleted since is in
+    /// neither.
     pub topics_deleted: BTreeMap<TopicId, Arc<str>>,
     /// Partitions of existing topics that were changed or added.
     pub partitions_changed: BTreeSet<(TopicId, PartitionIndex)>,

@@ -115,7 +115,8 @@ impl FeatureDefinition {
     }
 }
 
-/// The levels of `metadata.version`: number and name. A release is named by a prefix of its last level's name.
+/// The levels of `metadata.version`: number and name. A release is named by a prefix of its last level's
+/// name.
 pub const METADATA_VERSIONS: &[(i16, &str)] = &[
     (7, "3.3-IV3"),
     (8, "3.4-IV0"),

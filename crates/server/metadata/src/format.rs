@@ -1,7 +1,7 @@
 //! Formats log directories for a cluster, before a node's first start.
 //!
 //! ```text
-//! every directory    bootstrap.checkpoint                      the features that the first controller finalizes
+//! every directory    bootstrap.checkpoint                      the initial feature levels
 //!                    meta.properties                           cluster, node and directory id; written last
 //! metadata directory __cluster_metadata-0/0…0-0…0.checkpoint   the initial voters, with kraft.version 1
 //! ```

@@ -1,7 +1,7 @@
 //! The replicated metadata state: the image, and any open metadata transaction.
 //!
-//! Records between `BeginTransaction` and `EndTransaction` are replayed at once, so that the controller sees them, but are
-//! published only at the end; `AbortTransaction` undoes them (KIP-868).
+//! Records between `BeginTransaction` and `EndTransaction` are replayed at once, so that the controller sees
+//! them, but are published only at the end; `AbortTransaction` undoes them (KIP-868).
 
 use std::sync::Arc;
 

@@ -327,7 +327,8 @@ fn reassignment(words: &Words<'_>) -> AlterPartitionReassignmentsRequest {
     }
 }
 
-/// `name:partitions:factor[:config=value]…`, or `name@0=1,2@1=2,1` with assignments. `validate` only validates.
+/// `name:partitions:factor[:config=value]…`, or `name@0=1,2@1=2,1` with assignments. `validate` only
+/// validates.
 fn creation(words: &Words<'_>) -> CreateTopicsRequest {
     let mut request = CreateTopicsRequest { validate_only: words.has("validate"), ..Default::default() };
     for word in words.0.iter().filter(|word| **word != "validate") {
@@ -389,8 +390,8 @@ fn growth(words: &Words<'_>) -> CreatePartitionsRequest {
     request
 }
 
-/// `topic:NAME` or `broker:ID` (`broker:` for all) begins a resource; `name=value` sets, `name-` deletes, `name+value`
-/// appends and `name~value` subtracts. `validate` only validates.
+/// `topic:NAME` or `broker:ID` (`broker:` for all) begins a resource; `name=value` sets, `name-` deletes,
+/// `name+value` appends and `name~value` subtracts. `validate` only validates.
 fn alteration(words: &Words<'_>) -> IncrementalAlterConfigsRequest {
     use protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
     let mut request =

@@ -1,9 +1,9 @@
 //! Proves that a broker's process has exited, so that the controller need not wait for its session to expire.
 //!
-//! Every controller, active or not, probes each broker and notes at which address that very process responds. The proof has two
-//! parts: a reason for suspicion (the heartbeat connection closed, or this controller just became active), and a refused
-//! connection at an address where the process responded within the last session timeout. In all other cases the session decides,
-//! as in Kafka.
+//! Every controller, active or not, probes each broker and notes at which address that broker epoch responds.
+//! The proof has two parts: a reason for suspicion (the heartbeat connection closed, or this controller just
+//! became active), and a refused connection at an address where the process responded within the last session
+//! timeout. In all other cases the session decides, as in Kafka.
 
 use std::collections::BTreeMap;
 

@@ -58,7 +58,8 @@ pub(crate) struct Release {
     waker: Waker,
 }
 
-/// One replica fetcher. Its driver calls [`Fetcher::run`] when its queue has events or [`Fetcher::next_timeout`] has passed.
+/// One replica fetcher. Its driver calls [`Fetcher::run`] when its queue has events or
+/// [`Fetcher::next_timeout`] has passed.
 pub struct Fetcher {
     replica_fetcher: ReplicaFetcher,
     peers: Peers,
@@ -68,8 +69,8 @@ pub struct Fetcher {
 }
 
 impl Fetcher {
-    /// Handles `events` and sends the fetches that are due. Unless `may_block`, a checkpoint write is left for a later call, and
-    /// fetching waits for it.
+    /// Handles `events` and sends the fetches that are due. Unless `may_block`, a checkpoint write is left
+    /// for a later call, and fetching waits for it.
     pub fn run(&mut self, events: &mut Vec<FetcherEvent>, may_block: bool, now: Now) {
         for FetcherEvent(event) in events.drain(..) {
             match event {

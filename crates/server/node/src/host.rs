@@ -62,7 +62,8 @@ pub trait Host {
         Ok(None)
     }
 
-    /// Opens the store of tiered storage. The host runs a [`broker::remote::TieringWorker`] once the node has started.
+    /// Opens the store of tiered storage. The host runs a [`broker::remote::TieringWorker`] once the node has
+    /// started.
     ///
     /// # Errors
     /// A message that gives the cause.

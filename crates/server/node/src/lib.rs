@@ -1,7 +1,7 @@
 //! Assembles a node from its log directories, shards, coordinators and metadata replica.
 //!
 //! ```text
-//!  configuration ─► lock directories, open logs ─► broker ◄── images ── Metadata ◄── requests ── broker, peers
+//!  configuration ─► lock directories, open logs ─► broker ◄── images ── Metadata ◄── requests
 //!                                                    │                     │
 //!                                          shards, coordinators     active controller, local or remote
 //! ```

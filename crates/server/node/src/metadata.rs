@@ -410,7 +410,8 @@ impl Metadata {
         }
     }
 
-    /// Sends the liveness probes that are due. A controller that becomes active has no heartbeat connections and suspects all brokers.
+    /// Sends the liveness probes that are due. A controller that becomes active has no heartbeat connections
+    /// and suspects all brokers.
     fn probe_brokers(&mut self, now: Now) {
         let is_active = self.replica.is_active() && self.replica.image().offset() >= Offset::ZERO;
         if !std::mem::replace(&mut self.was_active, is_active) && is_active {

@@ -2,7 +2,7 @@
 //! and has the shards append or truncate.
 //!
 //! ```text
-//!  metadata update ─► Fetch to each leader ─► response ─► shards append or truncate ─► all applied ─► Fetch …
+//!  metadata update ─► Fetch to each leader ─► response ─► shards append or truncate ─► next Fetch …
 //! ```
 //! Invariants, asserted in `ReplicaFetcher::run` and `ReplicaFetcher::on_answer`:
 //! - Each leader has at most one Fetch in flight, and gets the next only after the shards have applied the

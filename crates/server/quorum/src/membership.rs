@@ -403,8 +403,8 @@ fn format_key(key: ReplicaKey) -> String {
 }
 
 fn format_voters(voters: &VoterSet) -> String {
-    let format_voters: Vec<_> = voters.iter().map(|voter| format_key(voter.key)).collect();
-    format!("[{}]", format_voters.join(", "))
+    let keys: Vec<_> = voters.iter().map(|voter| format_key(voter.key)).collect();
+    format!("[{}]", keys.join(", "))
 }
 
 fn supports(voter: &Voter, level: i16) -> bool {

@@ -110,7 +110,8 @@ impl Followers {
             .is_some_and(|follower| follower.is_alive && !follower.is_stalled && follower.end >= least)
     }
 
-    /// Keeps a lagging follower from rejoining until it advances: the high watermark may be waiting at its position.
+    /// Keeps a lagging follower from rejoining until it advances: the high watermark may be waiting at its
+    /// position.
     pub fn mark_stalled(&mut self, node: NodeId) {
         self.known.entry(node).and_modify(|follower| follower.is_stalled = true);
     }

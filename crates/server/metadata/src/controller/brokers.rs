@@ -1,7 +1,7 @@
 //! Broker registration (62), heartbeats (63), unregistration (64) and fencing.
 //!
 //! ```text
-//!  register ─► FENCED ──caught up──► UNFENCED ──wants shutdown──► CONTROLLED_SHUTDOWN ──leads nothing──► FENCED
+//!  register ─► FENCED ──caught up──► UNFENCED ──wants shutdown──► CONTROLLED_SHUTDOWN ──no leaders──► FENCED
 //!                ▲                      │
 //!                └──────────────────────┘ session expired, or a new incarnation registered
 //! ```

@@ -1,4 +1,5 @@
-//! Creating, renewing and expiring delegation tokens (38 to 40). A token's secret is derived from its id and never stored.
+//! Creating, renewing and expiring delegation tokens (38 to 40). A token's secret is derived from its id and
+//! never stored.
 
 use base::config::BrokerConfig;
 use base::error_code::ErrorCode;

@@ -93,7 +93,8 @@ pub(crate) fn balance(image: &Image, defaults: Defaults) -> Vec<MetadataRecord> 
     image.topics().flat_map(of_topic).take(RECORDS_PER_REQUEST_MAX).collect()
 }
 
-/// Elects leaders for the leaderless partitions of topics that allow unclean elections, as many as fit into one batch.
+/// Elects leaders for the leaderless partitions of topics that allow unclean elections, as many as fit into
+/// one batch.
 pub(crate) fn elect_uncleanly(image: &Image, defaults: Defaults) -> Vec<MetadataRecord> {
     let allowed = image.topics().filter(|topic| may_elect_uncleanly(image, topic, defaults));
     let records = allowed.flat_map(|topic| {

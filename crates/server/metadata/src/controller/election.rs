@@ -2,7 +2,7 @@
 //! fenced, is unfenced or loses a directory, and for AlterPartition, ElectLeaders and reassignments.
 //!
 //! ```text
-//!  target replicas and ISR ─► complete the reassignment ─► ELR ─► leader ─► PartitionChangeRecord, if changed
+//!  target replicas and ISR ─► complete the reassignment ─► ELR ─► leader ─► PartitionChangeRecord
 //! ```
 //! The leader is the first of these that is active and online:
 //! 1. the preferred replica, in a preferred election, if it is in the ISR;
@@ -13,9 +13,9 @@
 //!
 //! Without ELR (KIP-966) the ISR is never emptied, because its last member is the only replica known to have
 //! every committed record. Tested by
-//! `elections_prefer_the_isr_then_the_elr_then_unclean_if_enabled`. With ELR, a replica whose removal leaves the ISR below `min.insync.replicas`
-//! joins the ELR, unless it shut down uncleanly and may have lost records. Tested by
-//! `with_elr_the_last_member_of_an_isr_stays_eligible_unless_it_may_have_lost_records`.
+//! `elections_prefer_the_isr_then_the_elr_then_unclean_if_enabled`. With ELR, a replica whose removal leaves
+//! the ISR below `min.insync.replicas` joins the ELR, unless it shut down uncleanly and may have lost
+//! records. Tested by `with_elr_the_last_member_of_an_isr_stays_eligible_unless_it_may_have_lost_records`.
 //!
 //! A replica in [`DirectoryId::LOST`] is known to lack records. It never joins the ELR, and is the last
 //! choice in an unclean election.

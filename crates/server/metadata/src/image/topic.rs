@@ -31,8 +31,8 @@ pub struct Partition {
     pub adding_replicas: Vec<NodeId>,
     /// The eligible leader replicas (KIP-966): not in the ISR, but known to have all committed records.
     pub elr: Vec<NodeId>,
-    /// The candidates while ISR and ELR are empty (KIP-966): the last leader, then the replicas that were eligible until an
-    /// unclean shutdown.
+    /// The candidates while ISR and ELR are empty (KIP-966): the last leader, then the replicas that were
+    /// eligible until an unclean shutdown.
     pub last_known_elr: Vec<NodeId>,
     /// The leader, or [`NodeId::NONE`].
     pub leader: NodeId,

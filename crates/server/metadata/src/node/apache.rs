@@ -1,7 +1,8 @@
 //! Interoperability with Apache Kafka: it reads the metadata log and snapshot written here, starts on the
 //! directory and changes it, and then this node opens it again.
 //!
-//! Needs the script that starts Apache Kafka 4.3.0: `OTTLA_ORACLE=…/apache-kafka cargo test -p metadata apache`.
+//! Needs the script that starts Apache Kafka 4.3.0:
+//! `OTTLA_ORACLE=…/apache-kafka cargo test -p metadata apache`.
 
 #![expect(clippy::disallowed_methods, reason = "Apache Kafka is another process")]
 

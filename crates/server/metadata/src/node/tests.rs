@@ -391,7 +391,8 @@ fn a_directory_of_apache_kafka_opens_from_its_log_and_from_its_snapshot() {
         harness.run();
         images.push(harness.image());
         assert_eq!(harness.node().leader(), (NodeId(1), LeaderEpoch(3)));
-        // Offset 65 is the LeaderChange of the new epoch; the voters are unchanged, so nothing else is written.
+        // Offset 65 is the LeaderChange of the new epoch; the voters are unchanged, so nothing else is
+        // written.
         let next = harness.node().shard.next_offset();
         assert_eq!(next, Offset(66));
     }

@@ -75,7 +75,8 @@ impl MetadataReplica {
             ControllerVerb::UpdateFeatures(body)
                 if self.pending_upgrades.remove(&id).is_none() && self.is_upgrade(body) =>
             {
-                // All levels change or none, so the controller checks the request before the quorum acts on it.
+                // All levels change or none, so the controller checks the request before the quorum acts on
+                // it.
                 let (_, checked) =
                     self.shard.soft().update_features(self.shard.hard().image(), body, request.api_version);
                 if checked.error_code != ErrorCode::NONE {

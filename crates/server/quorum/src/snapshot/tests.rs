@@ -1,6 +1,7 @@
 //! Snapshots against those that Apache Kafka 4.3.0 wrote:
-//! `FORMAT_ARGS=--standalone oracle/apache-kafka node DIR 1 19393 broker,controller bootstrap:127.0.0.1:20393` left
-//! `0…0-0…0.checkpoint` (here `voters-4.3.0.checkpoint`) and `bootstrap.checkpoint`.
+//! `FORMAT_ARGS=--standalone oracle/apache-kafka node DIR 1 19393 broker,controller
+//! bootstrap:127.0.0.1:20393` left `0…0-0…0.checkpoint` (here `voters-4.3.0.checkpoint`) and
+//! `bootstrap.checkpoint`.
 
 use base::ids::{DirectoryId, LeaderEpoch, NodeId, Offset};
 use base::time::WallTime;

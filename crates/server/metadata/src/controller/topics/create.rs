@@ -151,7 +151,8 @@ impl CreateTopics<'_> {
         Ok(CreatedTopic { records, result })
     }
 
-    /// A restore exposes whatever the store holds under the topic's name and id, so it needs ALTER_CONFIGS on the cluster.
+    /// A restore exposes whatever the store holds under the topic's name and id, so it needs ALTER_CONFIGS on
+    /// the cluster.
     fn check_restore(&self, restore: Restore, earlier: &[MetadataRecord]) -> Result<(), Refusal> {
         self.access.check_alter_configs(ResourceType::Broker.number(), "")?;
         let id = restore.topic_id;
