@@ -1,9 +1,9 @@
 //! Proves that a broker's process has exited, so that the controller need not wait for its session to expire.
 //!
-//! Every controller, active or not, probes each broker and notes at which address that very process responds. The proof has two
-//! parts: a reason for suspicion (the heartbeat connection closed, or this controller just became active), and a refused
-//! connection at an address where the process responded within the last session timeout. In all other cases the session decides,
-//! as in Kafka.
+//! Every controller, active or not, probes each broker and notes at which address that broker epoch responds.
+//! The proof has two parts: a reason for suspicion (the heartbeat connection closed, or this controller just
+//! became active), and a refused connection at an address where the process responded within the last session
+//! timeout. In all other cases the session decides, as in Kafka.
 
 use std::collections::BTreeMap;
 
@@ -18,13 +18,13 @@ use protocol::request::Response;
 /// Probes after a suspicion. An exiting process may reset a connection before its listener closes.
 const SUSPICION_PROBES: u32 = 4;
 
-/// See the module.
+/// The liveness probe state of each unfenced broker.
 pub(crate) struct FailureDetector {
     session_timeout_ms: i64,
-    brokers: BTreeMap<NodeId, Watched>,
+    brokers: BTreeMap<NodeId, WatchedBroker>,
 }
 
-struct Watched {
+struct WatchedBroker {
     identity: Identity,
     endpoints: Vec<Endpoint>,
     /// The endpoint to probe.
@@ -66,7 +66,7 @@ impl FailureDetector {
                 endpoints.retain(is_usable);
                 endpoints.sort_by_key(|endpoint| endpoint.name != listener);
                 let identity = Identity::new(image.cluster_id(), broker.id, broker.epoch);
-                Watched {
+                WatchedBroker {
                     identity,
                     endpoints,
                     current: 0,
@@ -97,7 +97,7 @@ impl FailureDetector {
         due.collect()
     }
 
-    /// Takes the result of a probe. Returns true if the process is proven to have exited.
+    /// Handles the result of a probe. Returns `true` if the process is proven to have exited.
     pub(crate) fn on_probe(
         &mut self,
         id: NodeId,

@@ -1,27 +1,27 @@
-//! One node, wired: its log directories, shards, coordinators and metadata as values that know each other.
+//! Assembles a node from its log directories, shards, coordinators and metadata replica.
 //!
 //! ```text
-//!  configuration ─► directories taken, logs opened ─► broker ◄── publishes ── Metadata ◄── requests ── broker, other nodes
-//!                                                       │                        │
-//!                                                   shards, coordinators      peers: the active controller, wherever it is
+//!  configuration ─► lock directories, open logs ─► broker ◄── images ── Metadata ◄── requests
+//!                                                    │                     │
+//!                                          shards, coordinators     active controller, local or remote
 //! ```
-//! What it is not: it starts no thread, opens no socket and reads no clock. A [`Host`] gives it what it runs on, threads on
-//! the roof and turns in the simulator, so that both run the same node.
+//! The crate starts no thread, opens no socket and reads no clock. A [`Host`] provides these, so that the
+//! `ottla` binary and the simulator run the same node.
 
-mod active;
-mod every;
+mod controller_registration;
+mod delayed_responses;
 mod failure_detector;
-mod fetchers;
-mod followers;
+mod fetcher_manager;
+mod forwarding;
 mod host;
 mod metadata;
 mod peers;
-mod registration;
+mod periodic_timer;
+mod replica_fetcher;
 pub mod settings;
 mod start;
-mod withheld;
 
-pub use fetchers::{Fetcher, FetcherEvent, FetcherQueue, FetcherThreads};
+pub use fetcher_manager::{Fetcher, FetcherEvent, FetcherQueue, FetcherThreads};
 pub use host::Host;
 pub use metadata::Metadata;
 pub use peers::Dial;

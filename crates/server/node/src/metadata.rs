@@ -1,12 +1,16 @@
-//! What a node does with the cluster's metadata: it keeps or follows the log, serves what is committed, and asks the active
-//! controller, here or elsewhere.
+//! The node's metadata event loop: drives the replica of the metadata log, publishes committed images to the
+//! broker, and routes requests to the active controller.
 //!
 //! ```text
-//!  broker ─► ControllerHandle ─► the controller here ─► Publish ─► Hosting ─► the broker's image
-//!                          └───► peers ─► the active controller ─► log followed ─┘
+//!  broker ─► ControllerHandle ─► local controller ─► Publish ─► Hosting ─► the broker's image
+//!                          └───► peers ─► remote controller ─► log replicated ─┘
 //! ```
-//! A plain value: whoever drives it calls [`Metadata::run`] when it was woken or [`Metadata::next_timeout`] has come, and does
-//! the sync that it leaves. Invariant: what a reply says was published before.
+//! It has no thread of its own. The runtime calls [`Metadata::run`] when it is woken or at
+//! [`Metadata::next_timeout`], and executes the fsync that [`Metadata::take_sync`] returns.
+//!
+//! Invariant: the local controller's reply is sent only after the image with its changes is published.
+//! Effects are executed in order, and the `metadata` crate tests that order in
+//! `a_reply_waits_for_the_sync_and_comes_after_its_image`.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -33,117 +37,131 @@ use quorum::Silence;
 use storage::incarnation::Incarnation;
 use storage::sync::{SyncJob, Synced};
 
-use crate::active::Carried;
-use crate::every::Every;
+use crate::controller_registration::ControllerRegistration;
+use crate::delayed_responses::DelayedResponses;
 use crate::failure_detector::{FailureDetector, probe_route};
-use crate::fetchers::{FetcherThreads, Fetchers, Template};
+use crate::fetcher_manager::{FetcherManager, FetcherTemplate, FetcherThreads};
+use crate::forwarding::ForwardedRequest;
 use crate::peers::{Peers, Purpose};
-use crate::registration::Registration;
-use crate::withheld::Withheld;
+use crate::periodic_timer::PeriodicTimer;
 
-/// So long the leader of the metadata log holds back an answer in which nothing is new.
-const HELD_BACK_MS: i64 = 500;
-/// How often the free space of the log directories is measured, and when for the first time.
+/// The longest that the quorum leader delays a Fetch without new data, in ms. It is added to the request
+/// timeout.
+const FETCH_MAX_WAIT_MS: i64 = 500;
+/// The interval of the free space check of the log directories.
 const SPACE_CHECK_MS: i64 = 1_000;
 const FIRST_SPACE_CHECK_MS: i64 = 100;
 
-/// A node's metadata, and what follows it.
+/// The metadata event loop of a node: its replica of the metadata log, and the components that depend on it.
 pub struct Metadata {
     replica: MetadataReplica,
     broker: Arc<Broker>,
     handle: Arc<ControllerHandle>,
     dirs: Arc<LogDirs>,
-    member: Option<Member>,
-    /// What a controller has besides.
-    registration: Option<Registration>,
+    member: Option<BrokerComponents>,
+    /// The controller registration; `None` on a broker-only node.
+    registration: Option<ControllerRegistration>,
     peers: Peers,
     events: Arc<Queue<Event>>,
-    /// What the controller here was asked.
-    asked: HashMap<u64, Asked>,
-    /// Whether it was active when it was looked at last.
+    /// The requests pending at the local controller, by id.
+    local_requests: HashMap<u64, LocalRequest>,
+    /// Whether the local controller was active in the previous run.
     was_active: bool,
-    /// Others take over before this node stops.
-    hands_over: bool,
+    /// Whether a graceful shutdown is moving leadership to other nodes.
+    is_handing_over: bool,
     next_id: u64,
-    /// What waits for an active controller to be known, or for a pause to be over.
-    carried: Vec<Carried>,
-    withheld: Withheld,
+    /// The requests waiting for an active controller to be known, or for their retry backoff.
+    forwarded: Vec<ForwardedRequest>,
+    delayed_responses: DelayedResponses,
     sync: Option<SyncJob>,
-    /// Checkpoints of the log directories are written, by `log.flush.offset.checkpoint.interval.ms`.
-    checkpoints: Every,
-    /// What may be deleted is looked for, by `log.retention.check.interval.ms`.
-    retention: Every,
-    /// Followers that lag are, twice in `replica.lag.time.max.ms`.
-    in_sync: Every,
-    /// Idle producers are, by `producer.id.expiration.check.interval.ms`.
-    producer_expiry: Every,
-    space: Every,
+    /// Writes the checkpoint files, every `log.flush.offset.checkpoint.interval.ms`.
+    checkpoints: PeriodicTimer,
+    /// Applies retention, every `log.retention.check.interval.ms`.
+    retention: PeriodicTimer,
+    /// Shrinks ISRs, twice per `replica.lag.time.max.ms`.
+    isr_shrink: PeriodicTimer,
+    /// Expires idle producers, every `producer.id.expiration.check.interval.ms`.
+    producer_expiry: PeriodicTimer,
+    space: PeriodicTimer,
     detector: FailureDetector,
-    /// The listener by which brokers reach each other.
+    /// The inter-broker listener.
     listener: String,
 }
 
-/// What a node is beside a controller: a broker with its logs.
-struct Member {
+/// The components of the broker role.
+struct BrokerComponents {
     hosting: Hosting,
     lifecycle: Lifecycle,
-    fetchers: Fetchers,
+    fetchers: FetcherManager,
 }
 
-/// What the controller here was asked.
-struct Asked {
+/// A request pending at the local controller.
+struct LocalRequest {
     on_reply: OnReply,
-    /// It is asked again where another one becomes active, until then.
-    again: Option<(ControllerRequest, MonoTime)>,
+    /// The request and its deadline, kept to forward it if another controller becomes active.
+    retry: Option<(ControllerRequest, MonoTime)>,
 }
 
-/// An answer that came.
+/// A response to a request that this node sent.
 pub(crate) enum Event {
-    /// To what this broker asked for itself.
+    /// The response to this broker's registration or heartbeat.
     Membership(ControllerAnswer),
-    /// To this controller's registration.
+    /// The response to this controller's registration.
     Registered(ControllerAnswer),
-    /// Of another replica of the metadata log, to the question of this number.
+    /// The response to the Raft request with this number.
     Quorum(u64, Result<Response, PeerError>),
-    /// Of the active controller elsewhere.
-    Carried(Box<Carried>, Result<Response, PeerError>),
-    /// To a liveness probe of a broker.
+    /// The response to a request forwarded to the active controller.
+    Forwarded(Box<ForwardedRequest>, Result<Response, PeerError>),
+    /// The response to a liveness probe of a broker.
     Probed(NodeId, BrokerEpoch, Result<Response, PeerError>),
 }
 
 /// The parts of a [`Metadata`].
-pub(crate) struct Parts {
+pub(crate) struct MetadataParts {
     pub(crate) replica: MetadataReplica,
     pub(crate) broker: Arc<Broker>,
     pub(crate) handle: Arc<ControllerHandle>,
     pub(crate) dirs: Arc<LogDirs>,
-    /// What a broker has besides.
+    /// The broker role's components; `None` on a controller-only node.
     pub(crate) member: Option<(Hosting, Lifecycle)>,
-    /// What a controller has besides.
-    pub(crate) registration: Option<Registration>,
-    /// The listener by which brokers reach each other.
+    /// The controller registration; `None` on a broker-only node.
+    pub(crate) registration: Option<ControllerRegistration>,
+    /// The inter-broker listener.
     pub(crate) listener: String,
     pub(crate) peers: Peers,
     pub(crate) fetcher_threads: Option<Box<dyn FetcherThreads>>,
 }
 
 impl Metadata {
-    pub(crate) fn new(parts: Parts, now: Now) -> Self {
-        let Parts { replica, broker, handle, dirs, member, registration, listener, peers, fetcher_threads } =
-            parts;
+    pub(crate) fn new(parts: MetadataParts, now: Now) -> Self {
+        let MetadataParts {
+            replica,
+            broker,
+            handle,
+            dirs,
+            member,
+            registration,
+            listener,
+            peers,
+            fetcher_threads,
+        } = parts;
         let events = Arc::new(Queue::new(handle.waker()));
         let member = member.map(|(hosting, lifecycle)| {
-            let template = Template {
+            let template = FetcherTemplate {
                 broker: broker.clone(),
                 dirs: dirs.clone(),
                 peers: peers.sibling(),
                 listener: listener.clone(),
             };
-            Member { hosting, lifecycle, fetchers: Fetchers::new(template, fetcher_threads, handle.waker()) }
+            BrokerComponents {
+                hosting,
+                lifecycle,
+                fetchers: FetcherManager::new(template, fetcher_threads, handle.waker()),
+            }
         });
         let config = broker.config();
         let first_ms = config.log_initial_task_delay_ms;
-        let every = |interval_ms| Every::new(now, first_ms, interval_ms);
+        let every = |interval_ms| PeriodicTimer::new(now, first_ms, interval_ms);
         let expiry_ms = i64::from(config.producer_id_expiration_check_interval_ms);
         Self {
             replica,
@@ -154,44 +172,49 @@ impl Metadata {
             member,
             registration,
             peers,
-            asked: HashMap::new(),
+            local_requests: HashMap::new(),
             was_active: false,
-            hands_over: false,
+            is_handing_over: false,
             next_id: 0,
-            carried: Vec::new(),
-            withheld: Withheld::default(),
+            forwarded: Vec::new(),
+            delayed_responses: DelayedResponses::default(),
             sync: None,
             checkpoints: every(config.log_flush_offset_checkpoint_interval_ms.into()),
             retention: every(config.log_retention_check_interval_ms),
-            in_sync: Every::new(now, config.replica_lag_time_max_ms / 2, config.replica_lag_time_max_ms / 2),
-            producer_expiry: Every::new(now, expiry_ms, expiry_ms),
-            space: Every::new(now, FIRST_SPACE_CHECK_MS, SPACE_CHECK_MS),
+            isr_shrink: PeriodicTimer::new(
+                now,
+                config.replica_lag_time_max_ms / 2,
+                config.replica_lag_time_max_ms / 2,
+            ),
+            producer_expiry: PeriodicTimer::new(now, expiry_ms, expiry_ms),
+            space: PeriodicTimer::new(now, FIRST_SPACE_CHECK_MS, SPACE_CHECK_MS),
             detector: FailureDetector::new(config.broker_session_timeout_ms.into()),
             listener,
         }
     }
 
-    /// Does all that is asked for and due. A sync may be left to do: see [`Metadata::take_sync`].
+    /// Handles all queued requests, responses and expired timers. It may leave an fsync to execute: see
+    /// [`Metadata::take_sync`].
     ///
     /// # Errors
-    /// One sentence: the node cannot go on.
+    /// A fatal error: the node must halt.
     pub fn run(&mut self, now: Now) -> Result<(), String> {
         self.on_timers(now)?;
-        self.take_events(now)?;
+        self.handle_responses(now)?;
         for submission in self.handle.drain() {
             self.submit(submission, now)?;
         }
-        self.carry_on(now);
-        self.ask_others(now);
-        // The broker needs a controller until others lead what it led.
-        if self.hands_over && self.has_led_last() {
+        self.forward_pending(now);
+        self.send_broker_requests(now);
+        // Resign only after the broker's controlled shutdown, which needs an active controller.
+        if self.is_handing_over && self.is_controlled_shutdown_complete() {
             self.replica.shut_down(now).map_err(|error| failed(&error))?;
         }
         let mut effects = Vec::new();
         self.replica.run(now, &mut effects).map_err(|error| failed(&error))?;
         if self.handle.active() != self.replica.leader().0 {
             self.handle.set_active(self.replica.leader().0);
-            // A heartbeat is due.
+            // Run again: a new active controller needs a heartbeat at once.
             self.handle.waker().wake();
         }
         for effect in effects {
@@ -199,42 +222,43 @@ impl Metadata {
                 NodeEffect::Publish { image, delta } => self.publish(image, delta, now),
                 NodeEffect::Reply { id, response } => self.reply(id, response, now),
                 NodeEffect::Sync(job) => {
-                    assert!(self.sync.replace(job).is_none(), "there is never a second sync under way");
+                    assert!(self.sync.replace(job).is_none(), "at most one fsync is in flight");
                 }
             }
         }
         if self.replica.is_current() && self.broker.image().offset() >= Offset::ZERO {
             self.broker.access().mark_loaded();
         }
-        self.withheld.release(|end| self.replica.has_committed(end), now);
-        self.ask_quorum(now);
+        self.delayed_responses.release(|end| self.replica.has_committed(end), now);
+        self.send_raft_requests(now);
         self.probe_brokers(now);
-        self.take_events(now)?;
+        self.handle_responses(now)?;
         if let Some(member) = &mut self.member {
             member.fetchers.run(now);
         }
         Ok(())
     }
 
-    /// The sync of the metadata log that is to be done, anywhere; its end goes to [`Metadata::synced`].
+    /// Returns the pending fsync of the metadata log. Run it on any thread, and pass the result to
+    /// [`Metadata::synced`].
     pub fn take_sync(&mut self) -> Option<SyncJob> {
         self.sync.take()
     }
 
-    /// Whether a sync is to be done.
+    /// Returns whether an fsync is pending.
     pub fn has_sync(&self) -> bool {
         self.sync.is_some()
     }
 
-    /// The sync ended. [`Metadata::run`] follows.
+    /// Handles a completed fsync. Call [`Metadata::run`] afterwards.
     ///
     /// # Errors
-    /// One sentence: the node cannot go on.
+    /// A fatal error: the node must halt.
     pub fn synced(&mut self, synced: Synced, now: Now) -> Result<(), String> {
         self.replica.synced(synced, now).map_err(|error| failed(&error))
     }
 
-    /// When [`Metadata::run`] must be called at the latest.
+    /// Returns the latest time for the next call of [`Metadata::run`].
     pub fn next_timeout(&self) -> MonoTime {
         let member = self.member.as_ref();
         let timers = [
@@ -243,16 +267,18 @@ impl Metadata {
             member.and_then(|member| member.lifecycle.next_timeout()),
             member.and_then(|member| member.hosting.next_timeout()),
             member.and_then(|member| member.fetchers.next_timeout()),
-            self.carried.iter().map(|carried| carried.not_before).min(),
-            self.withheld.next_timeout(),
+            self.forwarded.iter().map(|forwarded| forwarded.not_before).min(),
+            self.delayed_responses.next_timeout(),
             self.detector.next_timeout(),
         ];
-        let regular = [&self.retention, &self.in_sync, &self.producer_expiry, &self.checkpoints, &self.space]
-            .map(Every::next);
+        let regular =
+            [&self.retention, &self.isr_shrink, &self.producer_expiry, &self.checkpoints, &self.space]
+                .map(PeriodicTimer::next);
         timers.into_iter().flatten().chain(regular).fold(MonoTime(u64::MAX), MonoTime::min)
     }
 
-    /// Whether the node does its part: a broker is registered and let in, a controller alone has its log.
+    /// Returns whether the node is ready: a broker is registered and unfenced, and a controller-only node has
+    /// published an image.
     pub fn is_serving(&self) -> bool {
         match &self.member {
             Some(member) => member.lifecycle.serving().is_some(),
@@ -260,34 +286,34 @@ impl Metadata {
         }
     }
 
-    /// The epoch in which the broker serves.
+    /// Returns the broker epoch while the broker is serving.
     pub fn broker_epoch(&self) -> BrokerEpoch {
         self.member.as_ref().and_then(|member| member.lifecycle.serving()).unwrap_or_default()
     }
 
-    /// The node wants to stop: the active controller gives the broker's leaderships to others, and a controller that is active
-    /// is followed by the next one. The only controller of a cluster hands over nothing.
+    /// Begins a graceful shutdown: the broker requests a controlled shutdown, and then an active controller
+    /// resigns. A node that is the cluster's only controller does neither.
     pub fn begin_hand_over(&mut self) {
-        self.hands_over = !self.replica.is_controller() || self.replica.has_other_voters();
-        if let Some(member) = self.member.as_mut().filter(|_| self.hands_over) {
+        self.is_handing_over = !self.replica.is_controller() || self.replica.has_other_voters();
+        if let Some(member) = self.member.as_mut().filter(|_| self.is_handing_over) {
             member.lifecycle.shut_down();
         }
     }
 
-    /// Whether nobody needs this node any more.
+    /// Returns whether the graceful shutdown has handed over all leadership.
     pub fn has_handed_over(&self) -> bool {
-        !self.hands_over || (self.has_led_last() && self.replica.has_handed_over())
+        !self.is_handing_over || (self.is_controlled_shutdown_complete() && self.replica.has_handed_over())
     }
 
-    /// Whether the broker leads nothing any more.
-    fn has_led_last(&self) -> bool {
+    /// Returns whether the broker's controlled shutdown is complete, or the node has no broker.
+    fn is_controlled_shutdown_complete(&self) -> bool {
         self.member.as_ref().is_none_or(|member| member.lifecycle.may_stop())
     }
 
-    /// Closes the metadata log. The logs of the broker are still to be closed.
+    /// Closes the metadata log. Returns the partition logs, which the caller must still close.
     ///
     /// # Errors
-    /// One sentence that says what is wrong with the metadata log.
+    /// The metadata log could not be fsynced or closed.
     pub fn close(self, now: Now) -> (Option<Hosting>, Result<(), String>) {
         let mut replica = self.replica;
         let mut synced = Ok(());
@@ -300,7 +326,7 @@ impl Metadata {
 
     fn on_timers(&mut self, now: Now) -> Result<(), String> {
         let (is_checkpoint, is_retention) = (self.checkpoints.is_due(now), self.retention.is_due(now));
-        let (is_expiry, is_in_sync) = (self.producer_expiry.is_due(now), self.in_sync.is_due(now));
+        let (is_expiry, is_isr_shrink) = (self.producer_expiry.is_due(now), self.isr_shrink.is_due(now));
         let registration = self.registration.as_mut();
         if let Some(verb) = registration.and_then(|one| one.next_request(&self.broker.image(), now)) {
             let events = self.events.clone();
@@ -315,7 +341,7 @@ impl Metadata {
         if is_retention {
             member.hosting.maintain();
         }
-        if is_in_sync {
+        if is_isr_shrink {
             member.hosting.check_in_sync();
         }
         if is_expiry {
@@ -340,19 +366,19 @@ impl Metadata {
             Submission::Active(request, on_reply) => {
                 let time_ms = match request.client {
                     Some(_) => i64::from(self.broker.config().request_timeout_ms),
-                    None => self.own_timeout_ms(),
+                    None => self.internal_timeout_ms(),
                 };
-                let until = now.mono.plus_ms(time_ms);
+                let deadline = now.mono.plus_ms(time_ms);
                 if self.replica.is_active() {
-                    let again = Some((request.clone(), until));
-                    self.decide_here(request, Asked { on_reply, again });
+                    let retry = Some((request.clone(), deadline));
+                    self.submit_locally(request, LocalRequest { on_reply, retry });
                 } else {
-                    self.carried.push(Carried::new(request, on_reply, until, now));
+                    self.forwarded.push(ForwardedRequest::new(request, on_reply, deadline, now));
                 }
                 Ok(())
             }
             Submission::Here(request, on_reply) => {
-                self.decide_here(request, Asked { on_reply, again: None });
+                self.submit_locally(request, LocalRequest { on_reply, retry: None });
                 Ok(())
             }
             Submission::Silent(broker, epoch) => {
@@ -365,22 +391,27 @@ impl Metadata {
         }
     }
 
-    fn decide_here(&mut self, request: ControllerRequest, asked: Asked) {
-        self.asked.insert(self.next_id, asked);
+    fn submit_locally(&mut self, request: ControllerRequest, pending: LocalRequest) {
+        self.local_requests.insert(self.next_id, pending);
         self.replica.submit(request, self.next_id);
         self.next_id += 1;
     }
 
-    /// The controller here has answered. When another one is active by now, that is asked, as other nodes do.
+    /// Handles the local controller's reply. On NOT_CONTROLLER the request is forwarded to the new active
+    /// controller.
     fn reply(&mut self, id: u64, response: ControllerAnswer, now: Now) {
-        let Asked { on_reply, again } = self.asked.remove(&id).expect("each request is answered once");
-        match again.filter(|_| response == Err(ErrorCode::NOT_CONTROLLER)) {
-            Some((request, until)) => self.carried.push(Carried::new(request, on_reply, until, now)),
+        let LocalRequest { on_reply, retry } =
+            self.local_requests.remove(&id).expect("each request is answered once");
+        match retry.filter(|_| response == Err(ErrorCode::NOT_CONTROLLER)) {
+            Some((request, deadline)) => {
+                self.forwarded.push(ForwardedRequest::new(request, on_reply, deadline, now))
+            }
             None => on_reply(response),
         }
     }
 
-    /// Sends the liveness probes that are due. A controller that becomes active has no heartbeat connections and suspects all brokers.
+    /// Sends the liveness probes that are due. A controller that becomes active has no heartbeat connections
+    /// and suspects all brokers.
     fn probe_brokers(&mut self, now: Now) {
         let is_active = self.replica.is_active() && self.replica.image().offset() >= Offset::ZERO;
         if !std::mem::replace(&mut self.was_active, is_active) && is_active {
@@ -390,7 +421,7 @@ impl Metadata {
             let events = self.events.clone();
             let on_answer = Box::new(move |result| events.submit_one(Event::Probed(id, epoch, result)));
             let request = Request::ApiVersions(Identity::request());
-            let call = Call { request, deadline: now.mono.plus_ms(self.own_timeout_ms()), on_answer };
+            let call = Call { request, deadline: now.mono.plus_ms(self.internal_timeout_ms()), on_answer };
             self.peers.call(
                 Some(id),
                 (&endpoint.host, endpoint.port),
@@ -406,40 +437,42 @@ impl Metadata {
         self.handle.push(Submission::Here(ControllerRequest::internal(exit_heartbeat(id, epoch)), on_reply));
     }
 
-    /// How long a question of this node itself is worth an answer.
-    fn own_timeout_ms(&self) -> i64 {
+    /// Returns the timeout of this node's internal requests, in ms.
+    fn internal_timeout_ms(&self) -> i64 {
         i64::from(self.broker.config().controller_quorum_request_timeout_ms)
     }
 
-    /// Sends what waits for an active controller, as soon as there is one.
-    fn carry_on(&mut self, now: Now) {
+    /// Sends the waiting requests to the active controller, if one is known, and fails those that have
+    /// expired.
+    fn forward_pending(&mut self, now: Now) {
         let active = self.replica.active_controller().cloned();
-        for mut carried in std::mem::take(&mut self.carried) {
-            if carried.until <= now.mono {
-                carried.give_up();
+        for mut forwarded in std::mem::take(&mut self.forwarded) {
+            if forwarded.deadline <= now.mono {
+                forwarded.fail_on_timeout();
                 continue;
             }
             if self.replica.is_active() {
-                let (request, on_reply, until) = carried.into_parts();
-                let again = Some((request.clone(), until));
-                self.decide_here(request, Asked { on_reply, again });
+                let (request, on_reply, deadline) = forwarded.into_parts();
+                let retry = Some((request.clone(), deadline));
+                self.submit_locally(request, LocalRequest { on_reply, retry });
                 continue;
             }
-            let Some(endpoint) = active.as_ref().filter(|_| carried.not_before <= now.mono) else {
-                // A controller that becomes known wakes nobody: look again soon.
-                carried.not_before = carried.not_before.max(now.mono.plus_ms(10));
-                self.carried.push(carried);
+            let Some(endpoint) = active.as_ref().filter(|_| forwarded.not_before <= now.mono) else {
+                // Discovering a controller triggers no wakeup, so poll.
+                forwarded.not_before = forwarded.not_before.max(now.mono.plus_ms(10));
+                self.forwarded.push(forwarded);
                 continue;
             };
-            match carried.message() {
+            match forwarded.message() {
                 Ok(request) => {
                     let purpose = match request.api_key() {
                         ApiKey::BROKER_REGISTRATION | ApiKey::BROKER_HEARTBEAT => Purpose::Membership,
                         _ => Purpose::Requests,
                     };
-                    let (events, deadline) = (self.events.clone(), carried.until);
-                    let on_answer =
-                        Box::new(move |answer| events.submit_one(Event::Carried(Box::new(carried), answer)));
+                    let (events, deadline) = (self.events.clone(), forwarded.deadline);
+                    let on_answer = Box::new(move |answer| {
+                        events.submit_one(Event::Forwarded(Box::new(forwarded), answer))
+                    });
                     self.peers.call(
                         Some(self.replica.leader().0),
                         (&endpoint.host, endpoint.port),
@@ -447,24 +480,30 @@ impl Metadata {
                         Call { request, deadline, on_answer },
                     );
                 }
-                Err(code) => carried.refuse(code),
+                Err(code) => forwarded.refuse(code),
             }
         }
     }
 
-    /// The active controller elsewhere has answered, or not.
-    fn carried_back(&mut self, mut carried: Carried, answer: Result<Response, PeerError>, now: Now) {
-        let Some(answer) = carried.answered(answer, now) else { return self.carried.push(carried) };
-        let (request, on_reply, _) = carried.into_parts();
+    /// Handles the result of forwarding a request: retries, replies, or delays the reply until the local
+    /// metadata has caught up.
+    fn on_forwarded_response(
+        &mut self,
+        mut forwarded: ForwardedRequest,
+        answer: Result<Response, PeerError>,
+        now: Now,
+    ) {
+        let Some(answer) = forwarded.on_response(answer, now) else { return self.forwarded.push(forwarded) };
+        let (request, on_reply, _) = forwarded.into_parts();
         let only_reads = matches!(request.verb, ControllerVerb::DescribeQuorum(_));
         if request.client.is_none() || answer.is_err() || only_reads {
             return on_reply(answer);
         }
-        self.handle.push(self.withheld.keep(answer, on_reply, now));
+        self.handle.push(self.delayed_responses.delay(answer, on_reply, now));
     }
 
-    /// Asks other brokers what this one wants to know of them.
-    fn ask_others(&mut self, now: Now) {
+    /// Sends the broker's queued requests to other brokers.
+    fn send_broker_requests(&mut self, now: Now) {
         let mut questions = Vec::new();
         self.broker.others().drain(&mut questions);
         let image = self.broker.image();
@@ -490,16 +529,16 @@ impl Metadata {
         }
     }
 
-    /// Asks other replicas of the metadata log: for what is new, or who is to lead.
-    fn ask_quorum(&mut self, now: Now) {
+    /// Sends the Raft requests that are due.
+    fn send_raft_requests(&mut self, now: Now) {
         while let Some(Message { number, to, request }) = self.replica.next_question(now) {
             let events = self.events.clone();
             let on_answer = Box::new(move |answer| events.submit_one(Event::Quorum(number, answer)));
-            let (purpose, held_back_ms) = match request.api_key() {
-                ApiKey::FETCH | ApiKey::FETCH_SNAPSHOT => (Purpose::MetadataLog, HELD_BACK_MS),
+            let (purpose, max_wait_ms) = match request.api_key() {
+                ApiKey::FETCH | ApiKey::FETCH_SNAPSHOT => (Purpose::MetadataLog, FETCH_MAX_WAIT_MS),
                 _ => (Purpose::Quorum, 0),
             };
-            let deadline = now.mono.plus_ms(held_back_ms + self.own_timeout_ms());
+            let deadline = now.mono.plus_ms(max_wait_ms + self.internal_timeout_ms());
             self.peers.call(
                 self.replica.voter_at(&to),
                 (&to.host, to.port),
@@ -509,13 +548,14 @@ impl Metadata {
         }
     }
 
-    fn take_events(&mut self, now: Now) -> Result<(), String> {
+    fn handle_responses(&mut self, now: Now) -> Result<(), String> {
         let mut events = Vec::new();
         self.events.drain(&mut events);
         for event in events {
             match event {
                 Event::Membership(answer) => {
-                    let member = self.member.as_mut().expect("only a broker asks to be a member");
+                    let member =
+                        self.member.as_mut().expect("only a broker sends registrations and heartbeats");
                     let before = self.broker.producer_ids().epoch();
                     member.lifecycle.on_answer(answer, now)?;
                     let epoch = self.broker.producer_ids().epoch();
@@ -526,7 +566,7 @@ impl Metadata {
                 Event::Registered(answer) => {
                     tracing::debug!(?answer, "this controller's registration was answered");
                     if let Some(registration) = &mut self.registration {
-                        registration.answered(now);
+                        registration.on_response(now);
                     }
                 }
                 Event::Quorum(number, answer) => {
@@ -545,7 +585,7 @@ impl Metadata {
                         self.fence_dead_broker(id, epoch);
                     }
                 }
-                Event::Carried(carried, answer) => self.carried_back(*carried, answer, now),
+                Event::Forwarded(forwarded, answer) => self.on_forwarded_response(*forwarded, answer, now),
             }
         }
         Ok(())

@@ -1,4 +1,4 @@
-//! DescribeQuorum: how the leader sees its quorum (KIP-595, KIP-836, KIP-853).
+//! DescribeQuorum: the leader's view of voters and observers (KIP-595, KIP-836, KIP-853).
 
 use base::error_code::ErrorCode;
 use base::ids::NodeId;
@@ -14,10 +14,10 @@ use crate::node::Quorum;
 use crate::role::Role;
 use crate::voters::{ReplicaKey, Voter};
 
-/// The first version in which replicas are more than their numbers.
+/// The first response version with directory ids and node endpoints.
 const DIRECTORIES_FROM: i16 = 2;
 
-/// What a version can say of an answer.
+/// Returns `response` without the fields that `version` cannot encode.
 pub fn in_version(mut response: DescribeQuorumResponse, version: i16) -> DescribeQuorumResponse {
     if version >= DIRECTORIES_FROM {
         return response;
@@ -32,28 +32,28 @@ pub fn in_version(mut response: DescribeQuorumResponse, version: i16) -> Describ
 }
 
 impl Quorum {
-    /// The answer: voters and observers with what each has.
+    /// Handles DescribeQuorum. Returns the replication progress of each voter and observer.
     pub fn describe(&self, request: &DescribeQuorumRequest, now: Now) -> DescribeQuorumResponse {
-        let is_this = match &request.topics[..] {
+        let is_metadata_partition = match &request.topics[..] {
             [topic] => {
                 topic.topic_name == TOPIC && topic.partitions.iter().all(|one| one.partition_index == 0)
             }
             _ => false,
         };
-        if !is_this {
+        if !is_metadata_partition {
             return refusal(request, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
         }
         let Role::Leader(leader) = &self.role else {
             return refusal(request, ErrorCode::NOT_LEADER_OR_FOLLOWER);
         };
-        let known = |key: ReplicaKey, at: Option<&crate::role::leader::Progress>| ReplicaState {
+        let replica_state = |key: ReplicaKey, at: Option<&crate::role::leader::Progress>| ReplicaState {
             replica_id: key.id.0,
             replica_directory_id: key.directory.0,
             log_end_offset: at.and_then(|at| at.end).map_or(-1, |end| end.0),
-            last_fetch_timestamp: at.map_or(-1, |at| at.heard.wall.0),
+            last_fetch_timestamp: at.map_or(-1, |at| at.last_fetch.wall.0),
             last_caught_up_timestamp: at.and_then(|at| at.caught_up).map_or(-1, |at| at.0),
         };
-        let own = ReplicaState {
+        let local_state = ReplicaState {
             replica_id: self.local.key.id.0,
             replica_directory_id: self.local.key.directory.0,
             log_end_offset: self.log_end.0,
@@ -61,19 +61,19 @@ impl Quorum {
             last_caught_up_timestamp: now.wall.0,
         };
         let voters = self.history.voters();
-        // The configuration names voters by their ids alone.
-        let is_configured = self.history.voters_offset().is_none();
+        // Static voters have no directory id.
+        let is_static = self.history.voters_offset().is_none();
         let state = |voter: &Voter| {
             let state = match voter.key.id == self.local.key.id {
-                true => own.clone(),
-                false => known(voter.key, leader.of(voter)),
+                true => local_state.clone(),
+                false => replica_state(voter.key, leader.progress_of(voter)),
             };
-            let directory = if is_configured { Uuid::default() } else { state.replica_directory_id };
+            let directory = if is_static { Uuid::default() } else { state.replica_directory_id };
             ReplicaState { replica_directory_id: directory, ..state }
         };
         let observers =
             leader.replicas.iter().filter(|(key, _)| !voters.contains(**key) && key.id >= NodeId(0));
-        let observers = observers.map(|(key, progress)| known(*key, Some(progress)));
+        let observers = observers.map(|(key, progress)| replica_state(*key, Some(progress)));
         let partition = PartitionData {
             partition_index: 0,
             error_code: ErrorCode::NONE,
@@ -101,7 +101,7 @@ fn node(voter: &Voter) -> Node {
     Node { node_id: voter.key.id.0, listeners: listeners.collect() }
 }
 
-/// Every partition that was asked for gets the error.
+/// Returns a response with `error_code` for every requested partition.
 pub fn refusal(request: &DescribeQuorumRequest, error_code: ErrorCode) -> DescribeQuorumResponse {
     let topics = request.topics.iter().map(|topic| TopicData {
         topic_name: topic.topic_name.clone(),

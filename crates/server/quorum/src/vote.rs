@@ -1,7 +1,11 @@
-//! Whom a replica votes for, and what it makes of a leader that begins or ends its epoch.
+//! Handles inbound Vote, BeginQuorumEpoch and EndQuorumEpoch requests.
 //!
-//! Invariants: one vote an epoch, durable before it is given; nobody is elected whose log lacks what is committed, because a
-//! majority has that and votes only for who has as much (Raft, section 5.4.1).
+//! Invariants:
+//! - A replica votes for at most one candidate per epoch, and persists the vote before responding. Tested by
+//!   `one_vote_per_epoch_survives_restart_and_stale_epochs_are_rejected`.
+//! - Leader completeness: a vote goes only to a candidate whose log is at least as up to date as the voter's.
+//!   A majority has every committed record, so every leader has it too (Raft, section 5.4.1). Tested by
+//!   `node::simulation`.
 
 use base::error_code::ErrorCode;
 use base::ids::{LeaderEpoch, Offset};
@@ -12,53 +16,59 @@ use crate::node::{Effect, Quorum};
 use crate::role::Role;
 use crate::voters::{Endpoint, ReplicaKey};
 
-/// The first successor of a leader that gave up stands at once, the others wait so much longer each, in ms.
-const SUCCESSION_MS: i64 = 100;
+/// The election delay per position in EndQuorumEpoch's preferred candidates, in ms. The first has none.
+const SUCCESSOR_BACKOFF_MS: i64 = 100;
 
-/// Somebody asks for a vote.
+/// A Vote request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ballot {
-    /// The epoch that it would lead; for a pre-vote the one that it is in.
+    /// The candidate's epoch. In a pre-vote it is the sender's current epoch, not yet incremented.
     pub epoch: LeaderEpoch,
-    /// Who is asked, if that is said.
+    /// The intended recipient, if the request names one.
     pub voter: Option<ReplicaKey>,
-    /// Where the log of who asks ends.
+    /// The candidate's log end offset.
     pub log_end: Offset,
-    /// The epoch of its last record.
+    /// The epoch of the candidate's last record.
     pub last_epoch: LeaderEpoch,
-    /// Whether it only wants to know.
+    /// Whether this is a pre-vote (KIP-996), which is not binding and is not persisted.
     pub is_pre_vote: bool,
 }
 
 impl Quorum {
-    /// What another replica says or asks about who leads. The answer may leave once the effects are carried out.
+    /// Handles a Vote, BeginQuorumEpoch or EndQuorumEpoch request, and returns the response. Send it only
+    /// after executing the effects.
     pub fn on_question(&mut self, asked: &Asked, now: Now, effects: &mut Vec<Effect>) -> Answer {
         let (code, content) = match &asked.question {
-            Question::Vote(ballot) => self.on_ballot(asked.key, ballot, now, effects),
+            Question::Vote(ballot) => self.handle_vote_request(asked.key, ballot, now, effects),
             Question::BeginEpoch { epoch, voter, endpoint } => {
-                let code = self.on_leader(*epoch, asked.key, endpoint.clone(), now, effects);
-                let is_meant = voter.is_none_or(|voter| voter.is_same(self.local.key));
-                let code =
-                    if code == ErrorCode::NONE && !is_meant { ErrorCode::INVALID_VOTER_KEY } else { code };
+                let code = self.handle_leader_epoch(*epoch, asked.key, endpoint.clone(), now, effects);
+                let is_recipient = voter.is_none_or(|voter| voter.is_same(self.local.key));
+                let code = if code == ErrorCode::NONE && !is_recipient {
+                    ErrorCode::INVALID_VOTER_KEY
+                } else {
+                    code
+                };
                 (code, Payload::Nothing)
             }
             Question::EndEpoch { epoch, successors, endpoint } => {
-                let code = self.on_leader(*epoch, asked.key, endpoint.clone(), now, effects);
+                let code = self.handle_leader_epoch(*epoch, asked.key, endpoint.clone(), now, effects);
                 if code == ErrorCode::NONE {
-                    self.succeed(successors, now);
+                    self.on_leader_resigned(successors, now);
                 }
                 (code, Payload::Nothing)
             }
-            Question::Fetch { .. } | Question::Snapshot { .. } => unreachable!("the log answers those"),
+            Question::Fetch { .. } | Question::Snapshot { .. } => {
+                unreachable!("the caller serves fetches from its log")
+            }
             Question::Versions
             | Question::AddVoter(_)
             | Question::RemoveVoter(_)
-            | Question::UpdateVoter { .. } => unreachable!("the controller answers those"),
+            | Question::UpdateVoter { .. } => unreachable!("the caller routes voter changes and ApiVersions"),
         };
         Answer { leadership: self.leadership(code), content }
     }
 
-    fn on_ballot(
+    fn handle_vote_request(
         &mut self,
         candidate: ReplicaKey,
         ballot: &Ballot,
@@ -69,32 +79,33 @@ impl Quorum {
             return (ErrorCode::FENCED_LEADER_EPOCH, Payload::Nothing);
         }
         if ballot.epoch > self.epoch() {
-            self.enter(ballot.epoch, None, now, effects);
+            self.advance_epoch(ballot.epoch, None, now, effects);
         }
         if ballot.voter.is_some_and(|voter| !voter.is_same(self.local.key)) {
             return (ErrorCode::INVALID_VOTER_KEY, Payload::Nothing);
         }
-        let has_as_much = (ballot.last_epoch, ballot.log_end) >= (self.last_epoch, self.log_end);
+        let is_log_up_to_date = (ballot.last_epoch, ballot.log_end) >= (self.last_epoch, self.log_end);
         let granted = match ballot.is_pre_vote {
-            true => has_as_much && !self.hears_leader(),
-            false => self.vote(candidate, has_as_much, now, effects),
+            true => is_log_up_to_date && !self.has_live_leader(),
+            false => self.try_grant_vote(candidate, is_log_up_to_date, now, effects),
         };
         (ErrorCode::NONE, Payload::Vote(granted))
     }
 
-    fn hears_leader(&self) -> bool {
+    fn has_live_leader(&self) -> bool {
         match &self.role {
             Role::Leader(_) => true,
-            Role::Follower(follower) => follower.hears_leader,
+            Role::Follower(follower) => follower.has_live_leader,
             _ => false,
         }
     }
 
-    /// Votes, if nobody else has this replica's vote and nobody leads.
-    fn vote(
+    /// Returns whether the vote is granted. It is if the candidate's log is up to date, and this replica has
+    /// neither voted for another candidate nor learned of a leader in this epoch.
+    fn try_grant_vote(
         &mut self,
         candidate: ReplicaKey,
-        has_as_much: bool,
+        is_log_up_to_date: bool,
         now: Now,
         effects: &mut Vec<Effect>,
     ) -> bool {
@@ -102,20 +113,20 @@ impl Quorum {
             return false;
         }
         if let Some(voted) = self.state.voted {
-            return voted.is_same(candidate) && has_as_much;
+            return voted.is_same(candidate) && is_log_up_to_date;
         }
-        if self.leader().is_some() || !has_as_much {
+        if self.leader().is_some() || !is_log_up_to_date {
             return false;
         }
         self.state.voted = Some(candidate);
-        effects.push(self.write_state());
+        effects.push(self.persist_state());
         let wait_ms = self.election_ms();
-        self.detach(wait_ms, now, effects);
+        self.become_unattached(wait_ms, now, effects);
         true
     }
 
-    /// A leader speaks of its epoch.
-    fn on_leader(
+    /// Validates and applies the leader and epoch of a BeginQuorumEpoch or EndQuorumEpoch request.
+    fn handle_leader_epoch(
         &mut self,
         epoch: LeaderEpoch,
         leader: ReplicaKey,
@@ -130,28 +141,28 @@ impl Quorum {
             tracing::error!(%epoch, one = ?self.leader(), other = %leader, "two nodes say that they lead the same epoch");
             return ErrorCode::INVALID_REQUEST;
         }
-        let told = Leadership { code: ErrorCode::NONE, epoch, leader: Some(leader.id), endpoint };
-        self.learn(&told, now, effects);
-        // One that was looking for another leader need not go on.
+        let reported = Leadership { code: ErrorCode::NONE, epoch, leader: Some(leader.id), endpoint };
+        self.update_leader_and_epoch(&reported, now, effects);
+        // A prospective voter abandons its pre-vote and follows this leader.
         if matches!(self.role, Role::Prospective(_))
-            && let Some(endpoint) = self.endpoint_of(leader.id, told.endpoint.as_ref())
+            && let Some(endpoint) = self.endpoint_of(leader.id, reported.endpoint.as_ref())
         {
-            self.attach(endpoint, now, effects);
+            self.become_follower(endpoint, now, effects);
         }
         ErrorCode::NONE
     }
 
-    /// The leader has given up: who is named first stands at once.
-    fn succeed(&mut self, successors: &[ReplicaKey], now: Now) {
-        let place = successors.iter().position(|key| key.is_same(self.local.key));
-        let wait_ms = match place {
+    /// Shortens the fetch timeout after EndQuorumEpoch, by this replica's position among `successors`.
+    fn on_leader_resigned(&mut self, successors: &[ReplicaKey], now: Now) {
+        let position = successors.iter().position(|key| key.is_same(self.local.key));
+        let wait_ms = match position {
             Some(0) => 0,
-            Some(place) => SUCCESSION_MS * place as i64 + self.chance.below(SUCCESSION_MS),
+            Some(position) => SUCCESSOR_BACKOFF_MS * position as i64 + self.rng.below(SUCCESSOR_BACKOFF_MS),
             None => self.timing.backoff_ms_max,
         };
         if let Role::Follower(follower) = &mut self.role {
-            follower.hears_leader = false;
-            follower.fetch_until = follower.fetch_until.min(now.mono.plus_ms(wait_ms));
+            follower.has_live_leader = false;
+            follower.fetch_deadline = follower.fetch_deadline.min(now.mono.plus_ms(wait_ms));
         }
     }
 }

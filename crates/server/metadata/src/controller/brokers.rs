@@ -1,12 +1,12 @@
-//! Broker registration (62), heartbeats (63), and fencing.
+//! Broker registration (62), heartbeats (63), unregistration (64) and fencing.
 //!
 //! ```text
-//!  registered, FENCED ──caught up──► UNFENCED ──wants to stop──► CONTROLLED_SHUTDOWN ──leads nothing──► may stop, FENCED
-//!          ▲                            │
-//!          └── silent for too long, or a new incarnation ◄┘
+//!  register ─► FENCED ──caught up──► UNFENCED ──wants shutdown──► CONTROLLED_SHUTDOWN ──no leaders──► FENCED
+//!                ▲                      │
+//!                └──────────────────────┘ session expired, or a new incarnation registered
 //! ```
-//! State and epoch are in the log; when a broker was last heard, and how far it has read, are not: after an election every
-//! broker gets a whole session to be heard again.
+//! A broker's state and epoch are in the metadata log. Its session and metadata offset are not, so after a
+//! controller failover every broker gets a full session timeout.
 
 use std::collections::BTreeSet;
 
@@ -23,13 +23,13 @@ use protocol::records::broker_registration_change_record::BrokerRegistrationChan
 use protocol::records::register_broker_record::{BrokerEndpoint, BrokerFeature, RegisterBrokerRecord};
 use protocol::records::unregister_broker_record::UnregisterBrokerRecord;
 
-use super::election::{Change, Defaults, elect, leads_any};
+use super::election::{BrokerEvent, Defaults, elect, leads_any};
 use super::sessions::Sessions;
 use crate::image::{Broker, Image, METADATA_VERSION, SupportedVersions};
 use crate::state::State;
 use crate::version::level;
 
-/// What decisions on brokers look at.
+/// The context for handling broker requests.
 pub(crate) struct Brokers<'a> {
     pub(crate) state: &'a State,
     /// The offset that the first record will get.
@@ -37,13 +37,13 @@ pub(crate) struct Brokers<'a> {
     pub(crate) defaults: Defaults,
 }
 
-/// What a heartbeat leads to.
+/// The result of a heartbeat.
 pub(crate) struct Heartbeat {
     pub(crate) records: Vec<MetadataRecord>,
     pub(crate) response: BrokerHeartbeatResponse,
 }
 
-/// What a broker is, or is to be.
+/// A broker's current or next lifecycle state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum BrokerState {
     Fenced,
@@ -57,7 +57,7 @@ impl Brokers<'_> {
         self.state.image()
     }
 
-    /// Registers a broker; gives the records and its epoch.
+    /// Registers a broker. Returns the records and its broker epoch.
     pub(crate) fn register(
         &self,
         request: &BrokerRegistrationRequest,
@@ -73,7 +73,8 @@ impl Brokers<'_> {
             None => {
                 let is_clean = known.is_none_or(|known| known.epoch.0 == request.previous_broker_epoch);
                 let has_elr = self.metadata_version() >= level::ELIGIBLE_LEADER_REPLICAS;
-                let change = if is_clean || !has_elr { Change::leaving(id) } else { Change::unclean(id) };
+                let change =
+                    if is_clean || !has_elr { BrokerEvent::leaving(id) } else { BrokerEvent::unclean(id) };
                 records = elect(self.image(), change, self.defaults);
                 (BrokerEpoch(self.next_offset.0), true, false)
             }
@@ -190,7 +191,7 @@ impl Brokers<'_> {
         }
     }
 
-    /// The broker, if the epoch is that of its present incarnation.
+    /// Returns the broker's registration, or STALE_BROKER_EPOCH unless `epoch` is its current epoch.
     pub(crate) fn check_epoch(&self, id: NodeId, epoch: BrokerEpoch) -> Result<&Broker, Refusal> {
         let stale = |message: String| Refusal::new(ErrorCode::STALE_BROKER_EPOCH, message);
         let broker = self.image().broker(id);
@@ -205,7 +206,7 @@ impl Brokers<'_> {
         Ok(broker)
     }
 
-    /// Decides on a heartbeat.
+    /// Handles a heartbeat.
     pub(crate) fn heartbeat(
         &self,
         request: &BrokerHeartbeatRequest,
@@ -249,12 +250,12 @@ impl Brokers<'_> {
             BrokerState::Fenced if request.want_shut_down => BrokerState::ShutdownNow,
             BrokerState::Fenced if !request.want_fence && is_caught_up => BrokerState::Unfenced,
             BrokerState::Fenced => BrokerState::Fenced,
-            // Its process is gone: nobody need see that first.
+            // Both flags mean that the process has exited, so there is no controlled shutdown to wait for.
             _ if request.want_fence && request.want_shut_down => BrokerState::ShutdownNow,
             BrokerState::Unfenced if request.want_fence => BrokerState::Fenced,
             BrokerState::Unfenced if request.want_shut_down => BrokerState::ControlledShutdown,
             BrokerState::Unfenced => BrokerState::Unfenced,
-            // The others must know of the new leaders before this broker stops to answer.
+            // The other brokers must learn the new leaders before this one stops serving.
             _ if leads_any(self.image(), broker.id) => BrokerState::ControlledShutdown,
             _ if sessions.others_have_seen_shutdown(broker.id) => BrokerState::ShutdownNow,
             _ => BrokerState::ControlledShutdown,
@@ -273,26 +274,26 @@ impl Brokers<'_> {
             BrokerState::Fenced | BrokerState::ShutdownNow => self.fence(broker),
             BrokerState::Unfenced => {
                 let mut records = vec![change(-1, 0)];
-                records.extend(elect(self.image(), Change::joining(broker.id), self.defaults));
+                records.extend(elect(self.image(), BrokerEvent::joining(broker.id), self.defaults));
                 records
             }
             BrokerState::ControlledShutdown => {
                 let mut records = vec![change(0, 1)];
-                records.extend(elect(self.image(), Change::leaving(broker.id), self.defaults));
+                records.extend(elect(self.image(), BrokerEvent::leaving(broker.id), self.defaults));
                 records
             }
         }
     }
 
-    /// The records that fence a broker: it leads nothing and is in no ISR that has others.
+    /// Returns the records that fence a broker, and remove it as a leader and from the ISRs.
     pub(crate) fn fence(&self, broker: &Broker) -> Vec<MetadataRecord> {
-        let mut records = elect(self.image(), Change::leaving(broker.id), self.defaults);
+        let mut records = elect(self.image(), BrokerEvent::leaving(broker.id), self.defaults);
         let change = BrokerRegistrationChangeRecord { fenced: 1, ..self.change_of(broker) };
         records.push(MetadataRecord::BrokerRegistrationChange(change));
         records
     }
 
-    /// Forgets a broker that is gone for good: it leads nothing, and is in no ISR that has others.
+    /// Unregisters a broker, and removes it as a leader and from the ISRs.
     pub(crate) fn unregister(
         &self,
         request: &UnregisterBrokerRequest,
@@ -305,7 +306,7 @@ impl Brokers<'_> {
             };
             return (Vec::new(), response);
         };
-        let mut records = elect(self.image(), Change::leaving(broker.id), self.defaults);
+        let mut records = elect(self.image(), BrokerEvent::leaving(broker.id), self.defaults);
         records.push(MetadataRecord::UnregisterBroker(UnregisterBrokerRecord {
             broker_id: broker.id.0,
             broker_epoch: broker.epoch.0,
@@ -325,7 +326,7 @@ impl Brokers<'_> {
             let is_lost = |directory: &DirectoryId| request.offline_log_dirs.contains(&directory.0);
             let lost: Vec<_> = broker.directories.iter().copied().filter(is_lost).collect();
             for directory in &lost {
-                let change = Change::lost(broker.id, *directory);
+                let change = BrokerEvent::lost(broker.id, *directory);
                 records.extend(elect(self.image(), change, self.defaults));
             }
             if !lost.is_empty() {

@@ -1,4 +1,5 @@
-//! Creating, renewing and expiring delegation tokens (38 to 40). A token's secret is derived from its id and never stored.
+//! Creating, renewing and expiring delegation tokens (38 to 40). A token's secret is derived from its id and
+//! never stored.
 
 use base::config::BrokerConfig;
 use base::error_code::ErrorCode;
@@ -47,7 +48,7 @@ pub fn owner(request: &CreateDelegationTokenRequest, requester: &Principal) -> P
     }
 }
 
-/// Whether a principal owns, requested or may renew a token.
+/// Returns whether a principal owns, requested or may renew a token.
 pub fn is_held_by(token: &DelegationTokenRecord, principal: &str) -> bool {
     token.renewers.iter().chain([&token.owner, &token.requester]).any(|holder| holder == principal)
 }

@@ -3,8 +3,8 @@
 //! ```text
 //!  [1 2 3] → [1 2 4]:  replicas [1 2 4 3], adding 4, removing 3 ─► 4 is in the ISR ─► replicas [1 2 4]
 //! ```
-//! The last step is taken by whatever changes the partition next, its leader's wish for another ISR as a rule: see
-//! [`super::election::Target`].
+//! A reassignment is completed by a later change to the partition, usually the AlterPartition that expands
+//! the ISR: see [`super::election::Target`].
 
 use std::collections::BTreeSet;
 
@@ -23,11 +23,11 @@ use protocol::messages::list_partition_reassignments_response::{
 };
 use protocol::metadata_record::MetadataRecord;
 
-use super::election::{Defaults, Target, Wish, change, may_elect_uncleanly};
+use super::election::{Defaults, ElectionType, Target, change, may_elect_uncleanly};
 use super::topics::{RECORDS_PER_REQUEST_MAX, check_assignment, too_many_records};
 use crate::image::{Image, Partition, Topic};
 
-/// Starts, changes or ends the reassignment of each partition.
+/// Starts, replaces or cancels the reassignment of each partition.
 pub(crate) fn alter(
     image: &Image,
     request: &AlterPartitionReassignmentsRequest,
@@ -49,7 +49,7 @@ pub(crate) fn alter(
         return (Vec::new(), refusal(request, &too_many_records()));
     }
     let response = AlterPartitionReassignmentsResponse {
-        // Kafka does not look at a request that names nothing.
+        // For an empty request, Kafka returns this field's default.
         allow_replication_factor_change: may_resize || request.topics.is_empty(),
         responses,
         error_message: Some(String::new()),
@@ -58,7 +58,7 @@ pub(crate) fn alter(
     (records, response)
 }
 
-/// Nothing of the request is done.
+/// Returns a response with `refusal` at the top level and for each listed partition.
 pub fn refusal(
     request: &AlterPartitionReassignmentsRequest,
     refusal: &Refusal,
@@ -96,15 +96,15 @@ fn alter_one(
     let target = match &wanted.replicas {
         Some(replicas) => {
             let replicas: Vec<_> = replicas.iter().map(|id| NodeId(*id)).collect();
-            move_to(image, partition, replicas, may_resize)?
+            reassign_to(image, partition, replicas, may_resize)?
         }
-        None => back(image, topic, index, partition, defaults)?,
+        None => cancel(image, topic, index, partition, defaults)?,
     };
     Ok(change(image, topic, index, target, defaults).map(MetadataRecord::PartitionChange))
 }
 
-/// To these replicas: those that go stay until the new ones have everything.
-fn move_to(
+/// Returns the target for a reassignment to `replicas`. Removed replicas stay until the new ones are in sync.
+fn reassign_to(
     image: &Image,
     partition: &Partition,
     replicas: Vec<NodeId>,
@@ -126,8 +126,8 @@ fn move_to(
     Ok(Target { replicas, adding, removing, ..Target::of(partition) })
 }
 
-/// Back to the replicas that it had.
-fn back(
+/// Returns the target that cancels a reassignment and restores the original replicas.
+fn cancel(
     image: &Image,
     topic: &Topic,
     index: PartitionIndex,
@@ -135,7 +135,7 @@ fn back(
     defaults: Defaults,
 ) -> Result<Target, Refusal> {
     let mut target = Target::of(partition);
-    if !target.is_reassigned() {
+    if !target.is_reassigning() {
         return Err(Refusal { code: ErrorCode::NO_REASSIGNMENT_IN_PROGRESS, message: None });
     }
     let added = std::mem::take(&mut target.adding);
@@ -154,12 +154,12 @@ fn back(
             ));
         }
         target.isr.extend(target.replicas.first());
-        target.wish = Wish::Anybody;
+        target.election_type = ElectionType::Unclean;
     }
     Ok(target)
 }
 
-/// What is on its way.
+/// Lists the reassignments in progress.
 pub(crate) fn list(
     image: &Image,
     request: &ListPartitionReassignmentsRequest,
@@ -167,7 +167,7 @@ pub(crate) fn list(
     let ongoing = |topic: &Topic, indexes: &mut dyn Iterator<Item = PartitionIndex>| {
         let partitions = indexes.filter_map(|index| {
             let partition = topic.partition(index)?;
-            Target::of(partition).is_reassigned().then(|| of_partition(index, partition))
+            Target::of(partition).is_reassigning().then(|| of_partition(index, partition))
         });
         let partitions: Vec<_> = partitions.collect();
         let name = topic.name.to_string();

@@ -1,4 +1,4 @@
-//! Formatting: lines as Kafka's tool prints them, and directories that are never touched.
+//! Tests of formatting: the output matches `kafka-storage`, and existing data is never touched.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -50,7 +50,7 @@ fn voters(ids: &[i32], directory: DirectoryId) -> InitialVoters {
 
 fn run(disk: &MemoryDisk, format: &Format) -> Result<Vec<String>, String> {
     let mut lines = Vec::new();
-    // A second run draws other ids than the first.
+    // A second run must generate different ids from the first.
     let mut random = Counting(if format.ignore_formatted { 1000 } else { 0 });
     let ran = format.run(disk, NOW, &mut random, &mut |line| lines.push(line));
     ran.map(|()| lines).map_err(|error| error.to_string())
@@ -263,7 +263,7 @@ fn format_dirs(disk: &MemoryDisk, dirs: &[&str]) -> Result<Vec<String>, String> 
 }
 
 #[test]
-fn a_node_formats_only_what_is_empty() {
+fn a_node_formats_only_empty_directories() {
     let disk = MemoryDisk::new();
     assert_eq!(format_dirs(&disk, &["/a", "/b"]), Ok(vec!["/a".to_owned(), "/b".to_owned()]));
     let ids: Vec<_> = open(&disk, &["/a", "/b"])
@@ -272,7 +272,7 @@ fn a_node_formats_only_what_is_empty() {
         .collect();
     assert_eq!(ids[0], ids[1]);
     assert_eq!(format_dirs(&disk, &["/a", "/b"]), Ok(Vec::new()));
-    // A new disk joins, but a lost metadata directory is not made anew.
+    // A new disk is formatted, but a lost metadata directory is not recreated.
     assert_eq!(format_dirs(&disk, &["/a", "/b", "/c"]), Ok(vec!["/c".to_owned()]));
     let lost = MemoryDisk::new();
     format_dirs(&lost, &["/a"]).expect("empty");
@@ -284,7 +284,7 @@ fn a_node_formats_only_what_is_empty() {
 }
 
 #[test]
-fn what_is_neither_empty_nor_formatted_is_not_touched() {
+fn a_nonempty_unformatted_directory_is_not_touched() {
     for name in ["notes.txt", "__cluster_metadata-0/quorum-state", "orders-0/00000000000000000000.log"] {
         let disk = MemoryDisk::new();
         let path = Path::new("/a").join(name);

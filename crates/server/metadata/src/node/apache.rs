@@ -1,7 +1,8 @@
-//! Hand in hand with Apache Kafka: it reads the metadata log and snapshot written here, starts on the directory, changes
-//! it, and is followed by this node again.
+//! Interoperability with Apache Kafka: it reads the metadata log and snapshot written here, starts on the
+//! directory and changes it, and then this node opens it again.
 //!
-//! Needs the script that starts Apache Kafka 4.3.0: `OTTLA_ORACLE=…/apache-kafka cargo test -p metadata apache`.
+//! Needs the script that starts Apache Kafka 4.3.0:
+//! `OTTLA_ORACLE=…/apache-kafka cargo test -p metadata apache`.
 
 #![expect(clippy::disallowed_methods, reason = "Apache Kafka is another process")]
 
@@ -84,7 +85,7 @@ fn drive(node: &mut MetadataReplica, request: Option<ControllerRequest>) -> Opti
     let mut reply = None;
     loop {
         let mut effects = Vec::new();
-        node.run(NOW, &mut effects).expect("the disk is well");
+        node.run(NOW, &mut effects).expect("no disk fault");
         let mut job = None;
         for effect in effects {
             match effect {
@@ -156,7 +157,7 @@ fn apache_kafka_goes_on_where_this_node_stopped_and_back() {
     let ours = node.image().topic_by_name("ours").expect("created").id;
     drive(&mut node, Some(heartbeat(true, 100)));
     let snapshot = node.image().offset();
-    node.close(NOW).expect("the disk is well");
+    node.close(NOW).expect("no disk fault");
 
     // Apache reads every record, and the newest snapshot.
     let dump = oracle.dump("00000000000000000000.log");
@@ -169,7 +170,7 @@ fn apache_kafka_goes_on_where_this_node_stopped_and_back() {
         assert!(dump.contains(expected), "{expected}: {dump}");
     }
 
-    // Apache starts on the directory, has the topics, and makes one of its own.
+    // Apache Kafka starts on the directory, has the topics, and creates and deletes one.
     oracle.start();
     let described = oracle.topics(&["--describe", "--topic", "ours"]);
     assert!(described.contains(&ours.to_string()) && described.contains("PartitionCount: 3"), "{described}");
@@ -178,7 +179,7 @@ fn apache_kafka_goes_on_where_this_node_stopped_and_back() {
     oracle.topics(&["--delete", "--topic", "also.ours"]);
     oracle.stop();
 
-    // And back.
+    // This node opens the directory again.
     let mut node = open(&disk, &settings, 200);
     let image = node.image();
     let names: Vec<_> = image.topics().map(|topic| &*topic.name).collect();
@@ -189,7 +190,7 @@ fn apache_kafka_goes_on_where_this_node_stopped_and_back() {
     assert!(
         node.image().topic_by_name("theirs").and_then(|topic| topic.partition(PartitionIndex(1))).is_some()
     );
-    node.close(NOW).expect("the disk is well");
+    node.close(NOW).expect("no disk fault");
     oracle.start();
     let list = oracle.topics(&["--list"]);
     oracle.stop();

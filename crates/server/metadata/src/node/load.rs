@@ -1,11 +1,12 @@
-//! Loading: the latest snapshot, then the log behind it.
+//! Loads the metadata state: the latest snapshot, then the log after it.
 //!
 //! ```text
 //! snapshots   0-0    57-2     64-2 (latest)
 //! log         0 ─────────────│64───────────── log end
 //!                             replayed
 //! ```
-//! The log must go on where the snapshot ends or before. A snapshot that knows more than the log takes its place.
+//! The log must start at or before the snapshot's end offset. If it ends before that offset, or diverges from
+//! the snapshot, it is discarded and restarts there.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -28,12 +29,12 @@ use crate::state::State;
 /// How much of the log is read at a time, at least one batch.
 const READ_BYTES: usize = 1 << 20;
 
-/// What the disk says.
+/// The state loaded from disk.
 pub(super) struct Loaded {
-    /// At the end of the latest snapshot.
+    /// The state at the end of the latest snapshot.
     pub(super) committed: State,
     pub(super) committed_end: Offset,
-    /// At the log's end.
+    /// The state at the log end offset.
     pub(super) state: State,
     pub(super) history: VoterHistory,
     pub(super) snapshots: Vec<SnapshotFile>,
@@ -41,11 +42,11 @@ pub(super) struct Loaded {
     pub(super) last_epoch: LeaderEpoch,
     /// When the last record was appended.
     pub(super) last_timestamp: WallTime,
-    /// Bytes of the log behind the latest snapshot.
+    /// The bytes of log after the latest snapshot.
     pub(super) bytes_since_snapshot: u64,
 }
 
-/// Reads everything.
+/// Loads the latest snapshot and replays the log.
 pub(super) fn load(
     log: &mut Log,
     files: &Files,
@@ -66,8 +67,8 @@ pub(super) fn load(
         bytes_since_snapshot: 0,
     };
     if let Some(latest) = loaded.snapshots.last().copied() {
-        loaded.take_snapshot(latest.id, log, files)?;
-        if is_before(log, latest.id) {
+        loaded.load_snapshot(latest.id, log, files)?;
+        if is_superseded(log, latest.id) {
             log.truncate_fully_and_start_at(latest.id.end_offset, now)?;
         }
     }
@@ -79,30 +80,31 @@ pub(super) fn load(
             log.dir().display()
         )));
     }
-    loaded.take_log(log)?;
+    loaded.replay_log(log)?;
     Ok(loaded)
 }
 
-/// Whether the log lacks something of a snapshot. One that has another epoch where the snapshot ends does, however long it is: it
-/// parted from the leader's, and its records do not follow those of the snapshot.
-fn is_before(log: &Log, snapshot: SnapshotId) -> bool {
+/// Returns whether the snapshot supersedes the log: the log ends before it, or has another epoch at the
+/// snapshot's last offset. In the latter case the log has diverged, however long it is.
+fn is_superseded(log: &Log, snapshot: SnapshotId) -> bool {
     let (reader, ends) = (log.reader(), log.ends());
     if reader.latest_epoch().is_none() {
         return ends.log_end != snapshot.end_offset;
     }
     let last = snapshot.end_offset.plus(-1);
-    let parted = ends.log_start <= last && reader.epoch_of(last).is_some_and(|epoch| epoch != snapshot.epoch);
-    ends.log_end <= last || parted
+    let has_diverged =
+        ends.log_start <= last && reader.epoch_of(last).is_some_and(|epoch| epoch != snapshot.epoch);
+    ends.log_end <= last || has_diverged
 }
 
 impl Loaded {
-    fn take_snapshot(&mut self, id: SnapshotId, log: &Log, files: &Files) -> Result<(), Error> {
+    fn load_snapshot(&mut self, id: SnapshotId, log: &Log, files: &Files) -> Result<(), Error> {
         let snapshot = files.read_snapshot(id)?;
-        let said_at = id.end_offset.plus(-1);
-        let stamp = Stamp::new(said_at, id.epoch);
+        let last_offset = id.end_offset.plus(-1);
+        let stamp = Stamp::new(last_offset, id.epoch);
         if let Some(voters) = snapshot.voters {
-            self.history.set_kraft_version(said_at, snapshot.kraft_version);
-            self.history.set_voters(said_at, voters);
+            self.history.set_kraft_version(last_offset, snapshot.kraft_version);
+            self.history.set_voters(last_offset, voters);
         }
         let path = log.dir().join(id.file_name());
         for value in snapshot.records {
@@ -116,16 +118,16 @@ impl Loaded {
         Ok(())
     }
 
-    fn take_log(&mut self, log: &Log) -> Result<(), Error> {
+    fn replay_log(&mut self, log: &Log) -> Result<(), Error> {
         read_batches(log, self.committed_end..log.ends().log_end, |batch| {
-            self.take_batch(batch, &log.dir())
+            self.replay_batch(batch, &log.dir())
         })?;
         self.state.set_kraft_version(self.history.kraft_version());
         Ok(())
     }
 
-    /// The batch in which a snapshot ends holds records that the snapshot has: they are passed over.
-    fn take_batch(&mut self, batch: LogBatch, path: &Path) -> Result<(), Error> {
+    /// Replays a batch, skipping the records that the snapshot already covers.
+    fn replay_batch(&mut self, batch: LogBatch, path: &Path) -> Result<(), Error> {
         let quorum_error = |error| Error::Quorum { path: path.to_owned(), error };
         self.last_epoch = batch.epoch;
         self.last_timestamp = batch.timestamp;
@@ -191,7 +193,7 @@ pub(super) fn deleted_topics(log: &Log) -> Result<BTreeSet<TopicId>, Error> {
     Ok(deleted)
 }
 
-/// How many bytes the batches take that are there as a whole.
+/// Returns the length of `bytes` without a trailing incomplete batch.
 pub(super) fn whole_batches(bytes: &[u8]) -> usize {
     let mut batches = wire::batch::Batches::new(bytes);
     let torn = batches.by_ref().find_map(|batch| batch.err().filter(|tail| tail.is_torn()));

@@ -1,4 +1,5 @@
-//! A controller of a hundred brokers, with its disk in memory: a broker is lost, a topic is made, a snapshot is written and loaded.
+//! A scale test with a hundred brokers and an in-memory disk: topic creation, broker failure, and writing and
+//! loading a snapshot.
 //!
 //! `PARTITIONS=200000 cargo test --release -p metadata --lib scale -- --nocapture` prints what each takes.
 #![expect(clippy::disallowed_methods, reason = "it measures")]
@@ -33,7 +34,7 @@ fn timed(what: &str, deed: impl FnOnce()) {
     println!("{what}: {:?}", begin.elapsed());
 }
 
-/// Of this process, where the system says it.
+/// Returns this process's resident memory, if the operating system reports it.
 fn resident_kib() -> Option<i64> {
     let status = std::fs::read_to_string("/proc/self/status").ok()?;
     status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?.split_whitespace().next()?.parse().ok()
@@ -65,9 +66,9 @@ fn what_a_lost_broker_led_is_led_again_also_after_a_snapshot() {
     assert_eq!((led_by(&image, LOST), led_by(&image, NodeId::NONE)), (0, 0));
 
     let now = harness.now;
-    timed("snapshot written", || harness.node().snapshot(now).expect("the disk is well"));
+    timed("snapshot written", || harness.node().snapshot(now).expect("no disk fault"));
     harness.node = None;
-    timed("snapshot loaded", || harness.open().expect("the disk is well"));
+    timed("snapshot loaded", || harness.open().expect("no disk fault"));
     harness.run();
     assert!(harness.image().topics().eq(image.topics()));
 }

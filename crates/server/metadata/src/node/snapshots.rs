@@ -1,9 +1,13 @@
-//! When a snapshot of the image is written, and which older ones stay.
+//! Snapshot generation and retention for the metadata log.
 //!
-//! A snapshot is due after so many bytes of records, or after so long if there is any; and, so that a start has little to
-//! replay, when there are more bytes than a few snapshots take, or some of them at a clean stop. Older ones go while log and
-//! snapshots together are larger than `metadata.max.retention.bytes`, or when they are older than
-//! `metadata.max.retention.ms`; the newest always stays, and the log begins where the oldest that stays ends.
+//! A snapshot is due after a configured number of record bytes, or after a configured interval if there are
+//! new records. To keep startup fast, one is also written when the log since the last snapshot is twice its
+//! size, and at a clean shutdown.
+//!
+//! Old snapshots are deleted while log and snapshots together exceed `metadata.max.retention.bytes`, or when
+//! they are older than `metadata.max.retention.ms`. The newest is always kept, and the log start offset
+//! advances to the end of the oldest one retained. Tested by
+//! `snapshots_preserve_the_image_and_retention_keeps_the_newest`.
 
 use base::ids::Offset;
 use base::time::{MonoTime, Now, WallTime};
@@ -12,19 +16,19 @@ use storage::log::Log;
 
 use super::NodeSettings;
 use super::files::{Files, SnapshotFile};
-use super::serve::is_shared;
+use super::inbound_requests::is_fetchable;
 use crate::error::Error;
 use crate::image::{Image, METADATA_VERSION};
 use crate::version::record_version;
 
-/// A start replays so much without anybody noticing.
-const FEW_BYTES: u64 = 1 << 20;
-/// From so many on a clean stop writes a snapshot.
-const STOP_BYTES: u64 = 64 << 10;
-/// More bytes than a start should replay are taken into a snapshot when they have been there for so long.
-const PATIENCE_MS: i64 = 10_000;
+/// Replaying less log than this does not slow startup noticeably.
+const REPLAY_BYTES_MIN: u64 = 1 << 20;
+/// A clean shutdown writes a snapshot if at least this many bytes follow the last one.
+const SHUTDOWN_SNAPSHOT_BYTES: u64 = 64 << 10;
+/// The minimum time since the last snapshot before one is written to shorten replay.
+const REPLAY_SNAPSHOT_DELAY_MS: i64 = 10_000;
 
-/// The snapshots on disk, and what has happened since the newest.
+/// The snapshots on disk, and the progress since the newest.
 pub(super) struct Snapshots {
     due_bytes: u64,
     interval_ms: i64,
@@ -51,22 +55,22 @@ impl Snapshots {
         }
     }
 
-    /// The log was read anew.
+    /// Replaces the state after a reload from disk.
     pub(super) fn reloaded(&mut self, files: Vec<SnapshotFile>, bytes_since: u64, last_timestamp: WallTime) {
         (self.files, self.bytes_since, self.last_timestamp) = (files, bytes_since, last_timestamp);
     }
 
-    /// Those that other replicas may be pointed to, oldest first.
+    /// Returns the snapshots that other replicas may fetch, oldest first.
     pub(super) fn ids(&self) -> Vec<SnapshotId> {
-        self.files.iter().map(|file| file.id).filter(|id| is_shared(*id)).collect()
+        self.files.iter().map(|file| file.id).filter(|id| is_fetchable(*id)).collect()
     }
 
-    /// The append time of the last record that was loaded.
+    /// Sets the append time of the last loaded record.
     pub(super) fn set_last_timestamp(&mut self, timestamp: WallTime) {
         self.last_timestamp = timestamp;
     }
 
-    /// A batch of so many bytes was committed.
+    /// Records a committed batch of `size` bytes.
     pub(super) fn committed(&mut self, size: u64, timestamp: WallTime) {
         self.bytes_since += size;
         self.last_timestamp = timestamp;
@@ -77,18 +81,18 @@ impl Snapshots {
         self.bytes_since > 0 && (self.bytes_since >= self.due_bytes || late)
     }
 
-    /// Whether a clean stop should leave one.
-    pub(super) fn is_worth_at_stop(&self) -> bool {
-        self.bytes_since >= STOP_BYTES.min(self.due_bytes)
+    /// Returns whether a clean shutdown should write a snapshot.
+    pub(super) fn is_due_at_shutdown(&self) -> bool {
+        self.bytes_since >= SHUTDOWN_SNAPSHOT_BYTES.min(self.due_bytes)
     }
 
-    /// When one is due for the age of the last, or of what is new since: never while there is nothing new.
+    /// Returns when a snapshot is due by time, or `None` if there are no new records.
     pub(super) fn next_timeout(&self) -> Option<MonoTime> {
         let by_age = self.bytes_since > 0 && self.interval_ms > 0;
         let by_age = by_age.then(|| self.last_at.plus_ms(self.interval_ms));
         let by_replay =
-            self.bytes_since >= FEW_BYTES.max(2 * self.files.last().map_or(0, |newest| newest.size));
-        let by_replay = by_replay.then(|| self.last_at.plus_ms(PATIENCE_MS));
+            self.bytes_since >= REPLAY_BYTES_MIN.max(2 * self.files.last().map_or(0, |newest| newest.size));
+        let by_replay = by_replay.then(|| self.last_at.plus_ms(REPLAY_SNAPSHOT_DELAY_MS));
         by_age.into_iter().chain(by_replay).min()
     }
 
@@ -114,7 +118,8 @@ impl Snapshots {
         Ok(())
     }
 
-    /// Removes what need not stay: first the log moves on, then the files go, so that a crash in between loses nothing.
+    /// Applies retention. The log start offset advances before a snapshot is deleted, so that a crash in
+    /// between loses nothing.
     pub(super) fn clean(
         &mut self,
         log: &mut Log,
@@ -141,7 +146,7 @@ impl Snapshots {
     }
 }
 
-/// The bytes of a snapshot.
+/// Encodes a snapshot of `image`.
 fn snapshot(
     image: &Image,
     history: &VoterHistory,

@@ -1,4 +1,4 @@
-//! The node as a whole: what survives crashes, what is published when, and what Apache Kafka's files say.
+//! Tests of a metadata replica: crash recovery, the order of publication, and Apache Kafka's files.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -45,7 +45,7 @@ fn names(image: &Image) -> Vec<String> {
     image.topics().map(|topic| topic.name.to_string()).collect()
 }
 
-/// The image but for where it stands.
+/// Returns the image without its offset and epoch.
 fn content(image: &Image) -> Image {
     Image { offset: Offset::NONE, epoch: LeaderEpoch(0), ..image.clone() }
 }
@@ -91,7 +91,7 @@ fn a_reply_waits_for_the_sync_and_comes_after_its_image() {
     harness.node().run(now, &mut effects).expect("a disk that works");
     let [super::NodeEffect::Sync(_)] = &effects[..] else { panic!("only a sync: {}", effects.len()) };
     assert!(harness.image().topic_by_name("a").is_none());
-    // What is decided while the sync is under way sees the topic, and waits for its own sync.
+    // A request handled during the fsync sees the topic, and its reply waits behind the first.
     harness.node().submit(create("a", 2), 78);
     let mut more = Vec::new();
     harness.node().run(now, &mut more).expect("a disk that works");
@@ -113,14 +113,14 @@ fn a_reply_waits_for_the_sync_and_comes_after_its_image() {
 }
 
 #[test]
-fn what_was_answered_survives_every_crash() {
+fn acknowledged_changes_survive_every_crash() {
     for crash in [Crash::LoseUnsynced, Crash::KeepAll, Crash::Torn(1), Crash::Torn(2), Crash::Torn(3)] {
         let mut harness = Harness::serving();
         for round in 0..4 {
             harness.submit(create(&format!("kept{round}"), 3));
             harness.submit(create(&format!("gone{round}"), 1));
             harness.submit(delete(&format!("gone{round}")));
-            // Written, but neither synced nor answered.
+            // Written, but neither fsynced nor acknowledged.
             harness.sync = false;
             harness.submit(create(&format!("unknown{round}"), 1));
             let before = harness.image();
@@ -156,7 +156,7 @@ fn the_logs_own_name_is_durable_before_anything_in_it() {
     harness.disk.create_dir_all(dir).unwrap();
     harness.disk.sync_dir(Path::new("/")).unwrap();
     harness.settings.metadata_dir = dir.to_owned();
-    assert!(harness.open().is_err(), "nobody votes");
+    assert!(harness.open().is_err(), "there is no voter");
     harness.disk.crash(Crash::LoseUnsynced);
     assert!(harness.disk.metadata(&dir.join("__cluster_metadata-0")).unwrap().is_dir);
 }
@@ -210,14 +210,14 @@ fn a_failed_sync_or_write_halts() {
         let now = harness.now;
         harness.node().submit(create("a", 1), 1);
         assert!(harness.try_run().is_err(), "{operation:?}");
-        assert!(harness.replies.is_empty(), "nobody may be told what nobody knows");
+        assert!(harness.replies.is_empty(), "no reply is sent for a write of unknown outcome");
         let mut effects = Vec::new();
         assert!(harness.node().run(now, &mut effects).is_err() || effects.is_empty());
     }
 }
 
 #[test]
-fn a_batch_that_the_log_refuses_takes_only_itself() {
+fn a_rejected_batch_fails_only_its_own_request() {
     let mut harness = Harness::serving();
     // One topic after another fits; all at once they would be larger than a batch may be.
     let names: Vec<_> = (0..270).map(|index| format!("{index:0>249}")).collect();
@@ -265,7 +265,7 @@ fn producer_ids_come_in_blocks_and_never_twice() {
 }
 
 #[test]
-fn a_broker_that_falls_silent_is_fenced() {
+fn a_broker_is_fenced_when_its_session_expires() {
     let mut harness = Harness::serving();
     harness.submit(create("a", 1));
     let timeout = harness.node().next_timeout().expect("the session's end");
@@ -283,7 +283,7 @@ fn a_broker_that_falls_silent_is_fenced() {
 }
 
 #[test]
-fn snapshots_hold_the_image_and_let_the_log_go() {
+fn snapshots_preserve_the_image_and_retention_keeps_the_newest() {
     let mut harness = Harness::serving();
     harness.settings.snapshot_bytes = 2000;
     harness.settings.retention_bytes = 1;
@@ -336,7 +336,7 @@ fn a_snapshot_is_due_after_its_interval_if_there_is_anything_new() {
 }
 
 #[test]
-fn a_log_without_its_snapshot_is_refused() {
+fn a_truncated_snapshot_is_rejected() {
     let mut harness = Harness::serving();
     harness.settings.snapshot_bytes = 1;
     harness.settings.retention_bytes = 1;
@@ -346,7 +346,7 @@ fn a_log_without_its_snapshot_is_refused() {
     (0..5).for_each(|index| {
         harness.submit(create(&format!("t{index}"), 1));
     });
-    // The log begins anew behind a snapshot only with a new segment.
+    // Corrupt the newest snapshot by truncating it.
     harness.node = None;
     let newest = harness
         .disk
@@ -361,7 +361,7 @@ fn a_log_without_its_snapshot_is_refused() {
     assert!(error.contains(&*newest.to_string_lossy()), "{error}");
 }
 
-/// A directory as Apache Kafka left it; `with_snapshot` decides from what it is loaded.
+/// Returns a harness on a directory written by Apache Kafka, with or without its snapshot.
 fn apache(with_snapshot: bool) -> Harness {
     let mut harness = Harness::new();
     harness.disk = MemoryDisk::new();
@@ -391,7 +391,8 @@ fn a_directory_of_apache_kafka_opens_from_its_log_and_from_its_snapshot() {
         harness.run();
         images.push(harness.image());
         assert_eq!(harness.node().leader(), (NodeId(1), LeaderEpoch(3)));
-        // Offset 65 is the LeaderChange of the new epoch; the voters are unchanged, so nothing else is written.
+        // Offset 65 is the LeaderChange of the new epoch; the voters are unchanged, so nothing else is
+        // written.
         let next = harness.node().shard.next_offset();
         assert_eq!(next, Offset(66));
     }
@@ -489,12 +490,12 @@ fn an_unknown_record_halts() {
     batch.append(0, None, Some(&[1, 99, 0, 0]), &[]);
     log.extend_from_slice(&batch.finish());
     harness.disk.set_content(&path, &log);
-    let error = harness.open().expect_err("a record that nobody knows").to_string();
+    let error = harness.open().expect_err("an unknown record type").to_string();
     assert!(error.contains("unknown record type 99"), "{error}");
 }
 
 #[test]
-fn a_change_of_one_partition_among_many_is_named_alone() {
+fn a_delta_lists_only_the_change_and_the_rest_is_shared() {
     let mut harness = Harness::serving();
     for index in 0..10 {
         harness.submit(create(&format!("topic{index}"), 1000));

@@ -1,11 +1,16 @@
-//! A replica that follows the leader: what it asks, and what an answer means.
+//! The follower role: sends Fetch and FetchSnapshot requests, and handles their responses.
 //!
 //! ```text
-//!  fetch ─► batches ─► appended, durable ─► fetch …        cut where the logs part ─► fetch …
-//!                                                          a snapshot, part by part ─► taken ─► fetch …
+//!  Fetch ─┬─► batches ─► append, fsync ─────────────────────► Fetch …
+//!         ├─► diverging epoch ─► truncate ──────────────────► Fetch …
+//!         └─► snapshot id ─► FetchSnapshot … ─► install ────► Fetch …
 //! ```
-//! Invariants: one question is under way at most; a replica that votes asks only when all that it has is durable, because the
-//! leader counts what it asks from; nothing below the high watermark is ever cut.
+//! Invariants:
+//! - At most one fetch is in flight. Asserted in `next_fetch`.
+//! - A controller fetches only when its whole log is fsynced, because the leader counts the fetch offset
+//!   toward the high watermark. Asserted in `next_fetch`.
+//! - The log is never truncated below the high watermark: a diverging epoch that ends below it is a fatal
+//!   error. Tested by `node::simulation`.
 
 use base::error_code::ErrorCode;
 use base::ids::{LeaderEpoch, Offset};
@@ -18,56 +23,58 @@ use crate::node::{Effect, Quorum};
 use crate::snapshot::SnapshotId;
 use crate::voters::Endpoint;
 
-/// The pause after a first question that was of no use; each further one doubles it.
+/// The backoff after the first failed fetch, in ms. It doubles with each further failure.
 const BACKOFF_MS: i64 = 20;
-/// The longest pause.
+/// The maximum fetch backoff, in ms.
 const BACKOFF_MS_MAX: i64 = 1_000;
-/// A snapshot that is larger is not taken: its node would not have the memory for the image either.
+/// The largest snapshot that is fetched. The node would not have the memory for a larger image either.
 const SNAPSHOT_BYTES_MAX: u64 = 4 << 30;
-/// A leader whose process is gone is not waited for: so long at most, so that seldom two ask for votes at once.
-const GONE_MS: i64 = 50;
+/// When the leader is known to be down, the fetch timeout is cut to a random delay below this, in ms. The
+/// jitter makes split votes rare.
+const LEADER_DOWN_JITTER_MS: i64 = 50;
 
-/// Follows the leader.
+/// The state of a follower.
 #[derive(Clone, Debug)]
 pub(crate) struct Follower {
-    /// Where the leader is reached.
+    /// The leader's endpoint.
     pub(crate) endpoint: Endpoint,
-    /// If it votes it looks for another leader then.
-    pub(crate) fetch_until: MonoTime,
-    /// Whether the leader has answered in this epoch, and was not silent since.
-    pub(crate) hears_leader: bool,
-    /// It tells the leader of itself then, if there is something to tell.
-    pub(crate) join_at: MonoTime,
-    /// The number of the question by which it does.
-    pub(crate) joining: Option<u64>,
-    /// Whether the leader has heard it.
-    pub(crate) is_known: bool,
+    /// When the fetch timeout expires. A voter then starts a pre-vote.
+    pub(crate) fetch_deadline: MonoTime,
+    /// Whether a fetch has succeeded in this role, and the leader is not known to be down or resigned since.
+    /// While true, pre-votes are rejected.
+    pub(crate) has_live_leader: bool,
+    /// The earliest time for the next membership request (see `next_membership_request`).
+    pub(crate) membership_request_at: MonoTime,
+    /// The number of the membership request in flight.
+    pub(crate) membership_request: Option<u64>,
+    /// Whether the leader accepted the last membership request.
+    pub(crate) is_update_acknowledged: bool,
 }
 
-/// What a replica that follows remembers of its questions.
+/// The fetch state of a follower or an unattached replica.
 #[derive(Debug, Default)]
-pub(crate) struct Questions {
-    /// The number of the question that is under way.
-    asked: Option<u64>,
-    /// Questions in a row that were of no use.
+pub(crate) struct FetchState {
+    /// The number of the fetch in flight.
+    in_flight: Option<u64>,
+    /// Consecutive failed fetches.
     failures: u32,
     next_at: MonoTime,
-    /// The servers are asked in turn.
+    /// The round-robin position for leader discovery.
     next_server: usize,
-    /// The snapshot that is being taken, as far as it is here.
+    /// The snapshot being fetched, and the bytes received so far.
     snapshot: Option<(SnapshotId, Vec<u8>)>,
 }
 
-impl Questions {
-    /// The last question was of no use.
+impl FetchState {
+    /// Records a failed fetch and backs off.
     fn fail(&mut self, now: Now) {
-        let pause_ms = BACKOFF_MS.saturating_mul(1 << self.failures.min(10)).min(BACKOFF_MS_MAX);
+        let backoff_ms = BACKOFF_MS.saturating_mul(1 << self.failures.min(10)).min(BACKOFF_MS_MAX);
         self.failures += 1;
-        self.next_at = now.mono.plus_ms(pause_ms);
+        self.next_at = now.mono.plus_ms(backoff_ms);
     }
 
-    /// Another role has begun: what is under way does not count any more.
-    pub(crate) fn begin_anew(&mut self, now: Now) {
+    /// Resets the state on a role change, which abandons the fetch in flight.
+    pub(crate) fn reset(&mut self, now: Now) {
         *self = Self { next_server: self.next_server, next_at: now.mono, ..Self::default() };
     }
 
@@ -76,42 +83,47 @@ impl Questions {
     }
 
     pub(crate) fn next_server(&mut self, count: usize) -> Option<usize> {
-        let place = self.next_server.checked_rem(count);
+        let index = self.next_server.checked_rem(count);
         self.next_server = self.next_server.wrapping_add(1);
-        place
+        index
     }
 
-    /// Whether the answer to question `number` is awaited; it is not any more.
+    /// Returns whether request `number` is the fetch in flight, and if so marks it complete.
     pub(crate) fn take(&mut self, number: u64) -> bool {
-        self.asked.take_if(|asked| *asked == number).is_some()
+        self.in_flight.take_if(|in_flight| *in_flight == number).is_some()
     }
 }
 
 impl Quorum {
-    /// Follows the leader of this epoch, who is reached there.
-    pub(crate) fn attach(&mut self, endpoint: Endpoint, now: Now, effects: &mut Vec<Effect>) {
-        let fetch_until = now.mono.plus_ms(self.timing.fetch_ms);
+    /// Becomes a follower of the current epoch's leader at `endpoint`.
+    pub(crate) fn become_follower(&mut self, endpoint: Endpoint, now: Now, effects: &mut Vec<Effect>) {
+        let fetch_deadline = now.mono.plus_ms(self.timing.fetch_ms);
         self.elections = 0;
         let role = Follower {
             endpoint,
-            fetch_until,
-            hears_leader: false,
-            join_at: now.mono,
-            joining: None,
-            is_known: false,
+            fetch_deadline,
+            has_live_leader: false,
+            membership_request_at: now.mono,
+            membership_request: None,
+            is_update_acknowledged: false,
         };
-        self.become_role(Role::Follower(role), now, effects);
+        self.transition_to(Role::Follower(role), now, effects);
     }
 
-    /// What to ask of the log now, and whom.
+    /// Returns the Fetch or FetchSnapshot request that is due, and its destination.
     pub(crate) fn next_fetch(&mut self, now: Now) -> Option<(Endpoint, Question)> {
         if self.fetch_at()? > now.mono {
             return None;
         }
-        let server = self.whom_to_ask()?;
-        self.questions.asked = Some(self.asked);
+        let server = self.fetch_destination()?;
+        assert!(self.fetch_state.in_flight.is_none(), "at most one fetch is in flight");
+        assert!(
+            !self.is_controller || self.durable_end >= self.log_end,
+            "a controller's fetch offset is fsynced"
+        );
+        self.fetch_state.in_flight = Some(self.last_request);
         let epoch = self.epoch();
-        let question = match &self.questions.snapshot {
+        let question = match &self.fetch_state.snapshot {
             Some((id, bytes)) => Question::Snapshot { epoch, id: *id, position: bytes.len() as u64 },
             None => Question::Fetch {
                 epoch,
@@ -123,33 +135,34 @@ impl Quorum {
         Some((server, question))
     }
 
-    /// When something is to be asked of the log; `None` while an answer is awaited, or a sync.
+    /// Returns when the next fetch is due. Returns `None` in a role that does not fetch, while a fetch is in
+    /// flight, and while a controller waits for an fsync.
     pub(crate) fn fetch_at(&self) -> Option<MonoTime> {
         let follows = matches!(self.role, Role::Unattached(_) | Role::Follower(_));
-        let may_ask = !self.is_controller || self.durable_end >= self.log_end;
-        (follows && may_ask && self.questions.asked.is_none()).then_some(self.questions.next_at)
+        let may_fetch = !self.is_controller || self.durable_end >= self.log_end;
+        (follows && may_fetch && self.fetch_state.in_flight.is_none()).then_some(self.fetch_state.next_at)
     }
 
-    /// Nobody answered the last question; whether that is certain to stay so.
-    pub(crate) fn on_fetch_silence(&mut self, is_gone: bool, now: Now) {
-        let asked_leader = self.questions.failures.is_multiple_of(2);
-        self.questions.fail(now);
-        if is_gone && asked_leader {
-            self.leader_is_gone(now);
+    /// Handles a fetch that got no response. `is_down` means that the peer's process is known to be down.
+    pub(crate) fn on_fetch_failure(&mut self, is_down: bool, now: Now) {
+        let sent_to_leader = self.fetch_state.failures.is_multiple_of(2);
+        self.fetch_state.fail(now);
+        if is_down && sent_to_leader {
+            self.on_leader_down(now);
         }
     }
 
-    /// The leader does not lead any more, for certain: a voter does not wait for it.
-    fn leader_is_gone(&mut self, now: Now) {
-        let wait_ms = self.chance.below(GONE_MS);
+    /// Shortens the fetch timeout, because the leader is known to be down or to have resigned.
+    fn on_leader_down(&mut self, now: Now) {
+        let wait_ms = self.rng.below(LEADER_DOWN_JITTER_MS);
         if let Role::Follower(follower) = &mut self.role {
-            follower.hears_leader = false;
-            follower.fetch_until = follower.fetch_until.min(now.mono.plus_ms(wait_ms));
+            follower.has_live_leader = false;
+            follower.fetch_deadline = follower.fetch_deadline.min(now.mono.plus_ms(wait_ms));
         }
     }
 
-    /// The answer to the last question about the log.
-    pub(crate) fn on_fetched(
+    /// Handles the response to the Fetch or FetchSnapshot request in flight.
+    pub(crate) fn on_fetch_response(
         &mut self,
         answer: Answer,
         now: Now,
@@ -161,25 +174,25 @@ impl Quorum {
                     .to_owned(),
             ));
         }
-        let asked_leader = self.questions.failures.is_multiple_of(2);
-        if self.learn(&answer.leadership, now, effects) {
+        let sent_to_leader = self.fetch_state.failures.is_multiple_of(2);
+        if self.update_leader_and_epoch(&answer.leadership, now, effects) {
             return Ok(());
         }
         if answer.leadership.code != ErrorCode::NONE {
-            // The snapshot may be gone, because there is a newer one: the next fetch names it.
-            self.questions.snapshot = None;
-            self.questions.fail(now);
+            // The snapshot may have been replaced by a newer one. The next Fetch response gives its id.
+            self.fetch_state.snapshot = None;
+            self.fetch_state.fail(now);
             let resigned = answer.leadership.code == ErrorCode::NOT_LEADER_OR_FOLLOWER
                 && answer.leadership.epoch == self.epoch();
-            if resigned && asked_leader {
-                self.leader_is_gone(now);
+            if resigned && sent_to_leader {
+                self.on_leader_down(now);
             }
             return Ok(());
         }
-        (self.questions.failures, self.questions.next_at) = (0, now.mono);
+        (self.fetch_state.failures, self.fetch_state.next_at) = (0, now.mono);
         if let Role::Follower(follower) = &mut self.role {
-            follower.hears_leader = true;
-            follower.fetch_until = now.mono.plus_ms(self.timing.fetch_ms);
+            follower.has_live_leader = true;
+            follower.fetch_deadline = now.mono.plus_ms(self.timing.fetch_ms);
         }
         match answer.content {
             Payload::Nothing | Payload::Vote(_) | Payload::Versions(_) => {}
@@ -198,66 +211,84 @@ impl Quorum {
                 }
                 effects.push(Effect::Cut { epoch, end });
             }
-            Payload::SeeSnapshot(id) => self.questions.snapshot = Some((id, Vec::new())),
-            Payload::Part { id, size, position, bytes } => self.on_part(id, size, position, &bytes, effects),
+            Payload::SeeSnapshot(id) => self.fetch_state.snapshot = Some((id, Vec::new())),
+            Payload::Part { id, size, position, bytes } => {
+                self.on_snapshot_chunk(id, size, position, &bytes, effects)
+            }
         }
         Ok(())
     }
 
-    fn on_part(&mut self, id: SnapshotId, size: u64, position: u64, part: &[u8], effects: &mut Vec<Effect>) {
-        let Some((wanted, bytes)) = &mut self.questions.snapshot else { return };
-        let goes_on = *wanted == id && position == bytes.len() as u64 && size <= SNAPSHOT_BYTES_MAX;
-        if !goes_on || part.is_empty() {
-            // Another snapshot may have taken its place: the next fetch names it.
-            self.questions.snapshot = None;
+    fn on_snapshot_chunk(
+        &mut self,
+        id: SnapshotId,
+        size: u64,
+        position: u64,
+        part: &[u8],
+        effects: &mut Vec<Effect>,
+    ) {
+        let Some((wanted, bytes)) = &mut self.fetch_state.snapshot else { return };
+        let is_next_chunk = *wanted == id && position == bytes.len() as u64 && size <= SNAPSHOT_BYTES_MAX;
+        if !is_next_chunk || part.is_empty() {
+            // Abandon the download. The next Fetch response gives the id of the current snapshot.
+            self.fetch_state.snapshot = None;
             return;
         }
         bytes.extend_from_slice(part);
         if bytes.len() as u64 >= size {
-            let (id, bytes) = self.questions.snapshot.take().expect("it was there");
+            let (id, bytes) = self.fetch_state.snapshot.take().expect("it was there");
             effects.push(Effect::TakeSnapshot(id, bytes));
         }
     }
 
-    /// Takes note of who leads. True when something else is to be done now: there is a later epoch, or a leader where none was
-    /// known.
-    pub(crate) fn learn(&mut self, told: &Leadership, now: Now, effects: &mut Vec<Effect>) -> bool {
-        if told.epoch < self.epoch() || told.epoch < LeaderEpoch(0) {
+    /// Applies the epoch and leader reported by a peer. Returns `true` if they change the state: the epoch is
+    /// higher, or a leader is discovered in the current one.
+    pub(crate) fn update_leader_and_epoch(
+        &mut self,
+        reported: &Leadership,
+        now: Now,
+        effects: &mut Vec<Effect>,
+    ) -> bool {
+        if reported.epoch < self.epoch() || reported.epoch < LeaderEpoch(0) {
             return false;
         }
-        // What this replica led, it knows best.
-        let leader = told.leader.filter(|leader| *leader != self.local.key.id);
-        let endpoint = leader.and_then(|id| self.endpoint_of(id, told.endpoint.as_ref()));
-        if told.epoch > self.epoch() {
-            self.enter(told.epoch, leader, now, effects);
+        // Ignore a peer that names this replica as the leader: only winning an election makes it one.
+        let leader = reported.leader.filter(|leader| *leader != self.local.key.id);
+        let endpoint = leader.and_then(|id| self.endpoint_of(id, reported.endpoint.as_ref()));
+        if reported.epoch > self.epoch() {
+            self.advance_epoch(reported.epoch, leader, now, effects);
         } else {
-            let looks = match &self.role {
-                // After a start the state file names a leader whose address only the answer has.
+            let is_discovering = match &self.role {
+                // After a restart the state file may name a leader whose endpoint only the response gives.
                 Role::Unattached(_) => endpoint.is_some() || self.leader().is_none(),
                 Role::Prospective(_) | Role::Candidate(_) => self.leader().is_none(),
                 Role::Follower(_) | Role::Leader(_) | Role::Resigned(_) => false,
             };
-            if !looks || leader.is_none() {
+            if !is_discovering || leader.is_none() {
                 return false;
             }
             if self.leader().is_none() {
                 self.state.leader_id = leader;
-                effects.push(self.write_state());
+                effects.push(self.persist_state());
             }
         }
         if let Some(endpoint) = endpoint {
-            self.attach(endpoint, now, effects);
+            self.become_follower(endpoint, now, effects);
         }
         true
     }
 
-    /// Where a leader is reached: as the answer says, or the voters.
-    pub(crate) fn endpoint_of(&self, leader: base::ids::NodeId, told: Option<&Endpoint>) -> Option<Endpoint> {
+    /// Returns the leader's endpoint as the peer reported it, or else from the voter set.
+    pub(crate) fn endpoint_of(
+        &self,
+        leader: base::ids::NodeId,
+        reported: Option<&Endpoint>,
+    ) -> Option<Endpoint> {
         let voter = self.history().voters().get(leader);
-        told.cloned().or_else(|| voter?.endpoints.first().cloned())
+        reported.cloned().or_else(|| voter?.endpoints.first().cloned())
     }
 
-    /// Where the leader is reached, as long as it is known and is not this replica.
+    /// Returns the leader's endpoint while this replica is a follower.
     pub fn leader_endpoint(&self) -> Option<&Endpoint> {
         match &self.role {
             Role::Follower(follower) => Some(&follower.endpoint),
@@ -265,19 +296,20 @@ impl Quorum {
         }
     }
 
-    /// The log was brought to this end by what the leader said.
+    /// Records a follower's log end offset and last epoch after an append, a truncation or a snapshot.
     pub fn followed(&mut self, log_end: Offset, last_epoch: LeaderEpoch) {
-        assert!(!self.is_leader(), "a leader's log ends where it says");
+        assert!(!self.is_leader(), "a leader does not replicate from another node");
         self.log_end = log_end;
         self.last_epoch = last_epoch;
         self.durable_end = self.durable_end.min(log_end);
         self.history.truncate_to(log_end);
     }
 
-    /// The leader says that everything below `offset` is committed: here that counts as far as the log goes.
+    /// Advances the high watermark to the leader's `offset`, capped at the local log end offset. Returns the
+    /// new high watermark if it advanced.
     pub fn follow_to(&mut self, offset: Offset) -> Option<Offset> {
         let offset = offset.min(self.log_end);
-        let is_news = self.high_watermark.is_none_or(|known| known < offset);
-        is_news.then(|| *self.high_watermark.insert(offset))
+        let has_advanced = self.high_watermark.is_none_or(|known| known < offset);
+        has_advanced.then(|| *self.high_watermark.insert(offset))
     }
 }

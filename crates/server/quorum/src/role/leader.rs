@@ -1,7 +1,12 @@
-//! The leader: it begins its epoch in the log, makes itself known, and counts what a majority has durably.
+//! The leader role: appends the LeaderChange record, sends BeginQuorumEpoch, and advances the high watermark
+//! to the offset that a majority has fsynced.
 //!
-//! Invariants: nothing is committed before a record of this epoch is (Raft, section 5.4.2); a leader that a majority does not
-//! ask any more gives up, so that nobody waits for what it cannot commit.
+//! Invariants:
+//! - The high watermark advances only once a record of the current epoch is committed (Raft, section 5.4.2).
+//!   Tested by `a_later_start_writes_the_voters_only_when_they_changed`.
+//! - Check quorum: a leader that gets no fetch from a majority for 1.5 fetch timeouts resigns, so that
+//!   clients do not wait for records that it cannot commit. Tested by
+//!   `a_leader_resigns_when_a_majority_stops_fetching`.
 
 use std::collections::BTreeMap;
 
@@ -12,104 +17,116 @@ use protocol::records::leader_change_message::{self, LeaderChangeMessage};
 
 use super::Role;
 use crate::control::{ControlRecord, control_batch};
-use crate::membership::Pending;
+use crate::membership::PendingChange;
 use crate::node::{Effect, Quorum};
-use crate::round::Round;
+use crate::round::RequestRound;
 use crate::voters::{ReplicaKey, Voter, VoterSet};
 
-/// Who follows and was not heard for so long is forgotten, in ms: Kafka's.
-const FORGOTTEN_MS: i64 = 300_000;
+/// The progress of a replica that has not fetched for this long is dropped, in ms. It is Kafka's observer
+/// session timeout.
+const REPLICA_EXPIRY_MS: i64 = 300_000;
 
-/// Leads.
+/// The state of the leader.
 #[derive(Clone, Debug)]
 pub(crate) struct Leader {
     /// The offset of the epoch's first record.
     pub(crate) epoch_start: Offset,
-    /// How far the others are.
+    /// The replication progress of the other voters and of observers.
     pub(crate) replicas: BTreeMap<ReplicaKey, Progress>,
-    /// Voters are told that this epoch has begun.
-    pub(crate) begun: Round,
-    /// It looks then for voters that it does not hear; `None` when it is alone.
-    pub(crate) look_at: Option<MonoTime>,
-    /// A change of the voters that is under way.
-    pub(crate) pending: Option<Pending>,
-    /// What voters said of themselves while the log does not hold them.
+    /// The BeginQuorumEpoch requests to the other voters.
+    pub(crate) begin_epoch_round: RequestRound,
+    /// When `check_quorum` next runs; `None` if there is no other voter.
+    pub(crate) check_quorum_at: Option<MonoTime>,
+    /// The voter change in progress.
+    pub(crate) pending: Option<PendingChange>,
+    /// The UpdateRaftVoter data received at `kraft.version` 0, kept for an upgrade.
     pub(crate) updated: BTreeMap<NodeId, Voter>,
     elected_at: MonoTime,
 }
 
-/// How far another replica is, by what it asked.
+/// A replica's replication progress, taken from its Fetch requests.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Progress {
-    /// Everything below it is durable there, and the same as here; `None` until that is known.
+    /// The match offset: the replica's log equals the leader's below it, and on a voter is fsynced. `None` if
+    /// the last fetch offset was not valid in the leader's log.
     pub(crate) end: Option<Offset>,
-    /// When it asked last.
-    pub(crate) heard: Now,
-    /// When it had everything that there was.
+    /// The time of its last fetch.
+    pub(crate) last_fetch: Now,
+    /// The last time at which it was caught up with the leader's log end offset.
     pub(crate) caught_up: Option<WallTime>,
-    /// Where the log ended here when it asked last.
+    /// The leader's log end offset at the last fetch.
     log_end: Offset,
 }
 
 impl Leader {
-    /// Where a voter is. Of several directories of a node whose own nobody knows the one counts that was heard last.
-    pub(crate) fn of(&self, voter: &Voter) -> Option<&Progress> {
+    /// Returns a voter's progress. If its directory id is unknown and several directories of that node have
+    /// fetched, the most recent fetch counts.
+    pub(crate) fn progress_of(&self, voter: &Voter) -> Option<&Progress> {
         let first = ReplicaKey::new(voter.key.id, DirectoryId::default());
         let same = self.replicas.range(first..).take_while(|(key, _)| key.id == voter.key.id);
         let same = same.filter(|(key, _)| key.is_same(voter.key)).map(|(_, progress)| progress);
-        same.max_by_key(|progress| progress.heard.mono)
+        same.max_by_key(|progress| progress.last_fetch.mono)
     }
 
-    /// The other voters, who has most first.
+    /// Returns the other voters by descending match offset.
     pub(crate) fn successors(&self, voters: &VoterSet, local: ReplicaKey) -> Vec<ReplicaKey> {
         let others = voters.iter().filter(|voter| voter.key.id != local.id);
-        let mut others: Vec<_> =
-            others.map(|voter| (self.of(voter).and_then(|progress| progress.end), voter.key)).collect();
+        let mut others: Vec<_> = others
+            .map(|voter| (self.progress_of(voter).and_then(|progress| progress.end), voter.key))
+            .collect();
         others.sort_by_key(|(end, _)| std::cmp::Reverse(*end));
         others.into_iter().map(|(_, key)| key).collect()
     }
 
-    /// When the last of a majority was heard: `None` when the leader alone is one.
-    fn heard_by_majority(&self, voters: &VoterSet, local: NodeId) -> Option<MonoTime> {
+    /// Returns the latest time since which a majority has fetched, or `None` if the leader alone is a
+    /// majority.
+    fn last_majority_fetch(&self, voters: &VoterSet, local: NodeId) -> Option<MonoTime> {
         let others = voters.iter().filter(|voter| voter.key.id != local);
-        let mut heard: Vec<MonoTime> = others
-            .map(|voter| self.of(voter).map_or(self.elected_at, |one| one.heard.mono.max(self.elected_at)))
+        let mut last_fetch: Vec<MonoTime> = others
+            .map(|voter| {
+                self.progress_of(voter)
+                    .map_or(self.elected_at, |one| one.last_fetch.mono.max(self.elected_at))
+            })
             .collect();
-        heard.sort_unstable_by(|left, right| right.cmp(left));
-        let needed = voters.len() / 2 + usize::from(heard.len() == voters.len());
-        needed.checked_sub(1).and_then(|last| heard.get(last).copied())
+        last_fetch.sort_unstable_by(|left, right| right.cmp(left));
+        let needed = voters.len() / 2 + usize::from(last_fetch.len() == voters.len());
+        needed.checked_sub(1).and_then(|last| last_fetch.get(last).copied())
     }
 }
 
 impl Quorum {
-    /// A majority has voted for this one.
-    pub(crate) fn lead(&mut self, now: Now, effects: &mut Vec<Effect>) {
+    /// Becomes the leader after winning an election.
+    pub(crate) fn become_leader(&mut self, now: Now, effects: &mut Vec<Effect>) {
         let Role::Candidate(candidate) = &self.role else { unreachable!("only a candidate is elected") };
-        let granting: Vec<_> = [self.local.key.id].into_iter().chain(candidate.round.who(true)).collect();
+        let granting: Vec<_> =
+            [self.local.key.id].into_iter().chain(candidate.round.voters_with_result(true)).collect();
+        assert!(self.is_elected_by(granting.len() - 1), "a leader has the votes of a majority");
         self.state.leader_id = Some(self.local.key.id);
         self.state.voted = None;
         self.elections = 0;
-        effects.push(self.write_state());
+        effects.push(self.persist_state());
         let leader = Leader {
             epoch_start: self.log_end,
             replicas: BTreeMap::new(),
-            begun: Round::of(self.other_voters(), now),
-            look_at: self.look_at(now),
+            begin_epoch_round: RequestRound::new(self.other_voters(), now),
+            check_quorum_at: self.check_quorum_at(now),
             pending: None,
             updated: BTreeMap::new(),
             elected_at: now.mono,
         };
-        self.become_role(Role::Leader(leader), now, effects);
+        self.transition_to(Role::Leader(leader), now, effects);
         effects.push(self.append_epoch_start(&granting, now));
         if !self.is_voter() {
-            self.await_change(None);
+            self.await_commit(None);
         }
         effects.push(Effect::Elected(self.epoch()));
     }
 
-    /// The batch that begins an epoch. With `kraft.version` 1 the log must hold the voters: they are written when they
-    /// stand only in what formatting left, or when this voter can be reached elsewhere than they say.
+    /// Returns the append of the epoch's first control batch. With `kraft.version` 1 the log must hold the
+    /// voter set, so the batch includes it if it is only in the bootstrap snapshot, or if this voter's entry
+    /// has changed.
     fn append_epoch_start(&mut self, granting: &[NodeId], now: Now) -> Effect {
+        assert!(self.is_leader(), "only the leader appends");
         let voter = |id: NodeId| leader_change_message::Voter { voter_id: id.0, ..Default::default() };
         let mut records = vec![ControlRecord::LeaderChange(LeaderChangeMessage {
             version: 0,
@@ -135,21 +152,23 @@ impl Quorum {
         Effect::Append { base, end: self.log_end, batch }
     }
 
-    /// A replica asked for what follows `end`, up to where its log is that of this one; or its log parts from this one's.
+    /// Records a fetch by replica `key`, which may advance the high watermark. `end` is the validated fetch
+    /// offset, or `None` if the replica's log diverges or it needs a snapshot.
     pub fn asked_by(&mut self, key: ReplicaKey, end: Option<Offset>, now: Now, effects: &mut Vec<Effect>) {
         let log_end = self.log_end;
         let Role::Leader(leader) = &mut self.role else { return };
         if key.id == self.local.key.id {
             return;
         }
-        let before = leader.replicas.get(&key).copied();
-        let had_all = |end: Offset| match before {
+        let previous = leader.replicas.get(&key).copied();
+        let caught_up_time = |end: Offset| match previous {
             _ if end >= log_end => Some(now.wall),
-            Some(before) if end >= before.log_end => Some(before.heard.wall),
+            Some(previous) if end >= previous.log_end => Some(previous.last_fetch.wall),
             _ => None,
         };
-        let caught_up = end.and_then(had_all).or_else(|| before.and_then(|before| before.caught_up));
-        leader.replicas.insert(key, Progress { end, heard: now, caught_up, log_end });
+        let caught_up =
+            end.and_then(caught_up_time).or_else(|| previous.and_then(|previous| previous.caught_up));
+        leader.replicas.insert(key, Progress { end, last_fetch: now, caught_up, log_end });
         self.advance_high_watermark(effects);
     }
 
@@ -157,10 +176,10 @@ impl Quorum {
         let Role::Leader(leader) = &self.role else { return };
         let durable = |voter: &Voter| match voter.key.id == self.local.key.id {
             true => Some(self.durable_end),
-            false => leader.of(voter).and_then(|progress| progress.end),
+            false => leader.progress_of(voter).and_then(|progress| progress.end),
         };
         let majority = self.history.voters().majority_offset(durable);
-        // Records of older epochs are committed by the first one of this epoch.
+        // Records of older epochs commit only together with the first record of this epoch.
         let Some(majority) = majority.filter(|offset| *offset > leader.epoch_start) else { return };
         if self.high_watermark.is_none_or(|known| known < majority) {
             self.high_watermark = Some(majority);
@@ -168,30 +187,31 @@ impl Quorum {
         }
     }
 
-    /// Who is not heard is told again that this epoch has begun; when a majority is not, this replica gives up.
-    pub(crate) fn look_at_voters(&mut self, now: Now, effects: &mut Vec<Effect>) {
-        let look_at = self.look_at(now);
+    /// Resigns if a majority has stopped fetching. Otherwise resends BeginQuorumEpoch to each voter that has
+    /// not fetched recently, and drops expired replicas.
+    pub(crate) fn check_quorum(&mut self, now: Now, effects: &mut Vec<Effect>) {
+        let check_quorum_at = self.check_quorum_at(now);
         let voters = self.history.voters();
         let Role::Leader(leader) = &mut self.role else { return };
-        let heard = leader.heard_by_majority(voters, self.local.key.id);
-        if heard.is_some_and(|heard| heard.plus_ms(self.timing.fetch_ms * 3 / 2) <= now.mono) {
+        let last_fetch = leader.last_majority_fetch(voters, self.local.key.id);
+        if last_fetch.is_some_and(|last_fetch| last_fetch.plus_ms(self.timing.fetch_ms * 3 / 2) <= now.mono) {
             tracing::warn!(
                 "a majority of the metadata quorum is silent: this node does not lead it any more"
             );
             return self.resign(now, effects);
         }
         for voter in voters.iter().filter(|voter| voter.key.id != self.local.key.id) {
-            let heard = leader.of(voter).map(|progress| progress.heard.mono);
-            if heard.is_none_or(|heard| heard.plus_ms(self.timing.fetch_ms / 2) <= now.mono) {
-                leader.begun.again(voter.key.id, now);
+            let last_fetch = leader.progress_of(voter).map(|progress| progress.last_fetch.mono);
+            if last_fetch.is_none_or(|last_fetch| last_fetch.plus_ms(self.timing.fetch_ms / 2) <= now.mono) {
+                leader.begin_epoch_round.resend(voter.key.id, now);
             }
         }
-        leader.replicas.retain(|_, progress| progress.heard.mono.plus_ms(FORGOTTEN_MS) > now.mono);
-        leader.look_at = look_at;
+        leader.replicas.retain(|_, progress| progress.last_fetch.mono.plus_ms(REPLICA_EXPIRY_MS) > now.mono);
+        leader.check_quorum_at = check_quorum_at;
     }
 
-    pub(crate) fn look_at(&self, now: Now) -> Option<MonoTime> {
-        let is_awaited = self.other_voters().next().is_some();
-        is_awaited.then(|| now.mono.plus_ms(self.timing.fetch_ms / 4))
+    pub(crate) fn check_quorum_at(&self, now: Now) -> Option<MonoTime> {
+        let has_other_voters = self.other_voters().next().is_some();
+        has_other_voters.then(|| now.mono.plus_ms(self.timing.fetch_ms / 4))
     }
 }

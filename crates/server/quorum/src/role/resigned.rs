@@ -1,52 +1,55 @@
-//! A leader that gave up, and tells the other voters so that they elect the next one at once.
+//! The resigned role: a former leader sends EndQuorumEpoch, so that the other voters elect a successor
+//! without waiting for the fetch timeout.
 //!
-//! Invariant: nothing is written any more in the epoch that it led.
+//! Invariant: nothing more is appended in the resigned epoch. Every append asserts the leader role, and
+//! `transition_to` asserts that only a candidate enters it.
 
 use base::ids::LeaderEpoch;
 use base::time::{MonoTime, Now};
 
 use super::Role;
 use crate::node::{Effect, Quorum};
-use crate::round::Round;
+use crate::round::RequestRound;
 use crate::voters::ReplicaKey;
 
-/// Led, and says that it does not any more.
+/// The state of a resigned leader.
 #[derive(Clone, Debug)]
 pub(crate) struct Resigned {
-    pub(crate) told: Round,
-    /// Who should lead next: who has most comes first.
+    pub(crate) end_epoch_round: RequestRound,
+    /// The preferred candidates, by descending match offset.
     pub(crate) successors: Vec<ReplicaKey>,
-    /// It takes part in the next epoch from then on.
-    pub(crate) until: MonoTime,
+    /// When this replica moves on to the next epoch.
+    pub(crate) deadline: MonoTime,
 }
 
 impl Quorum {
-    /// This node is about to stop: who leads gives up, and nobody is asked for votes any more.
+    /// Begins a graceful shutdown: a leader resigns, and this replica starts no further election.
     pub fn shut_down(&mut self, now: Now, effects: &mut Vec<Effect>) {
         self.is_stopping = true;
         self.resign(now, effects);
     }
 
-    /// Whether the other voters know that this one is about to stop, or need not know.
+    /// Returns whether shutdown may proceed: this replica is not the leader, and has no EndQuorumEpoch
+    /// request outstanding.
     pub fn has_handed_over(&self) -> bool {
         match &self.role {
-            Role::Resigned(role) => role.told.is_over(),
+            Role::Resigned(role) => role.end_epoch_round.is_complete(),
             Role::Leader(_) => false,
             _ => true,
         }
     }
 
-    /// Gives up leading.
+    /// Steps down as the leader. Does nothing in any other role.
     pub(crate) fn resign(&mut self, now: Now, effects: &mut Vec<Effect>) {
         let Role::Leader(leader) = &self.role else { return };
         let successors = leader.successors(self.history.voters(), self.local.key);
-        let told = Round::of(self.other_voters(), now);
-        let until = now.mono.plus_ms(self.election_ms());
-        self.become_role(Role::Resigned(Resigned { told, successors, until }), now, effects);
+        let end_epoch_round = RequestRound::new(self.other_voters(), now);
+        let deadline = now.mono.plus_ms(self.election_ms());
+        self.transition_to(Role::Resigned(Resigned { end_epoch_round, successors, deadline }), now, effects);
     }
 
-    /// The epoch in which this one led is over for it.
-    pub(crate) fn take_part_again(&mut self, now: Now, effects: &mut Vec<Effect>) {
-        self.enter(LeaderEpoch(self.epoch().0 + 1), None, now, effects);
+    /// Leaves the epoch that this replica led, and becomes unattached in the next one.
+    pub(crate) fn leave_resigned_epoch(&mut self, now: Now, effects: &mut Vec<Effect>) {
+        self.advance_epoch(LeaderEpoch(self.epoch().0 + 1), None, now, effects);
     }
 }

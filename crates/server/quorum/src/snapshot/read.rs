@@ -1,4 +1,4 @@
-//! Reading a snapshot's bytes.
+//! Decodes a snapshot file.
 
 use base::time::WallTime;
 use bytes::Bytes;
@@ -10,10 +10,10 @@ use crate::error::Error;
 use crate::voters::VoterSet;
 
 impl Snapshot {
-    /// Reads a whole file.
+    /// Decodes a complete snapshot file.
     ///
     /// # Errors
-    /// When a batch is damaged, or header or footer are missing.
+    /// A batch is corrupt, the header or footer is missing, or data follows the footer.
     pub fn read(bytes: Bytes) -> Result<Self, Error> {
         let mut snapshot = Self {
             last_contained_log_timestamp: WallTime(-1),
@@ -21,20 +21,20 @@ impl Snapshot {
             voters: None,
             records: Vec::new(),
         };
-        let (mut begun, mut ended) = (false, false);
+        let (mut has_header, mut has_footer) = (false, false);
         for batch in LogBatches::new(bytes) {
-            if ended {
+            if has_footer {
                 return Err(Error::Snapshot("something follows the footer".to_owned()));
             }
             match batch?.content {
                 Content::Control(records) => {
                     for (_, record) in records {
-                        begun |= matches!(record, ControlRecord::SnapshotHeader(_));
-                        ended |= matches!(record, ControlRecord::SnapshotFooter(_));
-                        snapshot.take(record)?;
+                        has_header |= matches!(record, ControlRecord::SnapshotHeader(_));
+                        has_footer |= matches!(record, ControlRecord::SnapshotFooter(_));
+                        snapshot.apply_control(record)?;
                     }
                 }
-                Content::Data(_) if !begun => {
+                Content::Data(_) if !has_header => {
                     return Err(Error::Snapshot("it does not begin with a header".to_owned()));
                 }
                 Content::Data(records) => {
@@ -42,14 +42,14 @@ impl Snapshot {
                 }
             }
         }
-        if !begun || !ended {
-            let missing = if begun { "footer" } else { "header" };
+        if !has_header || !has_footer {
+            let missing = if has_header { "footer" } else { "header" };
             return Err(Error::Snapshot(format!("it has no {missing}")));
         }
         Ok(snapshot)
     }
 
-    fn take(&mut self, record: ControlRecord) -> Result<(), Error> {
+    fn apply_control(&mut self, record: ControlRecord) -> Result<(), Error> {
         match record {
             ControlRecord::SnapshotHeader(header) => {
                 self.last_contained_log_timestamp = WallTime(header.last_contained_log_timestamp);

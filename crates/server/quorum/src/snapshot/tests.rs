@@ -1,6 +1,7 @@
 //! Snapshots against those that Apache Kafka 4.3.0 wrote:
-//! `FORMAT_ARGS=--standalone oracle/apache-kafka node DIR 1 19393 broker,controller bootstrap:127.0.0.1:20393` left
-//! `0…0-0…0.checkpoint` (here `voters-4.3.0.checkpoint`) and `bootstrap.checkpoint`.
+//! `FORMAT_ARGS=--standalone oracle/apache-kafka node DIR 1 19393 broker,controller
+//! bootstrap:127.0.0.1:20393` left `0…0-0…0.checkpoint` (here `voters-4.3.0.checkpoint`) and
+//! `bootstrap.checkpoint`.
 
 use base::ids::{DirectoryId, LeaderEpoch, NodeId, Offset};
 use base::time::WallTime;
@@ -20,7 +21,7 @@ fn voters() -> VoterSet {
     [Voter { key, endpoints: vec![endpoint], kraft_versions: (0, 1) }].into_iter().collect()
 }
 
-/// The times of the batches, which differ from run to run, and everything else.
+/// Zeroes each batch's timestamps and checksum, which differ from run to run.
 fn without_times(mut bytes: Vec<u8>) -> Vec<u8> {
     let mut at = 0;
     let sizes: Vec<_> = Batches::new(&bytes.clone()).map(|batch| batch.expect("a batch").size()).collect();
@@ -56,7 +57,7 @@ fn records_are_written_as_kafka_storage_writes_them() {
 }
 
 #[test]
-fn a_snapshot_without_its_end_is_no_snapshot() {
+fn a_snapshot_without_a_footer_is_rejected() {
     let check = |bytes: Vec<u8>, expect: &str| {
         let error = Snapshot::read(bytes.into()).expect_err(expect).to_string();
         assert!(error.contains(expect), "{error}");

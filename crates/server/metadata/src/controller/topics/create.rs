@@ -1,7 +1,8 @@
 //! CreateTopics (19).
 //!
-//! Every topic succeeds or fails alone, unless the request as a whole is too large; what succeeds is written as one batch. The order of the checks decides which
-//! error a topic with several faults gets: duplicates and permission, name, existence, configs, then its shape.
+//! Each topic succeeds or fails independently, unless the whole request is too large, and all records go into
+//! one batch. The order of the checks decides which error a topic with several faults gets: duplicates and
+//! authorization, name, existence, configs, then partitions and replicas.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,7 +29,7 @@ use crate::controller::request::{Access, ControllerSettings, Random};
 use crate::controller::{configs, names};
 use crate::image::{Image, METADATA_VERSION, Partition, ResourceType};
 
-/// What is decided on, and with what.
+/// The context for handling CreateTopics.
 pub(crate) struct CreateTopics<'a> {
     pub(crate) image: &'a Image,
     pub(crate) settings: &'a ControllerSettings,
@@ -37,14 +38,14 @@ pub(crate) struct CreateTopics<'a> {
     pub(crate) random: &'a mut dyn Random,
 }
 
-/// A topic that can be created.
-struct Created {
+/// The records and result of a topic that passed validation.
+struct CreatedTopic {
     records: Vec<MetadataRecord>,
     result: CreatableTopicResult,
 }
 
 impl CreateTopics<'_> {
-    /// The records and the answer.
+    /// Returns the records and the response.
     pub(crate) fn decide(
         mut self,
         request: &CreateTopicsRequest,
@@ -59,7 +60,7 @@ impl CreateTopics<'_> {
         let mut response = CreateTopicsResponse::default();
         match self.check_size(&topics).and_then(|()| self.create_all(&topics, &mut response)) {
             Ok(records) => {
-                self.answer_others(request, &duplicates, &mut response);
+                self.add_rejected_topics(request, &duplicates, &mut response);
                 response.throttle_time_ms = self.access.throttle_time_ms();
                 (if request.validate_only { Vec::new() } else { records }, response)
             }
@@ -70,7 +71,7 @@ impl CreateTopics<'_> {
         }
     }
 
-    /// What the request as a whole must not ask for.
+    /// Checks the total number of partitions in the request.
     fn check_size(&self, topics: &[&CreatableTopic]) -> Result<(), Refusal> {
         let partitions = |topic: &&CreatableTopic| match (topic.assignments.len(), topic.num_partitions) {
             (0, -1) => i64::from(self.settings.num_partitions),
@@ -84,7 +85,7 @@ impl CreateTopics<'_> {
         Ok(())
     }
 
-    /// The records of all topics that can be created, and an answer for each topic.
+    /// Returns the records of all valid topics, and adds each topic's result to `response`.
     fn create_all(
         &mut self,
         topics: &[&CreatableTopic],
@@ -107,7 +108,11 @@ impl CreateTopics<'_> {
     }
 
     /// `earlier` are the records of the request's topics before this one.
-    fn create(&mut self, topic: &CreatableTopic, earlier: &[MetadataRecord]) -> Result<Created, Refusal> {
+    fn create(
+        &mut self,
+        topic: &CreatableTopic,
+        earlier: &[MetadataRecord],
+    ) -> Result<CreatedTopic, Refusal> {
         self.check_name(&topic.name)?;
         let overrides = self.check_configs(topic)?;
         let mut partitions = self.partitions(topic)?;
@@ -117,7 +122,7 @@ impl CreateTopics<'_> {
             partitions.values_mut().for_each(|partition| partition.leader_epoch = restore.leader_epoch);
         }
         self.access.admit_mutations(partitions.len())?;
-        let id = restore.map_or_else(|| self.draw_topic_id(), |restore| restore.topic_id);
+        let id = restore.map_or_else(|| self.generate_topic_id(), |restore| restore.topic_id);
         let result = self.success(topic, id, &partitions, &overrides);
         let metadata_version = self.image.feature(METADATA_VERSION);
         let mut records = vec![MetadataRecord::Topic(TopicRecord {
@@ -143,10 +148,11 @@ impl CreateTopics<'_> {
                 ..Default::default()
             }));
         }
-        Ok(Created { records, result })
+        Ok(CreatedTopic { records, result })
     }
 
-    /// A restore exposes whatever the store holds under the topic's name and id, so it needs ALTER_CONFIGS on the cluster.
+    /// A restore exposes whatever the store holds under the topic's name and id, so it needs ALTER_CONFIGS on
+    /// the cluster.
     fn check_restore(&self, restore: Restore, earlier: &[MetadataRecord]) -> Result<(), Refusal> {
         self.access.check_alter_configs(ResourceType::Broker.number(), "")?;
         let id = restore.topic_id;
@@ -274,7 +280,7 @@ impl CreateTopics<'_> {
         Ok(partitions)
     }
 
-    fn draw_topic_id(&mut self) -> TopicId {
+    fn generate_topic_id(&mut self) -> TopicId {
         loop {
             let id = Uuid::from_random(self.random.bits()).map(TopicId);
             if let Some(id) = id.filter(|id| self.image.topic_by_id(*id).is_none()) {
@@ -319,8 +325,8 @@ impl CreateTopics<'_> {
         }
     }
 
-    /// The topics that were not considered at all come last, as Kafka answers them.
-    fn answer_others(
+    /// Appends the results of duplicate, reserved and unauthorized topics. Kafka also lists them last.
+    fn add_rejected_topics(
         &self,
         request: &CreateTopicsRequest,
         duplicates: &BTreeSet<&str>,

@@ -1,4 +1,4 @@
-//! A broker's replica beside the controller that it follows: whatever happens to either, both end with the same image.
+//! Tests of an observer that follows a controller: after any fault, both end with the same image.
 
 use std::path::Path;
 use std::sync::mpsc::{Receiver, channel};
@@ -16,15 +16,15 @@ use crate::node::tests::create;
 use crate::node::{NodeEffect, NodeSettings};
 use crate::testing::{Counting, Harness, endpoints, settings};
 
-/// A broker alone, on a disk of its own.
+/// A broker-only node with its own disk.
 struct Follower {
     disk: MemoryDisk,
     node: MetadataReplica,
-    /// What it took for changed, publication by publication.
+    /// The delta of each published image.
     deltas: Vec<Delta>,
-    /// The number of its last question.
+    /// The number of its last request.
     asked: u64,
-    /// Its question waits at the leader.
+    /// The response to its fetch that is delayed at the leader.
     waiting: Option<Receiver<Answer>>,
 }
 
@@ -50,19 +50,19 @@ impl Follower {
         Self { node: open(&disk, now), disk, deltas: Vec::new(), asked: 0, waiting: None }
     }
 
-    /// It comes back with what its disk has.
+    /// Reopens the replica from its disk.
     fn restart(&mut self, now: Now) {
         self.node = open(&self.disk, now);
         self.waiting = None;
     }
 
-    /// Its question is lost.
-    fn hear_nothing(&mut self, now: Now) {
+    /// Fails the request in flight.
+    fn fail_request(&mut self, now: Now) {
         self.waiting = None;
         self.node.on_answer(self.asked, Err(Silence::Unknown), now).expect("it asks again");
     }
 
-    /// Asks the leader until it has nothing new.
+    /// Fetches until the leader has no new data.
     fn catch_up(&mut self, leader: &mut Harness) {
         loop {
             leader.run();
@@ -71,7 +71,7 @@ impl Follower {
                 Some(waiting) => waiting,
                 None => match self.ask(leader) {
                     Some(answer) => answer,
-                    // It pauses after an answer that was of no use.
+                    // It is backing off after a failed fetch.
                     None => {
                         leader.advance(1000);
                         continue;
@@ -112,11 +112,11 @@ impl Follower {
 
     fn publish(&mut self, now: Now) {
         let mut effects = Vec::new();
-        self.node.run(now, &mut effects).expect("the disk is well");
+        self.node.run(now, &mut effects).expect("no disk fault");
         for effect in effects {
             match effect {
                 NodeEffect::Publish { delta, .. } => self.deltas.push(delta),
-                NodeEffect::Sync(job) => self.node.synced(job.run(), now).expect("the disk is well"),
+                NodeEffect::Sync(job) => self.node.synced(job.run(), now).expect("no disk fault"),
                 NodeEffect::Reply { .. } => panic!("it was asked nothing"),
             }
         }
@@ -127,7 +127,7 @@ impl Follower {
     }
 }
 
-/// The leader comes back with what the crash left, and syncs from now on.
+/// Crashes and reopens the leader, with fsyncs enabled from now on.
 fn restart(leader: &mut Harness, crash: Crash) {
     leader.node = None;
     leader.disk.crash(crash);
@@ -135,7 +135,7 @@ fn restart(leader: &mut Harness, crash: Crash) {
     leader.open().expect("what a crash leaves can be opened");
 }
 
-/// Both are the same but for the epoch of the last control record, which no image notes.
+/// Asserts that both have published the same image.
 fn assert_same(follower: &Follower, leader: &mut Harness) {
     let image: Image = leader.image().as_ref().clone();
     assert_eq!(*follower.node.image(), image);
@@ -154,7 +154,7 @@ fn a_broker_has_the_image_of_its_controller() {
     let topic = leader.image().topic_by_name("a").expect("created").id;
     assert_eq!(follower.deltas[1].topics_created, [topic].into_iter().collect());
 
-    // It comes back and goes on where it was.
+    // After a restart it resumes from its log end offset.
     follower.restart(leader.now);
     leader.submit(create("b", 1));
     follower.catch_up(&mut leader);
@@ -162,7 +162,7 @@ fn a_broker_has_the_image_of_its_controller() {
 }
 
 #[test]
-fn nothing_is_published_that_the_controller_could_still_lose() {
+fn uncommitted_records_are_never_published() {
     let mut leader = Harness::serving();
     let mut follower = Follower::new(leader.now);
     leader.sync = false;
@@ -176,7 +176,7 @@ fn nothing_is_published_that_the_controller_could_still_lose() {
     assert!(
         leader.node().log.reader().end_offset_for_epoch(LeaderEpoch(1)) < Some((LeaderEpoch(1), fetched))
     );
-    follower.hear_nothing(leader.now);
+    follower.fail_request(leader.now);
     leader.submit(create("kept", 1));
     follower.catch_up(&mut leader);
     assert_eq!(follower.names(), ["kept"]);
@@ -184,7 +184,7 @@ fn nothing_is_published_that_the_controller_could_still_lose() {
 }
 
 #[test]
-fn no_topic_seems_deleted_while_the_log_is_cut_or_voters_change() {
+fn no_topic_seems_deleted_during_truncation_or_voter_changes() {
     for moves in [false, true] {
         let mut leader = Harness::serving();
         let mut follower = Follower::new(leader.now);
@@ -197,11 +197,11 @@ fn no_topic_seems_deleted_while_the_log_is_cut_or_voters_change() {
             let endpoint = quorum::Endpoint { name: "OTHER".to_owned(), ..endpoints().remove(0) };
             leader.settings.endpoints.push(endpoint);
             restart(&mut leader, Crash::KeepAll);
-            follower.hear_nothing(leader.now);
+            follower.fail_request(leader.now);
             follower.catch_up(&mut leader);
         } else {
             let end = follower.node.log.ends().log_end;
-            follower.node.cut(LeaderEpoch(1), end, leader.now).expect("the disk is well");
+            follower.node.truncate(LeaderEpoch(1), end, leader.now).expect("no disk fault");
             follower.publish(leader.now);
         }
         assert!(follower.deltas.iter().all(|delta| delta.topics_deleted.is_empty()), "{:?}", follower.deltas);
@@ -210,13 +210,13 @@ fn no_topic_seems_deleted_while_the_log_is_cut_or_voters_change() {
 }
 
 #[test]
-fn a_broker_that_comes_back_begins_with_all_that_is_committed() {
+fn the_first_image_after_a_restart_has_all_committed_records() {
     let mut leader = Harness::serving();
     let mut follower = Follower::new(leader.now);
     leader.submit(create("a", 1));
     follower.catch_up(&mut leader);
     assert_eq!(follower.names(), ["a"]);
-    // Its log goes further than what is committed when it starts again.
+    // It restarts with uncommitted records in its log.
     leader.sync = false;
     leader.submit(create("b", 1));
     follower.catch_up(&mut leader);
@@ -225,7 +225,7 @@ fn a_broker_that_comes_back_begins_with_all_that_is_committed() {
     follower.catch_up(&mut leader);
     assert!(follower.deltas.is_empty(), "an image without a would make strays of its logs");
     restart(&mut leader, Crash::KeepAll);
-    follower.hear_nothing(leader.now);
+    follower.fail_request(leader.now);
     follower.catch_up(&mut leader);
     assert_eq!(follower.deltas.len(), 1);
     assert_eq!(follower.names(), ["a", "b"]);
@@ -245,7 +245,7 @@ fn a_broker_that_comes_late_begins_with_a_snapshot() {
     leader.heartbeat(1);
     leader.submit(create("gone", 1));
     early.catch_up(&mut leader);
-    early.hear_nothing(leader.now);
+    early.fail_request(leader.now);
     for round in 0..20 {
         leader.submit(create(&format!("t{round}"), 2));
     }
@@ -263,7 +263,7 @@ fn a_broker_that_comes_late_begins_with_a_snapshot() {
     let mut late = Follower::new(leader.now);
     late.catch_up(&mut leader);
     assert_same(&late, &mut leader);
-    // It comes back with a snapshot of all that is committed, and with a log that goes further.
+    // It restarts with a snapshot of all committed records, followed by uncommitted ones in its log.
     leader.sync = false;
     leader.submit(create("after", 1));
     late.catch_up(&mut leader);
@@ -272,7 +272,7 @@ fn a_broker_that_comes_late_begins_with_a_snapshot() {
     late.catch_up(&mut leader);
     assert_eq!(late.deltas.len(), 1);
     restart(&mut leader, Crash::KeepAll);
-    late.hear_nothing(leader.now);
+    late.fail_request(leader.now);
     late.catch_up(&mut leader);
     assert_same(&late, &mut leader);
     let after = leader.image().topic_by_name("after").expect("it is committed").id;
@@ -297,4 +297,48 @@ fn a_controller_of_another_cluster_ends_the_node() {
         panic!("a fetch")
     };
     assert_eq!((epoch, leader.node().leader().1), (LeaderEpoch(0), LeaderEpoch(1)));
+}
+
+#[test]
+fn an_undecodable_record_is_not_appended() {
+    let mut leader = Harness::serving();
+    let mut follower = Follower::new(leader.now);
+    follower.catch_up(&mut leader);
+    let end = follower.node.log.ends().log_end;
+    let mut batch = wire::builder::BatchBuilder::new(wire::compress::Compression::None)
+        .base_offset(end)
+        .partition_leader_epoch(LeaderEpoch(1));
+    batch.append(0, None, Some(&[1, 99, 0, 0]), &[]);
+    let error = follower.node.replicate(batch.finish(), leader.now).expect_err("an unknown record type");
+    assert!(error.to_string().contains("unknown record type 99"), "{error}");
+    follower.restart(leader.now);
+    assert_eq!(follower.node.log.ends().log_end, end);
+}
+
+#[test]
+fn a_fetch_is_delayed_until_new_records_or_its_deadline() {
+    let mut leader = Harness::serving();
+    let mut follower = Follower::new(leader.now);
+    let mut delayed_fetch = |leader: &mut Harness| {
+        follower.catch_up(leader);
+        let response = follower.waiting.take().expect("a delayed fetch");
+        follower.fail_request(leader.now);
+        response
+    };
+    let has_records = |response: &Receiver<Answer>| {
+        let content = response.try_recv().ok()?.content;
+        Some(matches!(content, quorum::fetch::Payload::Batches { bytes, .. } if !bytes.is_empty()))
+    };
+
+    let response = delayed_fetch(&mut leader);
+    leader.advance(i64::from(MAX_WAIT_MS) - 1);
+    leader.run();
+    assert_eq!(has_records(&response), None);
+    leader.advance(1);
+    leader.run();
+    assert_eq!(has_records(&response), Some(false));
+
+    let response = delayed_fetch(&mut leader);
+    leader.submit(create("a", 1));
+    assert_eq!(has_records(&response), Some(true));
 }

@@ -1,5 +1,5 @@
-//! The replica fetchers of a broker: `num.replica.fetchers` of them, each with its share of the followed partitions and its own
-//! connection to every leader.
+//! The replica fetchers of a broker. There are `num.replica.fetchers` of them, each with its share of the
+//! follower partitions and its own connection to every leader.
 //!
 //! ```text
 //!  metadata thread ── Published ──► fetcher ── Fetch ──► leader
@@ -7,8 +7,9 @@
 //!                             Follow ▼  │ Applied
 //!                                   shard
 //! ```
-//! Invariant: at most one fetcher follows a partition. When their number changes, all release their partitions and wait for
-//! their shards before any gets its new share.
+//! Invariant: a partition has at most one fetcher. When the number of fetchers changes, all of them release
+//! their partitions and wait for their pending shard operations before any gets a new share. Asserted in
+//! `FetcherManager::assign`.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
@@ -23,13 +24,13 @@ use metadata::delta::Delta;
 use metadata::image::Image;
 use replication::throttle::Throttle;
 
-use crate::followers::{Answer, Followers, Share};
 use crate::peers::Peers;
+use crate::replica_fetcher::{Completion, ReplicaFetcher, Share};
 
 /// More fetchers than this would only add connections.
 const FETCHERS_MAX: usize = 64;
 
-/// The way into a [`Fetcher`].
+/// The event queue of a [`Fetcher`].
 pub type FetcherQueue = Queue<FetcherEvent>;
 
 /// Runs fetchers on threads of their own. Dropping it stops them.
@@ -37,18 +38,18 @@ pub trait FetcherThreads: Send {
     /// Starts the fetcher that `make` returns for its queue.
     ///
     /// # Errors
-    /// The operating system has no thread for it.
+    /// The thread could not be spawned.
     fn start(&mut self, make: &dyn Fn(&Arc<FetcherQueue>) -> Fetcher) -> std::io::Result<Arc<FetcherQueue>>;
 }
 
-/// Input of a [`Fetcher`].
+/// An event for a [`Fetcher`].
 pub struct FetcherEvent(pub(crate) Event);
 
 pub(crate) enum Event {
     Published(Arc<Image>, Arc<Delta>),
     Assigned(Arc<Image>, Share),
     Released(Arc<Release>),
-    Answered(NodeId, Box<Answer>),
+    Completed(NodeId, Box<Completion>),
 }
 
 /// Counts the fetchers that still have partitions of their former share.
@@ -57,9 +58,10 @@ pub(crate) struct Release {
     waker: Waker,
 }
 
-/// One replica fetcher. Its driver calls [`Fetcher::run`] when its queue has events or [`Fetcher::next_timeout`] has passed.
+/// One replica fetcher. Its driver calls [`Fetcher::run`] when its queue has events or
+/// [`Fetcher::next_timeout`] has passed.
 pub struct Fetcher {
-    followers: Followers,
+    replica_fetcher: ReplicaFetcher,
     peers: Peers,
     broker: Arc<Broker>,
     dirs: Arc<LogDirs>,
@@ -67,44 +69,48 @@ pub struct Fetcher {
 }
 
 impl Fetcher {
-    /// Handles `events` and sends the fetches that are due. Unless `may_block`, a checkpoint write is left for a later call, and
-    /// fetching waits for it.
+    /// Handles `events` and sends the fetches that are due. Unless `may_block`, a checkpoint write is left
+    /// for a later call, and fetching waits for it.
     pub fn run(&mut self, events: &mut Vec<FetcherEvent>, may_block: bool, now: Now) {
         for FetcherEvent(event) in events.drain(..) {
             match event {
-                Event::Published(image, delta) => self.followers.published(&image, &delta),
-                Event::Assigned(image, share) => self.followers.assign(&image, share),
+                Event::Published(image, delta) => self.replica_fetcher.published(&image, &delta),
+                Event::Assigned(image, share) => self.replica_fetcher.assign(&image, share),
                 Event::Released(release) => {
-                    self.followers.release();
+                    self.replica_fetcher.release();
                     self.release = Some(release);
                 }
-                Event::Answered(leader, answer) => {
-                    self.followers.on_answer(leader, *answer, &mut self.peers, now)
+                Event::Completed(leader, answer) => {
+                    self.replica_fetcher.on_answer(leader, *answer, &mut self.peers, now)
                 }
             }
         }
-        if self.followers.needs_checkpoint() {
+        if self.replica_fetcher.needs_checkpoint() {
             if !may_block {
                 return;
             }
             self.dirs.write_checkpoints(&self.broker);
-            self.followers.checkpointed();
+            self.replica_fetcher.checkpointed();
         }
-        if let Some(release) = self.release.take_if(|_| self.followers.is_settled()) {
+        if let Some(release) = self.release.take_if(|_| self.replica_fetcher.is_settled()) {
             release.pending.fetch_sub(1, Ordering::AcqRel);
             release.waker.wake_by_ref();
         }
-        self.followers.run(&mut self.peers, now);
+        self.replica_fetcher.run(&mut self.peers, now);
     }
 
-    /// When it must run without an event.
+    /// Returns when [`Fetcher::run`] must be called even without an event.
     pub fn next_timeout(&self) -> Option<MonoTime> {
-        if self.followers.needs_checkpoint() { Some(MonoTime(0)) } else { self.followers.next_timeout() }
+        if self.replica_fetcher.needs_checkpoint() {
+            Some(MonoTime(0))
+        } else {
+            self.replica_fetcher.next_timeout()
+        }
     }
 }
 
-/// What every fetcher is made of.
-pub(crate) struct Template {
+/// The shared parts from which each fetcher is built.
+pub(crate) struct FetcherTemplate {
     pub(crate) broker: Arc<Broker>,
     pub(crate) dirs: Arc<LogDirs>,
     pub(crate) peers: Peers,
@@ -112,9 +118,9 @@ pub(crate) struct Template {
     pub(crate) listener: String,
 }
 
-/// All fetchers, as the metadata thread sees them.
-pub(crate) struct Fetchers {
-    template: Template,
+/// The metadata thread's manager of all fetchers.
+pub(crate) struct FetcherManager {
+    template: FetcherTemplate,
     throttle: Arc<Mutex<Throttle>>,
     threads: Option<Box<dyn FetcherThreads>>,
     /// Wakes the metadata thread.
@@ -127,13 +133,17 @@ pub(crate) struct Fetchers {
     release: Option<Arc<Release>>,
 }
 
-impl Fetchers {
-    pub(crate) fn new(template: Template, threads: Option<Box<dyn FetcherThreads>>, waker: Waker) -> Self {
+impl FetcherManager {
+    pub(crate) fn new(
+        template: FetcherTemplate,
+        threads: Option<Box<dyn FetcherThreads>>,
+        waker: Waker,
+    ) -> Self {
         let (throttle, queues, local) = Default::default();
         Self { template, throttle, threads, waker, queues, local, count: 0, release: None }
     }
 
-    /// The metadata changed, and the logs already follow it.
+    /// Sends a metadata update to the fetchers. It must already be applied to the local logs.
     pub(crate) fn published(&mut self, image: &Arc<Image>, delta: Delta) {
         let delta = Arc::new(delta);
         for queue in &self.queues[..self.count] {
@@ -141,7 +151,7 @@ impl Fetchers {
         }
     }
 
-    /// Follows `num.replica.fetchers`, and runs the fetchers that have no thread.
+    /// Applies changes of `num.replica.fetchers`, and runs the fetchers that have no thread.
     pub(crate) fn run(&mut self, now: Now) {
         let wanted = usize::try_from(self.template.broker.config().num_replica_fetchers)
             .map_or(1, |count| count.clamp(1, FETCHERS_MAX));
@@ -169,6 +179,7 @@ impl Fetchers {
     }
 
     fn assign(&mut self, count: usize) {
+        assert!(self.count == 0 && self.release.is_none(), "every fetcher has released its former share");
         while self.queues.len() < count {
             self.add_fetcher();
         }
@@ -183,9 +194,14 @@ impl Fetchers {
     }
 
     fn add_fetcher(&mut self) {
-        let Template { broker, dirs, peers, listener } = &self.template;
+        let FetcherTemplate { broker, dirs, peers, listener } = &self.template;
         let make = |queue: &Arc<FetcherQueue>| Fetcher {
-            followers: Followers::new(broker.clone(), queue.clone(), self.throttle.clone(), listener.clone()),
+            replica_fetcher: ReplicaFetcher::new(
+                broker.clone(),
+                queue.clone(),
+                self.throttle.clone(),
+                listener.clone(),
+            ),
             peers: peers.sibling(),
             broker: broker.clone(),
             dirs: dirs.clone(),

@@ -1,4 +1,5 @@
-//! What is asked of the quorum itself and not of its log: how it stands, who votes, and where the voters are kept.
+//! Routes the requests that Raft handles instead of the controller: DescribeQuorum, voter changes, and the
+//! upgrade of `kraft.version`.
 
 use base::error_code::ErrorCode;
 use base::refusal::{Refusal, told};
@@ -15,25 +16,25 @@ use crate::controller::{ControllerReply, ControllerRequest, ControllerVerb};
 use crate::error::Error;
 use crate::image::KRAFT_VERSION;
 
-/// What a change of the voters that came to an end makes of its request.
-pub(super) type Told = fn(Result<(), Refusal>) -> ControllerReply;
+/// Builds the response to a voter change from its outcome.
+pub(super) type ResponseBuilder = fn(Result<(), Refusal>) -> ControllerReply;
 
-fn added(outcome: Result<(), Refusal>) -> ControllerReply {
+fn add_voter_response(outcome: Result<(), Refusal>) -> ControllerReply {
     let (error_code, error_message) = told(outcome);
     ControllerReply::AddVoter(AddRaftVoterResponse { error_code, error_message, ..Default::default() })
 }
 
-fn removed(outcome: Result<(), Refusal>) -> ControllerReply {
+fn remove_voter_response(outcome: Result<(), Refusal>) -> ControllerReply {
     let (error_code, error_message) = told(outcome);
     ControllerReply::RemoveVoter(RemoveRaftVoterResponse { error_code, error_message, ..Default::default() })
 }
 
-fn updated(outcome: Result<(), Refusal>) -> ControllerReply {
+fn update_voter_response(outcome: Result<(), Refusal>) -> ControllerReply {
     let (error_code, _) = told(outcome);
     ControllerReply::UpdateVoter(UpdateRaftVoterResponse { error_code, ..Default::default() })
 }
 
-fn upgraded(outcome: Result<(), Refusal>) -> ControllerReply {
+fn upgrade_response(outcome: Result<(), Refusal>) -> ControllerReply {
     let (error_code, error_message) = told(outcome);
     ControllerReply::UpdateFeatures(UpdateFeaturesResponse {
         error_code,
@@ -43,20 +44,20 @@ fn upgraded(outcome: Result<(), Refusal>) -> ControllerReply {
 }
 
 impl MetadataReplica {
-    /// Takes up what the quorum answers; gives back what the controller decides on.
-    pub(super) fn ask_quorum(
+    /// Handles a request that is for Raft. Returns any other request, for the controller.
+    pub(super) fn route_to_raft(
         &mut self,
         id: u64,
         request: ControllerRequest,
         now: Now,
     ) -> Result<Option<ControllerRequest>, Error> {
-        // Who does not lead says so in its own way.
+        // On a non-leader, the shard fails every request with NOT_CONTROLLER.
         if !self.quorum.is_leader() {
-            self.upgrading.remove(&id);
+            self.pending_upgrades.remove(&id);
             return Ok(Some(request));
         }
         let cluster_id = &self.settings.cluster_id;
-        let (change, told): (_, Told) = match &request.verb {
+        let (change, respond): (_, ResponseBuilder) = match &request.verb {
             ControllerVerb::DescribeQuorum(body) => {
                 let described =
                     quorum::describe::in_version(self.quorum.describe(body, now), request.api_version);
@@ -64,54 +65,61 @@ impl MetadataReplica {
                 self.effects.push(NodeEffect::Reply { id, response: Ok(response) });
                 return Ok(None);
             }
-            ControllerVerb::AddVoter(body) => (Change::from_add(body, cluster_id), added),
-            ControllerVerb::RemoveVoter(body) => (Change::from_remove(body, cluster_id), removed),
-            ControllerVerb::UpdateVoter(body) => (Change::from_update(body, cluster_id), updated),
+            ControllerVerb::AddVoter(body) => (Change::from_add(body, cluster_id), add_voter_response),
+            ControllerVerb::RemoveVoter(body) => {
+                (Change::from_remove(body, cluster_id), remove_voter_response)
+            }
+            ControllerVerb::UpdateVoter(body) => {
+                (Change::from_update(body, cluster_id), update_voter_response)
+            }
             ControllerVerb::UpdateFeatures(body)
-                if self.upgrading.remove(&id).is_none() && self.is_upgrade(body) =>
+                if self.pending_upgrades.remove(&id).is_none() && self.is_upgrade(body) =>
             {
-                // All levels change or none, so the controller checks the request before the quorum acts on it.
+                // All levels change or none, so the controller checks the request before the quorum acts on
+                // it.
                 let (_, checked) =
                     self.shard.soft().update_features(self.shard.hard().image(), body, request.api_version);
                 if checked.error_code != ErrorCode::NONE {
                     return Ok(Some(request));
                 }
-                self.upgrading.insert(id, request.clone());
-                (Ok(Change::Upgrade { only_check: body.validate_only }), upgraded)
+                self.pending_upgrades.insert(id, request.clone());
+                (Ok(Change::Upgrade { only_check: body.validate_only }), upgrade_response)
             }
             _ => return Ok(Some(request)),
         };
         match change {
             Ok(change) => {
-                self.changing.insert(id, told);
+                self.pending_voter_changes.insert(id, respond);
                 let mut effects = Vec::new();
                 self.quorum.change_voters(id, change, now, &mut effects);
                 self.apply(effects, now)?;
             }
-            Err(refusal) => self.effects.push(NodeEffect::Reply { id, response: Ok(told(Err(refusal))) }),
+            Err(refusal) => self.effects.push(NodeEffect::Reply { id, response: Ok(respond(Err(refusal))) }),
         }
         Ok(None)
     }
 
-    /// Whether the request moves the voters into the log. The quorum keeps that feature, not the controller.
+    /// Returns whether the request upgrades `kraft.version` to 1. Raft stores that feature, not the
+    /// controller.
     fn is_upgrade(&self, request: &UpdateFeaturesRequest) -> bool {
         let mut updates = request.feature_updates.iter();
         self.quorum.history().kraft_version() == 0
             && updates.any(|update| update.feature == KRAFT_VERSION && update.max_version_level == 1)
     }
 
-    /// A change of the voters came to its end.
-    pub(super) fn changed(&mut self, id: u64, outcome: Result<(), Refusal>) {
-        let told = self.changing.remove(&id).expect("each change was asked for");
+    /// Handles the outcome of a voter change.
+    pub(super) fn on_voter_change(&mut self, id: u64, outcome: Result<(), Refusal>) {
+        let respond =
+            self.pending_voter_changes.remove(&id).expect("each voter change has a pending request");
         if outcome.is_ok()
-            && let Some(request) = self.upgrading.get(&id)
+            && let Some(request) = self.pending_upgrades.get(&id)
         {
             return self.submitted.push((id, request.clone()));
         }
-        self.upgrading.remove(&id);
+        self.pending_upgrades.remove(&id);
         let response = match outcome {
             Err(Refusal { code: ErrorCode::NOT_LEADER_OR_FOLLOWER, .. }) => Err(ErrorCode::NOT_CONTROLLER),
-            outcome => Ok(told(outcome)),
+            outcome => Ok(respond(outcome)),
         };
         self.effects.push(NodeEffect::Reply { id, response });
     }

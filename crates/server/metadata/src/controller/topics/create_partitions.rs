@@ -1,6 +1,7 @@
-//! CreatePartitions (37): topics get more partitions.
+//! CreatePartitions (37): adds partitions to topics.
 //!
-//! Every topic succeeds or fails alone, unless all together would be too much; what succeeds is written as one batch.
+//! Each topic succeeds or fails independently, unless the whole request is too large, and all records go into
+//! one batch.
 
 use std::collections::BTreeSet;
 
@@ -18,7 +19,7 @@ use crate::controller::placement::place;
 use crate::controller::request::{Access, Random};
 use crate::image::{Image, METADATA_VERSION, Partition, Topic};
 
-/// What is decided on, and with what.
+/// The context for handling CreatePartitions.
 pub(crate) struct CreatePartitions<'a> {
     pub(crate) image: &'a Image,
     pub(crate) access: &'a dyn Access,
@@ -26,7 +27,7 @@ pub(crate) struct CreatePartitions<'a> {
 }
 
 impl CreatePartitions<'_> {
-    /// The records and the answer.
+    /// Returns the records and the response.
     pub(crate) fn decide(
         mut self,
         request: &CreatePartitionsRequest,
@@ -38,12 +39,12 @@ impl CreatePartitions<'_> {
         let mut results: Vec<_> = duplicates.iter().map(|name| result(name, Err(invalid.clone()))).collect();
         let mut records = Vec::new();
         for topic in request.topics.iter().filter(|topic| !duplicates.contains(topic.name.as_str())) {
-            let grown = if self.access.may_alter(&topic.name) {
-                self.grow(topic, &mut records)
+            let outcome = if self.access.may_alter(&topic.name) {
+                self.add_partitions(topic, &mut records)
             } else {
                 Err(Refusal { code: ErrorCode::TOPIC_AUTHORIZATION_FAILED, message: None })
             };
-            results.push(result(&topic.name, grown));
+            results.push(result(&topic.name, outcome));
             if records.len() > RECORDS_PER_REQUEST_MAX {
                 let all = request.topics.iter().map(|topic| result(&topic.name, Err(too_many_records())));
                 return (
@@ -56,7 +57,7 @@ impl CreatePartitions<'_> {
         (if request.validate_only { Vec::new() } else { records }, response)
     }
 
-    fn grow(
+    fn add_partitions(
         &mut self,
         request: &CreatePartitionsTopic,
         records: &mut Vec<MetadataRecord>,
@@ -102,7 +103,7 @@ impl CreatePartitions<'_> {
 
     fn placed(&mut self, additional: usize, factor: usize) -> Result<Vec<Partition>, Refusal> {
         let cannot = |message: String| Refusal::new(ErrorCode::INVALID_REPLICATION_FACTOR, message);
-        // They cannot become one batch. Kafka answers the same and yet makes the first 10,000 of them.
+        // Too many for one batch. Kafka returns the same error, but still creates the first 10,000.
         if additional > RECORDS_PER_REQUEST_MAX {
             return Err(Refusal { code: ErrorCode::UNKNOWN_SERVER_ERROR, message: None });
         }
@@ -119,7 +120,7 @@ impl CreatePartitions<'_> {
     }
 }
 
-/// How many partitions the topic is to get.
+/// Returns the number of partitions to add.
 fn additional(topic: &Topic, request: &CreatePartitionsTopic) -> Result<usize, Refusal> {
     let invalid = |message: String| Err(Refusal::new(ErrorCode::INVALID_PARTITIONS, message));
     let (count, current) = (request.count, topic.partitions.len());
@@ -147,8 +148,8 @@ fn additional(topic: &Topic, request: &CreatePartitionsTopic) -> Result<usize, R
     }
 }
 
-fn result(name: &str, grown: Result<(), Refusal>) -> CreatePartitionsTopicResult {
-    let (error_code, error_message) = match grown {
+fn result(name: &str, outcome: Result<(), Refusal>) -> CreatePartitionsTopicResult {
+    let (error_code, error_message) = match outcome {
         Ok(()) => (ErrorCode::NONE, None),
         Err(refusal) => (refusal.code, refusal.message),
     };

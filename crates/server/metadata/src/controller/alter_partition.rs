@@ -1,6 +1,8 @@
-//! AlterPartition (56): a leader says which of its followers are in sync (KIP-497, KIP-903).
+//! AlterPartition (56): a partition's leader shrinks or expands the ISR (KIP-497, KIP-903).
 //!
-//! Invariant: a change counts only on what the leader knew when it asked: the epochs of the partition are compared first.
+//! Invariant: a change applies only if the request has the current leader epoch and partition epoch, so a
+//! stale leader cannot change the ISR. Tested by
+//! `alter_partition_requires_the_current_leader_and_partition_epochs`.
 
 use std::collections::BTreeSet;
 
@@ -15,11 +17,11 @@ use super::brokers::Brokers;
 use super::election::{Target, change};
 use crate::image::{LeaderRecoveryState, Partition};
 
-/// A record that leaves the leader as it is.
-const SAME_LEADER: i32 = -2;
+/// The `leader` value of a `PartitionChangeRecord` that does not change the leader.
+const NO_LEADER_CHANGE: i32 = -2;
 
 impl Brokers<'_> {
-    /// Decides on each partition.
+    /// Handles AlterPartition. Returns the records and the response.
     pub(crate) fn alter_partitions(
         &self,
         request: &AlterPartitionRequest,
@@ -69,8 +71,8 @@ impl Brokers<'_> {
         let recovery =
             LeaderRecoveryState::from_number(data.leader_recovery_state).ok_or(ErrorCode::INVALID_REQUEST)?;
         let recovering = LeaderRecoveryState::Recovering;
-        let is_step_back = recovery == recovering && partition.leader_recovery_state != recovering;
-        if is_step_back || (recovery == recovering && isr.len() > 1) {
+        let reenters_recovery = recovery == recovering && partition.leader_recovery_state != recovering;
+        if reenters_recovery || (recovery == recovering && isr.len() > 1) {
             return Err(ErrorCode::INVALID_REQUEST);
         }
         let target = Target { isr, recovery, ..Target::of(partition) };
@@ -78,26 +80,28 @@ impl Brokers<'_> {
         let changed = |numbers: &Option<Vec<i32>>, before: &[NodeId]| {
             numbers.clone().unwrap_or_else(|| before.iter().map(|id| id.0).collect())
         };
-        let told = record.clone().unwrap_or_default();
+        let change_record = record.clone().unwrap_or_default();
         let partition_epoch = partition.partition_epoch + i32::from(record.is_some());
         records.extend(record.map(MetadataRecord::PartitionChange));
-        // The end of a reassignment may take the leader away: the change is made, and this node is told that it leads no more.
-        if told.leader != SAME_LEADER && told.leader != leader.0 {
+        // Completing a reassignment may remove the leader. The change applies, and the sender learns that it
+        // was replaced.
+        if change_record.leader != NO_LEADER_CHANGE && change_record.leader != leader.0 {
             return Err(ErrorCode::NEW_LEADER_ELECTED);
         }
-        let bumps = i32::from(told.leader != SAME_LEADER);
+        let bumps = i32::from(change_record.leader != NO_LEADER_CHANGE);
         Ok(response::PartitionData {
             partition_index: index.0,
             error_code: ErrorCode::NONE,
             leader_id: partition.leader.0,
             leader_epoch: partition.leader_epoch.0 + bumps,
-            isr: changed(&told.isr, &partition.isr),
+            isr: changed(&change_record.isr, &partition.isr),
             leader_recovery_state: recovery.number(),
             partition_epoch,
         })
     }
 
-    /// The new ISR, if it is one of the partition's replicas, with its leader, and of brokers that are alive.
+    /// Returns the new ISR if it is a subset of the replicas, includes the leader, and has only active
+    /// brokers with matching broker epochs. New members must be in an online directory.
     fn checked_isr(
         &self,
         leader: NodeId,
@@ -130,7 +134,7 @@ impl Brokers<'_> {
 
 fn check_epochs(leader: NodeId, partition: &Partition, data: &PartitionData) -> Result<(), ErrorCode> {
     if data.leader_epoch > partition.leader_epoch.0 || data.partition_epoch > partition.partition_epoch {
-        // It was told by a later controller.
+        // The leader has seen newer metadata than this controller, so a newer controller must be active.
         return Err(ErrorCode::NOT_CONTROLLER);
     }
     if data.leader_epoch < partition.leader_epoch.0 {

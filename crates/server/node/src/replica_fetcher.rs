@@ -1,11 +1,16 @@
-//! The replicas that this node follows: fetched from the brokers that lead them, one request under way to each.
+//! The follower side of partition replication, like Kafka's `ReplicaFetcherThread`: fetches from each leader,
+//! and has the shards append or truncate.
 //!
 //! ```text
-//!  published: others lead ─► ask each leader for what comes next ─► its answer ─► shards append or cut ─► all done: ask again
+//!  metadata update ─► Fetch to each leader ─► response ─► shards append or truncate ─► next Fetch …
 //! ```
-//! Invariants: a leader is asked again only when every log is as the last answer made it, and a log is named to its next
-//! leader only when it is as the last one made it; after a cut the checkpoints are
-//! written before anything is appended, because an older one would vouch for what is written anew.
+//! Invariants, asserted in `ReplicaFetcher::run` and `ReplicaFetcher::on_answer`:
+//! - Each leader has at most one Fetch in flight, and gets the next only after the shards have applied the
+//!   whole previous response.
+//! - After a leader change, a partition is not fetched from the new leader until its shard has applied the
+//!   old leader's response, so that the fetch offset is the true log end offset.
+//! - After a truncation, the checkpoint files are rewritten before the next Fetch. A stale checkpoint would
+//!   cover the offsets that are appended again.
 
 mod session;
 
@@ -31,26 +36,27 @@ use protocol::request::{Request, Response};
 use replication::throttle::Throttle;
 use wire::piece::Piece;
 
-use crate::fetchers::{Event, FetcherEvent, FetcherQueue};
+use crate::fetcher_manager::{Event, FetcherEvent, FetcherQueue};
 use crate::peers::{Peers, Purpose};
 use session::Session;
 
-/// The offset after the last record, as ListOffsets names it.
+/// The ListOffsets timestamp that requests the log end offset.
 const LATEST: i64 = -1;
-/// The first offset of the log.
+/// The ListOffsets timestamp that requests the log start offset.
 const EARLIEST: i64 = -2;
 
-/// A partition is left out for so long after its first error, and twice as long after each further one, up to
-/// `replica.fetch.backoff.ms`: most often its leader is only a moment behind with the metadata, and producers wait.
+/// The backoff after a partition's first error, in ms. It doubles with each further error, up to
+/// `replica.fetch.backoff.ms`. It starts short because the leader's metadata is usually only slightly behind,
+/// and producers are waiting.
 const FIRST_BACKOFF_MS: i64 = 5;
 
-/// What came back from a leader.
-pub(crate) enum Answer {
-    /// What it has.
+/// The completion of a request to a leader, or of an operation on a shard.
+pub(crate) enum Completion {
+    /// A Fetch response.
     Fetched(Result<Response, PeerError>),
-    /// Where its log ends, or begins: the place that was asked for.
+    /// A ListOffsets response, with the timestamp that was requested (`LATEST` or `EARLIEST`).
     Offset(TopicIdPartition, i64, Result<Response, PeerError>),
-    /// A shard has done what the leader said.
+    /// A shard has applied an append or a truncation.
     Applied(TopicIdPartition, Followed),
 }
 
@@ -69,94 +75,105 @@ impl Share {
     }
 }
 
-/// The replicas of one fetcher, by leader.
-pub(crate) struct Followers {
+/// The follower partitions of one fetcher, grouped by leader.
+pub(crate) struct ReplicaFetcher {
     broker: Arc<Broker>,
     events: Arc<FetcherQueue>,
     listener: String,
     share: Option<Share>,
     /// Shared by all fetchers of the broker.
     throttle: Arc<Mutex<Throttle>>,
-    leaders: BTreeMap<NodeId, Leader>,
+    leaders: BTreeMap<NodeId, LeaderState>,
     followed: BTreeMap<TopicIdPartition, NodeId>,
-    /// Those whose shard has not done yet what a leader said.
-    changing: BTreeSet<TopicIdPartition>,
-    /// A log was cut since the checkpoints were written.
-    was_cut: bool,
+    /// The partitions with a shard operation in flight.
+    pending_on_shard: BTreeSet<TopicIdPartition>,
+    /// Whether a log was truncated since the checkpoints were last written.
+    was_truncated: bool,
 }
 
-/// A broker that leads some.
+/// The fetch state for one leader.
 #[derive(Default)]
-struct Leader {
-    partitions: BTreeMap<TopicIdPartition, Partition>,
+struct LeaderState {
+    partitions: BTreeMap<TopicIdPartition, PartitionState>,
     session: Session,
-    /// Left out until then, after an error.
+    /// The partitions that are backing off after an error or are throttled, by the time when they resume.
     delayed: BTreeSet<(MonoTime, TopicIdPartition)>,
-    is_asked: bool,
-    /// Its connection worked at the last fetch.
+    is_fetch_in_flight: bool,
+    /// Whether the last Fetch succeeded.
     has_responded: bool,
-    /// Shards that have not done yet what the last answer said.
-    applying: usize,
-    /// Not asked before this.
+    /// The number of shard operations and ListOffsets requests outstanding for the last response.
+    pending_operations: usize,
+    /// The earliest time of the next Fetch.
     next_at: MonoTime,
 }
 
-struct Partition {
+struct PartitionState {
     handle: PartitionHandle,
     epoch: LeaderEpoch,
-    /// `follower.replication.throttled.replicas` names it.
+    /// Whether it is in `follower.replication.throttled.replicas`.
     is_throttled: bool,
-    /// A fetch has named it as it is followed now. Until then answers are meant for an earlier epoch, or an earlier log.
-    is_named: bool,
-    /// Errors in a row.
+    /// Whether a Fetch has listed it with the current leader epoch and log. Until then, response data for it
+    /// is stale and is ignored.
+    is_listed: bool,
+    /// Consecutive errors.
     failures: u32,
 }
 
-impl Followers {
-    /// Follows nobody. Brokers reach each other by `listener`.
+impl ReplicaFetcher {
+    /// Returns a fetcher without partitions. `listener` is the inter-broker listener.
     pub(crate) fn new(
         broker: Arc<Broker>,
         events: Arc<FetcherQueue>,
         throttle: Arc<Mutex<Throttle>>,
         listener: String,
     ) -> Self {
-        let (leaders, followed, changing) = Default::default();
-        Self { broker, events, listener, share: None, throttle, leaders, followed, changing, was_cut: false }
+        let (leaders, followed, pending_on_shard) = Default::default();
+        Self {
+            broker,
+            events,
+            listener,
+            share: None,
+            throttle,
+            leaders,
+            followed,
+            pending_on_shard,
+            was_truncated: false,
+        }
     }
 
-    /// Follows the replicas of `share` from now on.
+    /// Starts fetching the follower partitions in `share`.
     pub(crate) fn assign(&mut self, image: &Image, share: Share) {
         assert!(self.share.replace(share).is_none(), "the former share was released");
         let mut hosted: Vec<TopicIdPartition> =
             self.broker.partitions().iter().map(|handle| handle.shared.replica()).collect();
         hosted.sort_unstable();
-        hosted.into_iter().for_each(|replica| self.look_at(image, replica));
+        hosted.into_iter().for_each(|replica| self.update_partition(image, replica));
     }
 
-    /// Stops following. Another fetcher may take the replicas once this one [is settled](Self::is_settled).
+    /// Stops fetching. Another fetcher may take the partitions once this one [is settled](Self::is_settled).
     pub(crate) fn release(&mut self) {
         self.share = None;
         let all: Vec<TopicIdPartition> = self.followed.keys().copied().collect();
         all.into_iter().for_each(|replica| self.forget(replica));
     }
 
-    /// Whether no shard is changing a log for this fetcher.
+    /// Returns whether no shard operation of this fetcher is in flight.
     pub(crate) fn is_settled(&self) -> bool {
-        self.changing.is_empty()
+        self.pending_on_shard.is_empty()
     }
 
-    /// Whether the checkpoints must be written before the next fetch.
+    /// Returns whether the checkpoints must be written before the next fetch.
     pub(crate) fn needs_checkpoint(&self) -> bool {
-        self.was_cut
+        self.was_truncated
             && (self.is_settled()
                 || self.leaders.values().any(|leader| leader.is_idle() && !leader.partitions.is_empty()))
     }
 
     pub(crate) fn checkpointed(&mut self) {
-        self.was_cut = false;
+        self.was_truncated = false;
     }
 
-    /// The metadata changed, and the logs follow it already.
+    /// Applies a metadata update that the local logs already reflect.
     pub(crate) fn published(&mut self, image: &Image, delta: &Delta) {
         for id in delta.topics_deleted.keys() {
             let first = (*id, PartitionIndex(0));
@@ -167,12 +184,12 @@ impl Followers {
         let created = delta.topics_created.iter().filter_map(|id| image.topic_by_id(*id));
         let created = created.flat_map(|topic| topic.partitions.keys().map(|index| (topic.id, *index)));
         for replica in created.chain(delta.partitions_changed.iter().copied()) {
-            self.look_at(image, replica);
+            self.update_partition(image, replica);
         }
         if delta.brokers_changed.contains(&self.broker.node()) {
-            // Repairs begin once this process is registered.
+            // The repair of lost replicas can start once this broker is registered.
             let all: Vec<TopicIdPartition> = self.followed.keys().copied().collect();
-            all.into_iter().for_each(|replica| self.look_at(image, replica));
+            all.into_iter().for_each(|replica| self.update_partition(image, replica));
         }
         let configured = delta.configs_changed.iter().filter(|resource| resource.kind == ResourceType::Topic);
         let configured: Vec<TopicId> =
@@ -184,13 +201,14 @@ impl Followers {
         }
     }
 
-    fn look_at(&mut self, image: &Image, replica: TopicIdPartition) {
+    fn update_partition(&mut self, image: &Image, replica: TopicIdPartition) {
         if !self.share.is_some_and(|share| share.contains(replica)) {
             return;
         }
         let (node, handle) = (self.broker.node(), self.broker.hosted(replica.0, replica.1));
         let found = image.partition(replica.0, replica.1).zip(handle);
-        // A repair begins with a response of the leader, which an idle partition gets only when it is added to the session.
+        // A lost replica is always added again: its repair needs a response from the leader, which an idle
+        // partition gets only when it is added to the session.
         if let Some((partition, handle)) = &found
             && self.follows(replica, partition.leader, partition.leader_epoch, handle)
             && !partition.is_lost(node)
@@ -211,15 +229,22 @@ impl Followers {
         let is_throttled = is_taken_slowly(image, replica, node);
         leader.partitions.insert(
             replica,
-            Partition { handle, epoch: partition.leader_epoch, is_throttled, is_named: false, failures: 0 },
+            PartitionState {
+                handle,
+                epoch: partition.leader_epoch,
+                is_throttled,
+                is_listed: false,
+                failures: 0,
+            },
         );
-        if !self.changing.contains(&replica) {
-            leader.session.name(replica);
+        if !self.pending_on_shard.contains(&replica) {
+            leader.session.mark(replica);
         }
         self.followed.insert(replica, partition.leader);
     }
 
-    /// Whether it is followed like this already: most changes are those of the ISR.
+    /// Returns whether the partition is already fetched with this leader, epoch and log. Most partition
+    /// changes affect only the ISR.
     fn follows(
         &self,
         replica: TopicIdPartition,
@@ -239,7 +264,7 @@ impl Followers {
         }
     }
 
-    /// When a leader is to be asked by itself.
+    /// Returns when the next Fetch to an idle leader is due.
     pub(crate) fn next_timeout(&self) -> Option<MonoTime> {
         let idle = self.leaders.values().filter(|leader| leader.is_idle());
         let next = idle.filter_map(|leader| match leader.session.is_empty() {
@@ -249,7 +274,7 @@ impl Followers {
         next.min()
     }
 
-    /// Asks every leader that is not asked already.
+    /// Sends a Fetch to each idle leader that is due.
     pub(crate) fn run(&mut self, peers: &mut Peers, now: Now) {
         let image = self.broker.image();
         for (id, leader) in &mut self.leaders {
@@ -267,34 +292,50 @@ impl Followers {
                 leader.hold_throttled(until);
             }
             let Some(request) = leader.fetch(&self.broker) else { continue };
-            assert!(!self.was_cut, "the checkpoints are written between a truncation and the next fetch");
-            leader.is_asked = true;
+            assert!(
+                !self.was_truncated,
+                "the checkpoints are written between a truncation and the next fetch"
+            );
+            debug_assert!(
+                request.topics.iter().all(|topic| topic.partitions.iter().all(|data| {
+                    !self
+                        .pending_on_shard
+                        .contains(&(TopicId(topic.topic_id), PartitionIndex(data.partition)))
+                })),
+                "no partition is fetched while a shard is changing its log"
+            );
+            leader.is_fetch_in_flight = true;
             leader.next_at = now.mono;
             let (events, id) = (self.events.clone(), *id);
-            let on_answer = Box::new(move |answer| submit(&events, id, Answer::Fetched(answer)));
+            let on_answer = Box::new(move |answer| submit(&events, id, Completion::Fetched(answer)));
             let deadline = now.mono.plus_ms(i64::from(self.broker.config().replica_socket_timeout_ms));
             let call = Call { request: Request::Fetch(request), deadline, on_answer };
             peers.call(Some(id), (&endpoint.host, endpoint.port), Purpose::Replicas, call);
         }
     }
 
-    /// Takes an answer of a leader, or of a shard.
-    pub(crate) fn on_answer(&mut self, id: NodeId, answer: Answer, peers: &mut Peers, now: Now) {
+    /// Handles a response from leader `id`, or the completion of a shard operation.
+    pub(crate) fn on_answer(&mut self, id: NodeId, answer: Completion, peers: &mut Peers, now: Now) {
         let backoff = now.mono.plus_ms(i64::from(self.broker.config().replica_fetch_backoff_ms));
         let Some(leader) = self.leaders.get_mut(&id) else { return };
+        assert!(
+            !matches!(answer, Completion::Fetched(_))
+                || (leader.is_fetch_in_flight && leader.pending_operations == 0),
+            "a Fetch is the only operation in flight for its leader"
+        );
         match answer {
-            Answer::Fetched(Ok(Response::Fetch(response))) if response.error_code == ErrorCode::NONE => {
-                leader.is_asked = false;
+            Completion::Fetched(Ok(Response::Fetch(response))) if response.error_code == ErrorCode::NONE => {
+                leader.is_fetch_in_flight = false;
                 leader.has_responded = true;
-                leader.session.answered(response.session_id);
+                leader.session.on_response(response.session_id);
                 for topic in response.responses {
                     for data in topic.partitions {
                         let replica = (TopicId(topic.topic_id), PartitionIndex(data.partition_index));
-                        self.take(id, replica, data, peers, now);
+                        self.handle_partition_data(id, replica, data, peers, now);
                     }
                 }
             }
-            Answer::Fetched(other) => {
+            Completion::Fetched(other) => {
                 if other.is_err() && std::mem::take(&mut leader.has_responded) {
                     self.broker.failover().doubt(id, now);
                 }
@@ -303,38 +344,38 @@ impl Followers {
                     _ => None,
                 };
                 tracing::debug!(leader = %id, ?refusal, failure = ?other.err(), "a leader did not answer");
-                leader.is_asked = false;
-                leader.session.lost();
-                // The connection has a back-off of its own; metadata may name another leader meanwhile.
-                let forgot = refusal == Some(ErrorCode::FETCH_SESSION_ID_NOT_FOUND);
-                leader.next_at = if forgot { now.mono } else { now.mono.plus_ms(20) };
+                leader.is_fetch_in_flight = false;
+                leader.session.reset();
+                // Keep this short: the connection has its own backoff, and the leader may change meanwhile.
+                let is_session_unknown = refusal == Some(ErrorCode::FETCH_SESSION_ID_NOT_FOUND);
+                leader.next_at = if is_session_unknown { now.mono } else { now.mono.plus_ms(20) };
             }
-            Answer::Offset(replica, place, answer) => {
-                leader.applying -= 1;
+            Completion::Offset(replica, timestamp, answer) => {
+                leader.pending_operations -= 1;
                 match offset_in(answer) {
-                    Some(offset) => self.bring_inside(id, replica, place, offset, peers, now),
+                    Some(offset) => self.handle_out_of_range(id, replica, timestamp, offset, peers, now),
                     None => leader.delay(replica, backoff),
                 }
             }
-            Answer::Applied(replica, followed) => {
-                leader.applying -= 1;
-                self.changing.remove(&replica);
-                self.was_cut |= followed == Followed::Cut;
+            Completion::Applied(replica, followed) => {
+                leader.pending_operations -= 1;
+                self.pending_on_shard.remove(&replica);
+                self.was_truncated |= followed == Followed::Cut;
                 if followed == Followed::Refused {
                     leader.delay(replica, backoff);
                 } else if let Some(partition) = leader.partitions.get_mut(&replica) {
                     partition.failures = 0;
                 }
                 if let Some(next) = self.followed.get(&replica).and_then(|id| self.leaders.get_mut(id))
-                    && (followed == Followed::Cut || !next.partitions[&replica].is_named)
+                    && (followed == Followed::Cut || !next.partitions[&replica].is_listed)
                 {
-                    next.session.name(replica);
+                    next.session.mark(replica);
                 }
             }
         }
     }
 
-    fn take(
+    fn handle_partition_data(
         &mut self,
         id: NodeId,
         replica: TopicIdPartition,
@@ -343,7 +384,7 @@ impl Followers {
         now: Now,
     ) {
         let backoff = now.mono.plus_ms(i64::from(self.broker.config().replica_fetch_backoff_ms));
-        let leader = self.leaders.get_mut(&id).expect("it has just answered");
+        let leader = self.leaders.get_mut(&id).expect("the response is from a known leader");
         match data.error_code {
             ErrorCode::NONE if data.diverging_epoch.end_offset >= 0 => {
                 let epoch = LeaderEpoch(data.diverging_epoch.epoch);
@@ -368,7 +409,7 @@ impl Followers {
                 }
                 self.apply(id, replica, Follow::Append { batches, high_watermark, log_start });
             }
-            ErrorCode::OFFSET_OUT_OF_RANGE => self.ask_offset(id, replica, LATEST, peers, now),
+            ErrorCode::OFFSET_OUT_OF_RANGE => self.list_offset(id, replica, LATEST, peers, now),
             ErrorCode::OFFSET_MOVED_TO_TIERED_STORAGE
                 if let Some((tiers, partition)) =
                     self.broker.tiered_storage().zip(leader.partitions.get(&replica))
@@ -387,73 +428,81 @@ impl Followers {
         }
     }
 
-    /// Has the replica's shard do something.
+    /// Submits an append or truncation to the partition's shard, unless the response is stale.
     fn apply(&mut self, id: NodeId, replica: TopicIdPartition, follow: Follow) {
-        let leader = self.leaders.get_mut(&id).expect("it has just answered");
-        let meant = leader.partitions.get(&replica).filter(|partition| partition.is_named);
-        let Some(partition) = meant else { return };
-        leader.applying += 1;
-        self.changing.insert(replica);
+        let leader = self.leaders.get_mut(&id).expect("the response is from a known leader");
+        let current = leader.partitions.get(&replica).filter(|partition| partition.is_listed);
+        let Some(partition) = current else { return };
+        leader.pending_operations += 1;
+        self.pending_on_shard.insert(replica);
         let own_start = partition.handle.shared.reader().ends().log_start;
         let changes_nothing = matches!(
             &follow,
             Follow::Append { batches, log_start, .. } if batches.is_empty() && *log_start <= own_start
         );
         if !changes_nothing {
-            leader.session.name(replica);
+            leader.session.mark(replica);
         }
         let events = self.events.clone();
         let on_followed = Box::new(move |followed| {
-            submit(&events, id, Answer::Applied(replica, followed));
+            submit(&events, id, Completion::Applied(replica, followed));
         });
         let (handle, epoch) = (partition.handle.clone(), partition.epoch);
         handle.shard.submit_one(Op::Follow(handle.slot, epoch, follow, on_followed));
     }
 
-    /// This log ends outside of the leader's: where does that one end, or begin?
-    fn ask_offset(&mut self, id: NodeId, replica: TopicIdPartition, place: i64, peers: &mut Peers, now: Now) {
+    /// Requests the leader's log end or log start offset, after OFFSET_OUT_OF_RANGE.
+    fn list_offset(
+        &mut self,
+        id: NodeId,
+        replica: TopicIdPartition,
+        timestamp: i64,
+        peers: &mut Peers,
+        now: Now,
+    ) {
         let image = self.broker.image();
-        let leader = self.leaders.get_mut(&id).expect("it has just answered");
+        let leader = self.leaders.get_mut(&id).expect("the response is from a known leader");
         let endpoint = image.broker(id).and_then(|broker| broker.endpoint(&self.listener));
         let asked = leader.partitions.get(&replica).zip(endpoint);
         let Some((partition, endpoint)) = asked else { return };
-        leader.applying += 1;
-        let of_partition = ListOffsetsPartition {
+        leader.pending_operations += 1;
+        let partition_data = ListOffsetsPartition {
             partition_index: replica.1.0,
             current_leader_epoch: partition.epoch.0,
-            timestamp: place,
+            timestamp,
         };
         let name = partition.handle.shared.topic.to_string();
         let request = ListOffsetsRequest {
             replica_id: self.broker.node().0,
-            topics: vec![ListOffsetsTopic { name, partitions: vec![of_partition] }],
+            topics: vec![ListOffsetsTopic { name, partitions: vec![partition_data] }],
             ..ListOffsetsRequest::default()
         };
         let events = self.events.clone();
         let on_answer = Box::new(move |answer| {
-            submit(&events, id, Answer::Offset(replica, place, answer));
+            submit(&events, id, Completion::Offset(replica, timestamp, answer));
         });
         let deadline = now.mono.plus_ms(i64::from(self.broker.config().replica_socket_timeout_ms));
         let call = Call { request: Request::ListOffsets(request), deadline, on_answer };
         peers.call(Some(id), (&endpoint.host, endpoint.port), Purpose::Replicas, call);
     }
 
-    /// Cuts the log, or begins it anew, so that it ends inside of the leader's.
-    fn bring_inside(
+    /// Handles that ListOffsets response: truncates the log, or restarts it at the leader's log start offset.
+    fn handle_out_of_range(
         &mut self,
         id: NodeId,
         replica: TopicIdPartition,
-        place: i64,
+        timestamp: i64,
         offset: Offset,
         peers: &mut Peers,
         now: Now,
     ) {
-        let leader = self.leaders.get(&id).expect("it has just answered");
-        let Some(partition) = leader.partitions.get(&replica).filter(|partition| partition.is_named) else {
+        let leader = self.leaders.get(&id).expect("the response is from a known leader");
+        let Some(partition) = leader.partitions.get(&replica).filter(|partition| partition.is_listed) else {
             return;
         };
         let own = partition.handle.shared.reader().ends().log_end;
-        // A registered process knows every epoch that its logs can hold: a later one is corrupt.
+        // Once registered, a broker knows every leader epoch that its logs can hold, so a higher one is
+        // corruption.
         let is_registered = self
             .broker
             .image()
@@ -467,25 +516,25 @@ impl Followers {
                 false => self.leaders.entry(id).or_default().delay(replica, now.mono.plus_ms(100)),
             };
         }
-        match place {
-            // Only after an unclean election does a leader have less.
+        match timestamp {
+            // The leader's log is shorter only after an unclean leader election.
             LATEST if offset < own => self.apply(id, replica, Follow::CutAt(offset)),
-            LATEST => self.ask_offset(id, replica, EARLIEST, peers, now),
+            LATEST => self.list_offset(id, replica, EARLIEST, peers, now),
             _ if offset > own => self.apply(id, replica, Follow::BeginAt(offset)),
-            // It was outside when it was asked, and is no more.
-            _ => self.leaders.entry(id).or_default().session.name(replica),
+            // The fetch offset is back within the leader's range. Fetch again.
+            _ => self.leaders.entry(id).or_default().session.mark(replica),
         }
     }
 }
 
-impl Leader {
+impl LeaderState {
     fn is_idle(&self) -> bool {
-        !self.is_asked && self.applying == 0
+        !self.is_fetch_in_flight && self.pending_operations == 0
     }
 
-    /// Leaves the partition out for a while: an error in a session is told again and again.
+    /// Removes the partition from the session until `until`. Otherwise every response would repeat its error.
     fn delay(&mut self, replica: TopicIdPartition, until: MonoTime) {
-        if self.partitions.get(&replica).is_some_and(|partition| partition.is_named) {
+        if self.partitions.get(&replica).is_some_and(|partition| partition.is_listed) {
             self.session.forget(replica);
             self.delayed.insert((until, replica));
         }
@@ -503,14 +552,14 @@ impl Leader {
         while let Some((at, replica)) = self.delayed.first().copied().filter(|(at, _)| *at <= now.mono) {
             self.delayed.remove(&(at, replica));
             let partition = self.partitions.get(&replica);
-            if partition.is_some_and(|partition| partition.is_named && !partition.handle.shared.is_offline())
+            if partition.is_some_and(|partition| partition.is_listed && !partition.handle.shared.is_offline())
             {
-                self.session.name(replica);
+                self.session.mark(replica);
             }
         }
     }
 
-    /// What to ask for, if anything may be asked for now.
+    /// Returns the next Fetch request, or `None` if there is no partition to fetch.
     fn fetch(&mut self, broker: &Broker) -> Option<FetchRequest> {
         if self.session.is_empty() {
             return None;
@@ -518,9 +567,10 @@ impl Leader {
         let config = broker.config();
         let next = self.session.next();
         let mut topics: Vec<FetchTopic> = Vec::new();
-        for replica in next.named {
-            let partition = self.partitions.get_mut(&replica).expect("the session names what is followed");
-            partition.is_named = true;
+        for replica in next.listed {
+            let partition =
+                self.partitions.get_mut(&replica).expect("the session lists only fetched partitions");
+            partition.is_listed = true;
             let reader = partition.handle.shared.reader();
             let ends = reader.ends();
             let (topic, index) = replica;
@@ -546,7 +596,7 @@ impl Leader {
                 replica_id: broker.node().0,
                 replica_epoch: broker.producer_ids().epoch().0,
             },
-            max_wait_ms: if next.is_half { 0 } else { config.replica_fetch_wait_max_ms },
+            max_wait_ms: if next.has_more_to_list { 0 } else { config.replica_fetch_wait_max_ms },
             min_bytes: config.replica_fetch_min_bytes,
             max_bytes: config.replica_fetch_response_max_bytes,
             session_id: next.id,
@@ -558,8 +608,8 @@ impl Leader {
     }
 }
 
-fn submit(events: &FetcherQueue, leader: NodeId, answer: Answer) {
-    events.submit_one(FetcherEvent(Event::Answered(leader, Box::new(answer))));
+fn submit(events: &FetcherQueue, leader: NodeId, answer: Completion) {
+    events.submit_one(FetcherEvent(Event::Completed(leader, Box::new(answer))));
 }
 
 fn lock(throttle: &Mutex<Throttle>) -> MutexGuard<'_, Throttle> {
@@ -568,12 +618,12 @@ fn lock(throttle: &Mutex<Throttle>) -> MutexGuard<'_, Throttle> {
 
 fn forgotten(replicas: &[TopicIdPartition]) -> Vec<ForgottenTopic> {
     let of_topic = replicas.chunk_by(|one, next| one.0 == next.0);
-    let told = of_topic.map(|replicas| ForgottenTopic {
+    let topics = of_topic.map(|replicas| ForgottenTopic {
         topic_id: replicas[0].0.0,
         partitions: replicas.iter().map(|(_, index)| index.0).collect(),
         ..ForgottenTopic::default()
     });
-    told.collect()
+    topics.collect()
 }
 
 fn offset_in(answer: Result<Response, PeerError>) -> Option<Offset> {

@@ -1,0 +1,147 @@
+//! The follower's side of a fetch session (KIP-227). A request lists a partition only if it is new or its
+//! fetch position has changed.
+//!
+//! ```text
+//!  (0, 0) full ─► the leader assigns an id ─► (id, 1) incremental ─► (id, 2) …
+//!       ▲                                           │ session error, or no response
+//!       └────────────────── (id, 0) full ◄──────────┘
+//! ```
+//! Invariant: either a partition is marked for the next request, or the leader has its current fetch
+//! position. A partition that is removed and added again is forgotten in one request and listed in the next:
+//! otherwise the leader would keep its cached state, and not resend data that the follower discarded. Tested
+//! by `only_changed_partitions_are_listed`.
+
+use std::collections::BTreeSet;
+
+use broker::partition::TopicIdPartition;
+
+/// The partitions in the leader's session, and the changes still to send.
+#[derive(Debug, Default)]
+pub(super) struct Session {
+    id: i32,
+    epoch: i32,
+    known: BTreeSet<TopicIdPartition>,
+    to_list: BTreeSet<TopicIdPartition>,
+    to_forget: BTreeSet<TopicIdPartition>,
+}
+
+/// The session fields of the next Fetch request.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct SessionUpdate {
+    pub(super) id: i32,
+    pub(super) epoch: i32,
+    pub(super) listed: Vec<TopicIdPartition>,
+    pub(super) forgotten: Vec<TopicIdPartition>,
+    /// Whether partitions remain to be added again once the leader has forgotten them.
+    pub(super) has_more_to_list: bool,
+}
+
+impl Session {
+    /// Marks a partition for the next request, because it is new or its fetch position has changed.
+    pub(super) fn mark(&mut self, replica: TopicIdPartition) {
+        self.to_list.insert(replica);
+    }
+
+    /// Removes a partition from the session.
+    pub(super) fn forget(&mut self, replica: TopicIdPartition) {
+        self.to_list.remove(&replica);
+        if self.known.remove(&replica) {
+            self.to_forget.insert(replica);
+        }
+    }
+
+    /// Returns whether there is nothing to fetch.
+    pub(super) fn is_empty(&self) -> bool {
+        self.known.is_empty() && self.to_list.is_empty()
+    }
+
+    /// Returns the session fields of the next request, and treats them as sent.
+    pub(super) fn next(&mut self) -> SessionUpdate {
+        let mut forgotten = std::mem::take(&mut self.to_forget);
+        let is_full = self.epoch == 0;
+        if is_full {
+            forgotten.clear();
+        }
+        let listed: Vec<TopicIdPartition> = self.to_list.difference(&forgotten).copied().collect();
+        self.to_list.retain(|replica| forgotten.contains(replica));
+        self.known.extend(listed.iter().copied());
+        let listed = if is_full { self.known.iter().copied().collect() } else { listed };
+        let (forgotten, has_more_to_list) = (forgotten.into_iter().collect(), !self.to_list.is_empty());
+        SessionUpdate { id: self.id, epoch: self.epoch, listed, forgotten, has_more_to_list }
+    }
+
+    /// Advances the epoch after a successful response with session `id`, which is 0 if the leader keeps no
+    /// session.
+    pub(super) fn on_response(&mut self, id: i32) {
+        self.epoch = match id {
+            0 => 0,
+            _ if id == self.id && self.epoch != i32::MAX => self.epoch + 1,
+            _ => 1,
+        };
+        self.id = id;
+    }
+
+    /// Makes the next request a full fetch, after an error or a lost response.
+    pub(super) fn reset(&mut self) {
+        self.epoch = 0;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use base::ids::{PartitionIndex, TopicId};
+    use base::uuid::Uuid;
+
+    use super::*;
+
+    fn replica(index: i32) -> TopicIdPartition {
+        (TopicId(Uuid::ZERO), PartitionIndex(index))
+    }
+
+    fn next(session: &mut Session) -> (i32, i32, Vec<i32>, Vec<i32>) {
+        let next = session.next();
+        let indexes =
+            |replicas: Vec<TopicIdPartition>| replicas.into_iter().map(|(_, index)| index.0).collect();
+        (next.id, next.epoch, indexes(next.listed), indexes(next.forgotten))
+    }
+
+    #[test]
+    fn only_changed_partitions_are_listed() {
+        let mut session = Session::default();
+        assert!(session.is_empty());
+        (0..3).for_each(|index| session.mark(replica(index)));
+        assert_eq!(next(&mut session), (0, 0, vec![0, 1, 2], vec![]));
+        session.on_response(7);
+        assert_eq!(next(&mut session), (7, 1, vec![], vec![]));
+        session.on_response(7);
+        session.mark(replica(1));
+        session.forget(replica(2));
+        assert_eq!(next(&mut session), (7, 2, vec![1], vec![2]));
+        session.reset();
+        session.forget(replica(0));
+        assert_eq!(next(&mut session), (7, 0, vec![1], vec![]), "all that is left, in a new session");
+        session.on_response(8);
+        assert_eq!(next(&mut session), (8, 1, vec![], vec![]));
+        session.on_response(8);
+        // Forget and add again, so that the leader resends what the follower discarded.
+        session.forget(replica(1));
+        session.mark(replica(1));
+        session.mark(replica(3));
+        assert_eq!(next(&mut session), (8, 2, vec![3], vec![1]));
+        session.on_response(8);
+        assert_eq!(next(&mut session), (8, 3, vec![1], vec![]));
+        session.forget(replica(1));
+        session.forget(replica(3));
+        assert!(session.is_empty());
+    }
+
+    #[test]
+    fn without_a_session_every_request_is_full() {
+        let mut session = Session::default();
+        session.mark(replica(1));
+        for _ in 0..2 {
+            assert_eq!(next(&mut session), (0, 0, vec![1], vec![]));
+            session.on_response(0);
+        }
+    }
+}
