@@ -1,5 +1,6 @@
-//! What can be said of a request by whoever gets it, without knowing the group. Apache Kafka says this before it says who
-//! coordinates, so that a client learns what is wrong from the first broker that it asks.
+//! Request validation that needs no group state, and runs on whichever broker receives the request. Apache
+//! Kafka also validates before it checks for NOT_COORDINATOR, so the client gets the error from the first
+//! broker it asks.
 
 use base::error_code::ErrorCode;
 use protocol::messages::offset_delete_response::OffsetDeleteResponse;
@@ -7,10 +8,10 @@ use protocol::messages::offset_delete_response::OffsetDeleteResponse;
 use crate::request::{Client, Reply, Surroundings, Verb};
 use crate::{classic, consumer};
 
-/// Takes a request for the coordinator of its group, with what old versions say in the form of newer ones.
+/// Validates a request before it is routed to its coordinator, and converts old versions to the newest form.
 ///
 /// # Errors
-/// The answer, when the request is refused whatever the group.
+/// The error response, if the request is invalid for any group.
 pub fn admit(client: &Client, surroundings: &Surroundings, verb: Verb) -> Result<Verb, Box<Reply>> {
     match verb {
         Verb::ConsumerGroupHeartbeat(ref request) | Verb::RestrictedHeartbeat(ref request, _) => {

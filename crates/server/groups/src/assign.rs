@@ -1,59 +1,61 @@
-//! How partitions are shared out among the members of a consumer group.
+//! The server-side partition assignors of consumer groups (KIP-848).
 //!
 //! ```text
-//!  topics       [4, 3]                                 how many partitions each has
-//!  subscribers  [{reads: [0, 1], had: [(0, 0), …]}, …]  which topics each reads, and what it had until now
+//!  topics       [4, 3]                                 the partition count of each topic
+//!  subscribers  [{reads: [0, 1], had: [(0, 0), …]}, …]  each member's subscription and previous target
 //!       ▼
-//!  shares       [[(0, 0), (0, 1)], …]                  topic and partition, for each subscriber
+//!  assignments  [[(0, 0), (0, 1)], …]                  each member's new target, as (topic, partition)
 //! ```
-//! Pure functions. Invariant: every partition of a topic that somebody reads goes to exactly one of its readers.
+//! The assignors are pure functions. Invariant: every partition of a subscribed topic is assigned to exactly
+//! one of its subscribers. The test `every_partition_goes_to_one_subscriber` checks it.
 
 mod even;
 pub(crate) mod order;
 mod range;
 mod uneven;
 
-/// A topic by its place among the topics, and a partition of it.
+/// An index into [`Group::topics`] and a partition index.
 pub type Partition = (usize, i32);
 
-/// Who gets partitions.
+/// A member's subscription, as input to an assignor.
 #[derive(Clone, Debug)]
 pub struct Subscriber<'a> {
-    /// The member's id.
+    /// The member id.
     pub id: &'a str,
-    /// Its `group.instance.id`, if it has one.
+    /// The `group.instance.id` of a static member.
     pub instance_id: Option<&'a str>,
-    /// The topics it reads, ascending.
+    /// The subscribed topics, as ascending indexes into [`Group::topics`].
     pub reads: &'a [usize],
-    /// What it was given the last time, of topics that it still reads. Where it must give up some, it keeps the first.
+    /// The previous target assignment, limited to subscribed topics. A member over its quota keeps the first
+    /// entries.
     pub had: Vec<Partition>,
 }
 
-/// What is shared out among whom.
+/// The input of an assignor (Kafka's `GroupSpec`).
 #[derive(Clone, Debug)]
 pub struct Group<'a> {
-    /// How many partitions each topic has.
+    /// The partition count of each topic.
     pub topics: &'a [i32],
-    /// In the order in which they are served.
+    /// The members, in the order in which the assignor visits them.
     pub subscribers: &'a [Subscriber<'a>],
-    /// Whether all of them read the same.
+    /// Whether the subscriptions are homogeneous: all members subscribe to the same topics.
     pub is_alike: bool,
 }
 
-/// How partitions are shared out: `group.consumer.assignors`.
+/// A server-side assignor, as listed in `group.consumer.assignors`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Assignor {
-    /// The same number for everybody, and as few moves as that allows.
+    /// Balances partition counts across members, and moves as few partitions as possible.
     Uniform,
-    /// Topic by topic in one piece for each member, so that equal partitions of two topics meet at one member.
+    /// Gives each member a contiguous range of each topic, so that co-partitioned topics stay together.
     Range,
 }
 
 impl Assignor {
-    /// All that there are. Where members are divided on which to take, it is the first.
+    /// All assignors. A tie in the members' vote goes to the earlier one.
     pub const ALL: [Self; 2] = [Self::Uniform, Self::Range];
 
-    /// The assignor of this name.
+    /// Returns the assignor with this short name or Java class name.
     pub fn of(name: &str) -> Option<Self> {
         let class = name
             .strip_prefix("org.apache.kafka.coordinator.group.assignor.")
@@ -62,7 +64,7 @@ impl Assignor {
         Self::ALL.into_iter().find(|assignor| assignor.name() == name)
     }
 
-    /// What configs and members call it.
+    /// Returns the short name used in configs and heartbeats.
     pub fn name(self) -> &'static str {
         match self {
             Self::Uniform => "uniform",
@@ -70,7 +72,8 @@ impl Assignor {
         }
     }
 
-    /// The share of each subscriber, topic by topic. What it gets next time it keeps in this order.
+    /// Computes each subscriber's target assignment, grouped by topic. The order decides which partitions the
+    /// member keeps in the next assignment.
     pub fn share_out(self, group: &Group<'_>) -> Vec<Vec<Partition>> {
         let mut shares = match self {
             _ if group.subscribers.is_empty() => return Vec::new(),

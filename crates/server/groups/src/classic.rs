@@ -1,7 +1,10 @@
-//! Classic groups: members join, a leader among them assigns, all sync (KIP-62, KIP-345, KIP-394, KIP-429).
+//! Classic groups: members send JoinGroup, the group leader computes the assignment, and all fetch it with
+//! SyncGroup (KIP-62, KIP-345, KIP-394, KIP-429).
 //!
-//! Their life is here and dies with the leader; what the log keeps of each is its last complete generation. Invariant: a
-//! group lives here if somebody joined it or its record has members; all others are empty, and are what their records say.
+//! Rebalance state is in memory only and is lost when the coordinator moves. The log holds each group's last
+//! completed generation. Invariant: a group is in memory if it has received a JoinGroup or its record has
+//! members; any other group is Empty and fully described by its record. The tests in `tests/recovery.rs`
+//! check it across failovers and failed appends.
 
 mod commit;
 mod group;
@@ -39,23 +42,24 @@ use crate::coordinator::{Context, Decision};
 use crate::state::Groups;
 use crate::{GroupId, MemberId};
 
-/// What becomes due in a classic group.
+/// A timer of a classic group.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ClassicTimer {
-    /// The time that members have to join.
+    /// The rebalance timeout of the join phase, or the initial rebalance delay.
     Join,
-    /// The time that members have to ask for their assignment.
+    /// The deadline for all members to send SyncGroup.
     Sync,
-    /// The time within which something must be heard of a member.
+    /// The session timeout of a member or a pending member.
     Session(MemberId),
 }
 
-/// The classic groups of a partition.
+/// The in-memory classic groups of one `__consumer_offsets` partition.
 #[derive(Debug, Default)]
 pub struct ClassicGroups {
     groups: BTreeMap<GroupId, ClassicGroup>,
-    /// The last generation of each group that was recently deleted or converted, and when it is forgotten. If that write is rolled back, the group
-    /// continues from here: like Kafka, a coordinator never issues a generation twice.
+    /// The last generation of each group that was recently deleted or converted, and when the entry expires.
+    /// If that write is rolled back, the group continues from here: like Kafka, a coordinator never issues a
+    /// generation twice.
     removed: BTreeMap<GroupId, (i32, Option<MonoTime>)>,
 }
 
@@ -63,7 +67,7 @@ pub struct ClassicGroups {
 const REMOVED_RETENTION_MS: i64 = 600_000;
 
 impl ClassicGroups {
-    /// Decides on a JoinGroup. Whoever has no id yet makes the group, if there is none.
+    /// Handles a JoinGroup. A request without a member id creates the group if it does not exist.
     pub(crate) fn join(
         &mut self,
         context: &Context<'_>,
@@ -94,7 +98,7 @@ impl ClassicGroups {
         Decision { reply, ..decision }
     }
 
-    /// Decides on a SyncGroup.
+    /// Handles a SyncGroup.
     pub(crate) fn sync(
         &mut self,
         context: &Context<'_>,
@@ -107,14 +111,14 @@ impl ClassicGroups {
         Decision { reply: synced.unwrap_or_else(|code| Some(sync_refusal(code))), ..decision }
     }
 
-    /// Decides on a Heartbeat.
+    /// Handles a Heartbeat.
     pub(crate) fn heartbeat(&mut self, context: &Context<'_>, request: HeartbeatRequest) -> Decision {
         let (decision, beat) = self.decide(context, &request.group_id, |mut turn| turn.heartbeat(&request));
         let code = beat.unwrap_or(Err(ErrorCode::UNKNOWN_MEMBER_ID)).err().unwrap_or(ErrorCode::NONE);
         Decision { reply: Some(heartbeat_answer(code)), ..decision }
     }
 
-    /// Decides on a LeaveGroup, in the form of its newer versions.
+    /// Handles a LeaveGroup that [`check`] has converted to the batched form.
     pub(crate) fn leave(&mut self, context: &Context<'_>, request: LeaveGroupRequest) -> Decision {
         let LeaveGroupRequest { group_id, members, .. } = request;
         let api_version = context.client.api_version;
@@ -125,7 +129,7 @@ impl ClassicGroups {
         Decision { reply: Some(leave_answer(api_version, left.unwrap_or_default())), ..decision }
     }
 
-    /// Decides on what is due.
+    /// Handles an expired timer.
     pub(crate) fn timer(&mut self, context: &Context<'_>, id: &GroupId, timer: ClassicTimer) -> Decision {
         let due = |mut turn: Turn<'_>| match timer {
             ClassicTimer::Join => turn.join_time_is_over(),
@@ -135,7 +139,7 @@ impl ClassicGroups {
         self.decide(context, id, due).0
     }
 
-    /// Gives a group its turn, if it lives.
+    /// Runs a handler on a group. The handler's result is `None` if the group is not in memory.
     fn decide<T>(
         &mut self,
         context: &Context<'_>,
@@ -148,7 +152,7 @@ impl ClassicGroups {
         (decision, decided)
     }
 
-    /// The group of this id, if it lives: all others are empty.
+    /// Returns the group if it is in memory. Any other classic group is Empty.
     pub(crate) fn get(&self, id: &str) -> Option<&ClassicGroup> {
         self.groups.get(id)
     }
@@ -165,10 +169,10 @@ impl ClassicGroups {
         self.removed.retain(|_, (_, until)| now < *until.get_or_insert(now.plus_ms(REMOVED_RETENTION_MS)));
     }
 
-    /// Removes an empty group. Gives the record that makes it go, offsets apart.
+    /// Removes an empty group and returns its tombstone. The caller deletes its offsets.
     ///
     /// # Errors
-    /// There is no such group, or somebody is in it.
+    /// The group does not exist, or is not Empty.
     pub(crate) fn delete(&mut self, groups: &Groups, id: &str) -> Result<GroupRecord, ErrorCode> {
         if !groups.classic.contains_key(id) {
             return Err(ErrorCode::GROUP_ID_NOT_FOUND);
@@ -176,7 +180,7 @@ impl ClassicGroups {
         if self.groups.get(id).is_some_and(|group| !matches!(group.state, State::Empty)) {
             return Err(ErrorCode::NON_EMPTY_GROUP);
         }
-        // Those who were expected are not any more, and their timers find nothing.
+        // Pending members are dropped with the group. Their session timers will find nothing to expire.
         self.remove(id);
         Ok(GroupRecord::GroupMetadata(GroupMetadataKey { group: id.to_owned() }, None))
     }

@@ -1,11 +1,16 @@
-//! Consumer groups (KIP-848): members send heartbeats, the coordinator shares partitions out and moves them one by one.
+//! Consumer groups (KIP-848): members heartbeat, and the coordinator computes a target assignment and
+//! reconciles each member towards it incrementally.
 //!
 //! ```text
-//!  heartbeat ─► change: what the member says ─► epoch ─► assignment ─► the member's next step ─► records
-//!                 └ replayed into a copy of the group at once, so that each part sees the parts before it
+//!  heartbeat ─► member metadata ─► group epoch ─► target assignment ─► reconciliation ─► records
+//!                 └ each record is applied to a copy of the group at once, so later steps see it
 //! ```
-//! A group is what its records say ([`ConsumerGroup`]), so another leader goes on where this one stopped. Only timers are
-//! beside it, and [`Upkeep`]. Invariants: nobody is given a partition that somebody else still has; epochs never fall.
+//! A group is fully defined by its records ([`ConsumerGroup`]), so a new coordinator continues where the old
+//! one stopped. Only timers and [`Upkeep`] are not persisted.
+//!
+//! Invariants: a partition is not assigned to a member until its previous owner has revoked it. The group
+//! epoch never decreases, nor does a member's epoch until it leaves or rejoins. The test
+//! `a_partition_belongs_to_one_member_whatever_fails` checks both.
 
 mod change;
 pub(crate) mod classic;
@@ -45,27 +50,27 @@ use change::Change;
 use member::{AWAY, MemberState};
 use settings::Settings;
 
-/// What becomes due in a consumer group.
+/// A timer of a consumer group.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ConsumerTimer {
-    /// A member was silent for its session timeout.
+    /// A member's session timeout.
     Session(MemberId),
-    /// A member had its time to give up partitions.
+    /// A member's rebalance timeout: its deadline to revoke partitions.
     Rebalance(MemberId),
-    /// A classic member was told to join again and had its time for it.
+    /// A classic member's deadline to send JoinGroup after REBALANCE_IN_PROGRESS.
     Join(MemberId),
-    /// A classic member has joined and had its time to ask what it got.
+    /// A classic member's deadline to send SyncGroup after its JoinGroup.
     Sync(MemberId),
-    /// Topics are to be found for the regular expressions of members.
+    /// Resolves the members' regular expressions to topics.
     Resolve,
 }
 
-/// Why a request is refused, and what its client is told.
+/// The error code and message of a rejected request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refusal {
-    /// The error.
+    /// The error code.
     pub code: ErrorCode,
-    /// The same in words, where there is more to say.
+    /// The error message, if it adds to the code.
     pub message: Option<String>,
 }
 
@@ -76,7 +81,7 @@ impl Refusal {
 }
 
 impl ConsumerGroup {
-    /// The records that make an empty group go.
+    /// Returns the tombstones that delete the group, or NON_EMPTY_GROUP.
     pub(crate) fn delete(&self, id: &str) -> Result<Vec<GroupRecord>, ErrorCode> {
         if self.members.is_empty() {
             Ok(records::all_gone(id, self))
@@ -86,13 +91,14 @@ impl ConsumerGroup {
     }
 }
 
-/// Whether there are consumer groups here: the broker may be told not to have any, and older clusters do not know them.
+/// Whether the consumer protocol is enabled: by `group.coordinator.rebalance.protocols` and by
+/// `group.version`.
 pub fn is_enabled(surroundings: &Surroundings) -> bool {
     let protocols = &surroundings.config.group_coordinator_rebalance_protocols;
     protocols.iter().any(|protocol| protocol == "consumer") && surroundings.image.feature(GROUP_VERSION) >= 1
 }
 
-/// This node leads from now on, or goes back to an older state: the timers of all members.
+/// Returns the timers of all members, after an election or a failed append.
 pub(crate) fn load(context: &Context<'_>) -> Vec<TimerChange<Timer>> {
     let mut timers = Vec::new();
     for (id, group) in &context.groups.consumer {
@@ -101,7 +107,8 @@ pub(crate) fn load(context: &Context<'_>) -> Vec<TimerChange<Timer>> {
             timers.push(TimerChange::Arm(Timer::Consumer(id.clone(), timer), context.after_ms(ms)));
         };
         for (member_id, member) in &group.members {
-            // A classic member has the session that it asked for: while that lasts, nobody else gets its partitions.
+            // A classic member keeps its own session timeout: its partitions must not move before that
+            // expires.
             let own = member.profile.classic_member_metadata.as_ref().map(|known| known.session_timeout_ms);
             arm(ConsumerTimer::Session(member_id.clone()), own.unwrap_or(session_timeout_ms));
             if member.state == MemberState::Unrevoked && !member.is_classic() {
@@ -126,7 +133,7 @@ pub(crate) fn timer(
             change.leave(classic, &[member]);
         }
         ConsumerTimer::Rebalance(member) => {
-            // It may have done its part, or its process may be away, meanwhile.
+            // The member may have revoked its partitions, or left temporarily, since the timer was set.
             let state = change.member(&member);
             if state.state == MemberState::Unrevoked && state.epoch != AWAY {
                 change.leave(classic, &[member]);

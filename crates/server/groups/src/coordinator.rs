@@ -1,7 +1,10 @@
-//! The machine of one partition of `__consumer_offsets`: which part of the coordinator decides on what.
+//! The state machine of one `__consumer_offsets` partition: dispatches requests and timers by group type.
 //!
-//! It decides on what [`crate::admit()`] took. Classic groups live in [`ClassicGroups`], because most of what they do is never written down; the other types are
-//! defined by their records ([`Groups`]). Invariant: a group id has at most one type.
+//! Requests must have passed [`crate::admit()`]. Classic groups are kept in [`ClassicGroups`], because most
+//! of their state is never persisted; the other types are defined by their records ([`Groups`]).
+//!
+//! Invariant: a group id has at most one type. Records are input, so replay does not assert it. The test
+//! `a_downgraded_group_rebalances_after_a_failover` and the `groups/migration` scenarios check conversions.
 
 use base::time::{MonoTime, Now};
 use machine::{InTransaction, Soft, Ticket, TimerChange, View};
@@ -14,10 +17,10 @@ use crate::state::Groups;
 use crate::streams::StreamsTimer;
 use crate::{GroupId, MemberId, offsets, share, streams};
 
-/// What the coordinator decides.
+/// The outcome of one request or timer: records to append, replies and timer changes.
 pub(crate) type Decision = machine::Decision<GroupCoordinator>;
 
-/// Groups and offsets of one partition, on the node that leads it.
+/// The group coordinator of one `__consumer_offsets` partition. It runs on that partition's leader.
 #[derive(Debug)]
 pub struct GroupCoordinator {
     pub(crate) surroundings: Surroundings,
@@ -25,14 +28,14 @@ pub struct GroupCoordinator {
     pub(crate) upkeep: Upkeep,
 }
 
-/// What becomes due.
+/// A timer of the group coordinator.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Timer {
-    /// A look for offsets and groups that may go.
+    /// The periodic scan that expires offsets and empty groups.
     Expiry,
-    /// Something of a classic group.
+    /// A timer of a classic group.
     Classic(GroupId, ClassicTimer),
-    /// Something of a consumer group.
+    /// A timer of a consumer group.
     Consumer(GroupId, ConsumerTimer),
     /// The session timeout of a share group's member.
     ShareSession(GroupId, MemberId),
@@ -40,37 +43,37 @@ pub enum Timer {
     Streams(GroupId, StreamsTimer),
 }
 
-/// What a decision looks at.
+/// The read-only inputs of a decision.
 #[derive(Clone, Copy)]
 pub(crate) struct Context<'a> {
-    /// The state with everything that was written.
+    /// The replayed state, including records that are not committed yet.
     pub(crate) groups: &'a Groups,
     pub(crate) surroundings: &'a Surroundings,
-    /// Who asks; nobody when a timer does.
+    /// The client that sent the request; the default value for a timer.
     pub(crate) client: &'a Client,
     pub(crate) now: Now,
 }
 
 impl Context<'_> {
-    /// The moment so many ms from now.
+    /// Returns the monotonic time `ms` milliseconds from now.
     pub(crate) fn after_ms(&self, ms: impl Into<i64>) -> MonoTime {
         self.now.mono.plus_ms(ms.into())
     }
 }
 
 impl GroupCoordinator {
-    /// A coordinator that leads nothing yet.
+    /// Creates a coordinator that is not the leader yet.
     pub fn new(surroundings: Surroundings) -> Self {
         let upkeep = Upkeep::new(&surroundings.image);
         Self { surroundings, classic: ClassicGroups::default(), upkeep }
     }
 
-    /// Its configs and metadata.
+    /// Returns the current configs and metadata image.
     pub fn surroundings(&self) -> &Surroundings {
         &self.surroundings
     }
 
-    /// Lets one part decide, with all that it may look at.
+    /// Calls a handler with the in-memory state and a [`Context`].
     fn with<T>(
         &mut self,
         view: &View<'_, Groups>,

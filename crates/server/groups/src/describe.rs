@@ -1,4 +1,4 @@
-//! DescribeGroups: a classic group with its members. Consumer groups have a request of their own.
+//! DescribeGroups, for classic groups. The other group types have their own describe requests.
 
 use base::error_code::ErrorCode;
 use protocol::messages::describe_groups_response::{DescribedGroup, DescribedGroupMember};
@@ -9,7 +9,7 @@ use crate::coordinator::GroupCoordinator;
 use crate::list::GroupState;
 use crate::state::Groups;
 
-/// The first version that tells a group that there is not from one that is gone.
+/// The first version that returns GROUP_ID_NOT_FOUND for an unknown group, and not only the state Dead.
 const NOT_FOUND_FROM: i16 = 6;
 
 /// Describes one group. `groups` is the committed state.
@@ -48,7 +48,7 @@ fn describe_members(
     record: &GroupMetadataValue,
 ) -> DescribedGroup {
     let state = group.committed_state(record);
-    // What members say of themselves counts while there is a protocol that all have agreed on.
+    // The protocol and the members' metadata are reported only for a Stable group.
     let protocol = group.protocol().filter(|_| state == GroupState::Stable);
     let members = group.members().iter().map(|member| DescribedGroupMember {
         member_id: member.id.to_string(),

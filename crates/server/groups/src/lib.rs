@@ -1,12 +1,14 @@
-//! The group coordinator: committed offsets, and classic, consumer, share and streams groups, as one machine.
+//! The group coordinator: committed offsets, and classic, consumer, share and streams groups, in one state
+//! machine.
 //!
 //! ```text
 //!  Request ─► admit ─► GroupCoordinator::decide ─► records of __consumer_offsets ─► Groups::replay
-//!                           │ classic::Groups       what may die with the leader: joins that wait, members without a generation
-//!                           └ Groups                what the log says: offsets, generations, members, assignments
+//!                           │ ClassicGroups   in memory only: pending joins and syncs, rebalances
+//!                           └ Groups          replayed: offsets, generations, members, assignments
 //! ```
-//! There is one such machine for each partition of `__consumer_offsets`, and a group belongs to the partition that its id
-//! hashes to ([`partition_of`]). Nothing here does I/O, reads a clock or draws a random number.
+//! There is one state machine for each partition of `__consumer_offsets`, and a group belongs to the
+//! partition that its id hashes to ([`partition_of`]). The crate does no I/O, reads no clock and draws no
+//! random numbers.
 
 mod admit;
 pub mod assign;
@@ -32,23 +34,24 @@ pub use coordinator::GroupCoordinator;
 pub use request::{Client, Reply, Request, Verb};
 pub use state::Groups;
 
-/// The topic that remembers groups.
+/// The internal topic that stores group metadata and committed offsets.
 pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
 
-/// Names a group: `group.id`.
+/// A `group.id`.
 pub type GroupId = Arc<str>;
-/// Names a member within its group.
+/// A member id, which is unique within its group.
 pub type MemberId = Arc<str>;
 
-/// The partition of the offsets topic that a group belongs to, among `partitions` of them: the hash of its id in Java.
+/// Returns the partition of the offsets topic that a group belongs to: the Java hash of its id, modulo
+/// `partitions`.
 pub fn partition_of(group: &str, partitions: i32) -> i32 {
     let hash = java_hash(group);
-    // The smallest number has no positive twin.
+    // `i32::MIN` has no absolute value. Kafka's `Utils.abs` maps it to 0.
     let positive = if hash == i32::MIN { 0 } else { hash.abs() };
     positive % partitions.max(1)
 }
 
-/// The hash of a text in Java.
+/// Returns Java's `String.hashCode`.
 pub(crate) fn java_hash(text: &str) -> i32 {
     text.encode_utf16().fold(0, |hash: i32, unit| hash.wrapping_mul(31).wrapping_add(i32::from(unit)))
 }
@@ -63,7 +66,7 @@ mod tests {
         check("", 0);
         check("a", 47);
         check("my-group", 12);
-        // Its hash is the smallest number there is.
+        // The hash of this id is `i32::MIN`.
         check("polygenelubricants", 0);
         check("größe-😀", 21);
     }

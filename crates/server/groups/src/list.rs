@@ -1,4 +1,4 @@
-//! ListGroups: what groups there are, and how far each is.
+//! ListGroups, and the states and types of groups.
 
 use protocol::messages::list_groups_request::ListGroupsRequest;
 use protocol::messages::list_groups_response::ListedGroup;
@@ -7,33 +7,33 @@ use crate::assign::order::in_timeline;
 use crate::coordinator::GroupCoordinator;
 use crate::state::Groups;
 
-/// How far a group is.
+/// The state of a group of any type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum GroupState {
-    /// Nobody is in it.
+    /// The group has no members.
     Empty,
-    /// Classic members are to join.
+    /// A classic group waits for its members to rejoin.
     PreparingRebalance,
-    /// Classic members have joined, and their leader is to assign.
+    /// A classic group waits for the leader's assignment.
     CompletingRebalance,
-    /// The assignment of a consumer group is older than the group.
+    /// The group epoch is ahead of the target assignment.
     Assigning,
-    /// Members of a consumer group do not have their whole assignment yet.
+    /// Some member has not reached its target assignment yet.
     Reconciling,
-    /// Everybody has its assignment, or may fetch it.
+    /// Every member has its assignment, or can fetch it.
     Stable,
-    /// There is no such group.
+    /// The group does not exist.
     Dead,
     /// The topics of a streams group's topology are missing or do not fit it.
     NotReady,
 }
 
-/// Who coordinates a group: its members, or the broker.
+/// The type of a group, which determines its rebalance protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum GroupType {
-    /// Its members assign (KIP-62).
+    /// The group leader, a client, assigns partitions (KIP-62).
     Classic,
-    /// The broker assigns (KIP-848).
+    /// The coordinator assigns partitions (KIP-848).
     Consumer,
     /// Members share partitions and acknowledge single records (KIP-932).
     Share,
@@ -42,7 +42,7 @@ pub enum GroupType {
 }
 
 impl GroupState {
-    /// Its name in answers.
+    /// Returns the state's name in responses.
     pub fn name(self) -> &'static str {
         match self {
             Self::Empty => "Empty",
@@ -58,7 +58,7 @@ impl GroupState {
 }
 
 impl GroupType {
-    /// Its name in answers.
+    /// Returns the type's name in responses.
     pub fn name(self) -> &'static str {
         match self {
             Self::Classic => "classic",
@@ -69,7 +69,8 @@ impl GroupType {
     }
 }
 
-/// The groups of a partition that a ListGroups asks for, in Apache Kafka's order. `groups` is the committed state.
+/// Returns this partition's groups that pass the request's filters, in Apache Kafka's order. `groups` is the
+/// committed state.
 pub fn list(
     coordinator: &GroupCoordinator,
     groups: &Groups,
@@ -108,7 +109,7 @@ pub fn list(
     listed
 }
 
-/// The number of members of a group.
+/// Returns the number of members of a group.
 pub fn member_count(coordinator: &GroupCoordinator, groups: &Groups, id: &str) -> usize {
     let consumer = groups.consumer_group(id).map(|group| group.member_count());
     let share = || groups.share.get(id).map(|group| group.roster.members.len());

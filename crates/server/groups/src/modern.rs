@@ -43,12 +43,12 @@ impl<M, T> Default for Roster<M, T> {
 }
 
 impl<M: Clone + Default, T: Default> Roster<M, T> {
-    /// A member for replay, created if compaction left its records in another order.
+    /// Returns a member for replay. Creates it if compaction left its other records before its metadata.
     pub(crate) fn member_mut(&mut self, id: &str) -> &mut M {
         Arc::make_mut(self.members.entry(id.into()).or_default())
     }
 
-    /// A member, or one without an assignment if it is new.
+    /// Returns a member's current state, or the default state if it is new.
     pub(crate) fn member(&self, id: &str) -> Arc<M> {
         self.members.get(id).cloned().unwrap_or_default()
     }
@@ -74,7 +74,7 @@ impl<M: Clone + Default, T: Default> Roster<M, T> {
         self.members.get(id).ok_or_else(unknown)
     }
 
-    /// A full group admits no new member.
+    /// Rejects a new member if the group has reached `max_size`.
     pub(crate) fn check_size(&self, kind: &str, id: &str, max_size: i32) -> Result<(), Refusal> {
         if (self.members.len() as i64) < i64::from(max_size) || self.members.contains_key(id) {
             return Ok(());
@@ -93,7 +93,7 @@ pub(crate) fn may_assign(context: &Context<'_>, last_ms: i64, interval_ms: i32) 
     last_ms == 0 || interval_ms == 0 || context.now.wall.0 >= last_ms.saturating_add(interval_ms.into())
 }
 
-/// Checks a member's epoch. `is_previous` says that it is the previous one and the member missed only the last response.
+/// Checks a request's member epoch. `is_previous` accepts the previous epoch, as after a lost response.
 pub(crate) fn check_epoch(kind: &str, received: i32, current: i32, is_previous: bool) -> Result<(), Refusal> {
     if received == current || (received < current && is_previous) {
         return Ok(());
@@ -106,19 +106,19 @@ pub(crate) fn check_epoch(kind: &str, received: i32, current: i32, is_previous: 
     Err(Refusal::new(ErrorCode::FENCED_MEMBER_EPOCH, message))
 }
 
-/// INVALID_REQUEST unless `is_met`.
+/// Returns INVALID_REQUEST unless `is_met`.
 pub(crate) fn require(is_met: bool, message: &str) -> Result<(), Refusal> {
     if is_met { Ok(()) } else { Err(Refusal::invalid_request(message)) }
 }
 
-/// Java's `trim` removes control characters too.
+/// Whether Java's `trim`, which also removes control characters, would leave an empty string.
 pub(crate) fn is_blank(text: &str) -> bool {
     text.chars().all(|character| character <= ' ')
 }
 
-/// A group whose state is its records.
+/// A group whose state is defined by replaying its records.
 pub(crate) trait Replayed: Clone + Default {
-    /// The id of the group of this type that a record is about, and what the record does to it.
+    /// Returns the group id of a record of this group type, and the record's effect on the group.
     fn subject(record: &GroupRecord) -> Option<(&str, Effect)>;
 
     /// Applies a record of this group.
@@ -128,9 +128,9 @@ pub(crate) trait Replayed: Clone + Default {
 /// What a record does to its group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Effect {
-    /// Sets something, and creates the group if necessary.
+    /// Sets a value, and creates the group if necessary.
     Sets,
-    /// Removes something.
+    /// Removes a value: a tombstone for part of the group.
     Clears,
     /// Deletes the group.
     Deletes,

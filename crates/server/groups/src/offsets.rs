@@ -1,7 +1,7 @@
-//! Committed offsets: by group, topic and partition, and apart from them those of transactions that are still open.
+//! Committed offsets by group, topic and partition, and the pending offsets of open transactions.
 //!
-//! Invariant: a transaction's offset counts once the transaction is committed, unless a record behind it has said something
-//! newer of the same partition meanwhile.
+//! Invariant: a transactional offset takes effect when its transaction commits, unless a later record in the
+//! log has replaced or deleted the partition's offset. The tests at the end of this file check it.
 
 pub mod commit;
 pub mod delete;
@@ -22,63 +22,64 @@ pub(crate) use expire::{Expiry, expire};
 pub use table::CommittedOffset;
 use table::Table;
 
-/// All offsets of a partition of `__consumer_offsets`. Cloning is O(1).
+/// All offsets of one `__consumer_offsets` partition. Cloning is O(1).
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Offsets {
     committed: Table,
-    /// Of open transactions, by producer.
+    /// The pending offsets of open transactions, by producer id.
     pending: OrdMap<ProducerId, Table>,
 }
 
 impl Offsets {
-    /// How many there are.
+    /// Returns the number of committed offsets.
     pub fn len(&self) -> usize {
         self.committed.len()
     }
 
-    /// Whether there is none.
+    /// Whether there are no committed offsets.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// What was committed for a partition.
+    /// Returns a group's committed offset for a partition.
     pub fn get(&self, group: &str, topic: &str, partition: i32) -> Option<&CommittedOffset> {
         self.committed.get(group, topic, partition)
     }
 
-    /// Everything that a group committed, by topic and partition.
+    /// Iterates over a group's committed offsets, by topic and partition.
     pub fn of_group(&self, group: &str) -> impl Iterator<Item = (&str, i32, &CommittedOffset)> {
         self.committed.of_group(group)
     }
 
-    /// The groups that committed anything.
+    /// Iterates over the groups that have committed offsets.
     pub(crate) fn groups(&self) -> impl Iterator<Item = &crate::GroupId> {
         self.committed.groups()
     }
 
-    /// Whether an open transaction has an offset of the partition.
+    /// Whether an open transaction has a pending offset for the partition.
     pub(crate) fn is_pending(&self, group: &str, topic: &str, partition: i32) -> bool {
         self.pending.values().any(|table| table.get(group, topic, partition).is_some())
     }
 
-    /// Whether an open transaction has any offset of the group.
+    /// Whether an open transaction has any pending offset for the group.
     pub(crate) fn has_pending(&self, group: &str) -> bool {
         self.pending.values().any(|table| table.has_group(group))
     }
 
-    /// The groups that open transactions have offsets of.
+    /// Iterates over the groups that have pending offsets. A group may appear more than once.
     pub(crate) fn pending_groups(&self) -> impl Iterator<Item = &crate::GroupId> {
         self.pending.values().flat_map(Table::groups)
     }
 
-    /// What open transactions have of a group, by topic and partition; one place may come several times.
+    /// Iterates over the partitions for which a group has pending offsets. A partition may appear more than
+    /// once.
     pub(crate) fn pending_of(&self, group: &str) -> impl Iterator<Item = (&str, i32)> {
         let tables = self.pending.values();
         tables.flat_map(move |table| table.of_group(group).map(|(topic, partition, _)| (topic, partition)))
     }
 
-    /// Offsets of one topic that were committed in records which follow one another, at least one. True when they are the
-    /// first of their group.
+    /// Applies one or more consecutive OffsetCommit records of one topic. Returns true if the group had no
+    /// offsets before: none committed or, for transactional records, none pending in this transaction.
     pub(crate) fn replay<'a>(
         &mut self,
         first: Stamp,
@@ -101,7 +102,7 @@ impl Offsets {
         self.insert(first.producer_id, group, topic, committed)
     }
 
-    /// An offset in the form of very old brokers. True when it is the first of its group.
+    /// Applies a version 0 offset commit record. The result is as for [`Offsets::replay`].
     pub(crate) fn replay_legacy(
         &mut self,
         stamp: Stamp,
@@ -134,7 +135,7 @@ impl Offsets {
         table.insert(group, topic, committed)
     }
 
-    /// A partition has no offset any more.
+    /// Applies a tombstone: removes the partition's committed offset and its pending offsets.
     pub(crate) fn remove(&mut self, group: &str, topic: &str, partition: i32) {
         self.committed.remove(group, topic, partition);
         if self.is_pending(group, topic, partition) {
@@ -171,7 +172,7 @@ mod tests {
 
     use super::*;
 
-    /// A play of commits and markers; then what is committed of partition 0.
+    /// Replays commits, tombstones and markers. Returns the committed offset of partition 0.
     fn after(steps: &[&str]) -> Option<i64> {
         let mut offsets = Offsets::default();
         for (at, step) in steps.iter().enumerate() {

@@ -1,4 +1,4 @@
-//! What the coordinator is asked, and what it answers: Kafka's own messages.
+//! The coordinator's requests and replies, which wrap Kafka's protocol messages.
 
 use std::sync::Arc;
 
@@ -30,30 +30,30 @@ use crate::GroupId;
 use crate::share::{ShareReply, ShareVerb};
 use crate::streams::StreamsReply;
 
-/// Something to decide.
+/// A request to the group coordinator.
 #[derive(Clone, Debug)]
 pub struct Request {
-    /// Who asks.
+    /// The sender.
     pub client: Client,
-    /// What for.
+    /// The operation and its message.
     pub verb: Verb,
 }
 
-/// Who asks, and how.
+/// The context of a request: its client and API version.
 #[derive(Clone, Debug, Default)]
 pub struct Client {
-    /// `client.id`; empty when it has none.
+    /// The `client.id`; empty if the request has none.
     pub id: String,
-    /// Its address as Kafka writes it down: `/127.0.0.1`.
+    /// The client's address in Kafka's format: `/127.0.0.1`.
     pub host: Arc<str>,
     /// The version of the request.
     pub api_version: i16,
-    /// Chance, for a member that needs an id; zero for others.
+    /// A random UUID for generating a member id, if [`Verb::wants_fresh_id`]; otherwise zero.
     pub fresh_id: Uuid,
 }
 
-/// What the coordinator can be asked to do. Reading what is committed needs no decision: see [`crate::offsets::fetch`] and
-/// the like.
+/// An operation of the group coordinator. Reads of committed state bypass it: see, for example,
+/// [`crate::offsets::fetch`].
 #[derive(Clone, Debug)]
 pub enum Verb {
     /// JoinGroup.
@@ -74,28 +74,28 @@ pub enum Verb {
     StreamsGroupHeartbeat(Box<StreamsGroupHeartbeatRequest>),
     /// OffsetCommit.
     OffsetCommit(Arc<OffsetCommitRequest>),
-    /// TxnOffsetCommit, in the words of an OffsetCommit: it counts once the producer's transaction is committed. The
-    /// transaction's coordinator knows that the group takes part.
+    /// TxnOffsetCommit, converted to an OffsetCommit. The offsets stay pending until the transaction commits.
+    /// The caller has made sure that this partition is part of the transaction.
     TxnOffsetCommit(Producer, Arc<OffsetCommitRequest>),
-    /// A transaction ended that offsets of groups may be part of.
+    /// A transaction marker for this partition, which commits or discards the producer's pending offsets.
     EndTransaction(Marker),
-    /// OffsetFetch of one group with `RequireStable`: its answer counts what is written and not committed yet.
+    /// OffsetFetch of one group with `RequireStable`. It also sees records above the high watermark.
     OffsetFetch(OffsetFetchRequestGroup),
     /// OffsetDelete.
     OffsetDelete(OffsetDeleteRequest),
-    /// DeleteGroups, those that belong to this partition.
+    /// DeleteGroups, with the groups that belong to this partition.
     DeleteGroups(Vec<String>),
-    /// The metadata or the configs are others from now on.
+    /// The metadata image or the configs have changed.
     Surroundings {
-        /// What counts now.
+        /// The new metadata image and configs.
         now: Surroundings,
-        /// Topics that were deleted since the last time, by name.
+        /// The names of the topics that were deleted since the previous update.
         deleted_topics: Vec<String>,
     },
 }
 
 impl Verb {
-    /// Whether a member may need [`Client::fresh_id`]: it has no id of its own.
+    /// Whether the caller must set [`Client::fresh_id`], because the request has no member id.
     pub fn wants_fresh_id(&self) -> bool {
         match self {
             Self::JoinGroup(request) => request.member_id.is_empty(),
@@ -109,18 +109,18 @@ impl Verb {
 
 /// The topics that a client may describe.
 pub trait TopicFilter: std::fmt::Debug + Send + Sync {
-    /// Whether the topic is one of them.
+    /// Whether the client may describe this topic.
     fn is_visible(&self, topic: &str) -> bool;
 }
 
-/// What decisions look at and no log holds.
+/// The metadata image and configs that the coordinator uses. They are not in `__consumer_offsets`.
 #[derive(Clone, Debug)]
 pub struct Surroundings {
     /// The cluster's metadata.
     pub image: Arc<Image>,
     /// The configs of this broker.
     pub config: Arc<BrokerConfig>,
-    /// Where the configs of groups come from when they have none of their own.
+    /// The broker's config layers, which supply the defaults of group configs.
     pub layers: Arc<Layers>,
 }
 
@@ -138,31 +138,31 @@ impl Surroundings {
     }
 }
 
-/// What the coordinator answers.
+/// The coordinator's reply to a [`Verb`].
 #[derive(Clone, Debug, PartialEq)]
 pub enum Reply {
-    /// To JoinGroup.
+    /// The response to JoinGroup.
     JoinGroup(JoinGroupResponse),
-    /// To SyncGroup.
+    /// The response to SyncGroup.
     SyncGroup(SyncGroupResponse),
-    /// To Heartbeat.
+    /// The response to Heartbeat.
     Heartbeat(HeartbeatResponse),
-    /// To LeaveGroup.
+    /// The response to LeaveGroup.
     LeaveGroup(LeaveGroupResponse),
-    /// To ConsumerGroupHeartbeat.
+    /// The response to ConsumerGroupHeartbeat.
     ConsumerGroupHeartbeat(ConsumerGroupHeartbeatResponse),
-    /// To a request about a share group.
+    /// The reply to a request about a share group.
     Share(Result<ShareReply, Refusal>),
-    /// To StreamsGroupHeartbeat.
+    /// The reply to StreamsGroupHeartbeat.
     Streams(Result<Box<StreamsReply>, Refusal>),
-    /// To OffsetCommit and TxnOffsetCommit.
+    /// The response to OffsetCommit or TxnOffsetCommit.
     OffsetCommit(OffsetCommitResponse),
-    /// To OffsetFetch.
+    /// One group's part of the response to OffsetFetch.
     OffsetFetch(OffsetFetchResponseGroup),
-    /// To OffsetDelete.
+    /// The response to OffsetDelete.
     OffsetDelete(OffsetDeleteResponse),
-    /// To DeleteGroups: the groups that were asked for.
+    /// The result for each group of a DeleteGroups.
     DeleteGroups(Vec<DeletableGroupResult>),
-    /// To what only the node itself asks.
+    /// The reply to the broker's internal requests, which have no result.
     Done,
 }

@@ -3,7 +3,8 @@
 //! Partitions are shared, so nothing is revoked and a member moves to its target assignment at once. The state of the partitions
 //! is the share coordinator's. The broker calls it between two requests to this coordinator.
 //!
-//! Invariant: a partition is assigned only after its state is initialized.
+//! Invariant: a partition is assigned only after its state is initialized. The test
+//! `only_the_latest_initialization_lets_partitions_be_assigned` checks it.
 
 mod assign;
 mod describe;
@@ -83,11 +84,13 @@ pub struct Initialization {
     attempt: u64,
 }
 
-/// The initializations in flight, at most one for each group: a later one would reset partitions that an earlier one let members use.
+/// The initializations in flight. Each group has at most one, because a later one would reset partitions that
+/// members already consume after an earlier one.
 #[derive(Debug, Default)]
 pub(crate) struct Attempts {
     last: u64,
-    /// The number and state epoch of each, and its deadline. Numbers start over at an election, so they do not identify it alone.
+    /// Each group's attempt number and state epoch, and its deadline. Numbers restart at an election, so the
+    /// number alone does not identify an attempt.
     in_flight: BTreeMap<GroupId, ((u64, i32), MonoTime)>,
 }
 

@@ -1,6 +1,6 @@
-//! What the log of a partition of `__consumer_offsets` says.
+//! Groups and offsets, replayed from one partition of `__consumer_offsets`.
 //!
-//! Invariant: the same records give the same state on every node and at every feature level.
+//! Invariant: replay is deterministic. It depends on the records alone, not on the node or the feature level.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -20,21 +20,21 @@ use crate::offsets::Offsets;
 use crate::share::ShareGroup;
 use crate::streams::StreamsGroup;
 
-/// Groups and offsets as they were written. Cloning is O(1).
+/// The replayed groups and offsets of one partition. Cloning is O(1).
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Groups {
-    /// Classic groups with their last generation; those that never had one are there since their first offset.
+    /// The last persisted generation of each classic group. A simple group, which only has offsets, has a
+    /// default value.
     pub(crate) classic: OrdMap<GroupId, Arc<GroupMetadataValue>>,
-    /// Consumer groups.
     pub(crate) consumer: OrdMap<GroupId, Arc<ConsumerGroup>>,
     pub(crate) share: OrdMap<GroupId, Arc<ShareGroup>>,
     pub(crate) streams: OrdMap<GroupId, Arc<StreamsGroup>>,
-    /// What was committed.
     pub(crate) offsets: Offsets,
 }
 
 impl Groups {
-    /// A group that nobody ever joined begins with its first offset, and stays when that is gone.
+    /// Creates a simple classic group for the first offset of an unknown group. It remains when its offsets
+    /// are deleted.
     fn begin_with_offset(&mut self, group: &str) {
         if self.type_of(group).is_none() {
             self.classic.insert(group.into(), Arc::default());
@@ -67,7 +67,7 @@ impl Groups {
         self.streams.remove(id);
     }
 
-    /// Commits of one topic, the first at `first`.
+    /// Applies consecutive OffsetCommit records of one topic. `first` is the stamp of the first.
     fn commit(&mut self, first: Stamp, commits: &[GroupRecord]) {
         let Some(GroupRecord::OffsetCommit(key, _)) = commits.first() else { return };
         let offsets = commits.iter().filter_map(|record| match record {
@@ -79,12 +79,12 @@ impl Groups {
         }
     }
 
-    /// What was committed.
+    /// Returns the committed offsets.
     pub fn offsets(&self) -> &Offsets {
         &self.offsets
     }
 
-    /// The consumer group of this id.
+    /// Returns the consumer group with this id.
     pub fn consumer_group(&self, id: &str) -> Option<&ConsumerGroup> {
         self.consumer.get(id).map(Arc::as_ref)
     }
@@ -104,7 +104,7 @@ impl Hard for Groups {
 
     fn replay(&mut self, stamp: Stamp, record: &GroupRecord) -> Result<(), Infallible> {
         match record {
-            // What very old brokers wrote says the same, in a form whose key differs in its number alone.
+            // Key version 0 has the same fields as version 1, and names the same offset.
             GroupRecord::LegacyOffsetCommit(key, Some(value)) => {
                 if self.offsets.replay_legacy(stamp, key, value) {
                     self.begin_with_offset(&key.group);
@@ -125,7 +125,8 @@ impl Hard for Groups {
                 self.classic.remove(key.group.as_str());
             }
             record => {
-                // Compaction may leave its offsets before the records of the group itself.
+                // After compaction a group's offsets may precede its own records, and have created a simple
+                // classic group.
                 if let Some(id) = ConsumerGroup::replay(&mut self.consumer, record) {
                     self.classic.remove(id);
                     self.forget_shadowed(id);
@@ -164,10 +165,10 @@ fn are_commits_of_one_topic(one: &GroupRecord, other: &GroupRecord) -> bool {
     }
 }
 
-/// The version in which the value of a record is written: what Apache Kafka 4.3 writes.
+/// Returns the value version with which a record is written, the same as in Apache Kafka 4.3.
 pub fn value_version(record: &GroupRecord) -> i16 {
     match record {
-        // Only the old form can say when an offset goes.
+        // Only version 1 has an expire timestamp.
         GroupRecord::OffsetCommit(_, Some(value)) if value.expire_timestamp >= 0 => 1,
         GroupRecord::OffsetCommit(..) => 4,
         GroupRecord::GroupMetadata(..) => 3,

@@ -1,9 +1,10 @@
 //! Streams groups (KIP-1071): the coordinator knows the topology, derives its tasks and internal topics, and assigns the tasks.
 //!
 //! ```text
-//!  heartbeat ─► topology and metadata ─► layout ─► group epoch ─► target assignment ─► the member's next step ─► records
+//!  heartbeat ─► topology and metadata ─► layout ─► group epoch ─► target assignment ─► reconciliation
 //! ```
-//! Invariants: a task is active in at most one member; a process has a task in at most one role.
+//! Invariants: a task is active in at most one member; a process has a task in at most one role. The test
+//! `no_task_is_ever_active_twice_and_the_group_converges` checks both.
 
 mod assign;
 mod describe;
@@ -57,13 +58,13 @@ pub struct StreamsReply {
 pub enum StreamsTimer {
     /// A member's session timeout.
     Session(MemberId),
-    /// A member's time to revoke tasks.
+    /// A member's rebalance timeout: its deadline to revoke tasks.
     Rebalance(MemberId),
     /// The end of the initial rebalance delay.
     InitialDelay,
 }
 
-/// What the log does not have, for each group with members.
+/// The in-memory state of each group with members. It is not persisted.
 pub(crate) type Transients = BTreeMap<GroupId, Transient>;
 
 #[derive(Debug, Default)]
@@ -137,7 +138,7 @@ impl Settings {
     }
 }
 
-/// Decides on a heartbeat that passed [`validate`].
+/// Handles a heartbeat that passed [`validate`].
 pub(crate) fn heartbeat(
     classic: &mut ClassicGroups,
     upkeep: &mut Upkeep,

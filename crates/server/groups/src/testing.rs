@@ -1,5 +1,5 @@
-//! A coordinator on a log that is a list, for tests: asked call by call, with a high watermark that may lag and appends that
-//! may fail.
+//! A test harness: a coordinator on an in-memory log, with a high watermark that can lag and appends that can
+//! fail.
 
 use std::sync::Arc;
 
@@ -15,20 +15,20 @@ use crate::coordinator::GroupCoordinator;
 use crate::request::{Client, Reply, Request, Surroundings, Verb};
 use crate::state::Groups;
 
-/// A leading coordinator with what it wrote and answered.
+/// An elected coordinator, with the records and replies that it has produced.
 pub(crate) struct Play {
     pub(crate) shard: Shard<GroupCoordinator>,
     pub(crate) now: Now,
-    /// Everything that was written, also what is not committed.
+    /// All appended records, committed or not.
     pub(crate) log: Vec<GroupRecord>,
     pub(crate) replies: Vec<(Ticket, Result<Reply, Failure>)>,
-    /// Whether what is written is committed at once.
+    /// Whether appended records are committed immediately.
     pub(crate) commits: bool,
     next: Ticket,
 }
 
 impl Play {
-    /// An empty coordinator with these configs of its broker.
+    /// Creates an empty coordinator with these broker configs.
     pub(crate) fn new(image: Image, configs: &[(&str, &str)]) -> Self {
         let required =
             [("node.id", "1"), ("process.roles", "broker"), ("controller.listener.names", "CONTROLLER")];
@@ -52,7 +52,7 @@ impl Play {
         play
     }
 
-    /// Asks; gives the ticket.
+    /// Submits a request and returns its ticket.
     pub(crate) fn ask(&mut self, api_version: i16, verb: Verb) -> Ticket {
         self.next += 1;
         let ticket = self.next;
@@ -69,13 +69,13 @@ impl Play {
         ticket
     }
 
-    /// The answer to a ticket, if it came.
+    /// Takes the reply for a ticket, if it has arrived.
     pub(crate) fn answer(&mut self, ticket: Ticket) -> Option<Result<Reply, Failure>> {
         let place = self.replies.iter().position(|(answered, _)| *answered == ticket)?;
         Some(self.replies.remove(place).1)
     }
 
-    /// Lets time pass, timer by timer.
+    /// Advances the clock, firing each timer at its deadline.
     pub(crate) fn wait_ms(&mut self, ms: i64) {
         let until = self.now.mono.plus_ms(ms);
         while let Some(at) = self.shard.next_timeout()
@@ -87,21 +87,22 @@ impl Play {
         self.now = at_mono(until);
     }
 
-    /// Everything written is committed.
+    /// Advances the high watermark to the log end offset.
     pub(crate) fn commit(&mut self) {
         let end = self.shard.next_offset();
         let epoch = self.epoch();
         self.step(|shard, _, out| shard.committed_to(epoch, end, out));
     }
 
-    /// The append at `base` fails, and all behind it.
+    /// Fails the append at `base` and all later ones.
     pub(crate) fn fail(&mut self, base: Offset) {
         self.log.truncate(base.0 as usize);
         let epoch = self.epoch();
         self.step(|shard, now, out| shard.append_failed(epoch, base, now, out));
     }
 
-    /// Another leader loads what was committed.
+    /// Simulates a failover: truncates the log to the high watermark and elects the coordinator in a new
+    /// epoch.
     pub(crate) fn fail_over(&mut self) {
         let epoch = LeaderEpoch(self.epoch().0 + 1);
         self.step(|shard, _, out| shard.resigned(out));
@@ -136,7 +137,7 @@ impl Play {
     }
 }
 
-/// Both clocks when the monotonic one stands at `mono`.
+/// Returns both clocks at the monotonic time `mono`.
 fn at_mono(mono: MonoTime) -> Now {
     let passed_ms = mono.since(MonoTime(0)).as_millis() as i64;
     Now { wall: WallTime(1_700_000_000_000).plus_ms(passed_ms), mono }

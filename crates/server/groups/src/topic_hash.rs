@@ -1,4 +1,4 @@
-//! A hash of the topics that a group reads: their ids, partitions and racks.
+//! The metadata hash of a group's subscribed topics: their ids, names, partitions and racks (KIP-1101).
 //!
 //! It is compared with the one in the group's record, which Apache Kafka may have written, so it equals Kafka's bit for bit.
 
@@ -20,7 +20,7 @@ pub(crate) fn hash_of_topics<'a>(names: impl Iterator<Item = &'a str>, image: &I
 /// ```text
 /// 0 | id: upper half, lower half | name | count | for each partition: index, for each rack, sorted: length, name
 /// ```
-/// Numbers are little endian; a text is its UTF-16 and behind it how many units that were.
+/// Numbers are little-endian. A string is its UTF-16 code units, followed by their count.
 fn hash_of_topic(topic: &Topic, image: &Image) -> u64 {
     let mut bytes = vec![0];
     let id = topic.id.0.as_u128();

@@ -164,7 +164,8 @@ impl ShareCoordinator {
         Ok(self.update(key, stored, &update, now))
     }
 
-    /// The record for an update: a snapshot after every so many.
+    /// Returns the record for an update: a ShareUpdate, or a ShareSnapshot once enough updates follow the
+    /// last one.
     fn update(&self, key: &Key, stored: &Stored, update: &State, now: Now) -> ShareRecord {
         if stored.updates < self.config.share_coordinator_snapshot_update_records_per_snapshot {
             return store::update(key, stored.snapshot_epoch, update);

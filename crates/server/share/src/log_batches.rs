@@ -9,7 +9,7 @@ use wire::piece::{FileRange, Piece};
 /// The bytes read at once, so that small batches share a system call.
 const CHUNK: usize = 4096;
 
-/// What the header of a batch says.
+/// The fields of a record batch's header that acquisition needs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct LogBatch {
@@ -87,7 +87,7 @@ fn parse(bytes: &[u8], position: usize) -> Result<LogBatch, BatchError> {
     Ok(batch)
 }
 
-/// A part of a piece, without a copy.
+/// Returns a byte range of a piece, without copying.
 pub fn slice(piece: &Piece, bytes: Range<usize>) -> Piece {
     match piece {
         Piece::Memory(memory) => Piece::Memory(memory.slice(bytes)),

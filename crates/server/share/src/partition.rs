@@ -27,25 +27,25 @@ pub use acknowledge::{Acknowledgement, validate};
 pub use acquire::Acquisition;
 use window::{RecordState, Span, Window};
 
-/// Numbers of records, since they were last taken.
+/// Record counts for metrics, since the last [`SharePartition::take_counts`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Counts {
-    /// Delivered, redeliveries included.
+    /// Records delivered, redeliveries included.
     pub acquired: i64,
-    /// Accepted.
+    /// Records accepted.
     pub accepted: i64,
-    /// Released by an acknowledgement or by the end of a session.
+    /// Records released by an acknowledgement or by the end of a session.
     pub released: i64,
-    /// Rejected.
+    /// Records rejected.
     pub rejected: i64,
-    /// Whose lock expired.
+    /// Records whose acquisition lock expired.
     pub expired: i64,
-    /// That reached the delivery limit.
+    /// Records that reached the delivery limit.
     pub exhausted: i64,
-    /// Written to the dead-letter topic.
+    /// Records written to the dead-letter topic.
     pub dead_lettered: i64,
-    /// Deleted from the log before their delivery was complete.
+    /// Records deleted from the log before their delivery was complete.
     pub deleted: i64,
 }
 
@@ -74,7 +74,7 @@ pub struct DeadLetters {
     pub is_exhausted: bool,
 }
 
-/// See the module.
+/// The in-flight delivery state of one partition for one share group, on the partition's leader.
 #[derive(Debug)]
 pub struct SharePartition {
     settings: Arc<Settings>,
@@ -176,7 +176,7 @@ impl SharePartition {
         log_start - start - complete
     }
 
-    /// When [`SharePartition::expire`] has work to do.
+    /// Returns the earliest lock expiry or end of a delay, when [`SharePartition::expire`] must be called.
     pub fn next_timeout(&self) -> Option<MonoTime> {
         self.window.next_deadline().map(|(at, _)| at)
     }
@@ -247,7 +247,7 @@ impl SharePartition {
         }
     }
 
-    /// Takes back an update that could not be written. The next one includes it.
+    /// Restores an update whose write failed, so that the next update includes it.
     pub fn restore_update(&mut self, update: State) {
         self.unwritten.extend(update.batches);
         self.written_start = -1;
@@ -288,7 +288,7 @@ impl SharePartition {
         self.store(Span { state, ..span });
     }
 
-    /// Makes a transition that the next update includes.
+    /// Applies a state transition and queues it for the next update.
     fn store(&mut self, mut span: Span) {
         // Any number of complete records can follow a delayed one. Merging them bounds the stored state.
         if span.state.is_complete()

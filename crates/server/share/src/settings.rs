@@ -32,7 +32,8 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// The broker's bounds may have changed since the group's configs were validated, so they are applied again.
+    /// Clamps a group's configs to the broker's bounds, which may have changed since the configs were
+    /// validated.
     pub fn new(group: &GroupConfig, broker: &BrokerConfig) -> Self {
         let text = |value: &str| (!value.is_empty()).then(|| value.to_owned());
         let within = |value: i32, min: i32, max: i32| value.max(min).min(max);
@@ -75,7 +76,7 @@ impl Settings {
         }
     }
 
-    /// Whether records may wait for a time, and later records pass them.
+    /// Whether records can be delayed. Later records may then be delivered before them.
     pub(crate) fn has_delays(&self) -> bool {
         self.backoff_ms > 0 || self.time_header.is_some()
     }

@@ -1,4 +1,5 @@
-//! The machine of one partition of `__transaction_state`: who decides on what, and what becomes due.
+//! The state machine of one `__transaction_state` partition: dispatches requests and timers to their
+//! handlers.
 
 mod end;
 mod init;
@@ -19,40 +20,41 @@ use crate::{Record, TransactionalId};
 use init::Renewed;
 use partitions::Waiting;
 
-/// What the coordinator decides.
+/// The outcome of one request or timer: records to append, replies, marker writes and timer changes.
 pub(crate) type Decision = machine::Decision<TransactionCoordinator>;
 
-/// Transactional ids of one partition, on the node that leads it.
+/// The transaction coordinator of one `__transaction_state` partition. It runs on that partition's leader.
 #[derive(Debug)]
 pub struct TransactionCoordinator {
     settings: Settings,
-    /// Producers that went on, by transactional id: they may ask again because no answer reached them.
+    /// The last epoch bump that each producer requested itself, so that a retried InitProducerId gets the
+    /// same response. Not persisted.
     renewed: HashMap<TransactionalId, Renewed>,
-    /// Transactions that are decided, with those who do not know yet. One that everybody knows of stays until it is written
-    /// down that its id is free.
+    /// Transactions in PrepareCommit or PrepareAbort, with the partitions that still lack a marker. An entry
+    /// outlives its last marker, so that the Complete record can be appended again if its append fails.
     endings: BTreeMap<TransactionalId, Ending>,
-    /// Partitions that are to take part in the next transaction, while the one before it ends.
+    /// AddPartitionsToTxn requests for the next transaction, parked until the previous one completes.
     waiting: BTreeMap<TransactionalId, Vec<Waiting>>,
 }
 
-/// What becomes due.
+/// A timer of the transaction coordinator.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Timer {
-    /// A look for transactions that take too long.
+    /// The periodic scan that aborts timed-out transactions.
     Late,
-    /// A look for ids that nobody uses.
+    /// The periodic scan that expires unused transactional ids.
     Expiry,
-    /// Partitions that could not be told are told again.
+    /// The end of the backoff before a transaction's missing markers are sent again.
     Markers(TransactionalId),
-    /// Nobody waits longer than this for a transaction to end.
+    /// The timeout of the AddPartitionsToTxn requests that are parked on this transactional id.
     Patience(TransactionalId),
 }
 
-/// What a decision looks at.
+/// The read-only inputs of a decision.
 #[derive(Clone, Copy)]
 struct Context<'a> {
     transactions: &'a Transactions,
-    /// The epoch in which this coordinator leads.
+    /// The coordinator epoch: the leader epoch of the `__transaction_state` partition.
     epoch: i32,
     now: Now,
 }
@@ -64,13 +66,13 @@ impl<'a> Context<'a> {
 }
 
 impl TransactionCoordinator {
-    /// A coordinator that leads nothing yet.
+    /// Creates a coordinator that is not the leader yet.
     pub fn new(settings: Settings) -> Self {
         let (renewed, endings, waiting) = Default::default();
         Self { settings, renewed, endings, waiting }
     }
 
-    /// Its settings.
+    /// Returns the current settings.
     pub fn settings(&self) -> &Settings {
         &self.settings
     }
@@ -142,7 +144,7 @@ impl Soft for TransactionCoordinator {
     fn restored(&mut self, view: View<'_, Transactions>, now: Now) -> Decision {
         let context = Context::new(&view, now);
         self.forget_endings(context);
-        // What nobody is left to be told of is only to be written down once more.
+        // Where all markers are written, the Complete record may have been rolled back: schedule it again.
         let told = self.endings.iter().filter(|(_, ending)| ending.untold.is_empty());
         let timers = told.map(|(id, _)| markers::again(id, now)).collect();
         let waiting = std::mem::take(&mut self.waiting).into_values().flatten();
@@ -165,7 +167,7 @@ impl Soft for TransactionCoordinator {
     }
 }
 
-/// A timer that is due so many ms from now.
+/// Returns a timer change that fires `timer` after `ms` milliseconds.
 fn arm(timer: Timer, now: Now, ms: impl Into<i64>) -> TimerChange<Timer> {
     TimerChange::Arm(timer, now.mono.plus_ms(ms.into()))
 }

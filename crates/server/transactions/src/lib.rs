@@ -1,13 +1,21 @@
-//! The transaction coordinator: which producer a transactional id has, and how its transactions end (KIP-98, KIP-890).
+//! The transaction coordinator: maps transactional ids to producers, and commits or aborts their transactions
+//! (KIP-98, KIP-890).
 //!
 //! ```text
 //!  Verb ─► TransactionCoordinator::decide ─► records of __transaction_state ─► Transactions::replay
 //!               │                                   │ committed
-//!               └ what is still to be told ◄─ WriteMarkers ─► every partition of the transaction ─► MarkersWritten
+//!               └ pending markers ◄────────── WriteMarkers ─► every partition of the transaction ─► MarkersWritten
 //! ```
-//! There is one such machine for each partition of `__transaction_state`, and a transactional id belongs to the partition that
-//! it hashes to. Nothing here does I/O, reads a clock or draws a random number. Invariant: once it is written down how a
-//! transaction ends it ends so, whoever leads, and nothing begins under its id before every partition knows.
+//! There is one state machine for each partition of `__transaction_state`, and a transactional id belongs to
+//! the partition that it hashes to. The crate does no I/O, reads no clock and draws no random numbers.
+//!
+//! Invariants, with the tests that check them:
+//! - A committed PrepareCommit or PrepareAbort record fixes the result, across coordinator failovers
+//!   (`unwritten_markers_are_retried_also_after_a_failover`).
+//! - No marker is sent before that record is committed
+//!   (`no_marker_is_sent_before_the_prepare_record_is_committed`).
+//! - The id's next transaction begins only after all markers are written (asserted in
+//!   `Transaction::with_partitions`, and when the Complete record is built).
 
 pub mod coordinator;
 pub mod record;
@@ -23,14 +31,15 @@ pub use record::Record;
 pub use request::{Ending, Reply, Settings, Verb, WriteMarkers};
 pub use state::{State, Transaction, Transactions};
 
-/// The topic that remembers transactions.
+/// The internal topic that stores the transaction log.
 pub const TRANSACTIONS_TOPIC: &str = "__transaction_state";
 
-/// Names a producer across its restarts: `transactional.id`.
+/// A `transactional.id`, which identifies a producer across restarts.
 pub type TransactionalId = Arc<str>;
 
-/// A partition that takes part in a transaction: topic and index.
+/// A topic name and a partition index.
 pub type TopicPartition = (Arc<str>, i32);
 
-/// The version from which on every transaction ends with another epoch, and partitions join by being written to (KIP-890).
+/// Transaction version 2 (KIP-890): every transaction ends with an epoch bump, and Produce adds partitions
+/// implicitly.
 pub const EPOCH_A_TRANSACTION: i16 = 2;

@@ -1,8 +1,8 @@
-//! Records of `__transaction_state`: all that is known of a transactional id, anew with each change.
+//! Records of `__transaction_state`. Each holds the complete metadata of one transactional id.
 //!
 //! ```text
 //! key      | type i16 = 0 | transactional id |
-//! value    | version i16 | value |              no value: the id is forgotten
+//! value    | version i16 | value |              a null value is a tombstone
 //! ```
 
 use std::sync::Arc;
@@ -17,25 +17,25 @@ use wire::reader::Reader;
 
 use crate::TransactionalId;
 
-/// The only type of record.
+/// The record type in the key. There is only one.
 const TYPE: i16 = 0;
 
-/// What is said of a transactional id.
+/// A record of the transaction log.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Record {
-    /// Whose.
+    /// The transactional id, which is the key.
     pub id: TransactionalId,
-    /// In which form it is written; only the newer one is flexible.
+    /// The version of the value. Only version 1 is flexible.
     pub version: i16,
-    /// What is known from now on; nothing: it is forgotten.
+    /// The transaction's metadata, or `None` for a tombstone.
     pub value: Option<TransactionLogValue>,
 }
 
 impl Record {
-    /// Reads a record; `None` for a type that this version of Kafka does not know, which readers pass over.
+    /// Decodes a record. Returns `None` for an unknown record type, which readers skip.
     ///
     /// # Errors
-    /// When the bytes are no such record, or its value has an unknown version.
+    /// The bytes are malformed, or the value has an unknown version.
     pub fn decode(key: Bytes, value: Option<Bytes>) -> Result<Option<Self>, DecodeError> {
         let mut key = Reader::new(key);
         if key.i16()? != TYPE {
@@ -48,10 +48,10 @@ impl Record {
         Ok(Some(Self { id, version, value: Some(TransactionLogValue::decode(&mut value, version)?) }))
     }
 
-    /// Writes the key and behind it the value; where the value begins, if there is one.
+    /// Encodes the key followed by the value. Returns the position of the value, or `None` for a tombstone.
     ///
     /// # Errors
-    /// When the version is unknown or cannot carry the value.
+    /// The version is unknown or cannot represent the value.
     pub fn encode(&self, out: &mut Output) -> Result<Option<usize>, EncodeError> {
         out.put_i16(TYPE);
         TransactionLogKey { transactional_id: self.id.to_string() }.encode(0, out)?;

@@ -1,4 +1,5 @@
-//! What the coordinator is asked, what it answers, and what it wants done.
+//! The coordinator's interface: requests, replies, settings, and the marker writes that it asks the caller
+//! for.
 
 use std::collections::BTreeSet;
 
@@ -8,71 +9,74 @@ use machine::Producer;
 
 use crate::{TopicPartition, TransactionalId};
 
-/// Something to decide about a transactional id.
+/// A request to the transaction coordinator.
 #[derive(Clone, Debug)]
 pub enum Verb {
-    /// InitProducerId: a producer begins, or goes on after an error.
+    /// InitProducerId: a producer starts, or bumps its epoch to recover from an error.
     InitProducerId {
-        /// Its transactional id.
+        /// The transactional id.
         id: TransactionalId,
-        /// How long each of its transactions may take, in ms.
+        /// The transaction timeout, in milliseconds.
         timeout_ms: i32,
-        /// What it had until now, if it goes on.
+        /// The producer's current id and epoch, if it is recovering (KIP-360).
         had: Option<Producer>,
-        /// An id that nobody has, once the coordinator has asked for it by [`Reply::WantsProducerId`].
+        /// A newly allocated producer id, set when the request is resubmitted after
+        /// [`Reply::WantsProducerId`].
         fresh: Option<ProducerId>,
     },
-    /// AddPartitionsToTxn and AddOffsetsToTxn: these partitions take part.
+    /// AddPartitionsToTxn and AddOffsetsToTxn: adds partitions to the transaction.
     AddPartitions {
         /// The transactional id.
         id: TransactionalId,
-        /// Who says so.
+        /// The producer id and epoch of the request.
         producer: Producer,
-        /// Which.
+        /// The partitions to add.
         partitions: Vec<TopicPartition>,
-        /// The transaction version that the client speaks: 0 or 2.
+        /// The client's transaction version: 0 or 2.
         version: i16,
-        /// Whether to wait while the transaction before it ends, rather than to say so.
+        /// Whether to park the request while the previous transaction completes, instead of replying
+        /// CONCURRENT_TRANSACTIONS at once.
         may_wait: bool,
     },
-    /// AddPartitionsToTxn that only asks whether these partitions take part.
+    /// AddPartitionsToTxn with `VerifyOnly`: checks that the partitions are part of the transaction.
     VerifyPartitions {
         /// The transactional id.
         id: TransactionalId,
-        /// Who wrote to them.
+        /// The producer id and epoch of the Produce request.
         producer: Producer,
-        /// Which.
+        /// The partitions to verify.
         partitions: Vec<TopicPartition>,
     },
     /// EndTxn.
     EndTxn {
         /// The transactional id.
         id: TransactionalId,
-        /// Whose transaction.
+        /// The producer id and epoch of the request.
         producer: Producer,
-        /// How it ends.
+        /// Whether to commit. Otherwise the transaction is aborted.
         committed: bool,
-        /// The transaction version that the client speaks: 0 or 2.
+        /// The client's transaction version: 0 or 2.
         version: i16,
         /// As in [`Verb::InitProducerId`].
         fresh: Option<ProducerId>,
     },
-    /// What became of [`WriteMarkers`].
+    /// The result of a [`WriteMarkers`].
     MarkersWritten {
         /// The transactional id.
         id: TransactionalId,
-        /// The producer that the markers named.
+        /// The producer id and epoch in the markers.
         producer: Producer,
-        /// Partitions that know now, or that are gone.
+        /// The partitions that now have the marker, or no longer exist.
         done: Vec<TopicPartition>,
-        /// A partition knows a newer producer or coordinator: this one has nothing to say any more.
+        /// Whether a partition has seen a newer producer epoch or coordinator epoch. The coordinator then
+        /// stops sending this transaction's markers.
         fenced: bool,
     },
-    /// Other settings count from now on.
+    /// Replaces the settings.
     Settings(Settings),
 }
 
-/// What decisions look at and no log holds.
+/// The configs and the feature level that the coordinator uses. They are not in the transaction log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Settings {
     /// The finalized level of `transaction.version`.
@@ -83,45 +87,45 @@ pub struct Settings {
     pub expiration_ms: i32,
     /// `transaction.remove.expired.transaction.cleanup.interval.ms`.
     pub expiry_interval_ms: i32,
-    /// `add.partitions.to.txn.retry.backoff.max.ms`: how long [`Verb::AddPartitions`] waits at most.
+    /// `add.partitions.to.txn.retry.backoff.max.ms`: the longest that a [`Verb::AddPartitions`] stays parked.
     pub patience_ms: i32,
 }
 
-/// What the coordinator answers.
+/// The coordinator's reply to a [`Verb`].
 #[derive(Clone, Debug, PartialEq)]
 pub enum Reply {
-    /// To InitProducerId and EndTxn: what the producer has from now on.
+    /// For InitProducerId and EndTxn: the producer id and epoch to use from now on.
     Producer(Result<Producer, ErrorCode>),
-    /// To AddPartitions: the same for all of them.
+    /// For AddPartitions: one error code for all partitions.
     Added(ErrorCode),
-    /// To VerifyPartitions: in their order.
+    /// For VerifyPartitions: an error code for each partition, in request order.
     Verified(Vec<ErrorCode>),
-    /// Ask again, with an id that nobody has.
+    /// The caller must allocate a producer id and resubmit the request with it as `fresh`.
     WantsProducerId,
-    /// To what only the node itself says.
+    /// For the broker's internal requests, which have no result.
     Done,
 }
 
-/// Partitions are to be told how a transaction ended. [`Verb::MarkersWritten`] follows.
+/// Asks the caller to send WriteTxnMarkers, and to report the result with [`Verb::MarkersWritten`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WriteMarkers {
     /// The transactional id.
     pub id: TransactionalId,
-    /// How it ended.
+    /// The markers to write.
     pub ending: Ending,
 }
 
-/// How a transaction ended, and who is still to be told.
+/// The pending markers of a transaction in PrepareCommit or PrepareAbort.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Ending {
-    /// Whose, with the epoch that the markers carry.
+    /// The producer id and epoch that the markers carry.
     pub producer: Producer,
-    /// Committed or aborted.
+    /// Whether they are commit markers. Otherwise they are abort markers.
     pub committed: bool,
-    /// The transaction version by which it ended.
+    /// The transaction version with which the transaction ended.
     pub version: i16,
-    /// The epoch in which the coordinator leads.
+    /// The coordinator epoch: the leader epoch of the `__transaction_state` partition.
     pub coordinator_epoch: i32,
-    /// Who does not know yet.
+    /// The partitions that have no marker yet.
     pub untold: BTreeSet<TopicPartition>,
 }

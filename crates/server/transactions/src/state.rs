@@ -1,11 +1,12 @@
-//! What the log of a partition of `__transaction_state` says.
+//! Transaction metadata, replayed from one partition of `__transaction_state`, and its state transitions.
 //!
 //! ```text
 //!  Empty ─► Ongoing ─► PrepareCommit ─► CompleteCommit ─┐
 //!    ▲         ▲  └──► PrepareAbort ──► CompleteAbort ──┤
 //!    └─────────┴────────────────────────────────────────┘
 //! ```
-//! Invariant: the same records give the same state on every node and at every feature level.
+//! Invariant: replay is deterministic. It depends on the records alone, not on the node or the feature level.
+//! The test `a_record_survives_encoding_and_replay` checks both record versions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -19,62 +20,63 @@ use protocol::records::transaction_log_value::{PartitionsSchema, TransactionLogV
 
 use crate::{EPOCH_A_TRANSACTION, Record, TopicPartition, TransactionalId};
 
-/// From this epoch on a producer gets another id: the last one is left for fencing it.
+/// At this epoch a producer gets a new producer id: the last epoch is reserved for fencing it.
 const EXHAUSTED: ProducerEpoch = ProducerEpoch(i16::MAX - 1);
 
-/// Where a transactional id stands.
+/// The state of a transactional id (Kafka's `TransactionState`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum State {
-    /// Its producer has begun no transaction.
+    /// The producer has not begun a transaction.
     #[default]
     Empty,
-    /// Partitions take part in a transaction.
+    /// A transaction is open and has partitions.
     Ongoing,
-    /// It is committed, and not all of them know.
+    /// The transaction will commit; its markers are being written.
     PrepareCommit,
-    /// It is aborted, and not all of them know.
+    /// The transaction will abort; its markers are being written.
     PrepareAbort,
-    /// All of them know.
+    /// All commit markers are written.
     CompleteCommit,
-    /// All of them know.
+    /// All abort markers are written.
     CompleteAbort,
-    /// The id expired. It is not written any more.
+    /// The transactional id has expired. This coordinator writes a tombstone instead of this state.
     Dead,
 }
 
-/// Transactions as they were written. Cloning is O(1).
+/// The replayed metadata of all transactional ids of one partition. Cloning is O(1).
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Transactions {
     ids: OrdMap<TransactionalId, Arc<Transaction>>,
-    /// Those that are decided and that not all partitions know of.
+    /// The ids in PrepareCommit or PrepareAbort.
     ending: OrdSet<TransactionalId>,
 }
 
-/// What is known of a transactional id.
+/// The metadata of one transactional id (Kafka's `TransactionMetadata`).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Transaction {
-    /// Where it stands.
+    /// The transaction state.
     pub state: State,
-    /// Its producer.
+    /// The current producer id and epoch.
     pub producer: Producer,
-    /// The producer id before the present one was given out.
+    /// The producer id before the last transition. It differs from the current one just after the id has
+    /// changed.
     pub previous_id: ProducerId,
-    /// The producer id after this transaction, where its epochs are used up.
+    /// The producer id to use after this transaction if the epochs are exhausted, else [`ProducerId::NONE`].
     pub next_id: ProducerId,
-    /// How long a transaction may take, in ms.
+    /// The transaction timeout, in milliseconds.
     pub timeout_ms: i32,
-    /// Who takes part.
+    /// The transaction's partitions, by topic.
     pub partitions: BTreeMap<Arc<str>, BTreeSet<i32>>,
-    /// When the transaction began; nothing where there was none.
+    /// The start time of the current or last transaction; `None` if the producer has begun none.
     pub began: Option<WallTime>,
-    /// When anything changed last.
+    /// The time of the last update.
     pub changed: WallTime,
-    /// The transaction version that the client speaks.
+    /// The client's transaction version.
     pub version: i16,
 }
 
 impl State {
-    /// All of them, by number.
+    /// All states, indexed by their number in the log.
     pub const ALL: [Self; 7] = [
         Self::Empty,
         Self::Ongoing,
@@ -85,7 +87,7 @@ impl State {
         Self::Dead,
     ];
 
-    /// As Kafka's tools print it.
+    /// Returns the name that Kafka's tools print.
     pub fn name(self) -> &'static str {
         match self {
             Self::Empty => "Empty",
@@ -98,7 +100,7 @@ impl State {
         }
     }
 
-    /// Whether it is decided how the transaction ends, and not everybody knows.
+    /// Whether the state is PrepareCommit or PrepareAbort.
     pub fn is_ending(self) -> bool {
         matches!(self, Self::PrepareCommit | Self::PrepareAbort)
     }
@@ -109,27 +111,27 @@ impl State {
 }
 
 impl Transactions {
-    /// What is known of an id.
+    /// Returns the metadata of a transactional id.
     pub fn get(&self, id: &str) -> Option<&Transaction> {
         self.ids.get(id).map(Arc::as_ref)
     }
 
-    /// All ids.
+    /// Iterates over all transactional ids and their metadata.
     pub fn iter(&self) -> impl Iterator<Item = (&TransactionalId, &Transaction)> {
         self.ids.iter().map(|(id, transaction)| (id, transaction.as_ref()))
     }
 
-    /// How many ids there are.
+    /// Returns the number of transactional ids.
     pub fn len(&self) -> usize {
         self.ids.len()
     }
 
-    /// Whether there is none.
+    /// Whether there are no transactional ids.
     pub fn is_empty(&self) -> bool {
         self.ids.is_empty()
     }
 
-    /// Ids with a transaction that is decided and that not all partitions know of.
+    /// Iterates over the ids in PrepareCommit or PrepareAbort.
     pub fn ending(&self) -> impl Iterator<Item = &TransactionalId> {
         self.ending.iter()
     }
@@ -157,7 +159,7 @@ impl Hard for Transactions {
 }
 
 impl Transaction {
-    /// A transactional id that nobody knew.
+    /// Creates the metadata of a new transactional id.
     pub(crate) fn new(id: ProducerId, timeout_ms: i32, now: WallTime) -> Self {
         Self {
             state: State::Empty,
@@ -172,30 +174,31 @@ impl Transaction {
         }
     }
 
-    /// Whether its producer has no epoch left for itself.
+    /// Whether the producer epoch is exhausted, so that the next bump needs a new producer id.
     pub(crate) fn is_exhausted(&self) -> bool {
         self.producer.epoch >= EXHAUSTED
     }
 
-    /// Whether this is an end that was asked for again, after which the producer got another id.
+    /// Whether `producer` is the exhausted id and epoch that the last transition replaced, as a retry would
+    /// name them.
     pub(crate) fn is_retry_of_last_epoch(&self, producer: Producer) -> bool {
         self.previous_id == producer.id
             && producer.epoch == EXHAUSTED
             && self.producer.epoch == ProducerEpoch(0)
     }
 
-    /// Whether a partition takes part.
+    /// Whether the partition is part of the transaction.
     pub fn has(&self, (topic, index): &TopicPartition) -> bool {
         self.partitions.get(topic).is_some_and(|indexes| indexes.contains(index))
     }
 
-    /// All that take part.
+    /// Iterates over the transaction's partitions.
     pub fn parts(&self) -> impl Iterator<Item = TopicPartition> {
         let topics = self.partitions.iter();
         topics.flat_map(|(topic, indexes)| indexes.iter().map(|index| (topic.clone(), *index)))
     }
 
-    /// Whether it takes longer than it may.
+    /// Whether the transaction is ongoing and has exceeded its timeout.
     pub(crate) fn is_late(&self, now: WallTime) -> bool {
         let began = self.began.filter(|_| self.state == State::Ongoing);
         began.is_some_and(|began| began.plus_ms(self.timeout_ms.into()) < now)
@@ -205,13 +208,13 @@ impl Transaction {
         Self { previous_id: self.producer.id, changed: now, ..self.clone() }
     }
 
-    /// Another producer has the id, or the same one goes on; it has begun no transaction.
+    /// Returns the transition to Empty with a new producer id or epoch, for InitProducerId.
     pub(crate) fn begin_anew(&self, producer: Producer, timeout_ms: i32, now: WallTime) -> Self {
         let (state, partitions) = Default::default();
         Self { state, producer, timeout_ms, partitions, began: None, ..self.changed(now) }
     }
 
-    /// These partitions take part, too.
+    /// Returns the transition to Ongoing with these partitions added.
     pub(crate) fn with_partitions(&self, added: &[TopicPartition], version: i16, now: WallTime) -> Self {
         let mut next = Self { state: State::Ongoing, version, ..self.changed(now) };
         if self.state != State::Ongoing {
@@ -223,8 +226,8 @@ impl Transaction {
         next
     }
 
-    /// It is decided how the transaction ends. The epoch grows with `version` 2, and with `fenced`, so that its producer has
-    /// nothing more to say.
+    /// Returns the transition to PrepareCommit or PrepareAbort. It bumps the epoch with `version` 2, and with
+    /// `fenced`, so that later requests of the old epoch are rejected.
     pub(crate) fn ended(&self, committed: bool, version: i16, fenced: bool, now: WallTime) -> Self {
         let mut next = Self { version, ..self.changed(now) };
         next.state = if committed { State::PrepareCommit } else { State::PrepareAbort };
@@ -237,7 +240,7 @@ impl Transaction {
         next
     }
 
-    /// All partitions know how it ended.
+    /// Returns the transition to CompleteCommit or CompleteAbort, for when all markers are written.
     pub(crate) fn completed(&self, now: WallTime) -> Self {
         let mut next = Self { partitions: BTreeMap::new(), ..self.changed(now) };
         next.state = if self.is_committed() { State::CompleteCommit } else { State::CompleteAbort };
@@ -246,7 +249,7 @@ impl Transaction {
         next
     }
 
-    /// What the producer has once the transaction has ended.
+    /// Returns the producer id and epoch that apply once the transaction has completed.
     pub(crate) fn producer_afterwards(&self) -> Producer {
         match self.next_id {
             ProducerId::NONE => self.producer,
@@ -254,7 +257,7 @@ impl Transaction {
         }
     }
 
-    /// Whether its last transaction was committed.
+    /// Whether the state is PrepareCommit or CompleteCommit.
     pub(crate) fn is_committed(&self) -> bool {
         matches!(self.state, State::PrepareCommit | State::CompleteCommit)
     }
@@ -279,7 +282,7 @@ impl Transaction {
         }
     }
 
-    /// The record that says all of this, as a cluster writes it whose `transaction.version` is `version`.
+    /// Returns the log record of this metadata, in the format for the `transaction.version` level `version`.
     pub(crate) fn record(&self, id: &TransactionalId, version: i16) -> Record {
         let partitions = self.partitions.iter().map(|(topic, indexes)| PartitionsSchema {
             topic: topic.to_string(),
@@ -297,7 +300,7 @@ impl Transaction {
             ..TransactionLogValue::default()
         };
         let version = version.min(1);
-        // The older form has no room for the rest.
+        // Value version 0 has no tagged fields.
         if version > 0 {
             value.previous_producer_id = self.previous_id.0;
             value.next_producer_id = self.next_id.0;

@@ -1,5 +1,6 @@
-//! Plays of one transactional id: what is asked, what is answered and who is told. What Apache Kafka answers stands in
-//! `scenarios/transactions`; here is what cannot be seen from outside: failing appends, other leaders, epochs that are used up.
+//! Scripted tests of one transactional id: requests, replies and markers. `scenarios/transactions` compares
+//! responses with Apache Kafka's; these tests cover what a client cannot trigger: failed appends, failovers
+//! and epoch exhaustion.
 
 use base::error_code::ErrorCode;
 use base::ids::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
@@ -13,11 +14,11 @@ const ID: &str = "orders";
 struct Play {
     shard: Shard<TransactionCoordinator>,
     now: Now,
-    /// Whether what is written is committed at once.
+    /// Whether appended records are committed immediately.
     commits: bool,
     next_id: i64,
     next_ticket: u64,
-    /// Markers that nobody has answered for.
+    /// Marker writes in flight.
     unwritten: Vec<WriteMarkers>,
     said: Vec<String>,
 }
@@ -39,7 +40,7 @@ impl Play {
         play
     }
 
-    /// Steps, and all that is said in answer to them.
+    /// Runs each step and compares the replies and markers that it produces with the expected text.
     fn check(&mut self, steps: &[(&str, &str)]) {
         for (step, expect) in steps {
             self.said.clear();
@@ -176,7 +177,7 @@ type Outputs = Vec<Output<TransactionCoordinator>>;
 
 const TOPIC: &str = "t";
 
-/// `1000/3`: id and epoch.
+/// Parses `1000/3` as a producer id and epoch.
 fn producer(text: &str) -> Producer {
     let (id, epoch) = text.split_once('/').unwrap();
     Producer { id: ProducerId(id.parse().unwrap()), epoch: ProducerEpoch(epoch.parse().unwrap()) }
@@ -286,7 +287,7 @@ fn whoever_takes_too_long_is_fenced() {
             ("init 1000/0", again),
         ]);
     };
-    // Only with an epoch a transaction can the coordinator tell a producer that was fenced from one that is replaced.
+    // Only with transaction version 2 can the coordinator tell a timed-out producer from a replaced one.
     check(0, "PRODUCER_FENCED");
     check(1, "PRODUCER_FENCED");
     check(2, "1000/1");

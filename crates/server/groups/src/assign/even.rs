@@ -1,5 +1,5 @@
-//! `uniform` where all members read the same topics: everybody gets the same number, give or take one, and keeps what it
-//! had as far as that allows.
+//! The `uniform` assignor for homogeneous subscriptions: partition counts differ by at most one, and members
+//! keep their previous partitions where that allows it.
 
 use super::{Group, Partition};
 
@@ -25,7 +25,8 @@ pub(super) fn share_out(group: &Group<'_>) -> Vec<Vec<Partition>> {
     for (index, mut share) in had.into_iter().enumerate() {
         let mut gets_one_more = with_one_more > 0;
         let mut size = least + usize::from(gets_one_more);
-        // Who would only get one more to have it leaves that to others who have it already, if there may be any.
+        // Leave the extra partition to a later member, which may already own one, while enough members
+        // remain.
         if gets_one_more && share.len() < size && count - index > with_one_more {
             gets_one_more = false;
             size -= 1;

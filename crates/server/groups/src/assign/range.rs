@@ -1,11 +1,11 @@
-//! `range`: each topic is cut into pieces, one for each of its readers. The first ones get one partition more where it does
-//! not come out even.
+//! The `range` assignor: splits each topic into one contiguous range per subscriber. The first subscribers
+//! get one extra partition if the count does not divide evenly.
 
 use super::{Group, Partition};
 
 pub(super) fn share_out(group: &Group<'_>) -> Vec<Vec<Partition>> {
     let mut order: Vec<usize> = (0..group.subscribers.len()).collect();
-    // Static members come first, by their instances, so that they have the same place after a restart.
+    // Static members come first, sorted by instance id, so that they keep their ranges after a restart.
     order.sort_by_key(|index| {
         let subscriber = &group.subscribers[*index];
         (subscriber.instance_id.is_none(), subscriber.instance_id.unwrap_or(subscriber.id))
@@ -14,7 +14,7 @@ pub(super) fn share_out(group: &Group<'_>) -> Vec<Vec<Partition>> {
     for topic in group.subscribers.iter().flat_map(|subscriber| subscriber.reads) {
         readers[*topic] += 1;
     }
-    // Of each topic: how many partitions are cut off, and for how many readers the rest is.
+    // For each topic: the first unassigned partition. `readers` counts the subscribers still to be served.
     let mut cut = vec![0; group.topics.len()];
     let mut shares = vec![Vec::new(); group.subscribers.len()];
     for index in order {

@@ -4,11 +4,11 @@ use proptest::prelude::*;
 
 use super::*;
 
-/// Shares out anew, again and again: what each had the last time is what it got.
+/// A group that is assigned repeatedly. Each result is the previous assignment of the next run.
 #[derive(Debug)]
 struct Sharing {
     topics: Vec<i32>,
-    /// Id, and the topics it reads.
+    /// Each member's id and subscribed topics.
     members: Vec<(String, Vec<usize>)>,
     shares: Vec<Vec<Partition>>,
 }
@@ -31,7 +31,7 @@ impl Sharing {
             assignor.share_out(&Group { topics: &self.topics, subscribers: &subscribers, is_alike });
     }
 
-    /// Every partition that somebody reads has exactly one of its readers.
+    /// Checks that every partition of a subscribed topic is assigned to exactly one of its subscribers.
     fn check(&self) {
         let mut given = BTreeSet::new();
         for ((id, reads), share) in self.members.iter().zip(&self.shares) {
@@ -115,7 +115,7 @@ proptest! {
             let readers = (0..sharing.members.len()).filter(|at| sharing.members[*at].1.contains(&topic));
             let sizes: Vec<_> = readers.map(|at| (sharing.shares[at].len(), sharing.shares[at].iter().any(|(of, _)| *of == topic))).collect();
             let least = sizes.iter().map(|(size, _)| *size).min().unwrap_or(0);
-            // Who has nothing of the topic cannot give any of it.
+            // A member with no partition of this topic cannot give one up.
             let most = sizes.iter().filter(|(_, has_some)| *has_some).map(|(size, _)| *size).max().unwrap_or(0);
             prop_assert!(most <= least + 1, "topic {topic}: {sizes:?}");
         }

@@ -1,25 +1,26 @@
-//! `uniform` where members read different topics: nobody should have two partitions more than another reader of the same
-//! topic.
+//! The `uniform` assignor for heterogeneous subscriptions. Its goal is that no owner of a topic's partition
+//! has two partitions more than another subscriber of that topic.
 //!
-//! What nobody has goes to whoever has the least. Then partitions are moved, topic by topic, from whoever has the most to
-//! whoever has the least, until no topic can do better.
+//! Unassigned partitions go to the least loaded subscriber. Partitions then move, topic by topic, from the
+//! most loaded to the least loaded subscriber, until no topic can improve or the round limit is reached.
 
 use std::cmp::{Ordering, Reverse};
 use std::collections::BinaryHeap;
 
 use super::{Group, Partition};
 
-/// Members whose topics overlap in a chain pass partitions on from round to round; each about halves what is wrong.
+/// The most balancing rounds. Chains of overlapping subscriptions need several; each about halves the
+/// imbalance.
 const ROUNDS_MAX: usize = 16;
 
-/// Who has what while it is shared out. Subscribers are known by their places.
+/// The assignment under construction. Members are identified by their index in [`Group::subscribers`].
 struct Sharing<'a> {
     group: &'a Group<'a>,
-    /// Of each topic.
+    /// The subscribers of each topic.
     readers: Vec<Vec<usize>>,
-    /// Of each partition of each topic.
+    /// The owner of each partition of each topic.
     owners: Vec<Vec<Option<usize>>>,
-    /// How many partitions each subscriber has.
+    /// The number of partitions assigned to each member.
     loads: Vec<usize>,
 }
 
@@ -58,7 +59,7 @@ impl<'a> Sharing<'a> {
         sharing
     }
 
-    /// Topics with many partitions for few readers come first; of equal fractions, the one with the fewest readers.
+    /// Orders topics by descending partitions per subscriber, then by ascending subscriber count.
     fn with_least_choice_first(&self, a: usize, b: usize) -> Ordering {
         let (a_readers, b_readers) = (self.readers[a].len(), self.readers[b].len());
         let (a_partitions, b_partitions) = (self.owners[a].len(), self.owners[b].len());
@@ -73,14 +74,14 @@ impl<'a> Sharing<'a> {
         self.loads[to] += 1;
     }
 
-    /// Readers of a topic, those with the least partitions first.
+    /// Returns a topic's subscribers, least loaded first.
     fn by_load(&self, topic: usize) -> Vec<usize> {
         let mut readers = self.readers[topic].clone();
         readers.sort_by_key(|reader| (self.loads[*reader], *reader));
         readers
     }
 
-    /// Gives what nobody has of a topic to whoever has the least.
+    /// Assigns each unassigned partition of a topic to the least loaded subscriber.
     fn hand_out(&mut self, topic: usize) {
         let mut takers = Queue::new(self.by_load(topic));
         for partition in 0..self.owners[topic].len() {
@@ -91,7 +92,8 @@ impl<'a> Sharing<'a> {
         }
     }
 
-    /// Moves partitions of a topic from whoever has the most to whoever has the least. Whether any moved.
+    /// Moves a topic's partitions from the most loaded to the least loaded subscribers. Returns whether any
+    /// moved.
     fn level_out(&mut self, topic: usize) -> bool {
         let readers = self.by_load(topic);
         let load = |place: usize| self.loads[readers[place]];
@@ -110,7 +112,7 @@ impl<'a> Sharing<'a> {
         let mut has_moved = false;
         while let Some((most, place)) = givers.pop() {
             let giver = readers[place];
-            // Who has none of this topic to give is out of it.
+            // A member with no partition of this topic left drops out.
             let Some(partition) = to_give[giver].pop() else { continue };
             let taker = takers.least(&self.loads);
             if most <= self.loads[taker] + 1 {
@@ -136,21 +138,21 @@ impl<'a> Sharing<'a> {
     }
 }
 
-/// Readers by what they have; of equals, the one that comes first in the order that they had at the beginning.
+/// A min-heap of a topic's subscribers by load. Ties go to the subscriber that came first initially.
 struct Queue {
     readers: Vec<usize>,
-    /// What each had when it was put in, and its place.
+    /// Each subscriber's load when it was last looked at, and its index in the list above.
     heap: BinaryHeap<Reverse<(usize, usize)>>,
 }
 
 impl Queue {
-    /// They must come in the order of their loads.
+    /// The subscribers must be sorted by load.
     fn new(readers: Vec<usize>) -> Self {
         let heap = (0..readers.len()).map(|place| Reverse((0, place))).collect();
         Self { readers, heap }
     }
 
-    /// Who has the least now. It stays in the queue.
+    /// Returns the least loaded subscriber, without removing it.
     fn least(&mut self, loads: &[usize]) -> usize {
         loop {
             let mut first = self.heap.peek_mut().expect("a topic that is shared out has a reader");
@@ -159,7 +161,7 @@ impl Queue {
             if load == loads[reader] {
                 return reader;
             }
-            // What it has changed since.
+            // The entry is stale: refresh it and look again.
             *first = Reverse((loads[reader], place));
         }
     }

@@ -1,4 +1,4 @@
-//! What committed offsets need to know of a classic group: who may commit, what may be deleted, and when they are unused.
+//! The offset rules of classic groups: validation of OffsetCommit and OffsetDelete, and offset expiration.
 
 use base::error_code::ErrorCode;
 use base::time::WallTime;
@@ -13,8 +13,8 @@ use crate::offsets::Expiry;
 use crate::state::Groups;
 
 impl ClassicGroups {
-    /// Whether an OffsetCommit is from a member of the running generation, or from outside of an empty group. Keeps the
-    /// member's session alive, but for one that is part of a transaction.
+    /// Checks that an OffsetCommit comes from a member of the current generation, or from a non-member of an
+    /// empty group. A member's commit resets its session timeout, unless the commit is transactional.
     pub(crate) fn admit_commit(
         &mut self,
         context: &Context<'_>,
@@ -23,7 +23,7 @@ impl ClassicGroups {
         timers: &mut Vec<TimerChange<Timer>>,
     ) -> Result<(), ErrorCode> {
         let Some(group) = self.groups.get_mut(request.group_id.as_str()) else {
-            // It is empty.
+            // A group that is not in memory is Empty.
             let is_member = request.generation_id_or_member_epoch >= 0;
             return if is_member { Err(ErrorCode::UNKNOWN_MEMBER_ID) } else { Ok(()) };
         };
@@ -33,7 +33,8 @@ impl ClassicGroups {
         Ok(())
     }
 
-    /// Whether offsets of the group may be deleted at all; [`ClassicGroups::is_subscribed`] says of which topics.
+    /// Checks that the group allows OffsetDelete. [`ClassicGroups::is_subscribed`] then decides for each
+    /// topic.
     pub(crate) fn admit_offset_delete(&self, groups: &Groups, id: &str) -> Result<(), ErrorCode> {
         if !groups.classic.contains_key(id) {
             return Err(ErrorCode::GROUP_ID_NOT_FOUND);
@@ -46,12 +47,12 @@ impl ClassicGroups {
         }
     }
 
-    /// Whether a member reads the topic, or may do so for all that is known.
+    /// Whether a member subscribes to the topic. True if the consumers' subscriptions are unknown.
     pub(crate) fn is_subscribed(&self, id: &str, topic: &str) -> bool {
         self.groups.get(id).is_some_and(|group| group.is_subscribed(topic))
     }
 
-    /// From when on its offsets are unused, those apart that are of topics which a member reads.
+    /// Returns when the retention period of the group's offsets starts. The caller exempts subscribed topics.
     pub(crate) fn expiry(&self, groups: &Groups, id: &str) -> Expiry {
         let from = |since: Option<WallTime>| since.map_or(Expiry::FromCommit, Expiry::From);
         match (self.groups.get(id), groups.classic.get(id)) {
@@ -77,7 +78,7 @@ impl Turn<'_> {
     ) -> Result<(), ErrorCode> {
         let (id, generation) = (request.member_id.as_str(), request.generation_id_or_member_epoch);
         if generation < 0 && matches!(self.group.state, State::Empty) {
-            // The admin client, or a consumer that is given its partitions.
+            // The admin client, or a consumer with manually assigned partitions.
             return Ok(());
         }
         let member = self.group.member(id, request.group_instance_id.as_deref())?;

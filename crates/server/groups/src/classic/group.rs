@@ -1,13 +1,14 @@
-//! One classic group while its coordinator leads.
+//! The in-memory state of one classic group.
 //!
 //! ```text
-//!               all have joined          the leader has assigned
+//!               all members joined       the leader's SyncGroup
 //!  Empty ─► Preparing ────────► Completing ────────► Stable
-//!    ▲        │   ▲ ▲               │                  │
-//!    └────────┘   │ └───────────────┴──────────────────┘
-//!   nobody is left│        members come, change or go
+//!    ▲        │   ▲                 │                  │
+//!    └────────┘   └─────────────────┴──────────────────┘
+//!  no member left    a member joins, leaves or changes its metadata
 //! ```
-//! Invariant: the group is empty, or preparing, or has members; its leader is one of them.
+//! Invariant: in Completing and Stable the group has members, and its leader is one of them. It is asserted
+//! when a generation starts.
 
 use std::collections::BTreeSet;
 
@@ -28,64 +29,65 @@ use crate::consumer::embedded;
 use crate::list::GroupState;
 use crate::{GroupId, MemberId};
 
-/// The type of protocol that consumers speak: the broker can read what they subscribe to.
+/// The protocol type of consumers, whose subscriptions the broker can decode.
 const CONSUMER: &str = "consumer";
 
-/// See the module.
+/// A classic group: its state, generation, protocol and members.
 #[derive(Debug)]
 pub(crate) struct ClassicGroup {
     pub(super) id: GroupId,
     pub(super) state: State,
-    /// Since when it is in this state; nothing when its record is so old that it does not say.
+    /// The time of the last state change; `None` if it was loaded from a record version without a timestamp.
     pub(super) since: Option<WallTime>,
     pub(super) generation: i32,
-    /// `consumer`, `connect` or what else its members are; none before anybody has joined.
+    /// The protocol type, such as `consumer` or `connect`; `None` before the first member joins.
     pub(super) protocol_type: Option<String>,
-    /// What the last generation took.
+    /// The protocol (assignor) selected for the current generation.
     pub(super) protocol: Option<String>,
-    /// What the last generation reads, if that is known.
+    /// The topics that the current generation subscribes to, if they could be decoded.
     pub(super) topics: Option<BTreeSet<String>>,
     pub(super) leader: Option<MemberId>,
     pub(super) members: Members,
-    /// Who was told an id and is to come back with it (KIP-394).
+    /// Pending members: ids returned with MEMBER_ID_REQUIRED that have not rejoined yet (KIP-394).
     pub(super) expected: BTreeSet<MemberId>,
 }
 
-/// How far a group is.
+/// The state of a classic group.
 #[derive(Debug)]
 pub(super) enum State {
-    /// Nobody is in it.
+    /// The group has no members.
     Empty,
-    /// Everybody is to join, again or for the first time.
+    /// PreparingRebalance: waits for every member's JoinGroup.
     Preparing {
-        /// The group was empty before: there is time for more to come.
+        /// The initial rebalance delay, if the group was Empty before.
         first: Option<FirstDelay>,
     },
-    /// All have joined, and the leader is to assign.
+    /// CompletingRebalance: waits for the leader's assignment.
     Completing {
-        /// Who has not asked for its assignment yet.
+        /// The members that have not sent SyncGroup yet.
         unsynced: BTreeSet<MemberId>,
     },
-    /// The assignment is there.
+    /// The leader has provided the assignment.
     Stable {
-        /// Who has not asked for it yet.
+        /// The members that have not sent SyncGroup yet.
         unsynced: BTreeSet<MemberId>,
     },
 }
 
-/// The time that an empty group waits for more members than its first one.
+/// The progress of `group.initial.rebalance.delay.ms`, during which a formerly empty group waits for more
+/// members.
 #[derive(Debug)]
 pub(super) struct FirstDelay {
-    /// The delay that runs.
+    /// The length of the current delay.
     pub(super) delay_ms: i32,
-    /// How much longer it may be made.
+    /// How much longer the delay may be extended.
     pub(super) remaining_ms: i32,
-    /// Whether somebody came while it ran.
+    /// Whether a member joined during the current delay.
     pub(super) has_grown: bool,
 }
 
 impl ClassicGroup {
-    /// A group that nobody ever joined.
+    /// Creates an Empty group at generation 0.
     pub(super) fn new(id: GroupId, now: WallTime) -> Self {
         Self {
             id,
@@ -101,7 +103,7 @@ impl ClassicGroup {
         }
     }
 
-    /// A group as its record has it.
+    /// Loads a group from its GroupMetadata record.
     pub(super) fn recorded(id: GroupId, record: &GroupMetadataValue) -> Self {
         let mut members = Members::default();
         for member in &record.members {
@@ -125,8 +127,7 @@ impl ClassicGroup {
         group
     }
 
-    /// A stable group of these members, whose assignments are still to be set: what a consumer group becomes.
-    #[allow(dead_code, reason = "consumer groups become classic ones with it")]
+    /// Creates the Stable group that a consumer group is downgraded to. The caller sets the assignments.
     pub(crate) fn of_consumers(id: GroupId, generation: i32, members: Vec<Member>, now: WallTime) -> Self {
         let mut group = Self::new(id, now);
         for mut member in members {
@@ -142,35 +143,34 @@ impl ClassicGroup {
         group
     }
 
-    /// The number of the last generation.
-    #[allow(dead_code, reason = "classic groups become consumer groups with it")]
+    /// Returns the current generation id.
     pub(crate) fn generation(&self) -> i32 {
         self.generation
     }
 
-    /// `consumer`, `connect` or what else its members are; none before anybody has joined.
+    /// Returns the protocol type, such as `consumer` or `connect`; `None` before the first member joins.
     pub(crate) fn protocol_type(&self) -> Option<&str> {
         self.protocol_type.as_deref()
     }
 
-    /// What the last generation took.
+    /// Returns the protocol selected for the current generation.
     pub(crate) fn protocol(&self) -> Option<&str> {
         self.protocol.as_deref()
     }
 
-    /// Its members in the order in which they came.
+    /// Returns the members, in join order.
     pub(crate) fn members(&self) -> &Members {
         &self.members
     }
 
-    /// Gives every member its assignment.
+    /// Sets the assignment of every member.
     pub(crate) fn assign(&mut self, mut assignment: impl FnMut(&Member) -> Bytes) {
         for member in self.members.iter_mut() {
             member.assignment = assignment(member);
         }
     }
 
-    /// How far it is.
+    /// Returns the state, including changes that are not committed yet.
     pub(crate) fn state(&self) -> GroupState {
         match self.state {
             State::Empty => GroupState::Empty,
@@ -180,7 +180,8 @@ impl ClassicGroup {
         }
     }
 
-    /// How far it is for all that is committed, which `record` stands for: it is stable when its assignment is.
+    /// Returns the state to report, given the committed `record`: Stable only once the assignment is
+    /// committed.
     pub(crate) fn committed_state(&self, record: &GroupMetadataValue) -> GroupState {
         match self.state() {
             GroupState::Stable if record.generation != self.generation => GroupState::CompletingRebalance,
@@ -188,7 +189,7 @@ impl ClassicGroup {
         }
     }
 
-    /// The record that says how the group is now.
+    /// Returns the GroupMetadata record of the current state.
     pub(crate) fn record(&self) -> GroupRecord {
         let protocol = self.protocol.as_deref().unwrap_or_default();
         let members = self.members.iter().map(|member| MemberMetadata {
@@ -218,15 +219,15 @@ impl ClassicGroup {
         self.leader.as_deref() == Some(id)
     }
 
-    /// Whether nobody else is waited for.
+    /// Whether every member has sent JoinGroup and no member is pending.
     pub(super) fn has_all_joined(&self) -> bool {
         self.members.joining() == self.members.len() && self.expected.is_empty()
     }
 
-    /// The member that asks.
+    /// Looks up the member that sent a request.
     ///
     /// # Errors
-    /// It is none, or its instance was started anew since.
+    /// UNKNOWN_MEMBER_ID, or FENCED_INSTANCE_ID if the instance id now belongs to another member id.
     pub(super) fn member(&self, id: &str, instance_id: Option<&str>) -> Result<&Member, ErrorCode> {
         if let Some(instance_id) = instance_id {
             let member = self.members.by_instance(instance_id).ok_or(ErrorCode::UNKNOWN_MEMBER_ID)?;
@@ -235,7 +236,8 @@ impl ClassicGroup {
         self.members.get(id).ok_or(ErrorCode::UNKNOWN_MEMBER_ID)
     }
 
-    /// Whether somebody who can do this fits in.
+    /// Whether a member with these protocols may join: the type must match, and all members must support one
+    /// of them.
     pub(super) fn supports(&self, protocol_type: &str, protocols: &[JoinGroupRequestProtocol]) -> bool {
         match self.state {
             State::Empty => !protocol_type.is_empty() && !protocols.is_empty(),
@@ -246,7 +248,7 @@ impl ClassicGroup {
         }
     }
 
-    /// Takes a member out, or somebody who is expected. If it was the leader, whoever came first leads.
+    /// Removes a member or a pending member. If it was the leader, the oldest member becomes the leader.
     pub(super) fn remove(&mut self, id: &str) -> Option<Member> {
         self.expected.remove(id);
         if let State::Completing { unsynced } | State::Stable { unsynced } = &mut self.state {
@@ -259,7 +261,7 @@ impl ClassicGroup {
         member
     }
 
-    /// Whether a member reads the topic, or may do so for all that is known.
+    /// Whether a member subscribes to the topic. True if the consumers' subscriptions are unknown.
     pub(super) fn is_subscribed(&self, topic: &str) -> bool {
         match &self.topics {
             Some(topics) => topics.contains(topic),
@@ -271,7 +273,8 @@ impl ClassicGroup {
         self.protocol_type.as_deref() == Some(CONSUMER)
     }
 
-    /// What all members read together; nothing when one of them does not say it in the way of consumers.
+    /// Returns the union of all subscriptions; `None` if the members are not consumers or one cannot be
+    /// decoded.
     pub(super) fn subscribed_topics(&self) -> Option<BTreeSet<String>> {
         if !self.has_consumers() {
             return None;
@@ -284,7 +287,8 @@ impl ClassicGroup {
         Some(topics)
     }
 
-    /// Whether nobody was given some partition of the topics that members read; not so where that cannot be told.
+    /// Whether a partition of a subscribed topic is unassigned. False if subscriptions or assignments cannot
+    /// be decoded.
     pub(super) fn leaves_partitions_out(&self, image: &Image) -> bool {
         let assigned = self.members.iter().map(|member| embedded::assignment(&member.assignment));
         let (Some(topics), Some(assigned)) = (&self.topics, assigned.collect::<Option<Vec<_>>>()) else {
@@ -299,7 +303,7 @@ impl ClassicGroup {
     }
 }
 
-/// The topics of a subscription. All versions begin as the first one does.
+/// Decodes the topics of a subscription. Version 0 is a prefix of every later version.
 fn topics_of(mut subscription: Bytes) -> Option<Vec<String>> {
     let _version = subscription.try_get_i16().ok()?;
     let subscription = ConsumerProtocolSubscription::decode(&mut Reader::new(subscription), 0).ok()?;

@@ -1,4 +1,4 @@
-//! JoinGroup: somebody wants to take part in the next generation.
+//! JoinGroup: adds a member to a classic group, or rejoins it for the next generation.
 
 use base::error_code::ErrorCode;
 use base::uuid::Uuid;
@@ -14,16 +14,16 @@ use super::turn::Turn;
 use crate::MemberId;
 use crate::request::{Client, Reply};
 
-/// How long a new member waits for the others. Before that is over it cannot send heartbeats, because nobody told it its id;
-/// it may be gone long since.
+/// How long a new member may wait in the join phase. It cannot heartbeat before its first JoinGroup response,
+/// so without this timeout a client that has gone would stay in the group.
 const NEW_MEMBER_TIMEOUT_MS: i32 = 5 * 60 * 1000;
-/// The first version whose clients come back with the id that they are told (KIP-394).
+/// The first JoinGroup version whose clients retry after MEMBER_ID_REQUIRED (KIP-394).
 const ID_REQUIRED_FROM: i16 = 4;
-/// The first version whose clients know that a leader may have nothing to assign (KIP-814).
+/// The first JoinGroup version with `SkipAssignment` (KIP-814).
 const SKIP_ASSIGNMENT_FROM: i16 = 9;
 
 impl Turn<'_> {
-    /// Decides on a join. Without an answer it waits for the others.
+    /// Handles a JoinGroup. Returns `None` if the response is deferred to the end of the join phase.
     pub(super) fn join(&mut self, ticket: Ticket, request: &JoinGroupRequest) -> Option<Reply> {
         let id = request.member_id.as_str();
         if !self.has_room_for(id) {
@@ -37,7 +37,7 @@ impl Turn<'_> {
         let is_expected = self.group.expected.contains(id);
         match instance {
             _ if id.is_empty() => self.join_anew(ticket, request),
-            // An error of its own in Apache Kafka: whoever has an instance is never asked to come back.
+            // Static members are never pending. Apache Kafka treats this case as an internal error.
             Some(_) if is_expected => self.refuse_join("", ErrorCode::UNKNOWN_SERVER_ERROR),
             None if is_expected => {
                 self.add(id.into(), ticket, request);
@@ -50,14 +50,14 @@ impl Turn<'_> {
         }
     }
 
-    /// Whether the group may have this member; a new one has no id.
+    /// Whether `group.max.size` admits this member. `id` is empty for a new member.
     fn has_room_for(&self, id: &str) -> bool {
         let group = &*self.group;
         let most = usize::try_from(self.context.surroundings.config.group_max_size).unwrap_or(0);
         let member = group.members.get(id);
         match group.state {
             State::Empty => true,
-            // The limit may be lower than when the members came: those who are late have to go.
+            // The limit may have been lowered since the members joined: those that rejoin last are removed.
             State::Preparing { .. } => {
                 member.is_some_and(Member::is_joining) || group.members.joining() < most
             }
@@ -100,8 +100,8 @@ impl Turn<'_> {
         self.rebalance();
     }
 
-    /// A member of the group joins, because it was told to, or because something of it has changed, or because it missed the
-    /// answer.
+    /// Handles the JoinGroup of an existing member, which rejoins for a rebalance, has changed its metadata,
+    /// or missed the response.
     fn join_again(&mut self, id: &MemberId, ticket: Ticket, request: &JoinGroupRequest) -> Option<Reply> {
         let group = &*self.group;
         let is_same = group.members.get(id).is_some_and(|member| member.protocols() == request.protocols);
@@ -109,7 +109,7 @@ impl Turn<'_> {
         let keeps_generation = match group.state {
             State::Empty | State::Preparing { .. } => false,
             State::Completing { .. } => is_same,
-            // A leader joins when it has something to assign anew, such as more partitions.
+            // The leader rejoins to force a rebalance, for example after partitions were added.
             State::Stable { .. } => is_same && !is_leader,
         };
         if keeps_generation {
@@ -124,7 +124,7 @@ impl Turn<'_> {
         None
     }
 
-    /// The process of a static member was started anew: it gets a new id, and the old one is worth nothing any more.
+    /// Handles a restarted static member: it gets a new member id, and the old one is fenced.
     fn start_anew(
         &mut self,
         old_id: &MemberId,
@@ -158,7 +158,7 @@ impl Turn<'_> {
             told.skip_assignment = group.is_leader(&id);
             told.members = if told.skip_assignment { group.for_leader() } else { Vec::new() };
         } else {
-            // Who is not named as the leader does not assign.
+            // Return the old leader id, so that a restarted leader does not compute an assignment.
             told.leader = old_leader.as_deref().unwrap_or_default().to_owned();
         }
         Some(Reply::JoinGroup(told))
@@ -174,7 +174,7 @@ impl Turn<'_> {
     }
 }
 
-/// An id that nobody has: the instance or the client's id, and chance in the form that Java gives it.
+/// Returns a new member id: the instance id or client id, followed by a random UUID in Java's format.
 fn member_id(client: &Client, instance_id: Option<&str>) -> String {
     format!("{}-{}", instance_id.unwrap_or(&client.id), hyphenated(client.fresh_id))
 }

@@ -1,5 +1,5 @@
-//! How classic groups begin and end on a node: with the leadership of their partition, with writes that were lost, and when
-//! they become consumer groups or come from there (KIP-848).
+//! Loads and unloads classic groups: on a change of coordinator, after a failed append, and on conversion to
+//! or from a consumer group (KIP-848).
 
 use base::error_code::ErrorCode;
 use bytes::Bytes;
@@ -14,7 +14,7 @@ use crate::GroupId;
 use crate::coordinator::{Context, Decision};
 
 impl ClassicGroups {
-    /// This node leads from now on: groups go on where their last generation left them.
+    /// Loads every group from its last persisted generation, after this node is elected.
     pub(crate) fn load(&mut self, context: &Context<'_>) -> Decision {
         let mut decision = Decision::nothing();
         for (id, record) in &context.groups.classic {
@@ -40,15 +40,17 @@ impl ClassicGroups {
             group.generation = issued;
             return self.adopt(context, group, !record.members.is_empty(), decision);
         }
-        // The limit may be lower than it was: in a rebalance, whoever is late has to go.
+        // The limit may have been lowered. The rebalance removes the members that rejoin last.
         let is_too_large = i64::from(context.surroundings.config.group_max_size) < group.members.len() as i64;
-        // A rebalance that was under way is not written down. It begins again when the session of somebody ends who has gone,
-        // but of a group that was a consumer group until then, whoever has gone is forgotten.
+        // A rebalance in progress is not persisted. Normally it restarts when the departed member's session
+        // expires. The record of a downgraded consumer group omits that member, so look for its unassigned
+        // partitions.
         let rebalance = is_too_large || group.leaves_partitions_out(&context.surroundings.image);
         self.adopt(context, group, rebalance, decision);
     }
 
-    /// Takes a stable group in, and has it rebalance at once if asked to. Its record is the caller's to write.
+    /// Adds a group, starts its members' session timers, and optionally starts a rebalance. The caller writes
+    /// its record.
     pub(crate) fn adopt(
         &mut self,
         context: &Context<'_>,
@@ -66,7 +68,8 @@ impl ClassicGroups {
         self.groups.insert(group.id.clone(), group);
     }
 
-    /// Lets a group go, which goes on as another one or not at all. Whoever waits is answered with this error.
+    /// Removes a group that was converted or rolled back: cancels its timers and fails its pending requests
+    /// with `code`.
     pub(crate) fn release(
         &mut self,
         context: &Context<'_>,
@@ -88,8 +91,8 @@ impl ClassicGroups {
         Some(group)
     }
 
-    /// Writes were lost, and the context has the state before them: groups go back to where their members can go on. Answers
-    /// that waited for those writes are errors already.
+    /// Reconciles the groups with the rolled-back state in `context`, after a failed append. Responses that
+    /// waited for the lost records have already failed.
     pub(crate) fn restore(&mut self, context: &Context<'_>) -> Decision {
         let mut decision = Decision::nothing();
         let known = &context.groups.classic;
@@ -106,7 +109,8 @@ impl ClassicGroups {
         decision
     }
 
-    /// This node no longer leads. Gives the tickets of joins and syncs that wait.
+    /// Drops all groups, after this node resigns. Returns the tickets of pending JoinGroup and SyncGroup
+    /// requests.
     pub(crate) fn forget(&mut self) -> Vec<Ticket> {
         self.removed.clear();
         let groups = std::mem::take(&mut self.groups).into_values();
@@ -116,7 +120,8 @@ impl ClassicGroups {
 }
 
 impl Turn<'_> {
-    /// A group is stable when its assignment is written. Without that there must be another one.
+    /// Rebalances a Stable group whose assignment was not persisted, and undoes unpersisted static member
+    /// replacements.
     fn restore(&mut self, record: &GroupMetadataValue) {
         if !matches!(self.group.state, State::Stable { .. }) {
             return;
@@ -132,7 +137,8 @@ impl Turn<'_> {
         }
     }
 
-    /// That a static member was started anew is not written: the new process has to ask again, and the old one may go on.
+    /// Undoes a static member's replacement whose record was lost: the old member id is valid again, and the
+    /// new process must rejoin.
     fn take_back(&mut self, old: Member) {
         let instance = old.instance_id.as_deref();
         let new = instance.and_then(|instance| self.group.members.by_instance(instance));

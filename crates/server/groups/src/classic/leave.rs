@@ -1,4 +1,4 @@
-//! LeaveGroup: members go, or an admin takes them out.
+//! LeaveGroup: members leave a classic group, or the admin client removes them.
 
 use base::error_code::ErrorCode;
 use protocol::messages::leave_group_request::MemberIdentity;
@@ -8,7 +8,7 @@ use super::group::State;
 use super::turn::Turn;
 
 impl Turn<'_> {
-    /// Takes out all of these that are there.
+    /// Removes the listed members, and rebalances if any was found. Returns a result for each.
     pub(super) fn leave(&mut self, members: Vec<MemberIdentity>) -> Vec<MemberResponse> {
         let answers: Vec<_> = members.into_iter().map(|member| self.leave_one(member)).collect();
         let is_empty = matches!(self.group.state, State::Empty);
@@ -22,7 +22,7 @@ impl Turn<'_> {
         let (id, instance) = (leaving.member_id.as_str(), leaving.group_instance_id.as_deref());
         let group = &*self.group;
         let found = match instance {
-            // Admins know static members by their instances.
+            // The admin client identifies a static member by its instance id alone.
             Some(instance) if id.is_empty() => group
                 .members
                 .by_instance(instance)
@@ -48,7 +48,7 @@ impl Turn<'_> {
     }
 }
 
-/// The answers to members that leave a group that nobody is in.
+/// Returns UNKNOWN_MEMBER_ID for each member, for a group that is empty or does not exist.
 pub(super) fn unknown(members: Vec<MemberIdentity>) -> Vec<MemberResponse> {
     let answers = members.into_iter().map(|leaving| MemberResponse {
         member_id: leaving.member_id,

@@ -1,7 +1,8 @@
-//! The members of a classic group, in the order in which they came.
+//! The members of a classic group, in join order.
 //!
-//! Invariants: all members have a protocol in common; what is counted here is what there is, so that no request has to look
-//! at every member.
+//! Invariants: all members support a common protocol, which JoinGroup validation ensures (test
+//! `every_state_has_its_responses`). The protocol and join counters, which save a scan per request, agree
+//! with the members (asserted at the end of each join phase).
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -15,48 +16,48 @@ use protocol::records::group_metadata_value::MemberMetadata;
 use crate::request::Client;
 use crate::{MemberId, java_hash};
 
-/// One member.
+/// A member of a classic group.
 #[derive(Debug)]
 pub(crate) struct Member {
     pub(crate) id: MemberId,
-    /// `group.instance.id`: it stays a member while its process is started anew (KIP-345).
+    /// The `group.instance.id` of a static member, which keeps its membership across restarts (KIP-345).
     pub(crate) instance_id: Option<Arc<str>>,
     pub(crate) client_id: String,
     pub(crate) client_host: String,
     pub(crate) session_timeout_ms: i32,
     pub(crate) rebalance_timeout_ms: i32,
-    /// What the leader gave it.
+    /// The assignment from the leader's SyncGroup.
     pub(crate) assignment: Bytes,
-    /// Whether it was never told a generation. It cannot send heartbeats then.
+    /// Whether the member has yet to complete its first join phase. Until then it cannot heartbeat.
     pub(super) is_new: bool,
     protocols: Vec<JoinGroupRequestProtocol>,
     waiting: Option<Waiting>,
     superseded: Vec<Waiting>,
 }
 
-/// A request that is answered later.
+/// A request whose response is deferred.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Waiting {
-    /// A JoinGroup, until all have joined.
+    /// A JoinGroup that waits for the end of the join phase.
     Join { ticket: Ticket, api_version: i16 },
-    /// A SyncGroup, until the leader has assigned.
+    /// A SyncGroup that waits for the leader's assignment.
     Sync { ticket: Ticket },
 }
 
-/// See the module.
+/// The members of a group, indexed by member id and instance id.
 #[derive(Debug, Default)]
 pub(crate) struct Members {
     in_order: BTreeMap<u64, Member>,
     places: BTreeMap<MemberId, u64>,
     instances: BTreeMap<Arc<str>, u64>,
-    /// How many members have each protocol.
+    /// The number of members that support each protocol.
     protocols: BTreeMap<String, usize>,
-    /// How many joins wait.
+    /// The number of members with a pending JoinGroup.
     joining: usize,
 }
 
 impl Member {
-    /// A member that joins with this request and has no assignment yet.
+    /// Creates a member from its JoinGroup request, without an assignment.
     pub(crate) fn new(id: MemberId, client: &Client, request: &JoinGroupRequest) -> Self {
         Self {
             id,
@@ -73,7 +74,7 @@ impl Member {
         }
     }
 
-    /// A member as its group's record has it. Of its protocols only the one that was taken is known.
+    /// Loads a member from the group's record, which stores only the selected protocol.
     pub(super) fn recorded(member: &MemberMetadata, protocol: &str) -> Self {
         let subscription = member.subscription.clone();
         let session_timeout_ms = member.session_timeout;
@@ -83,7 +84,7 @@ impl Member {
             client_id: member.client_id.clone(),
             client_host: member.client_host.clone(),
             session_timeout_ms,
-            // Very old records say nothing of it.
+            // Version 0 of the record has no rebalance timeout.
             rebalance_timeout_ms: match member.rebalance_timeout {
                 -1 => session_timeout_ms,
                 ms => ms,
@@ -96,28 +97,28 @@ impl Member {
         }
     }
 
-    /// What it can do, the best first.
+    /// Returns the supported protocols, in order of preference.
     pub(crate) fn protocols(&self) -> &[JoinGroupRequestProtocol] {
         &self.protocols
     }
 
-    /// What it says under a protocol.
+    /// Returns the member's metadata for a protocol, or empty bytes if it does not support it.
     pub(crate) fn metadata(&self, protocol: &str) -> Bytes {
         let found = self.protocols.iter().find(|known| known.name == protocol);
         found.map(|found| found.metadata.clone()).unwrap_or_default()
     }
 
-    /// Whether its join waits for the others.
+    /// Whether the member has a pending JoinGroup.
     pub(crate) fn is_joining(&self) -> bool {
         matches!(self.waiting, Some(Waiting::Join { .. }))
     }
 
-    /// Whether it is known to live without a heartbeat.
+    /// Whether a pending JoinGroup or SyncGroup keeps the session alive. That does not apply to a new member.
     pub(super) fn needs_no_heartbeat(&self) -> bool {
         !self.is_new && self.waiting.is_some()
     }
 
-    /// Ends its wait. Gives every request of it that has no answer.
+    /// Removes and returns all of the member's pending requests, superseded ones included.
     pub(super) fn take_requests(&mut self) -> impl Iterator<Item = Waiting> + use<> {
         std::mem::take(&mut self.superseded).into_iter().chain(self.waiting.take())
     }
@@ -132,7 +133,7 @@ impl Members {
         self.in_order.is_empty()
     }
 
-    /// How many joins wait.
+    /// Returns the number of members with a pending JoinGroup.
     pub(super) fn joining(&self) -> usize {
         self.joining
     }
@@ -141,7 +142,7 @@ impl Members {
         self.in_order.get(self.places.get(id)?)
     }
 
-    /// The static member with this name.
+    /// Returns the static member with this instance id.
     pub(crate) fn by_instance(&self, instance_id: &str) -> Option<&Member> {
         self.in_order.get(self.instances.get(instance_id)?)
     }
@@ -154,7 +155,7 @@ impl Members {
         self.in_order.values_mut()
     }
 
-    /// Adds a member behind all others.
+    /// Appends a member to the join order.
     pub(super) fn insert(&mut self, member: Member) {
         let place = self.in_order.last_key_value().map_or(0, |(last, _)| last + 1);
         self.insert_at(place, member);
@@ -181,8 +182,8 @@ impl Members {
         Some(member)
     }
 
-    /// Puts a member in the place of another, which it gives back. It inherits the assignment, and is remembered as the
-    /// client that the other was.
+    /// Replaces a static member and returns the old one. The new member inherits its position in the join
+    /// order, its assignment, and its client id and host.
     pub(super) fn replace(&mut self, id: &str, mut new: Member) -> Option<Member> {
         let place = *self.places.get(id)?;
         let old = self.remove(id)?;
@@ -193,7 +194,7 @@ impl Members {
         Some(old)
     }
 
-    /// A member says anew what it can do and how long it may take.
+    /// Updates a member's protocols and timeouts from a JoinGroup.
     pub(super) fn update(&mut self, id: &str, request: &JoinGroupRequest) {
         let Some(member) = self.places.get(id).and_then(|place| self.in_order.get_mut(place)) else { return };
         member.session_timeout_ms = request.session_timeout_ms;
@@ -204,8 +205,8 @@ impl Members {
         self.count_protocols(&new, 1);
     }
 
-    /// Lets a member wait. An older request of the same kind is never answered as long as it is a member, as in Apache Kafka:
-    /// its sender has asked again, on another connection.
+    /// Parks a member's request. As in Apache Kafka, an earlier pending request gets no response while the
+    /// member stays in the group: the client has retried on another connection.
     pub(super) fn wait(&mut self, id: &str, request: Waiting) {
         let Some(member) = self.places.get(id).and_then(|place| self.in_order.get_mut(place)) else { return };
         self.joining -= usize::from(member.is_joining());
@@ -213,7 +214,7 @@ impl Members {
         self.joining += usize::from(member.is_joining());
     }
 
-    /// All have joined: gives every member with its join, if it has one.
+    /// Ends the join phase: yields every member, and takes its pending JoinGroup if it has one.
     pub(super) fn take_joins(&mut self) -> impl Iterator<Item = (&mut Member, Option<Waiting>)> {
         self.joining = 0;
         self.in_order.values_mut().map(|member| {
@@ -222,7 +223,7 @@ impl Members {
         })
     }
 
-    /// Gives those that wait for their assignment.
+    /// Takes the pending SyncGroup requests, each with its member.
     pub(super) fn take_syncs(&mut self) -> impl Iterator<Item = (&mut Member, Waiting)> {
         self.in_order.values_mut().filter_map(|member| {
             let sync = member.waiting.take_if(|waiting| matches!(waiting, Waiting::Sync { .. }))?;
@@ -230,7 +231,7 @@ impl Members {
         })
     }
 
-    /// Ends every wait. Gives all requests that have no answer, each with its member.
+    /// Takes all pending requests, each with its member id.
     pub(super) fn take_requests(&mut self) -> Vec<(MemberId, Waiting)> {
         self.joining = 0;
         let members = self.in_order.values_mut();
@@ -241,17 +242,18 @@ impl Members {
         requests.collect()
     }
 
-    /// The longest time that a member may take to join again.
+    /// Returns the group's rebalance timeout: the maximum over its members.
     pub(super) fn rebalance_timeout_ms(&self) -> i32 {
         self.iter().map(|member| member.rebalance_timeout_ms).max().unwrap_or(0).max(0)
     }
 
-    /// Whether all members have the protocol.
+    /// Whether all members support the protocol.
     pub(super) fn have_all(&self, protocol: &str) -> bool {
         self.protocols.get(protocol).copied().unwrap_or(0) == self.len()
     }
 
-    /// The protocol that most members like best among those that all of them have; none when there is no member.
+    /// Selects the protocol: each member votes for its preferred one among those that all support. `None`
+    /// without members.
     pub(crate) fn vote(&self) -> Option<&str> {
         let mut votes: BTreeMap<&str, usize> = BTreeMap::new();
         for member in self.iter() {
@@ -280,8 +282,7 @@ impl Members {
     }
 }
 
-/// Protocols in memory of their own, because those of a request share the buffer that it was read into. What is named twice
-/// counts once.
+/// Copies the protocols, so that they do not keep the request's read buffer alive, and drops duplicate names.
 fn owned(protocols: &[JoinGroupRequestProtocol]) -> Vec<JoinGroupRequestProtocol> {
     let is_first = |place: usize, name: &str| protocols[..place].iter().all(|before| before.name != name);
     let all = protocols.iter().enumerate().filter(|(place, protocol)| is_first(*place, &protocol.name));
@@ -292,7 +293,8 @@ fn owned(protocols: &[JoinGroupRequestProtocol]) -> Vec<JoinGroupRequestProtocol
     .collect()
 }
 
-/// Among protocols with as many votes Apache Kafka takes the first in a Java hash table of 16 buckets.
+/// Returns the name's bucket in a Java `HashMap` of capacity 16. Apache Kafka breaks a tied vote in that
+/// order.
 fn bucket(name: &str) -> i32 {
     let hash = java_hash(name);
     (hash ^ (hash as u32 >> 16) as i32) & 15
@@ -328,7 +330,7 @@ mod tests {
 
     #[test]
     fn a_tie_ends_as_in_apache_kafka() {
-        // Its answers to two members that like two protocols in opposite orders.
+        // Apache Kafka's choices for two members that list two protocols in opposite orders.
         let check = |wins: &str, loses: &str| {
             assert_eq!(vote(&[&format!("{wins} {loses}"), &format!("{loses} {wins}")]), wins);
             assert_eq!(vote(&[&format!("{loses} {wins}"), &format!("{wins} {loses}")]), wins);

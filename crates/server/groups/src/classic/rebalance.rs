@@ -1,4 +1,5 @@
-//! From one generation of a classic group to the next: who is waited for, how long, and what all are told then.
+//! The rebalance of a classic group: the join phase, the generation bump, and the join, sync and session
+//! timeouts.
 
 use base::error_code::ErrorCode;
 use bytes::Bytes;
@@ -10,7 +11,8 @@ use super::turn::Turn;
 use crate::request::Reply;
 
 impl Turn<'_> {
-    /// Members came, changed or went: a rebalance begins, or the one that runs may end.
+    /// Starts a rebalance after a membership change or, if one is in progress, tries to complete its join
+    /// phase.
     pub(super) fn rebalance(&mut self) {
         match self.group.state {
             State::Preparing { .. } => self.complete_if_all_joined(),
@@ -18,14 +20,14 @@ impl Turn<'_> {
         }
     }
 
-    /// Ends the wait if there is nobody left to wait for. The delay of an empty group runs to its end.
+    /// Completes the join phase if all members have joined. It does not shorten the initial rebalance delay.
     pub(super) fn complete_if_all_joined(&mut self) {
         if matches!(self.group.state, State::Preparing { first: None }) && self.group.has_all_joined() {
             self.complete_joins();
         }
     }
 
-    /// Has everybody join.
+    /// Moves the group to PreparingRebalance, so that every member must rejoin.
     pub(super) fn prepare_rebalance(&mut self) {
         let was_empty = matches!(self.group.state, State::Empty);
         if matches!(self.group.state, State::Completing { .. }) {
@@ -50,7 +52,7 @@ impl Turn<'_> {
         }
     }
 
-    /// Who waits for an assignment that will not come has to join again.
+    /// Clears the assignments and fails pending SyncGroup requests with REBALANCE_IN_PROGRESS.
     fn send_back_syncs(&mut self) {
         for member in self.group.members.iter_mut() {
             member.assignment = Bytes::new();
@@ -61,7 +63,8 @@ impl Turn<'_> {
         }
     }
 
-    /// The time to join is over, or that for more members of a group that was empty.
+    /// Handles the join timer: extends the initial rebalance delay if members joined during it, or else
+    /// completes the join phase.
     pub(super) fn join_time_is_over(&mut self) {
         let State::Preparing { first } = &mut self.group.state else { return };
         if let Some(first) = first
@@ -79,7 +82,7 @@ impl Turn<'_> {
         self.complete_joins();
     }
 
-    /// The next generation consists of those that have joined, and of static members that may come back.
+    /// Completes the join phase. Dynamic members that have not rejoined are removed; static members stay.
     pub(super) fn complete_joins(&mut self) {
         self.out.cancel(ClassicTimer::Join);
         let members = self.group.members.iter();
@@ -93,7 +96,8 @@ impl Turn<'_> {
         let leader = self.group.leader.as_ref().and_then(|id| self.group.members.get(id));
         if !leader.is_some_and(|leader| leader.is_joining()) {
             let Some(joined) = self.group.members.iter().find(|member| member.is_joining()) else {
-                // Only static members are left and none has joined: they have their session timeouts for it.
+                // Only static members remain, and none has rejoined. Wait until one does or their sessions
+                // expire.
                 let rebalance_timeout_ms = self.group.members.rebalance_timeout_ms();
                 return self.out.arm(ClassicTimer::Join, rebalance_timeout_ms);
             };
@@ -138,7 +142,7 @@ impl Turn<'_> {
         self.out.arm(ClassicTimer::Sync, rebalance_timeout_ms);
     }
 
-    /// Who has not asked for its assignment by now is no member any more.
+    /// Handles the sync timer: removes the members that have not sent SyncGroup, and rebalances.
     pub(super) fn sync_time_is_over(&mut self) {
         let (State::Completing { unsynced } | State::Stable { unsynced }) = &mut self.group.state else {
             return;
@@ -153,7 +157,7 @@ impl Turn<'_> {
         self.prepare_rebalance();
     }
 
-    /// Nothing was heard of a member, or of somebody who was expected, for its session timeout.
+    /// Handles the session timeout of a member or a pending member.
     pub(super) fn session_is_over(&mut self, id: &str) {
         let was_expected = self.group.expected.contains(id);
         match self.group.members.get(id) {
@@ -165,7 +169,7 @@ impl Turn<'_> {
         }
         self.remove(id, ErrorCode::UNKNOWN_MEMBER_ID);
         match self.group.state {
-            // This alone cuts the first delay short.
+            // Only a session timeout can end the initial rebalance delay early.
             State::Preparing { .. } if self.group.has_all_joined() => self.complete_joins(),
             State::Completing { .. } | State::Stable { .. } if !was_expected => self.prepare_rebalance(),
             _ => {}

@@ -1,4 +1,4 @@
-//! What requests of the classic protocol say, whatever kind of group they are for.
+//! Validation and responses of the classic protocol's requests, shared by classic groups and consumer groups.
 
 use base::config::BrokerConfig;
 use base::error_code::ErrorCode;
@@ -14,13 +14,13 @@ use protocol::messages::sync_group_response::SyncGroupResponse;
 use super::members::Waiting;
 use crate::request::{Client, Reply, Verb};
 
-/// The first version of LeaveGroup that names several members.
+/// The first LeaveGroup version with a list of members.
 const SEVERAL_LEAVE_FROM: i16 = 3;
 
-/// Looks at what needs no group to be refused, and puts what old versions say into the form of newer ones.
+/// Runs the checks that need no group state, and converts old request versions to the newest form.
 ///
 /// # Errors
-/// The answer, when the request is refused.
+/// The error response, if the request is invalid.
 pub fn check(client: &Client, config: &BrokerConfig, verb: Verb) -> Result<Verb, Box<Reply>> {
     let no_group = |group_id: &str| {
         if group_id.is_empty() { Err(ErrorCode::INVALID_GROUP_ID) } else { Ok(()) }
@@ -56,13 +56,13 @@ fn check_session(request: &JoinGroupRequest, config: &BrokerConfig) -> Result<()
     }
 }
 
-/// From version 5 on who syncs says which protocol was taken.
+/// From version 5, a SyncGroup must name the protocol type and the protocol.
 fn check_protocol(request: &SyncGroupRequest, api_version: i16) -> Result<(), ErrorCode> {
     let says_all = request.protocol_type.is_some() && request.protocol_name.is_some();
     if api_version < 5 || says_all { Ok(()) } else { Err(ErrorCode::INCONSISTENT_GROUP_PROTOCOL) }
 }
 
-/// In version 0 the session timeout is the time for a rebalance, too.
+/// JoinGroup version 0 has no rebalance timeout, and uses the session timeout instead.
 fn with_rebalance_timeout(mut request: JoinGroupRequest, api_version: i16) -> JoinGroupRequest {
     if api_version == 0 {
         request.rebalance_timeout_ms = request.session_timeout_ms;
@@ -78,7 +78,7 @@ fn with_members(mut request: LeaveGroupRequest, api_version: i16) -> LeaveGroupR
     request
 }
 
-/// The answer to a LeaveGroup whose members [`check`] has put into the newer form.
+/// Builds a LeaveGroup response. Before version 3 the single member's error is the top-level error.
 pub(crate) fn leave_answer(api_version: i16, members: Vec<MemberResponse>) -> Reply {
     let response = match &members[..] {
         [only] if api_version < SEVERAL_LEAVE_FROM => {
@@ -89,29 +89,29 @@ pub(crate) fn leave_answer(api_version: i16, members: Vec<MemberResponse>) -> Re
     Reply::LeaveGroup(response)
 }
 
-/// The answer to a Heartbeat.
+/// Builds a Heartbeat response.
 pub(crate) fn heartbeat_answer(error_code: ErrorCode) -> Reply {
     Reply::Heartbeat(HeartbeatResponse { error_code, ..HeartbeatResponse::default() })
 }
 
-/// The answer to a JoinGroup that comes to nothing.
+/// Builds a JoinGroup error response.
 pub(crate) fn join_refusal(api_version: i16, member_id: &str, error_code: ErrorCode) -> Reply {
     Reply::JoinGroup(JoinGroupResponse {
         error_code,
-        // Only from version 7 on there is a way to say that there is none.
+        // The protocol name is nullable only from version 7.
         protocol_name: (api_version < 7).then(String::new),
         member_id: member_id.to_owned(),
         ..JoinGroupResponse::default()
     })
 }
 
-/// The answer to a SyncGroup that comes to nothing.
+/// Builds a SyncGroup error response.
 pub(crate) fn sync_refusal(error_code: ErrorCode) -> Reply {
     Reply::SyncGroup(SyncGroupResponse { error_code, ..SyncGroupResponse::default() })
 }
 
 impl Waiting {
-    /// Ends the wait with an error. An answer to a join names `member_id`.
+    /// Returns the error response for this pending request. A JoinGroup response carries `member_id`.
     pub(super) fn refuse(self, member_id: &str, code: ErrorCode) -> (Ticket, Reply) {
         match self {
             Self::Join { ticket, api_version } => (ticket, join_refusal(api_version, member_id, code)),

@@ -1,4 +1,4 @@
-//! SyncGroup and Heartbeat: members of a generation ask for their assignment, and say that they live.
+//! SyncGroup and Heartbeat: members of a classic group fetch their assignment and keep their session alive.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,8 @@ use super::turn::Turn;
 use crate::request::Reply;
 
 impl Turn<'_> {
-    /// Decides on a sync. Without an answer it waits for the leader.
+    /// Handles a SyncGroup. Returns `None` if the response is deferred until the leader provides the
+    /// assignment.
     pub(super) fn sync(
         &mut self,
         ticket: Ticket,
@@ -50,12 +51,13 @@ impl Turn<'_> {
         Ok(None)
     }
 
-    /// The leader has assigned: the group is stable as soon as that is written, and all answers wait for the write.
+    /// Persists the leader's assignment and moves to Stable. The SyncGroup responses are sent once the record
+    /// is committed.
     fn assign(&mut self, assignments: &[SyncGroupRequestAssignment]) {
         let group = &mut *self.group;
         let given: BTreeMap<_, _> =
             assignments.iter().map(|given| (given.member_id.as_str(), &given.assignment)).collect();
-        // In memory of their own: those of the request share the buffer that it was read into.
+        // Copy the assignments, so that they do not keep the request's read buffer alive.
         group.assign(|member| {
             given.get(&*member.id).map(|given| Bytes::copy_from_slice(given)).unwrap_or_default()
         });
@@ -75,7 +77,8 @@ impl Turn<'_> {
         }
     }
 
-    /// Whether a member may go on as it does.
+    /// Handles a Heartbeat: resets the session timeout, and returns REBALANCE_IN_PROGRESS during the join
+    /// phase.
     pub(super) fn heartbeat(&mut self, request: &HeartbeatRequest) -> Result<(), ErrorCode> {
         let member = self.group.member(&request.member_id, request.group_instance_id.as_deref())?;
         if request.generation_id != self.group.generation {
@@ -90,7 +93,7 @@ impl Turn<'_> {
 }
 
 impl ClassicGroup {
-    /// Tells a member its assignment.
+    /// Builds a successful SyncGroup response.
     fn assigned(&self, assignment: Bytes) -> Reply {
         Reply::SyncGroup(SyncGroupResponse {
             protocol_type: self.protocol_type.clone(),
@@ -101,7 +104,7 @@ impl ClassicGroup {
     }
 }
 
-/// Whether both are known and not the same.
+/// Whether both values are present and differ.
 fn differ(said: &Option<String>, known: &Option<String>) -> bool {
     matches!((said, known), (Some(said), Some(known)) if said != known)
 }

@@ -1,4 +1,4 @@
-//! Plays of classic groups, in a language of their own: see [`scene`].
+//! Scripted tests of classic groups. [`scene`] describes the script language.
 
 mod generations;
 mod list;

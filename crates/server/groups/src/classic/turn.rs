@@ -1,4 +1,4 @@
-//! A group's turn: something is decided about it, and what follows from that is written down here.
+//! The context in which one request or timer changes a classic group, and collects its timers and responses.
 
 use base::error_code::ErrorCode;
 use machine::{Ticket, TimerChange};
@@ -11,14 +11,14 @@ use crate::GroupId;
 use crate::coordinator::{Context, Decision, Timer};
 use crate::request::Reply;
 
-/// A group, and what becomes of it.
+/// One classic group, borrowed for the handling of one request or timer.
 pub(super) struct Turn<'a> {
     pub(super) context: &'a Context<'a>,
     pub(super) group: &'a mut ClassicGroup,
     pub(super) out: Out<'a>,
 }
 
-/// What is decided about a group.
+/// Collects one group's timer changes and deferred responses in a decision.
 pub(super) struct Out<'a> {
     context: &'a Context<'a>,
     id: GroupId,
@@ -35,7 +35,7 @@ impl<'a> Turn<'a> {
         Self { context, group, out }
     }
 
-    /// Takes a member out, whose requests are answered with this error.
+    /// Removes a member, cancels its session timer, and fails its pending requests with `code`.
     pub(super) fn remove(&mut self, id: &str, code: ErrorCode) {
         self.out.cancel(ClassicTimer::Session(id.into()));
         if let Some(member) = self.group.remove(id) {
@@ -45,7 +45,7 @@ impl<'a> Turn<'a> {
 }
 
 impl Out<'_> {
-    /// Has the timer ring after so many ms, if nobody arms it again before.
+    /// Schedules the timer in `ms` milliseconds, replacing its previous deadline.
     pub(super) fn arm(&mut self, timer: ClassicTimer, ms: i32) {
         let timer = Timer::Classic(self.id.clone(), timer);
         self.decision.timers.push(TimerChange::Arm(timer, self.context.after_ms(ms)));
@@ -55,7 +55,7 @@ impl Out<'_> {
         self.decision.timers.push(TimerChange::Cancel(Timer::Classic(self.id.clone(), timer)));
     }
 
-    /// The member is known to live now, and must be heard of again within its session timeout.
+    /// Restarts the member's session timeout.
     pub(super) fn expect_heartbeat(&mut self, member: &Member) {
         self.arm(ClassicTimer::Session(member.id.clone()), member.session_timeout_ms);
     }
@@ -64,20 +64,20 @@ impl Out<'_> {
         self.decision.answers.push((ticket, reply));
     }
 
-    /// Answers all requests of a member that is gone. Answers to joins name `member_id`.
+    /// Fails all pending requests of a removed member. JoinGroup responses carry `member_id`.
     pub(super) fn refuse_all(&mut self, mut member: Member, member_id: &str, code: ErrorCode) {
         let requests = member.take_requests();
         self.decision.answers.extend(requests.map(|request| request.refuse(member_id, code)));
     }
 
-    /// Answers a request with an error.
+    /// Fails one pending request.
     pub(super) fn refuse(&mut self, request: Waiting, member_id: &str, code: ErrorCode) {
         self.decision.answers.push(request.refuse(member_id, code));
     }
 }
 
 impl ClassicGroup {
-    /// Tells a member of the generation that all have joined.
+    /// Builds a member's successful JoinGroup response, without the member list.
     pub(super) fn joined(&self, id: &str) -> JoinGroupResponse {
         JoinGroupResponse {
             generation_id: self.generation,
@@ -89,7 +89,7 @@ impl ClassicGroup {
         }
     }
 
-    /// What the leader needs to know of all members.
+    /// Returns the member list for the leader's JoinGroup response.
     pub(super) fn for_leader(&self) -> Vec<JoinGroupResponseMember> {
         let protocol = self.protocol.as_deref().unwrap_or_default();
         let members = self.members.iter().map(|member| JoinGroupResponseMember {

@@ -1,9 +1,9 @@
-//! A change of one group under way: each step sees what the steps before it decided, and nothing has happened until the
-//! decision is made.
+//! A pending update of one consumer group. Each step sees the records of the previous steps, and the group
+//! itself changes only when the decision is returned.
 //!
 //! ```text
-//! before ─► a member says something new ─► group epoch ─► assignment ─► the member's partitions ─► decision
-//!            records, replayed into a copy of the group at once
+//! before ─► member metadata ─► group epoch ─► target assignment ─► reconciliation ─► decision
+//!            each record is applied to a copy of the group at once
 //! ```
 
 use std::sync::Arc;
@@ -25,21 +25,21 @@ use crate::coordinator::{Context, Decision, Timer};
 use crate::request::Reply;
 use crate::{GroupId, MemberId};
 
-/// See the module.
+/// The update that one request or timer makes to a consumer group.
 pub(super) struct Change<'a> {
     pub(super) context: &'a Context<'a>,
     pub(super) upkeep: &'a mut Upkeep,
     pub(super) id: GroupId,
-    /// The group as it was found.
+    /// The group before the update.
     pub(super) before: ConsumerGroup,
-    /// The group as it will be.
+    /// The group with the update's records applied.
     pub(super) group: ConsumerGroup,
-    /// Everything that was decided so far.
+    /// The records, timer changes and responses so far.
     pub(super) decision: Decision,
 }
 
 impl<'a> Change<'a> {
-    /// Begins with this group.
+    /// Starts an update of this group.
     pub(super) fn new(
         context: &'a Context<'a>,
         upkeep: &'a mut Upkeep,
@@ -49,19 +49,19 @@ impl<'a> Change<'a> {
         Self { context, upkeep, id, before: group.clone(), group, decision: Decision::nothing() }
     }
 
-    /// Begins with the group of this id, if it is a consumer group.
+    /// Starts an update of the group with this id. Returns `None` if it is not a consumer group.
     pub(super) fn find(context: &'a Context<'a>, upkeep: &'a mut Upkeep, id: &str) -> Option<Self> {
         let (id, group) = context.groups.consumer.get_key_value(id)?;
         Some(Self::new(context, upkeep, id.clone(), group.as_ref().clone()))
     }
 
-    /// Writes a record that the next steps see.
+    /// Adds a record to the decision and applies it to the copy of the group.
     pub(super) fn write(&mut self, record: GroupRecord) {
         self.group.apply(&record);
         self.decision.records.push(record);
     }
 
-    /// Makes it happen.
+    /// Finishes the update and returns its decision.
     pub(super) fn decide(self, reply: Option<Reply>) -> Decision {
         Decision { reply, ..self.decision }
     }
@@ -75,7 +75,7 @@ impl<'a> Change<'a> {
         self.decision.timers.push(TimerChange::Cancel(Timer::Consumer(self.id.clone(), timer)));
     }
 
-    /// Nothing is expected of a member any more.
+    /// Cancels all timers of a member.
     pub(super) fn cancel_all(&mut self, id: &MemberId) {
         let timers =
             [ConsumerTimer::Session, ConsumerTimer::Rebalance, ConsumerTimer::Join, ConsumerTimer::Sync];
@@ -83,12 +83,12 @@ impl<'a> Change<'a> {
         self.upkeep.has_joined(&self.id, id);
     }
 
-    /// A member as it is now; one that nobody knows has nothing yet.
+    /// Returns a member's current state, or the default state if it is new.
     pub(super) fn member(&self, id: &str) -> Arc<Member> {
         self.group.members.get(id).cloned().unwrap_or_default()
     }
 
-    /// A member says this of itself. Whether it names other topics than before.
+    /// Writes a member's metadata if it changed. Returns whether its subscribed topic names changed.
     pub(super) fn describe_member(&mut self, id: &MemberId, before: &Member, profile: Profile) -> bool {
         let profile = normal(profile);
         if profile == *before.profile {
@@ -98,7 +98,8 @@ impl<'a> Change<'a> {
         profile.subscribed_topic_names != before.profile.subscribed_topic_names
     }
 
-    /// The group reaches another epoch if it `must`, or if its topics may be others than it knows and are.
+    /// Bumps the group epoch if `must` is set, or if a metadata refresh is due and the subscribed topics
+    /// changed.
     pub(super) fn renew_epoch(&mut self, must: bool) {
         if must || self.upkeep.is_due(&self.id, self.group.epoch) {
             self.compare_topics(must);
@@ -108,7 +109,7 @@ impl<'a> Change<'a> {
         }
     }
 
-    /// The group reaches another epoch if it `must`, or if its topics are others than it knows.
+    /// Recomputes the metadata hash, and bumps the group epoch if it changed or `must` is set.
     pub(super) fn compare_topics(&mut self, must: bool) {
         let hash = self.group.hash_of_topics(&self.context.surroundings.image);
         if must || hash != self.group.metadata_hash {
@@ -117,8 +118,8 @@ impl<'a> Change<'a> {
         self.upkeep.check(&self.id, self.group.epoch);
     }
 
-    /// Shares partitions out if the group's epoch has none yet and the last time is long enough ago. It is a request of
-    /// `asking` that leads to it.
+    /// Computes a new target assignment if the group epoch is ahead of the assignment epoch and the
+    /// assignment interval has passed. `asking` is the member whose request triggered it.
     pub(super) fn renew_assignment(&mut self, asking: &MemberId) {
         if self.group.assignment_epoch >= self.group.epoch || !self.may_assign() {
             return;
@@ -128,7 +129,8 @@ impl<'a> Change<'a> {
         let assignor = self.group.assignor(Some(asking)).unwrap_or_else(default);
         let is_new = |id: &str| !self.before.members.contains_key(id);
         for (member, target) in self.group.share_out(&surroundings.image, assignor, is_new) {
-            // Who was put in another one's place is told again.
+            // Compare with the group before the update, so that a replaced static member's target is written
+            // again.
             if self.before.targets.get(&member).is_none_or(|before| sorted(before) != sorted(&target)) {
                 self.write(records::target(&self.id, &member, Some(&target)));
             }
@@ -142,7 +144,7 @@ impl<'a> Change<'a> {
         crate::modern::may_assign(self.context, self.group.assignment_time_ms, interval_ms)
     }
 
-    /// Moves a member towards what it should have. `owned` is what it says that it has.
+    /// Reconciles a member one step towards its target assignment. `owned` is what its request reports.
     pub(super) fn reconcile(
         &mut self,
         id: &MemberId,
@@ -173,7 +175,7 @@ impl<'a> Change<'a> {
         Ok(())
     }
 
-    /// What others have of these partitions, sorted.
+    /// Returns the partitions of `target` that other members own or are still revoking, sorted.
     pub(super) fn taken(&self, id: &MemberId, target: &[Place]) -> Vec<Place> {
         let others = self.group.members.iter().filter(|(other, _)| *other != id);
         let held = others.flat_map(|(_, member)| member.held()).map(|held| held.place);
@@ -182,7 +184,8 @@ impl<'a> Change<'a> {
         taken
     }
 
-    /// A member that must give up partitions has so much time for it. A classic one is told by other timers.
+    /// Starts the rebalance timeout if the member must revoke partitions, and otherwise cancels it. Classic
+    /// members use the join and sync timers instead.
     fn limit_revocation(&mut self, id: &MemberId, member: &Member) {
         let timer = ConsumerTimer::Rebalance(id.clone());
         match member.state {

@@ -1,11 +1,11 @@
-//! Members of a consumer group that still speak the classic protocol.
+//! Members of a consumer group that use the classic protocol, during an online migration.
 //!
-//! | they ask        | and that is here                                                             |
-//! |-----------------|------------------------------------------------------------------------------|
-//! | JoinGroup       | a heartbeat that says everything; the generation is the member's epoch       |
-//! | SyncGroup       | what the member has                                                          |
-//! | Heartbeat       | whether there is something new: then it is sent back to join                 |
-//! | LeaveGroup      | a leave                                                                      |
+//! | Request    | Meaning in a consumer group                                          |
+//! |------------|----------------------------------------------------------------------|
+//! | JoinGroup  | A full heartbeat. The generation in the response is the member epoch |
+//! | SyncGroup  | Returns the member's current assignment                              |
+//! | Heartbeat  | Returns REBALANCE_IN_PROGRESS if the member has to reconcile         |
+//! | LeaveGroup | Removes the member                                                   |
 
 use base::error_code::ErrorCode;
 use bytes::Bytes;
@@ -29,12 +29,12 @@ use crate::classic::{ClassicGroups, heartbeat_answer, join_refusal, leave_answer
 use crate::coordinator::{Context, Decision};
 use crate::request::Reply;
 
-/// The only type of protocol that fits in.
+/// The only protocol type that a consumer group accepts.
 const CONSUMER: &str = "consumer";
-/// The first version whose clients come back with the id that they are told (KIP-394).
+/// The first JoinGroup version whose clients retry after MEMBER_ID_REQUIRED (KIP-394).
 const ID_REQUIRED_FROM: i16 = 4;
 
-/// Decides on a JoinGroup.
+/// Handles a JoinGroup for a group that is not classic.
 pub(crate) fn join(
     classic: &mut ClassicGroups,
     upkeep: &mut Upkeep,
@@ -55,7 +55,7 @@ pub(crate) fn join(
     }
 }
 
-/// An empty consumer or streams group gives way to a classic one. Other groups do not admit classic members.
+/// Replaces an empty consumer or streams group with a classic group. Any other group rejects the JoinGroup.
 fn join_empty(
     classic: &mut ClassicGroups,
     context: &Context<'_>,
@@ -73,14 +73,14 @@ fn join_empty(
         ));
     };
     let mut decision = classic.join(&Context { groups: &groups, ..*context }, ticket, request);
-    // Who names an id that nobody knows makes no group.
+    // A JoinGroup with an unknown member id creates no group, so the old group stays.
     if !decision.records.is_empty() {
         decision.records.splice(..0, tombstones);
     }
     decision
 }
 
-/// Decides on a SyncGroup.
+/// Handles a SyncGroup.
 pub(crate) fn sync(upkeep: &mut Upkeep, context: &Context<'_>, request: SyncGroupRequest) -> Decision {
     let Some(mut change) = Change::find(context, upkeep, &request.group_id) else {
         return Decision::reply(sync_refusal(ErrorCode::UNKNOWN_MEMBER_ID));
@@ -96,7 +96,7 @@ pub(crate) fn sync(upkeep: &mut Upkeep, context: &Context<'_>, request: SyncGrou
     }
 }
 
-/// Decides on a Heartbeat.
+/// Handles a Heartbeat.
 pub(crate) fn heartbeat(upkeep: &mut Upkeep, context: &Context<'_>, request: HeartbeatRequest) -> Decision {
     let Some(mut change) = Change::find(context, upkeep, &request.group_id) else {
         return Decision::reply(heartbeat_answer(ErrorCode::UNKNOWN_MEMBER_ID));
@@ -105,7 +105,7 @@ pub(crate) fn heartbeat(upkeep: &mut Upkeep, context: &Context<'_>, request: Hea
     change.decide(Some(heartbeat_answer(code)))
 }
 
-/// Decides on a LeaveGroup.
+/// Handles a LeaveGroup.
 pub(crate) fn leave(
     classic: &mut ClassicGroups,
     upkeep: &mut Upkeep,
@@ -167,7 +167,8 @@ impl Change<'_> {
             }
             _ => {}
         }
-        // The last member that speaks the newer protocol comes back with the older one.
+        // Downgrade if the last member on the consumer protocol is static and rejoins with the classic
+        // protocol.
         let downgrades = replaced.is_some_and(|(old_id, old)| {
             let others = self.before.members.iter().filter(|(id, _)| **id != old_id);
             !old.is_classic()
@@ -227,7 +228,7 @@ impl Change<'_> {
         })
     }
 
-    /// Whether all classic members have one of the protocols.
+    /// Whether the request is a consumer's, and all classic members support one of its protocols.
     fn supports(&self, request: &JoinGroupRequest) -> bool {
         let have_all = |name: &str| {
             let members = self.group.members.values();
@@ -237,7 +238,7 @@ impl Change<'_> {
         request.protocol_type == CONSUMER && request.protocols.iter().any(|protocol| have_all(&protocol.name))
     }
 
-    /// A member that asks in the older way, in this generation.
+    /// Looks up a classic member, and checks the request's generation against its member epoch.
     fn classic_member(
         &self,
         id: &str,
@@ -262,7 +263,7 @@ impl Change<'_> {
         if is_other(&request.protocol_type, CONSUMER) || is_other(&request.protocol_name, &first.name) {
             return Err(ErrorCode::INCONSISTENT_GROUP_PROTOCOL);
         }
-        // Who still has to give up partitions has joined already.
+        // A member that is revoking partitions has already rejoined for the new assignment.
         if self.group.assignment_epoch > member.epoch && member.state != MemberState::Unrevoked {
             self.send_back(&id, &member);
             return Err(ErrorCode::REBALANCE_IN_PROGRESS);
@@ -291,26 +292,26 @@ impl Change<'_> {
         Err(ErrorCode::REBALANCE_IN_PROGRESS)
     }
 
-    /// Whether somebody still has what the member should get.
+    /// Whether another member still owns a partition of this member's target assignment.
     fn waits_for_others(&self, id: &MemberId, member: &Member) -> bool {
         let target = self.group.targets.get(id).map(|target| sorted(target)).unwrap_or_default();
         self.taken(id, &target).iter().any(|place| find(&member.assigned, *place).is_none())
     }
 
-    /// The member is told to join again, and has its time for that from the first time on.
+    /// Starts the join timeout of a member that must rejoin. Repeated calls do not extend it.
     fn send_back(&mut self, id: &MemberId, member: &Member) {
         if self.upkeep.send_back(&self.id, id) {
             self.arm(ConsumerTimer::Join(id.clone()), member.profile.rebalance_timeout_ms);
         }
     }
 
-    /// The member has joined as it was told.
+    /// Cancels the join timeout of a member that has rejoined.
     fn has_joined(&mut self, id: &MemberId) {
         self.upkeep.has_joined(&self.id, id);
         self.cancel(ConsumerTimer::Join(id.clone()));
     }
 
-    /// Who a LeaveGroup means: an admin names static members by their instances alone.
+    /// Resolves an entry of a LeaveGroup to a member id. The admin client may give only an instance id.
     fn leaving(&self, id: &str, instance_id: Option<&str>) -> Result<MemberId, ErrorCode> {
         if let (Some(instance_id), "") = (instance_id, id) {
             let found = self.group.static_member(instance_id);

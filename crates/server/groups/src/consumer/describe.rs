@@ -1,4 +1,4 @@
-//! ConsumerGroupDescribe: consumer groups as they are at the high watermark.
+//! ConsumerGroupDescribe, from the committed state.
 
 use base::error_code::ErrorCode;
 use base::ids::TopicId;
@@ -15,7 +15,7 @@ use crate::assign::order;
 use crate::coordinator::GroupCoordinator;
 use crate::state::Groups;
 
-/// Describes one group. `groups` is the committed state; authorized operations are the caller's to add.
+/// Describes one group. `groups` is the committed state. The caller adds the authorized operations.
 pub fn describe(coordinator: &GroupCoordinator, groups: &Groups, id: &str) -> DescribedGroup {
     let surroundings = coordinator.surroundings();
     let refuse = |error_code, error_message| DescribedGroup {
@@ -65,7 +65,7 @@ fn describe_member(group: &ConsumerGroup, image: &Image, id: &str, member: &memb
     }
 }
 
-/// Topics that were deleted since have no name and are left out.
+/// Converts partitions to the response's form. Deleted topics have no name and are omitted.
 fn assignment(image: &Image, places: &[Place]) -> Assignment {
     let topic = |(topic_id, partitions)| {
         let topic_name = image.topic_by_id(TopicId(topic_id))?.name.to_string();

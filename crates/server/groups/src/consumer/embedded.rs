@@ -1,7 +1,7 @@
-//! What classic consumers put into their requests: what they read, and what they are given.
+//! The embedded consumer protocol: the subscription and assignment bytes in JoinGroup and SyncGroup.
 //!
 //! ```text
-//! version i16 | message of that version         newer versions than the newest known begin as that does
+//! version i16 | message of that version         an unknown newer version is decoded as the latest known one
 //! ```
 
 use base::ids::TopicId;
@@ -15,15 +15,15 @@ use wire::reader::Reader;
 
 use super::partitions::{Place, by_topic};
 
-/// The newest version.
+/// The latest known version.
 const VERSION_MAX: i16 = 3;
 
-/// What a member says under a protocol.
+/// Decodes a member's subscription. Returns `None` if it is malformed.
 pub(super) fn subscription(bytes: &Bytes) -> Option<ConsumerProtocolSubscription> {
     read(bytes)
 }
 
-/// What a leader gave a member.
+/// Decodes a member's assignment. Returns `None` if it is malformed.
 pub(crate) fn assignment(bytes: &Bytes) -> Option<ConsumerProtocolAssignment> {
     read(bytes)
 }
@@ -34,7 +34,7 @@ fn read<M: Message>(bytes: &Bytes) -> Option<M> {
     M::decode(&mut Reader::new(rest), version.min(VERSION_MAX)).ok()
 }
 
-/// Partitions of topics that there are, by their ids.
+/// Converts topic names to topic ids, omitting unknown topics. The result is sorted and has no duplicates.
 pub(super) fn places<'a>(topics: impl Iterator<Item = (&'a str, &'a [i32])>, image: &Image) -> Vec<Place> {
     let of_topic = |(name, partitions): (&str, &'a [i32])| {
         let id = image.topic_by_name(name).map(|topic| topic.id.0);
@@ -46,7 +46,7 @@ pub(super) fn places<'a>(topics: impl Iterator<Item = (&'a str, &'a [i32])>, ima
     places
 }
 
-/// Tells a member what it is given, in the version in which it said what it reads.
+/// Encodes an assignment in the version of the member's subscription.
 pub(super) fn put_assignment(
     places: impl Iterator<Item = Place>,
     subscription: &Bytes,

@@ -1,7 +1,7 @@
-//! Subscriptions by a regular expression: the coordinator finds out which topics match.
+//! Regular expression subscriptions, which the coordinator resolves to topics.
 //!
-//! That happens apart from the heartbeat that brings an expression, by a timer that is due at once. Until then the
-//! expression matches nothing.
+//! Resolution runs after the heartbeat that introduces an expression, from a timer with no delay. Until then
+//! the expression matches no topic.
 
 mod re2;
 
@@ -13,22 +13,24 @@ use super::member::Member;
 use super::{ConsumerTimer, Refusal, records};
 use crate::MemberId;
 
-/// The least time between two looks at all topics.
+/// The minimum interval between two resolutions of a group's expressions. Each scans all topics.
 const INTERVAL_MIN_MS: i64 = 10_000;
 
-/// What became of a member's expression.
+/// How a request changed a member's regular expression.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Expression {
-    /// It is the one it was.
+    /// The expression is unchanged.
     Same,
-    /// Nobody knows yet what the new one matches.
+    /// The expression changed, but the group epoch is not bumped yet: the new one is unresolved, or there is
+    /// none before or after.
     Unresolved,
-    /// What the member reads is known, and may be something else than before.
+    /// The expression changed to a resolved one, or was removed, so the subscribed topics may differ.
     Resolved,
 }
 
 impl Change<'_> {
-    /// Looks at the expression of a member that has said something of itself; `before` is the member before that.
+    /// Handles a change of a member's expression, and schedules a resolution if one is due. `before` is the
+    /// member before the request.
     pub(super) fn renew_expression(&mut self, id: &MemberId, before: &Member) -> Result<Expression, Refusal> {
         let member = self.member(id);
         let mut changed = Expression::Same;
@@ -54,12 +56,13 @@ impl Change<'_> {
         Ok(changed)
     }
 
-    /// How many members read by this expression.
+    /// Returns the number of members that subscribe with this expression.
     pub(super) fn readers_by(&self, expression: &str) -> usize {
         self.group.members.values().filter(|member| member.expression() == Some(expression)).count()
     }
 
-    /// Whether something may match that is not known to, and the last look is long enough ago.
+    /// Whether the resolved topics may be stale, and the minimum interval since the last resolution has
+    /// passed.
     fn must_resolve(&self, has_new_one: bool) -> bool {
         let mut used: Vec<&str> =
             self.group.members.values().filter_map(|member| member.expression()).collect();
@@ -79,7 +82,7 @@ impl Change<'_> {
             || now_ms > last.timestamp.saturating_add(interval_ms)
     }
 
-    /// Finds out what the expressions of all members match.
+    /// Resolves the expressions of all members, and bumps the group epoch if the matched topics changed.
     pub(super) fn resolve_expressions(&mut self) {
         let image = &self.context.surroundings.image;
         let mut used: Vec<String> =
@@ -90,7 +93,8 @@ impl Change<'_> {
         let filter = self.upkeep.topic_filters.remove(&self.id);
         let is_visible = |name: &&str| filter.as_ref().is_none_or(|filter| filter.is_visible(name));
         for text in used {
-            // It was checked when it came. Where another version knew more, it matches nothing.
+            // The expression was validated on arrival. One that only another broker version accepts matches
+            // nothing.
             let compiled = re2::compile(&text).ok();
             let names = image.topics().map(|topic| topic.name.as_ref());
             let is_match =
@@ -110,28 +114,28 @@ impl Change<'_> {
     }
 }
 
-/// An expression for whole names, in the syntax of RE2/J.
+/// A regular expression in RE2/J syntax that matches whole names.
 #[derive(Clone, Debug)]
 pub struct NameExpression(regex::bytes::Regex);
 
 impl NameExpression {
-    /// Reads one.
+    /// Compiles an expression.
     ///
     /// # Errors
-    /// Why it is none.
+    /// The reason why it is invalid.
     pub fn new(text: &str) -> Result<Self, &'static str> {
         re2::compile(text).map(Self)
     }
 
-    /// Checks the syntax alone: how large an expression may be is each broker's own limit.
+    /// Checks only the syntax, because size limits differ between brokers.
     ///
     /// # Errors
-    /// Why it is none.
+    /// The reason why it is invalid.
     pub fn check_syntax(text: &str) -> Result<(), &'static str> {
         re2::check(text)
     }
 
-    /// Whether it means this name.
+    /// Whether the expression matches the whole name.
     pub fn matches(&self, name: &str) -> bool {
         self.0.is_match(name.as_bytes())
     }

@@ -1,13 +1,13 @@
-//! A consumer group as its records say.
+//! The state of a consumer group, replayed from its records.
 //!
 //! ```text
 //!  group epoch ≥ assignment epoch ≥ member epochs
-//!       │               │                 └ what each member has reached
-//!       │               └ for which epoch partitions were shared out last
-//!       └ goes up when members, subscriptions or topics change
+//!       │               │                 └ the assignment epoch that each member has reconciled to
+//!       │               └ the group epoch of the current target assignment
+//!       └ bumped when members, subscriptions or topic metadata change
 //! ```
-//! Records may come in any order that compaction leaves: each says one thing, and what is said of a group that nobody knows
-//! yet makes it.
+//! Replay accepts records in any order that compaction can leave: each sets one part of the state, and any
+//! record other than a tombstone creates its group if necessary.
 
 use std::sync::Arc;
 
@@ -20,25 +20,25 @@ use super::partitions::{Target, target};
 use crate::list::GroupState;
 use crate::{GroupId, MemberId};
 
-/// The epoch of a group before anything happened in it.
+/// The initial group epoch and assignment epoch.
 const FIRST: i32 = 1;
 
 /// A consumer group. Cloning is O(1).
 #[derive(Clone, Debug, PartialEq)]
 pub struct ConsumerGroup {
     pub(super) epoch: i32,
-    /// What the topics looked like that its members read: see [`super::topics`].
+    /// The hash of the subscribed topics' metadata: see [`crate::topic_hash`].
     pub(super) metadata_hash: i64,
-    /// The epoch that partitions were shared out for; -1 while the group is deleted record by record.
+    /// The group epoch of the target assignment; -1 while the group's tombstones are replayed.
     pub(super) assignment_epoch: i32,
-    /// When that was, in ms since 1970; 0 when nobody knows.
+    /// When the target assignment was computed, in epoch milliseconds; 0 if unknown.
     pub(super) assignment_time_ms: i64,
-    /// Whether there is still a record in which older versions kept their knowledge of topics.
+    /// Whether the log still has a ConsumerGroupPartitionMetadata record, which older Kafka versions wrote.
     pub(super) has_partition_metadata: bool,
     pub(super) members: OrdMap<MemberId, Arc<Member>>,
-    /// What each member should have.
+    /// The target assignment of each member.
     pub(super) targets: OrdMap<MemberId, Target>,
-    /// What the regular expressions of its members match.
+    /// The resolved topics of each regular expression.
     pub(super) expressions: OrdMap<Arc<str>, Arc<ConsumerGroupRegularExpressionValue>>,
 }
 
@@ -58,7 +58,7 @@ impl Default for ConsumerGroup {
 }
 
 impl ConsumerGroup {
-    /// How far the group is.
+    /// Returns the group's state, derived from its epochs and members.
     pub fn state(&self) -> GroupState {
         let mut members = self.members.values();
         if self.members.is_empty() {
@@ -72,13 +72,13 @@ impl ConsumerGroup {
         }
     }
 
-    /// The static member of this instance.
+    /// Returns the static member with this instance id.
     pub(super) fn static_member(&self, instance_id: &str) -> Option<(&MemberId, &Arc<Member>)> {
         let is_it = |member: &Member| member.profile.instance_id.as_deref() == Some(instance_id);
         self.members.iter().find(|(_, member)| is_it(member))
     }
 
-    /// Applies a record of a consumer group; passes over all others. Gives the id of a group that begins with it.
+    /// Applies a consumer group record and ignores any other. Returns the id of a group that it creates.
     pub(crate) fn replay<'a>(
         groups: &mut OrdMap<GroupId, Arc<Self>>,
         record: &'a GroupRecord,
@@ -96,7 +96,7 @@ impl ConsumerGroup {
         begins.then_some(id)
     }
 
-    /// Applies a record of this group, all but its end.
+    /// Applies a record of this group, other than the tombstone that deletes the group.
     pub(super) fn apply(&mut self, record: &GroupRecord) {
         match record {
             GroupRecord::ConsumerGroupMetadata(_, Some(value)) => {
@@ -151,8 +151,7 @@ impl ConsumerGroup {
     }
 }
 
-/// The group that a record is about, and whether it says anything but that something is gone. `None` for records of other
-/// things.
+/// Returns a consumer group record's group id and whether it has a value. `None` for other record types.
 fn subject(record: &GroupRecord) -> Option<(&str, bool)> {
     Some(match record {
         GroupRecord::ConsumerGroupMetadata(key, value) => (&key.group_id, value.is_some()),
@@ -166,7 +165,7 @@ fn subject(record: &GroupRecord) -> Option<(&str, bool)> {
     })
 }
 
-/// Topics in their order, each once.
+/// Sorts and deduplicates the subscribed topic names.
 pub(super) fn normal(mut profile: Profile) -> Profile {
     profile.subscribed_topic_names.sort_unstable();
     profile.subscribed_topic_names.dedup();

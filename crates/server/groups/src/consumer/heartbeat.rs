@@ -1,4 +1,4 @@
-//! ConsumerGroupHeartbeat: a member joins, goes on, or leaves.
+//! ConsumerGroupHeartbeat: a member joins, stays or leaves.
 
 use std::sync::Arc;
 
@@ -20,10 +20,10 @@ use crate::coordinator::{Context, Decision};
 use crate::modern::is_blank;
 use crate::request::{Client, Reply, Surroundings};
 
-/// Versions before this one let the coordinator choose the member's id (KIP-1082).
+/// The first version in which the client generates its member id (KIP-1082).
 const OWN_ID_FROM: i16 = 1;
 
-/// Decides on a ConsumerGroupHeartbeat.
+/// Handles a ConsumerGroupHeartbeat.
 pub(crate) fn heartbeat(
     classic: &mut ClassicGroups,
     upkeep: &mut Upkeep,
@@ -37,7 +37,7 @@ pub(crate) fn heartbeat(
     decided.unwrap_or_else(|refusal| Decision::reply(refused(refusal)))
 }
 
-/// The answer to a request that is refused.
+/// Builds the error response for a rejected heartbeat.
 pub(crate) fn refused(Refusal { code, message }: Refusal) -> Reply {
     Reply::ConsumerGroupHeartbeat(ConsumerGroupHeartbeatResponse {
         error_code: code,
@@ -46,7 +46,7 @@ pub(crate) fn refused(Refusal { code, message }: Refusal) -> Reply {
     })
 }
 
-/// What can be said of a request without knowing the group.
+/// Runs the checks that need no group state.
 pub(crate) fn check(
     request: &ConsumerGroupHeartbeatRequest,
     client: &Client,
@@ -91,7 +91,7 @@ fn not_found(message: String) -> Refusal {
     Refusal::new(ErrorCode::GROUP_ID_NOT_FOUND, message)
 }
 
-/// A member leaves, or its process goes for a moment.
+/// Handles a heartbeat with member epoch -1 (leave) or -2 (a static member leaves temporarily).
 fn leave(
     classic: &mut ClassicGroups,
     upkeep: &mut Upkeep,
@@ -117,7 +117,7 @@ fn leave(
     Ok(change.decide(Some(Reply::ConsumerGroupHeartbeat(response))))
 }
 
-/// A member joins or goes on.
+/// Handles a joining or regular heartbeat. A joining one may create the group, or upgrade a classic group.
 fn stay(
     classic: &mut ClassicGroups,
     upkeep: &mut Upkeep,
@@ -159,7 +159,7 @@ impl Change<'_> {
         let before = self.member(&id);
         let has_new_names = self.describe_member(&id, &before, profile(&before, request, self.context));
         let expression = self.renew_expression(&id, &before)?;
-        // While nobody knows what an expression matches it is too early for another epoch.
+        // An unresolved expression does not bump the group epoch: its resolution does.
         self.renew_epoch(has_new_names || expression == Expression::Resolved);
         self.renew_assignment(&id);
         let owned = request.topic_partitions.as_deref();
@@ -182,7 +182,7 @@ impl Change<'_> {
         })
     }
 
-    /// A full group takes nobody in who is not there already.
+    /// Rejects a new member if the group has reached `group.consumer.max.size`.
     pub(super) fn check_size(&self, member_id: &str) -> Result<(), Refusal> {
         let most = self.context.surroundings.config.group_consumer_max_size;
         if self.group.members.len() < usize::try_from(most).unwrap_or(0)
@@ -194,7 +194,8 @@ impl Change<'_> {
         Err(Refusal::new(ErrorCode::GROUP_MAX_SIZE_REACHED, message))
     }
 
-    /// Finds out who asks, and whether it may: somebody new, a member, or the next process of a static member.
+    /// Validates the sender and returns its member id. It is a new member, an existing one, or a restarted
+    /// static member, which replaces its predecessor.
     fn take_seat(&mut self, request: &ConsumerGroupHeartbeatRequest) -> Result<MemberId, Refusal> {
         let instance_id = request.instance_id.as_deref();
         if request.member_epoch != 0 {
@@ -220,7 +221,7 @@ impl Change<'_> {
         Ok(id)
     }
 
-    /// A member that is there, by its id, or by its instance if it is static.
+    /// Looks up a member by id or, if given, by instance id. The instance must then belong to that member id.
     pub(super) fn known(
         &self,
         id: &str,
@@ -249,7 +250,7 @@ impl Change<'_> {
         Ok((found.0.clone(), found.1.clone()))
     }
 
-    /// The next process of a static member takes over all that the old one had.
+    /// Replaces a static member with its new member id, which inherits its metadata and both assignments.
     pub(super) fn replace(&mut self, old_id: &MemberId, old: &Member, id: &MemberId) {
         let target = self.group.targets.get(old_id).cloned().unwrap_or_default();
         records::gone(&self.id, old_id).into_iter().for_each(|record| self.write(record));
@@ -261,8 +262,8 @@ impl Change<'_> {
     }
 }
 
-/// A member must name its epoch. The one before will do if the answer with the newer one was lost, which shows in that it
-/// has nothing that was taken from it.
+/// Checks a heartbeat's member epoch. The previous epoch is accepted, as after a lost response, if the member
+/// owns only partitions that are still assigned to it.
 fn check_epoch(member: &Member, epoch: i32, owned: Option<&[TopicPartitions]>) -> Result<(), Refusal> {
     let is_assigned = |topic: &TopicPartitions| {
         let mut places = topic.partitions.iter().map(|partition| (topic.topic_id, *partition));
@@ -286,7 +287,7 @@ fn check_epoch(member: &Member, epoch: i32, owned: Option<&[TopicPartitions]>) -
     Err(Refusal::new(ErrorCode::FENCED_MEMBER_EPOCH, message))
 }
 
-/// What a member says of itself with this heartbeat: what it leaves out is as before.
+/// Returns the member's metadata after a heartbeat. Fields that the heartbeat omits are unchanged.
 fn profile(before: &Member, request: &ConsumerGroupHeartbeatRequest, context: &Context<'_>) -> Profile {
     let before = before.profile.as_ref();
     let request = request.clone();

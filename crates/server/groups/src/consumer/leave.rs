@@ -1,4 +1,4 @@
-//! Members go: because they say so, or because nothing is heard of them.
+//! Removes members from a consumer group, when they leave or time out.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -11,7 +11,8 @@ use crate::MemberId;
 use crate::classic::ClassicGroups;
 
 impl Change<'_> {
-    /// These members leave for good, those of them that are there.
+    /// Removes those of these members that exist and bumps the group epoch, or downgrades the group if only
+    /// classic members remain.
     pub(super) fn leave(&mut self, classic: &mut ClassicGroups, ids: &[MemberId]) {
         let leaving: Vec<(&MemberId, Arc<Member>)> =
             ids.iter().filter_map(|id| Some((id, self.group.members.get(id)?.clone()))).collect();
@@ -39,10 +40,11 @@ impl Change<'_> {
         }
     }
 
-    /// A static member's process goes for a moment: its partitions stay its own until it is back or its session ends.
+    /// Marks a static member as temporarily left. It keeps its partitions until it rejoins or its session
+    /// expires.
     pub(super) fn go_away(&mut self, id: &MemberId) {
         let member = self.member(id);
-        // Whoever comes back is somebody else, to whom all of them are old.
+        // Its successor starts at member epoch 0, so reset the partitions' assignment epochs (KIP-1251).
         let assigned = member.assigned.iter().map(|held| Held { since: 0, ..*held });
         let away = Member {
             epoch: AWAY,

@@ -7,39 +7,39 @@ use protocol::records::consumer_group_member_metadata_value::ConsumerGroupMember
 
 use super::partitions::{Held, Place, held, record_held};
 
-/// The epoch of a member that has left, while its records go one by one.
+/// The member epoch with which a member leaves. A member also has it while its tombstones are replayed.
 pub(super) const LEFT: i32 = -1;
-/// The epoch of a static member whose process is away for a moment.
+/// The member epoch with which a static member leaves temporarily.
 pub(super) const AWAY: i32 = -2;
 
-/// What a member says of itself. Its topics are sorted, each is there once.
+/// A member's metadata: its client, subscription and timeouts. Topic names are sorted and unique.
 pub(super) type Profile = ConsumerGroupMemberMetadataValue;
 
-/// A member: what it says of itself, and what it has.
+/// A member's metadata and current assignment.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Member {
     pub(super) profile: Arc<Profile>,
-    /// The last epoch that it reached; 0 before the first.
+    /// The member epoch; 0 before the first reconciliation.
     pub(super) epoch: i32,
-    /// The epoch before: a heartbeat may name it when the answer with the newer one was lost.
+    /// The previous member epoch, which a heartbeat may carry after a lost response.
     pub(super) previous_epoch: i32,
     pub(super) state: MemberState,
-    /// What it may work on.
+    /// The assigned partitions.
     pub(super) assigned: Arc<[Held]>,
-    /// What it was told to give up and has not yet.
+    /// The partitions pending revocation.
     pub(super) revoking: Arc<[Held]>,
 }
 
-/// How far a member is on its way to what it should have.
+/// A member's reconciliation state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum MemberState {
-    /// It has what the assignment of its epoch gives it.
+    /// The member has the whole target assignment of its epoch.
     Stable,
-    /// It gives up partitions before anything else.
+    /// The member must revoke partitions before it moves to the next epoch.
     Unrevoked,
-    /// It waits for partitions that others have not given up yet.
+    /// The member waits for partitions that other members have not revoked yet.
     Unreleased,
-    /// A state of a newer version.
+    /// A state written by a newer version.
     Unknown,
 }
 
@@ -84,27 +84,27 @@ impl Default for Member {
 }
 
 impl Member {
-    /// Whether it speaks the classic protocol.
+    /// Whether the member uses the classic protocol.
     pub(super) fn is_classic(&self) -> bool {
         self.profile.classic_member_metadata.is_some()
     }
 
-    /// The regular expression it reads by.
+    /// Returns the subscribed regular expression, unless it is absent or empty.
     pub(super) fn expression(&self) -> Option<&str> {
         self.profile.subscribed_topic_regex.as_deref().filter(|expression| !expression.is_empty())
     }
 
-    /// Whether it has all that the assignment of this epoch gives it.
+    /// Whether the member is Stable at this assignment epoch.
     pub(super) fn is_reconciled_to(&self, epoch: i32) -> bool {
         self.state == MemberState::Stable && self.epoch == epoch
     }
 
-    /// Everything that nobody else may have yet.
+    /// Iterates over the partitions that the member owns: assigned, or pending revocation.
     pub(super) fn held(&self) -> impl Iterator<Item = &Held> {
         self.assigned.iter().chain(self.revoking.iter())
     }
 
-    /// Takes over what a record says of its partitions.
+    /// Applies a ConsumerGroupCurrentMemberAssignment record.
     pub(super) fn replay(&mut self, value: &ConsumerGroupCurrentMemberAssignmentValue) {
         self.epoch = value.member_epoch;
         self.previous_epoch = value.previous_member_epoch;
@@ -113,7 +113,7 @@ impl Member {
         self.revoking = held(&value.partitions_pending_revocation, value.member_epoch);
     }
 
-    /// The record of its partitions.
+    /// Returns the value of the member's ConsumerGroupCurrentMemberAssignment record.
     pub(super) fn record(&self) -> ConsumerGroupCurrentMemberAssignmentValue {
         ConsumerGroupCurrentMemberAssignmentValue {
             member_epoch: self.epoch,
@@ -126,7 +126,7 @@ impl Member {
     }
 }
 
-/// Whether a sorted list has the partition, and since when.
+/// Finds a partition and its assignment epoch in a sorted list.
 pub(super) fn find(held: &[Held], place: Place) -> Option<Held> {
     held.binary_search_by_key(&place, |held| held.place).ok().map(|at| held[at])
 }

@@ -1,7 +1,8 @@
-//! A group changes its protocol while members are in it (KIP-848): a classic group becomes a consumer group with the first
-//! member that speaks the newer protocol, and goes back when the last one leaves.
+//! Online migration between the group protocols (KIP-848). A classic group is upgraded when the first member
+//! joins with the consumer protocol, and downgraded when the last such member leaves.
 //!
-//! Partitions stay where they are. Whoever waits for an answer is sent back to join again.
+//! An upgrade moves no partition, and fails pending JoinGroup and SyncGroup requests with
+//! REBALANCE_IN_PROGRESS, so that those members rejoin.
 
 use base::error_code::ErrorCode;
 use protocol::group_record::GroupRecord;
@@ -20,13 +21,14 @@ use crate::coordinator::Context;
 use crate::list::GroupState;
 use crate::request::Client;
 
-/// Whether groups with members may change in one of the directions: `group.consumer.migration.policy`.
+/// Whether `group.consumer.migration.policy` allows this direction: `upgrade` or `downgrade`.
 fn allows(context: &Context<'_>, direction: &str) -> bool {
     let policy = &context.surroundings.config.group_consumer_migration_policy;
     [direction, "bidirectional"].iter().any(|allowed| policy.eq_ignore_ascii_case(allowed))
 }
 
-/// What a classic group is as a consumer group, and the records that make it one. An empty one leaves nothing behind.
+/// Converts a classic group. Returns the consumer group and the records of the conversion. For an empty group
+/// that is only the classic group's tombstone.
 pub(super) fn upgraded(
     classic: &ClassicGroups,
     context: &Context<'_>,
@@ -44,7 +46,8 @@ pub(super) fn upgraded(
             group.apply(&record);
             records.push(record);
         }
-        // The hash is of all topics, so it is known last; the record stands before the partitions all the same.
+        // The metadata hash needs all subscriptions, so it is computed last. Its record still precedes the
+        // assignments.
         let hash = group.hash_of_topics(&context.surroundings.image);
         let epoch = records::epoch(id, living.generation(), hash);
         group.apply(&epoch);
@@ -53,8 +56,8 @@ pub(super) fn upgraded(
     Ok((group, records))
 }
 
-/// The records of all members: what they say, what they should have, what they have. All of them have reached the epoch
-/// that the last generation becomes.
+/// Returns every member's metadata, target assignment and current assignment records. The classic generation
+/// becomes the epoch of all members.
 fn convert(context: &Context<'_>, id: &str, group: &ClassicGroup) -> Result<Vec<GroupRecord>, &'static str> {
     const MALFORMED: &str = "the embedded consumer protocol is malformed";
     let config = &context.surroundings.config;
@@ -106,12 +109,12 @@ fn convert(context: &Context<'_>, id: &str, group: &ClassicGroup) -> Result<Vec<
         targets.push(records::target(id, &member.id, Some(&places)));
         currents.push(records::current(id, &member.id, Some(&current)));
     }
-    // Nobody knows when that assignment was made, so the next one need not wait.
+    // A timestamp of 0 means unknown, so the assignment interval does not delay the next assignment.
     targets.push(records::assignment(id, Some((epoch, 0))));
     Ok([profiles, targets, currents].concat())
 }
 
-/// What is remembered of a member's older protocol.
+/// Returns the classic protocol metadata that is stored with a member.
 pub(super) fn of_classic(
     session_timeout_ms: i32,
     protocols: &[JoinGroupRequestProtocol],
@@ -129,7 +132,7 @@ pub(super) fn of_classic(
 }
 
 impl Change<'_> {
-    /// Something must be heard of classic members, too, from now on.
+    /// Starts the session timers of the classic members, after an upgrade.
     pub(super) fn expect_classic(&mut self) {
         for (id, member) in &self.group.members.clone() {
             if let Some(known) = &member.profile.classic_member_metadata {
@@ -138,20 +141,22 @@ impl Change<'_> {
         }
     }
 
-    /// Whether the group goes back to the classic protocol once these members have left: whoever is left speaks it.
+    /// Whether the group is to be downgraded once these members leave: only classic members remain, and the
+    /// configs allow it.
     pub(super) fn is_left_to_classic(&self, leaving: &[&str]) -> bool {
         let mut staying = self.group.members.iter().filter(|(id, _)| !leaving.contains(&id.as_ref()));
         let count = self.group.members.len() - leaving.len();
         count > 0 && staying.all(|(_, member)| member.is_classic()) && self.may_downgrade(count)
     }
 
-    /// Whether a group of so many members may go back.
+    /// Whether the migration policy and `group.max.size` allow a group of `count` members to be downgraded.
     pub(super) fn may_downgrade(&self, count: usize) -> bool {
         let most = self.context.surroundings.config.group_max_size;
         allows(self.context, "downgrade") && count as i64 <= i64::from(most)
     }
 
-    /// Makes the group a classic one without these members. Each of the others has what it should have.
+    /// Converts the group to a classic group without the `leaving` members. Each other member gets its target
+    /// assignment.
     pub(super) fn downgrade(&mut self, classic: &mut ClassicGroups, leaving: &[&str], rebalance: bool) {
         let image = &self.context.surroundings.image;
         let staying = self.group.members.iter().filter(|(id, _)| !leaving.contains(&id.as_ref()));
@@ -195,7 +200,7 @@ fn to_classic(id: &crate::MemberId, member: &Member) -> classic::Member {
     classic::Member::new(id.clone(), &client, &request)
 }
 
-/// Partitions in the form that members of the newer protocol name what they have.
+/// Converts partitions to the owned partitions of a ConsumerGroupHeartbeat.
 pub(super) fn owned(places: Vec<Place>) -> Vec<TopicPartitions> {
     let topic = |(topic_id, partitions)| TopicPartitions { topic_id, partitions };
     by_topic(places.into_iter()).map(topic).collect()

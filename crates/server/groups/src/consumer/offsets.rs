@@ -1,4 +1,4 @@
-//! Who may commit and fetch offsets of a consumer group.
+//! Validates OffsetCommit and OffsetFetch requests against a consumer group's members and epochs.
 
 use std::sync::Arc;
 
@@ -10,18 +10,19 @@ use super::group::ConsumerGroup;
 use super::member::{Member, find};
 use crate::coordinator::Context;
 
-/// The first version whose clients know epochs of members.
+/// The first OffsetCommit version with member epochs.
 const EPOCHS_FROM: i16 = 9;
 
-/// Who commits offsets to a consumer group.
+/// The per-partition check that remains after an OffsetCommit has passed the group-level checks.
 #[derive(Debug)]
 pub(crate) struct CommitAdmission {
-    /// A member that is behind, and the epoch that it knows: it may commit what it had then already.
+    /// The member and the request's epoch, if that epoch is stale. The member may then commit only partitions
+    /// that were assigned to it at or before that epoch (KIP-1251).
     behind: Option<(Arc<Member>, i32)>,
 }
 
 impl ConsumerGroup {
-    /// Whether the request comes from a member, or from outside of an empty group.
+    /// Checks that an OffsetCommit comes from a member, or from a non-member of an empty group.
     pub(crate) fn admit_commit(
         &self,
         context: &Context<'_>,
@@ -42,7 +43,7 @@ impl ConsumerGroup {
         Ok(CommitAdmission { behind: (epoch < member.epoch).then(|| (member.clone(), epoch)) })
     }
 
-    /// Whether whoever fetches offsets may: a member of the current epoch, or nobody in particular.
+    /// Checks that an OffsetFetch comes from a member with its current epoch, or names no member.
     pub(crate) fn admit_fetch(&self, member_id: Option<&str>, member_epoch: i32) -> Result<(), ErrorCode> {
         let Some(member_id) = member_id else {
             return if member_epoch < 0 { Ok(()) } else { Err(ErrorCode::UNKNOWN_MEMBER_ID) };
@@ -53,14 +54,14 @@ impl ConsumerGroup {
 }
 
 impl Member {
-    /// What it is told when it names another epoch than its own.
+    /// Returns the error for a request whose epoch is not the member's.
     fn stale(&self) -> ErrorCode {
         if self.is_classic() { ErrorCode::ILLEGAL_GENERATION } else { ErrorCode::STALE_MEMBER_EPOCH }
     }
 }
 
 impl CommitAdmission {
-    /// Whether the member may commit this partition.
+    /// Checks that the member may commit this partition.
     pub(crate) fn check(
         &self,
         context: &Context<'_>,

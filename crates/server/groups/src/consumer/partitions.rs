@@ -1,4 +1,5 @@
-//! Lists of partitions as groups keep them: sorted by topic id and index, without duplicates.
+//! Partition lists of consumer groups, and their conversion to and from records. Except for target
+//! assignments they are sorted by topic id and index, without duplicates.
 
 use std::sync::Arc;
 
@@ -7,22 +8,23 @@ use protocol::messages::consumer_group_heartbeat_response::TopicPartitions as An
 use protocol::records::consumer_group_current_member_assignment_value::TopicPartitions as Recorded;
 use protocol::records::consumer_group_target_assignment_member_value::TopicPartition as Targeted;
 
-/// A partition: the id of its topic, and its index.
+/// A topic id and a partition index.
 pub(crate) type Place = (Uuid, i32);
 
-/// A partition that a member has.
+/// A partition that a member owns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Held {
-    /// Which one.
+    /// The partition.
     pub(crate) place: Place,
-    /// The epoch of the group in which the member got it: whoever commits an offset of it must have known that epoch.
+    /// The epoch at which it was assigned. An offset commit for it must carry at least this epoch (KIP-1251).
     pub(crate) since: i32,
 }
 
-/// What a member should have: topic by topic, in the order in which it was recorded. See [`crate::assign::order`].
+/// A member's target assignment, grouped by topic, in the order of its record. See [`crate::assign::order`].
 pub(crate) type Target = Arc<[Place]>;
 
-/// What a record says that a member has; `epoch` is the member's, for records from before KIP-1251.
+/// Reads owned partitions from a record. `epoch` is the member epoch, the default for records from before
+/// KIP-1251.
 pub(super) fn held(topics: &[Recorded], epoch: i32) -> Arc<[Held]> {
     let since = |topic: &Recorded, at: usize| match &topic.assignment_epochs {
         Some(epochs) if epochs.len() == topic.partitions.len() => epochs[at],
@@ -40,7 +42,7 @@ pub(super) fn held(topics: &[Recorded], epoch: i32) -> Arc<[Held]> {
     all.into()
 }
 
-/// The form of [`held`] in a record.
+/// Converts owned partitions to their form in a record.
 pub(super) fn record_held(held: &[Held]) -> Vec<Recorded> {
     let topics = held.chunk_by(|a, b| a.place.0 == b.place.0);
     let topic = |held: &[Held]| Recorded {
@@ -52,7 +54,7 @@ pub(super) fn record_held(held: &[Held]) -> Vec<Recorded> {
     topics.map(topic).collect()
 }
 
-/// What a record says that a member should have.
+/// Reads a target assignment from a record.
 pub(super) fn target(topics: &[Targeted]) -> Target {
     let places = |topic: &Targeted| -> Vec<Place> {
         topic.partitions.iter().map(|partition| (topic.topic_id, *partition)).collect()
@@ -60,7 +62,7 @@ pub(super) fn target(topics: &[Targeted]) -> Target {
     topics.iter().flat_map(places).collect()
 }
 
-/// The same partitions in the order of all other lists.
+/// Returns the partitions sorted and without duplicates.
 pub(super) fn sorted(target: &[Place]) -> Vec<Place> {
     let mut sorted = target.to_vec();
     sorted.sort_unstable();
@@ -68,19 +70,19 @@ pub(super) fn sorted(target: &[Place]) -> Vec<Place> {
     sorted
 }
 
-/// The form of [`target`] in a record.
+/// Converts a target assignment to its form in a record.
 pub(super) fn record_target(target: &[Place]) -> Vec<Targeted> {
     let topic = |(topic_id, partitions)| Targeted { topic_id, partitions, ..Targeted::default() };
     by_topic(target.iter().copied()).map(topic).collect()
 }
 
-/// What a member is told to have.
+/// Converts assigned partitions to their form in a heartbeat response.
 pub(super) fn answer(held: &[Held]) -> Vec<Answered> {
     let topic = |(topic_id, partitions)| Answered { topic_id, partitions };
     by_topic(held.iter().map(|held| held.place)).map(topic).collect()
 }
 
-/// Partitions that stand topic by topic.
+/// Groups consecutive partitions of the same topic.
 pub(super) fn by_topic(places: impl Iterator<Item = Place>) -> impl Iterator<Item = (Uuid, Vec<i32>)> {
     let mut places = places.peekable();
     std::iter::from_fn(move || {

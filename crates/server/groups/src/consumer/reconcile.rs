@@ -1,13 +1,14 @@
-//! One step of a member towards what it should have.
+//! Reconciles a member one step towards its target assignment (Kafka's `CurrentAssignmentBuilder`).
 //!
 //! ```text
-//!             must give up partitions
-//!  Stable ────────────────────────────► Unrevoked ──┐ has given them up
-//!     ▲                                              ▼
-//!     └── all are free ◄── Unreleased ◄── others still have some of what it should get
+//!             must revoke partitions
+//!  Stable ────────────────────────────► Unrevoked ──┐ has revoked them
+//!     ▲                                             ▼
+//!     └── all released ◄── Unreleased ◄── other members still own part of its target
 //! ```
-//! Invariant: a member is given a partition only once nobody else has it, and reaches an epoch only once it has given up
-//! all that the epoch takes from it.
+//! Invariant: a member gets a partition only when no other member owns it, and moves to the assignment epoch
+//! only after it has revoked every partition outside its target. The test
+//! `a_partition_belongs_to_one_member_whatever_fails` checks it.
 
 use base::uuid::Uuid;
 use protocol::messages::consumer_group_heartbeat_request::TopicPartitions;
@@ -15,23 +16,24 @@ use protocol::messages::consumer_group_heartbeat_request::TopicPartitions;
 use super::member::{Member, MemberState, find};
 use super::partitions::{Held, Place};
 
-/// What a step depends on beside the member.
+/// The inputs of one reconciliation step, other than the member.
 pub(super) struct Step<'a> {
-    /// What it should have.
+    /// The member's target assignment, sorted.
     pub(super) target: &'a [Place],
-    /// Since which epoch of the group.
+    /// The assignment epoch.
     pub(super) epoch: i32,
-    /// What it says that it has; nothing when it does not say.
+    /// The partitions that the request reports as owned; `None` if it omits them.
     pub(super) owned: Option<&'a [TopicPartitions]>,
-    /// Whether it began to read something else just now.
+    /// Whether this request changed the member's subscription.
     pub(super) has_new_subscription: bool,
 }
 
 impl Step<'_> {
-    /// The member after the step. `reads` tells of a topic whether the member reads it, `is_taken` of a partition whether
-    /// somebody else has it.
+    /// Returns the member's next state. `reads` tells whether the member subscribes to a topic, and
+    /// `is_taken` whether another member owns a partition.
     ///
-    /// `None` for a member in an unknown state that has partitions: only giving up all of them helps.
+    /// Returns `None` for a member in an unknown state, unless it reports no owned partitions. The caller
+    /// fences it.
     pub(super) fn take(
         &self,
         member: &Member,
@@ -52,7 +54,8 @@ impl Step<'_> {
         })
     }
 
-    /// Whether the member has one of these partitions, as far as one knows.
+    /// Whether the member still owns one of these partitions. True if the request does not report its
+    /// partitions.
     fn still_has(&self, partitions: &[Held]) -> bool {
         let Some(owned) = self.owned else { return true };
         let is_there = |topic: &TopicPartitions| {
@@ -100,7 +103,8 @@ impl Step<'_> {
         }
     }
 
-    /// Takes away at once what the member no longer reads, whatever it should have.
+    /// Revokes the partitions of topics that the member no longer subscribes to, without waiting for a new
+    /// target.
     fn without_unread(&self, member: &Member, reads: impl Fn(Uuid) -> bool) -> Member {
         let (kept, mut unread): (Vec<Held>, Vec<Held>) =
             member.assigned.iter().partition(|held| reads(held.place.0));

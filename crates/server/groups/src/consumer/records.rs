@@ -1,4 +1,4 @@
-//! The records of a consumer group.
+//! Builds the `__consumer_offsets` records of a consumer group.
 
 use protocol::group_record::GroupRecord;
 use protocol::records::consumer_group_current_member_assignment_key::ConsumerGroupCurrentMemberAssignmentKey;
@@ -17,7 +17,7 @@ use super::group::ConsumerGroup;
 use super::member::{Member, Profile};
 use super::partitions::{Place, record_target};
 
-/// The group reaches an epoch.
+/// Returns the record of the group epoch and metadata hash.
 pub(super) fn epoch(group: &str, epoch: i32, metadata_hash: i64) -> GroupRecord {
     let value = ConsumerGroupMetadataValue { epoch, metadata_hash, ..ConsumerGroupMetadataValue::default() };
     GroupRecord::ConsumerGroupMetadata(
@@ -26,19 +26,19 @@ pub(super) fn epoch(group: &str, epoch: i32, metadata_hash: i64) -> GroupRecord 
     )
 }
 
-/// What older versions knew of topics is gone.
+/// Returns the tombstone of the partition metadata record that older Kafka versions wrote.
 pub(super) fn no_partition_metadata(group: &str) -> GroupRecord {
     let key = ConsumerGroupPartitionMetadataKey { group_id: group.to_owned() };
     GroupRecord::ConsumerGroupPartitionMetadata(key, None)
 }
 
-/// What a member says of itself; `None` when it is gone.
+/// Returns a member's metadata record, or its tombstone for `None`.
 pub(super) fn profile(group: &str, member: &str, profile: Option<&Profile>) -> GroupRecord {
     let key = ConsumerGroupMemberMetadataKey { group_id: group.to_owned(), member_id: member.to_owned() };
     GroupRecord::ConsumerGroupMemberMetadata(key, profile.cloned().map(Box::new))
 }
 
-/// What a member should have; `None` when it is gone.
+/// Returns a member's target assignment record, or its tombstone for `None`.
 pub(super) fn target(group: &str, member: &str, target: Option<&[Place]>) -> GroupRecord {
     let key =
         ConsumerGroupTargetAssignmentMemberKey { group_id: group.to_owned(), member_id: member.to_owned() };
@@ -49,7 +49,7 @@ pub(super) fn target(group: &str, member: &str, target: Option<&[Place]>) -> Gro
     GroupRecord::ConsumerGroupTargetAssignmentMember(key, target.map(|target| Box::new(value(target))))
 }
 
-/// Partitions were shared out for an epoch; `None` when that is gone.
+/// Returns the record of the assignment epoch and timestamp, or its tombstone for `None`.
 pub(super) fn assignment(group: &str, epoch_and_time: Option<(i32, i64)>) -> GroupRecord {
     let key = ConsumerGroupTargetAssignmentMetadataKey { group_id: group.to_owned() };
     let value = |(assignment_epoch, assignment_timestamp)| ConsumerGroupTargetAssignmentMetadataValue {
@@ -63,14 +63,14 @@ pub(super) fn assignment(group: &str, epoch_and_time: Option<(i32, i64)>) -> Gro
     )
 }
 
-/// What a member has; `None` when it is gone.
+/// Returns a member's current assignment record, or its tombstone for `None`.
 pub(super) fn current(group: &str, id: &str, member: Option<&Member>) -> GroupRecord {
     let key =
         ConsumerGroupCurrentMemberAssignmentKey { group_id: group.to_owned(), member_id: id.to_owned() };
     GroupRecord::ConsumerGroupCurrentMemberAssignment(key, member.map(|member| Box::new(member.record())))
 }
 
-/// What a regular expression matches; `None` when nobody reads by it any more.
+/// Returns the record of a resolved regular expression, or its tombstone for `None`.
 pub(super) fn expression(
     group: &str,
     expression: &str,
@@ -83,12 +83,12 @@ pub(super) fn expression(
     GroupRecord::ConsumerGroupRegularExpression(key, value.map(Box::new))
 }
 
-/// Everything of a member is gone.
+/// Returns the tombstones that remove a member.
 pub(super) fn gone(group: &str, member: &str) -> [GroupRecord; 3] {
     [current(group, member, None), target(group, member, None), profile(group, member, None)]
 }
 
-/// Everything of a group is gone, its members included.
+/// Returns the tombstones that delete a group and all its members.
 pub(super) fn all_gone(id: &str, group: &ConsumerGroup) -> Vec<GroupRecord> {
     let mut records: Vec<_> = group.members.keys().map(|member| current(id, member, None)).collect();
     records.extend(group.members.keys().map(|member| target(id, member, None)));

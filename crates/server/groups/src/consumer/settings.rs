@@ -1,4 +1,4 @@
-//! What a consumer group goes by: its own configs, and otherwise the broker's.
+//! The configs of a consumer group: its overrides, and otherwise the broker's.
 
 use base::config::GroupConfig;
 use metadata::image::{Resource, ResourceType};
@@ -6,14 +6,12 @@ use metadata::image::{Resource, ResourceType};
 use crate::assign::Assignor;
 use crate::coordinator::Context;
 
-/// Times of one group.
+/// The timeouts and intervals of one group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Settings {
-    /// A member that is silent for so long is gone.
     pub(super) session_timeout_ms: i32,
-    /// How often members are asked to send heartbeats.
     pub(super) heartbeat_interval_ms: i32,
-    /// The least time between two assignments.
+    /// The minimum interval between two target assignments.
     pub(super) assignment_interval_ms: i32,
 }
 
@@ -26,7 +24,7 @@ impl Settings {
             assignment_interval_ms: broker.group_consumer_assignment_interval_ms,
         };
         let Some(own) = own(context, group) else { return common };
-        // The broker's bounds may be others than when the group's configs were checked.
+        // The broker's bounds may have changed since the group's configs were validated.
         let within = |value: i32, least: i32, most: i32| value.max(least).min(most);
         Self {
             session_timeout_ms: within(
@@ -48,7 +46,7 @@ impl Settings {
     }
 }
 
-/// `None` for a group that nobody configured.
+/// Returns the group's configs, or `None` if it has no overrides.
 fn own(context: &Context<'_>, group: &str) -> Option<GroupConfig> {
     let resource = Resource { kind: ResourceType::Group, name: group.into() };
     let overrides = context.surroundings.image.config(&resource);
@@ -58,7 +56,7 @@ fn own(context: &Context<'_>, group: &str) -> Option<GroupConfig> {
     Some(context.surroundings.group_config(group))
 }
 
-/// The assignor of groups whose members name none.
+/// Returns the assignor for groups whose members name none: the first configured one.
 pub(super) fn default_assignor(configured: &[String]) -> Assignor {
     configured.iter().find_map(|name| Assignor::of(name)).unwrap_or(Assignor::Uniform)
 }

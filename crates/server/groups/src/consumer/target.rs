@@ -1,4 +1,5 @@
-//! What each member of a group should have: between the group's ids and names and the plain numbers of [`crate::assign`].
+//! Computes a group's target assignment (Kafka's `TargetAssignmentBuilder`): selects the assignor, and
+//! translates between topic ids and the indexes that [`crate::assign`] uses.
 
 use std::collections::BTreeMap;
 
@@ -10,18 +11,18 @@ use super::partitions::{Place, by_topic};
 use crate::MemberId;
 use crate::assign::{Assignor, Group, Partition, Subscriber, order};
 
-/// The topics that are shared out, by name, so that what is equal otherwise comes out the same every time.
+/// The subscribed topics, sorted by name so that ties are broken deterministically.
 struct Topics<'a> {
     topics: Vec<&'a Topic>,
-    /// Where each stands.
+    /// The index of each topic.
     places: BTreeMap<TopicId, usize>,
-    /// How many partitions each has.
+    /// The partition count of each topic.
     counts: Vec<i32>,
 }
 
 impl ConsumerGroup {
-    /// The assignor that most members name, if any does. Of two that as many name, the one that `asking` has brought up
-    /// alone; else the first.
+    /// Returns the assignor that most members prefer, or `None` if none names one. In a tie, an assignor that
+    /// only the member `asking` names wins; otherwise the first in [`Assignor::ALL`].
     pub(super) fn assignor(&self, asking: Option<&str>) -> Option<Assignor> {
         let asked_for = asking.and_then(|id| self.members.get(id)?.profile.server_assignor.as_deref());
         let votes = |assignor: &Assignor| {
@@ -31,11 +32,11 @@ impl ConsumerGroup {
             (votes, votes == 1 && asked_for == name)
         };
         let named = Assignor::ALL.into_iter().filter(|assignor| votes(assignor).0 > 0);
-        // Of equals the last one is taken, which is the first of them all.
+        // `max_by_key` returns the last maximum, so iterate in reverse to get the first.
         named.rev().max_by_key(votes)
     }
 
-    /// Shares partitions out anew: what each member should have. `is_new` are members that just came.
+    /// Returns each member's new target assignment. `is_new` selects the members that this request added.
     pub(super) fn share_out(
         &self,
         image: &Image,
@@ -57,7 +58,8 @@ impl ConsumerGroup {
             Subscriber { id, instance_id, reads, had: topics.had(target, reads) }
         });
         let subscribers: Vec<_> = subscribers.collect();
-        // Whoever names topics beside an expression may read one of them twice.
+        // A subscription with both names and an expression may cover a topic twice, and counts as
+        // heterogeneous.
         let is_one_kind =
             |(names, expression): &(&[String], Option<&str>)| names.is_empty() || expression.is_none();
         let is_alike = subscriptions.len() == 1 && subscriptions.keys().all(is_one_kind);
@@ -82,7 +84,7 @@ impl<'a> Topics<'a> {
         places
     }
 
-    /// What a member had of the topics that it reads.
+    /// Returns the partitions of a member's previous target that still exist and that it still subscribes to.
     fn had(&self, target: &[Place], reads: &[usize]) -> Vec<Partition> {
         let mut had = Vec::new();
         for (id, mut partitions) in by_topic(target.iter().copied()) {
@@ -116,7 +118,8 @@ mod tests {
     fn members_get_the_partitions_that_apache_kafka_gives_them() {
         let image = cluster(&[("forty", "cE16gLPyTzaqG5Wpx-M2EA", 40)]);
         let mut group = ConsumerGroup::default();
-        // Asked of Apache Kafka 4.3.0, one after the other.
+        // The expected assignments are those of Apache Kafka 4.3.0 after the same sequence of joins and
+        // leaves.
         let steps =
             "+alpha +beta +gamma +delta +epsilon +zeta +eta -beta . -eta -delta . +theta +iota +kappa";
         for step in steps.split(' ') {
@@ -148,7 +151,8 @@ mod tests {
 
     #[test]
     fn most_members_choose_the_assignor() {
-        // Who names which; who asks. Apache Kafka 4.3.0 chooses so.
+        // Each member with its preferred assignor, and the requesting member. The results are Apache Kafka
+        // 4.3.0's.
         let check = |members: &[&str], asking: Option<&str>, expect: &str| {
             let mut group = ConsumerGroup::default();
             for member in members {

@@ -1,4 +1,4 @@
-//! Consumers that do as they are told, while the coordinator fails in every way.
+//! Well-behaved consumers against a coordinator with lagging commits, failed appends and failovers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -31,7 +31,7 @@ fn replay(image: &mut Image, record: MetadataRecord) {
     image.replay(stamp, &record).expect("records that fit");
 }
 
-/// A cluster of one broker in the rack r1.
+/// Returns the metadata of a cluster with one broker, in the rack r1.
 pub(crate) fn cluster(topics: &[(&str, &str, i32)]) -> Image {
     let mut image = Image::empty("cluster");
     let feature =
@@ -61,13 +61,13 @@ pub(super) fn reader(id: &str, topics: &[&str]) -> GroupRecord {
 
 const SESSION_TIMEOUT_MS: i64 = 45_000;
 
-/// A consumer as clients are: it works on what it is told to, and gives up at once what it is not told to any more.
+/// A model consumer: it owns what it is assigned, and immediately revokes everything else.
 #[derive(Debug, Default)]
 struct Consumer {
     epoch: i32,
     works_on: BTreeSet<Place>,
     asked: Option<Ticket>,
-    /// When it sent the last heartbeat that was answered.
+    /// The send time of the last heartbeat that succeeded.
     heard: MonoTime,
     sent: MonoTime,
     leaves: bool,
@@ -76,7 +76,7 @@ struct Consumer {
 struct Consumers {
     play: Play,
     consumers: BTreeMap<String, Consumer>,
-    /// The epoch that the committed state had.
+    /// The last committed group epoch.
     epoch: i32,
 }
 
@@ -99,7 +99,7 @@ impl Consumers {
         (consumer.asked, consumer.sent) = (Some(ticket), sent);
     }
 
-    /// Sends a heartbeat, with other topics if `topics` names any.
+    /// Sends a heartbeat. `topics` changes the subscription.
     fn heartbeat(&mut self, name: &str, topics: Option<&[&str]>) {
         let consumer = self.consumers.entry(name.to_owned()).or_default();
         if consumer.asked.is_some() {
@@ -132,7 +132,7 @@ impl Consumers {
         self.listen();
     }
 
-    /// Everybody hears the answers that came, and the invariants hold.
+    /// Delivers the responses to the consumers, and checks the invariants.
     fn listen(&mut self) {
         let now = self.play.now.mono;
         for (name, consumer) in &mut self.consumers {
@@ -142,7 +142,7 @@ impl Consumers {
                     consumer.hear(name, answer);
                 }
             }
-            // The coordinator may have given it up by now: it begins anew.
+            // Its session may have expired, so the consumer drops its partitions and rejoins.
             if consumer.asked.is_none() && now.since(consumer.heard).as_millis() as i64 >= SESSION_TIMEOUT_MS
             {
                 *consumer = Consumer::default();
@@ -196,7 +196,7 @@ enum Step {
     Subscribe(usize, usize),
     Leave(usize),
     Wait(i64),
-    /// What is written from now on waits for the next one.
+    /// Holds the high watermark back until the next `Commit`.
     Lag,
     Commit,
     FailAppends,
@@ -243,7 +243,7 @@ proptest! {
             }
             consumers.listen();
         }
-        // When nothing fails any more everybody gets something to do.
+        // Without further faults, every member converges to its target assignment.
         consumers.play.commits = true;
         consumers.play.commit();
         consumers.listen();
@@ -309,7 +309,7 @@ fn another_leader_goes_on_in_every_state_of_a_member() {
     );
 }
 
-/// A reader of the topic t who speaks the older protocol.
+/// Returns the JoinGroup of a classic consumer that subscribes to the topic t.
 fn classic_join(session_timeout_ms: i32) -> JoinGroupRequest {
     let protocol = JoinGroupRequestProtocol {
         name: "range".to_owned(),

@@ -1,4 +1,4 @@
-//! What the members of a group read, and what those topics look like.
+//! The subscriptions of a consumer group's members, and the metadata hash of the subscribed topics.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use metadata::image::{Image, Topic};
 use super::group::ConsumerGroup;
 use super::member::Member;
 
-/// What a member reads: topics by name, and those that a regular expression matches.
+/// A member's subscribed topic names and regular expression.
 pub(super) type Subscription<'a> = (&'a [String], Option<&'a str>);
 
 impl Member {
@@ -17,12 +17,12 @@ impl Member {
 }
 
 impl ConsumerGroup {
-    /// Whether a member reads the topic.
+    /// Whether any member subscribes to the topic.
     pub(crate) fn is_subscribed_to(&self, topic: &str) -> bool {
         self.members.values().any(|member| self.reads(member, topic))
     }
 
-    /// Whether this member does. What its regular expression matches is unknown at first, and then nothing.
+    /// Whether this member subscribes to the topic. An unresolved regular expression matches nothing.
     pub(super) fn reads(&self, member: &Member, topic: &str) -> bool {
         let (names, expression) = member.subscription();
         let is_named = names.binary_search_by(|name| name.as_str().cmp(topic)).is_ok();
@@ -34,7 +34,7 @@ impl ConsumerGroup {
         resolved.into_iter().flat_map(|resolved| &resolved.topics).map(String::as_str)
     }
 
-    /// The subscriptions that differ, each with a number from 0 on. Most groups have one.
+    /// Returns the distinct subscriptions, numbered from 0. Most groups have one.
     pub(super) fn subscriptions(&self) -> BTreeMap<Subscription<'_>, usize> {
         let mut numbers = BTreeMap::new();
         for member in self.members.values() {
@@ -44,7 +44,7 @@ impl ConsumerGroup {
         numbers
     }
 
-    /// The topics of a subscription that there are.
+    /// Iterates over the existing topics of a subscription.
     pub(super) fn topics_of<'a>(
         &'a self,
         (names, expression): Subscription<'a>,
@@ -54,14 +54,14 @@ impl ConsumerGroup {
         names.filter_map(|name| image.topic_by_name(name))
     }
 
-    /// The topics that members read and that there are, by name.
+    /// Returns the existing topics that any member subscribes to, by name.
     pub(super) fn topics<'a>(&'a self, image: &'a Image) -> BTreeMap<&'a str, &'a Topic> {
         let subscriptions = self.subscriptions().into_keys();
         let topics = subscriptions.flat_map(|subscription| self.topics_of(subscription, image));
         topics.map(|topic| (topic.name.as_ref(), topic)).collect()
     }
 
-    /// The hash of the topics that members read.
+    /// Returns the metadata hash of the subscribed topics.
     pub(super) fn hash_of_topics(&self, image: &Image) -> i64 {
         crate::topic_hash::hash_of_topics(self.topics(image).into_keys(), image)
     }
@@ -74,7 +74,7 @@ mod tests {
 
     #[test]
     fn topics_have_the_hash_that_apache_kafka_writes() {
-        // Out of records that Apache Kafka 4.3.0 wrote on such a cluster.
+        // The expected hashes are from records that Apache Kafka 4.3.0 wrote on such a cluster.
         let image = cluster(&[
             ("five", "ebtOc_zhTrqza7yG7t2fCg", 5),
             ("forty", "cE16gLPyTzaqG5Wpx-M2EA", 40),

@@ -1,5 +1,6 @@
-//! What the coordinator remembers between two heartbeats: which groups know the present topics, so that they are looked at
-//! only when something changed, and who was told to join again. All of it may be forgotten.
+//! The coordinator's in-memory state for consumer, share and streams groups: which groups were checked
+//! against the current metadata, so that topics are hashed only after a change, and which classic members
+//! must rejoin. It is not persisted, and is reset at each election.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,14 +9,15 @@ use metadata::image::Image;
 
 use crate::{GroupId, MemberId};
 
-/// See the module.
+/// The transient state of consumer, share and streams groups, which is not in the log.
 #[derive(Debug)]
 pub struct Upkeep {
-    /// Groups that were compared with the present metadata, each with the epoch that it reached by that.
+    /// The groups that were checked against the current metadata image, each with its group epoch after the
+    /// check.
     checked: BTreeMap<GroupId, i32>,
-    /// The metadata in which topics appeared last.
+    /// The offset of the last metadata image that added topics.
     pub(super) new_topics_at: Offset,
-    /// Classic members that were told to join again and have not yet.
+    /// Classic members that got REBALANCE_IN_PROGRESS and have not rejoined yet.
     sent_back: BTreeSet<(GroupId, MemberId)>,
     /// For a pending resolution of regular expressions: the topics visible to the member that triggered it.
     pub(crate) topic_filters: BTreeMap<GroupId, std::sync::Arc<dyn crate::request::TopicFilter>>,
@@ -25,7 +27,7 @@ pub struct Upkeep {
 }
 
 impl Upkeep {
-    /// Nothing was looked at yet, and every topic may be new.
+    /// Creates the state in which every group needs a metadata refresh, and every topic counts as new.
     pub(crate) fn new(image: &Image) -> Self {
         Self {
             checked: BTreeMap::new(),
@@ -37,7 +39,7 @@ impl Upkeep {
         }
     }
 
-    /// The metadata is another one.
+    /// Marks every group for a metadata refresh, after the metadata image has changed.
     pub(crate) fn metadata_changed(&mut self, before: &Image, now: &Image) {
         self.checked.clear();
         if now.has_new_topics(before) {
@@ -45,27 +47,28 @@ impl Upkeep {
         }
     }
 
-    /// Whether a group at this epoch may not know of a change. A write that failed takes the epoch back.
+    /// Whether a group needs a metadata refresh: it was not checked, or a failed append rolled its epoch
+    /// back.
     pub(crate) fn is_due(&self, group: &str, epoch: i32) -> bool {
         self.checked.get(group).is_none_or(|checked| epoch < *checked)
     }
 
-    /// The group knows everything at this epoch.
+    /// Records that the group, at this epoch, reflects the current metadata.
     pub(crate) fn check(&mut self, group: &GroupId, epoch: i32) {
         self.checked.insert(group.clone(), epoch);
     }
 
-    /// The member is told to join again. Whether that is new.
+    /// Records that a classic member must rejoin. Returns false if that was already recorded.
     pub(super) fn send_back(&mut self, group: &GroupId, member: &MemberId) -> bool {
         self.sent_back.insert((group.clone(), member.clone()))
     }
 
-    /// The member has joined again, or is gone.
+    /// Records that a classic member has rejoined or was removed.
     pub(super) fn has_joined(&mut self, group: &GroupId, member: &MemberId) {
         self.sent_back.remove(&(group.clone(), member.clone()));
     }
 
-    /// Forgets that the group was compared with the metadata.
+    /// Marks the group for a metadata refresh.
     pub(crate) fn forget(&mut self, group: &str) {
         self.checked.remove(group);
     }

@@ -1,6 +1,6 @@
-//! OffsetCommit and TxnOffsetCommit: how far a group has read.
+//! OffsetCommit and TxnOffsetCommit.
 //!
-//! Who may commit depends on the kind of the group; see [`ClassicGroups::admit_commit`] and
+//! Validation depends on the group type: see [`ClassicGroups::admit_commit`] and
 //! [`crate::consumer::ConsumerGroup::admit_commit`].
 
 use std::sync::Arc;
@@ -24,7 +24,7 @@ use crate::request::Reply;
 /// The first version whose clients know GROUP_ID_NOT_FOUND (KIP-848).
 const GROUP_ID_NOT_FOUND_FROM: i16 = 9;
 
-/// Decides on an OffsetCommit; with a producer it is part of that one's transaction.
+/// Handles an OffsetCommit or, if `producer` is set, a TxnOffsetCommit in that producer's transaction.
 pub(crate) fn commit(
     classic: &mut ClassicGroups,
     context: &Context<'_>,
@@ -42,7 +42,7 @@ pub(crate) fn commit(
         _ if context.groups.share.contains_key(request.group_id.as_str()) => {
             Err(ErrorCode::GROUP_ID_NOT_FOUND)
         }
-        // Who sends offsets along with a transaction need not say which member read them.
+        // A TxnOffsetCommit need not identify a member.
         _ if producer.is_some() && says_no_member(request) => Ok(None),
         Some(group) => group.admit_commit(context, request, producer.is_some()).map(Some).map_err(stale),
         None if let Some(group) = context.groups.streams.get(request.group_id.as_str()) => group
@@ -52,7 +52,8 @@ pub(crate) fn commit(
         None if context.groups.classic.contains_key(request.group_id.as_str()) => {
             classic.admit_commit(context, request, producer.is_some(), &mut timers).map(|()| None)
         }
-        // The admin client, or a consumer that is given its partitions: the group begins with its first offset.
+        // The admin client, or a consumer with manually assigned partitions. The first offset creates the
+        // group.
         None if request.generation_id_or_member_epoch < 0 => Ok(None),
         None if context.client.api_version >= GROUP_ID_NOT_FOUND_FROM => Err(ErrorCode::GROUP_ID_NOT_FOUND),
         None => Err(ErrorCode::ILLEGAL_GENERATION),
@@ -63,7 +64,7 @@ pub(crate) fn commit(
     };
     let mut records = Vec::with_capacity(request.topics.iter().map(|topic| topic.partitions.len()).sum());
     let mut refused = None;
-    // The records share their names.
+    // The records share one allocation for the group id, and one for each topic name.
     let (group, mut name) = (Arc::from(&*request.group_id), Arc::<str>::default());
     let response = answer(request, |topic, partition| {
         if is_too_long(partition.committed_metadata.as_deref(), context) {
@@ -82,13 +83,13 @@ pub(crate) fn commit(
         let partition_index = partition.partition_index;
         let key =
             OffsetCommitKey { group: Arc::clone(&group), topic: name.clone(), partition: partition_index };
-        // Apache Kafka does not write down the topic's id with a transaction.
+        // Apache Kafka does not store the topic id with a transactional offset.
         let topic_id = if producer.is_some() { Uuid::ZERO } else { topic.topic_id };
         let value = value(partition, topic_id, request.retention_time_ms, context.now.wall);
         records.push(GroupRecord::OffsetCommit(key, Some(value)));
         ErrorCode::NONE
     });
-    // One partition that the member may not commit spoils the others.
+    // If the member may not commit one partition, the whole request fails.
     if let Some(code) = refused {
         return Decision::reply(Reply::OffsetCommit(refusal(request, code)));
     }
@@ -101,12 +102,12 @@ fn says_no_member(request: &OffsetCommitRequest) -> bool {
     *generation_id_or_member_epoch < 0 && member_id.is_empty() && group_instance_id.is_none()
 }
 
-/// The same error for every partition.
+/// Builds a response with the same error for every partition.
 pub fn refusal(request: &OffsetCommitRequest, code: ErrorCode) -> OffsetCommitResponse {
     answer(request, |_, _| code)
 }
 
-/// Answers partition by partition, in the order of the request.
+/// Builds a response with the error code that `one` returns for each partition, in request order.
 fn answer(
     request: &OffsetCommitRequest,
     mut one: impl FnMut(
@@ -129,7 +130,7 @@ fn answer(
     OffsetCommitResponse { topics: topics.collect(), ..OffsetCommitResponse::default() }
 }
 
-/// Java counts the units of UTF-16.
+/// Whether the metadata exceeds `offset.metadata.max.bytes`, which Apache Kafka applies to UTF-16 code units.
 fn is_too_long(metadata: Option<&str>, context: &Context<'_>) -> bool {
     let most = usize::try_from(context.surroundings.config.offset_metadata_max_bytes).unwrap_or(0);
     metadata.is_some_and(|text| text.len() > most && text.encode_utf16().count() > most)

@@ -1,4 +1,4 @@
-//! OffsetDelete and DeleteGroups, and what goes with a deleted topic.
+//! OffsetDelete, DeleteGroups, and the removal of the offsets of deleted topics.
 
 use std::collections::BTreeSet;
 
@@ -16,7 +16,7 @@ use crate::coordinator::{Context, Decision};
 use crate::request::Reply;
 use crate::state::Groups;
 
-/// Decides on an OffsetDelete: offsets of topics that nobody in the group reads any more.
+/// Handles an OffsetDelete. Offsets of topics that the group subscribes to are not deleted.
 pub(crate) fn delete(
     classic: &ClassicGroups,
     context: &Context<'_>,
@@ -58,7 +58,7 @@ pub(crate) fn delete(
     Decision::write(records, Reply::OffsetDelete(response))
 }
 
-/// Decides on the groups of a DeleteGroups that belong here.
+/// Handles the groups of a DeleteGroups request that belong to this partition.
 pub(crate) fn delete_groups(
     classic: &mut ClassicGroups,
     context: &Context<'_>,
@@ -88,7 +88,7 @@ pub(crate) fn delete_groups(
     Decision::write(records, Reply::DeleteGroups(results))
 }
 
-/// Forgets what all groups committed of these topics.
+/// Returns tombstones for every group's offsets of these deleted topics.
 pub(crate) fn of_topics(groups: &Groups, topics: &[String]) -> Vec<GroupRecord> {
     if topics.is_empty() {
         return Vec::new();
@@ -103,7 +103,7 @@ pub(crate) fn of_topics(groups: &Groups, topics: &[String]) -> Vec<GroupRecord> 
         .collect()
 }
 
-/// Forgets everything that a group committed, also in transactions that are open.
+/// Returns tombstones for all offsets of a group, pending transactional ones included.
 fn all(groups: &Groups, id: &str) -> Vec<GroupRecord> {
     places(groups, id).into_iter().map(|(topic, partition)| tombstone(id, topic, partition)).collect()
 }
@@ -117,7 +117,7 @@ fn is_known(groups: &Groups, id: &str, topic: &str, partition: i32) -> bool {
     groups.offsets.get(id, topic, partition).is_some() || groups.offsets.is_pending(id, topic, partition)
 }
 
-/// The record that makes a committed offset go.
+/// Returns the tombstone of a committed offset.
 pub(super) fn tombstone(group: &str, topic: &str, partition: i32) -> GroupRecord {
     let key = OffsetCommitKey { group: group.into(), topic: topic.into(), partition };
     GroupRecord::OffsetCommit(key, None)

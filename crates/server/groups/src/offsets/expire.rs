@@ -1,4 +1,4 @@
-//! Offsets that nobody needs any more, and the groups that hold nothing else (KIP-211).
+//! Expires committed offsets, and deletes empty groups that have none left (KIP-211).
 
 use base::time::WallTime;
 use protocol::group_record::GroupRecord;
@@ -8,14 +8,14 @@ use super::delete::tombstone;
 use crate::classic::ClassicGroups;
 use crate::coordinator::Context;
 
-/// From when on the offsets of a group are counted as unused.
+/// When the retention period of a group's offsets starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Expiry {
-    /// All of them are in use.
+    /// Never: the offsets do not expire.
     Never,
-    /// Each from its commit.
+    /// At each offset's commit timestamp.
     FromCommit,
-    /// From this moment, when the last member left.
+    /// At this time, when the group became empty.
     From(WallTime),
 }
 
@@ -33,7 +33,7 @@ impl Expiry {
     }
 }
 
-/// The records that let go of all that is due.
+/// Returns the tombstones of all expired offsets and groups.
 pub(crate) fn expire(classic: &mut ClassicGroups, context: &Context<'_>) -> Vec<GroupRecord> {
     let mut records = Vec::new();
     for id in context.groups.classic.keys() {
@@ -63,7 +63,8 @@ pub(crate) fn expire(classic: &mut ClassicGroups, context: &Context<'_>) -> Vec<
     records
 }
 
-/// Whether nothing of the group is left.
+/// Adds the tombstones of a group's expired offsets. Returns whether it has no committed or pending offsets
+/// left.
 fn expire_offsets(
     context: &Context<'_>,
     id: &str,

@@ -1,7 +1,7 @@
-//! OffsetFetch: what a group committed.
+//! OffsetFetch: returns a group's committed offsets.
 //!
-//! Without `RequireStable` it is read from the state at the high watermark, and otherwise from all that was written, so that
-//! it does not miss what a transaction has pending.
+//! Without `RequireStable` the caller passes the state at the high watermark. With it, the caller passes the
+//! state at the log end offset, so that no pending transactional offset is missed.
 
 use base::error_code::ErrorCode;
 use protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
@@ -12,7 +12,7 @@ use protocol::messages::offset_fetch_response::{
 use super::CommittedOffset;
 use crate::state::Groups;
 
-/// Answers for one group.
+/// Builds the response for one group.
 pub fn fetch(
     groups: &Groups,
     request: &OffsetFetchRequestGroup,

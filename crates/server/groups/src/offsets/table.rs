@@ -1,9 +1,10 @@
-//! Offsets by group, topic and partition, shared with every older state until they change.
+//! A copy-on-write table of offsets by group, topic and partition. Clones share what has not changed.
 //!
 //! ```text
 //!  group ─► topic ─► [(partition, offset), …]   sorted, one allocation for each topic of a group
 //! ```
-//! Invariant: no group and no topic is empty.
+//! Invariant: no group or topic entry is empty. It is asserted when an entry is created, and removal drops
+//! entries that become empty.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,24 +19,25 @@ use crate::GroupId;
 /// One committed offset.
 #[derive(Clone, Debug, PartialEq)]
 pub struct CommittedOffset {
-    /// The next record to read.
+    /// The offset of the next record to consume.
     pub offset: Offset,
-    /// The leader epoch of the last record that was read; -1 when unknown.
+    /// The leader epoch of the last consumed record; -1 if unknown.
     pub leader_epoch: i32,
-    /// What the consumer wanted to remember.
+    /// The consumer's metadata string; `None` if it is empty.
     pub metadata: Option<Arc<str>>,
-    /// When it was committed.
+    /// The commit timestamp.
     pub commit_time: WallTime,
-    /// When it goes, if the consumer said so itself (before KIP-211).
+    /// The expire timestamp, if the request set its own retention time (before KIP-211).
     pub expires: Option<WallTime>,
-    /// The topic's id; zero when the commit did not say it.
+    /// The topic id; zero if the commit did not carry one.
     pub topic_id: Uuid,
-    /// Where its record stands.
+    /// The offset of this commit's record in `__consumer_offsets`.
     pub written_at: Offset,
 }
 
 impl CommittedOffset {
-    /// Whether it may be of the topic with this id: a topic that was made anew does not inherit it.
+    /// Whether the offset applies to the topic with this id. A recreated topic does not inherit it; a zero id
+    /// matches any.
     pub(super) fn is_of(&self, topic_id: Uuid) -> bool {
         let unknown = Uuid::default();
         topic_id == unknown || self.topic_id == unknown || self.topic_id == topic_id
@@ -45,7 +47,7 @@ impl CommittedOffset {
 type Partitions = Vec<(i32, CommittedOffset)>;
 type Topics = BTreeMap<Arc<str>, Arc<Partitions>>;
 
-/// See the module.
+/// The committed offsets, or the pending offsets of one transaction.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Table {
     groups: OrdMap<GroupId, Arc<Topics>>,
@@ -78,7 +80,7 @@ impl Table {
         })
     }
 
-    /// Puts offsets of one topic, at least one. True when they are the first of their group.
+    /// Inserts one or more offsets of one topic. Returns true if the group had none before.
     pub(super) fn insert(
         &mut self,
         group: &str,
@@ -118,7 +120,7 @@ impl Table {
     }
 }
 
-/// The first offsets of a topic, with no room for more: many groups read one partition.
+/// Creates a topic's entry without spare capacity, because many groups consume a single partition.
 fn first(offsets: impl Iterator<Item = (i32, CommittedOffset)>) -> Arc<Partitions> {
     let mut partitions = Vec::new();
     put(&mut partitions, offsets);
@@ -126,10 +128,10 @@ fn first(offsets: impl Iterator<Item = (i32, CommittedOffset)>) -> Arc<Partition
     Arc::new(partitions)
 }
 
-/// Puts offsets into those of a topic; how many partitions had none.
+/// Inserts or replaces offsets in a topic's entry. Returns the number of new partitions.
 fn put(partitions: &mut Partitions, offsets: impl Iterator<Item = (i32, CommittedOffset)>) -> usize {
     let before = partitions.len();
-    // Who commits partitions in their order finds each behind the one before.
+    // Fast path: when partitions are committed in order, each follows the previous one.
     let mut next = 0;
     for (partition, offset) in offsets {
         let place = match partitions.get(next) {

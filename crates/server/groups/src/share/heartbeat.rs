@@ -18,7 +18,7 @@ use crate::topic_hash::hash_of_topics;
 /// The heartbeat interval while an assignment is about to follow, so that a new member does not wait a whole interval for it.
 const PENDING_INTERVAL_MS: i32 = 500;
 
-/// Checks what needs no group.
+/// Runs the checks that need no group state.
 ///
 /// # Errors
 /// INVALID_REQUEST.

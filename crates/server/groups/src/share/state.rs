@@ -21,7 +21,8 @@ impl Draft<'_, ShareGroup> {
         (!partitions.is_empty() && !is_busy).then(|| self.start_attempt(upkeep, partitions))
     }
 
-    /// The new epoch fences every earlier reset, and every leader that has loaded the old state.
+    /// Starts an offset reset. The bumped epoch fences earlier resets, and every leader that has loaded the
+    /// old state.
     pub(super) fn begin_reset(
         &mut self,
         upkeep: &mut Upkeep,
@@ -84,7 +85,7 @@ impl Draft<'_, ShareGroup> {
         Ok(())
     }
 
-    /// Returns all partitions of those of `topics` that have state.
+    /// Marks the topics that have state, among `topics` if given, as deleting. Returns all their partitions.
     pub(super) fn begin_delete(
         &mut self,
         upkeep: &mut Upkeep,

@@ -15,7 +15,7 @@ use super::group::Topology;
 const MISSING_SOURCE_TOPICS: i8 = 1;
 const INCORRECTLY_PARTITIONED_TOPICS: i8 = 2;
 
-/// A topology on a cluster.
+/// A topology configured against the cluster's metadata (Kafka's `ConfiguredTopology`).
 #[derive(Debug, Default)]
 pub(super) struct Layout<'a> {
     /// The number of tasks of each subtopology.
@@ -137,7 +137,8 @@ impl<'a> Layout<'a> {
         topics.filter_map(|name| self.partitions.get(name).copied()).max()
     }
 
-    /// A repartition topic without a fixed count has as many partitions as the first subtopology that writes it has known sources for.
+    /// Derives the partition counts of repartition topics. One without a fixed count gets the largest known
+    /// source count of the first subtopology that writes to it.
     fn count_repartition_topics(&mut self, subtopologies: &'a [Subtopology]) -> Result<(), Problem> {
         let read = || subtopologies.iter().flat_map(|one| &one.repartition_source_topics);
         self.partitions.extend(

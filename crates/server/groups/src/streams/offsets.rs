@@ -1,4 +1,4 @@
-//! Who may commit, fetch and delete the offsets of a streams group.
+//! Validates offset commits, fetches and deletions against a streams group's members and topology.
 
 use base::error_code::ErrorCode;
 use protocol::messages::offset_commit_request::OffsetCommitRequest;
@@ -10,7 +10,8 @@ use super::layout::sources;
 const EPOCHS_FROM: i16 = 9;
 
 impl StreamsGroup {
-    /// A member with an older epoch may commit the tasks that it has had since that epoch.
+    /// Validates an OffsetCommit. With a stale epoch a member may commit only tasks assigned at or before
+    /// that epoch.
     pub(crate) fn admit_commit(
         &self,
         request: &OffsetCommitRequest,
@@ -43,7 +44,7 @@ impl StreamsGroup {
         }
     }
 
-    /// A fetch comes from a member with its current epoch, or from outside the group.
+    /// Checks that an OffsetFetch comes from a member with its current epoch, or names no member.
     pub(crate) fn admit_fetch(&self, member_id: Option<&str>, epoch: i32) -> Result<(), ErrorCode> {
         if member_id.is_none() && epoch < 0 {
             return Ok(());

@@ -23,7 +23,7 @@ impl Tasks {
 }
 
 impl StreamsGroup {
-    /// The member's next state. `owned` is what its heartbeat says it owns.
+    /// Returns the member's next state, or `None` if it is unchanged. `owned` is what its heartbeat reports.
     pub(super) fn reconcile(
         &self,
         id: &str,

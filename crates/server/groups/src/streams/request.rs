@@ -17,7 +17,8 @@ use crate::request::Client;
 /// The member epoch with which a static member leaves temporarily.
 const STATIC_LEAVE_EPOCH: i32 = -2;
 
-/// Checks what needs no group, including the features that Apache Kafka 4.3 does not support either.
+/// Runs the checks that need no group state, and rejects the features that Apache Kafka 4.3 does not support
+/// either.
 ///
 /// # Errors
 /// INVALID_REQUEST or STREAMS_INVALID_TOPOLOGY.
@@ -67,7 +68,7 @@ pub fn validate(request: &StreamsGroupHeartbeatRequest) -> Result<(), Refusal> {
     require(epoch == 0 || request.topology.is_none(), "Topology can only be provided when (re-)joining.")
 }
 
-/// The tasks that the member says it owns, if it says so.
+/// Returns the tasks that the heartbeat reports as owned, or `None` if it omits them.
 pub(super) fn owned(request: &StreamsGroupHeartbeatRequest) -> Option<Tasks> {
     Some(Tasks {
         active: task_set!(request.active_tasks.as_ref()?),
@@ -75,7 +76,7 @@ pub(super) fn owned(request: &StreamsGroupHeartbeatRequest) -> Option<Tasks> {
     })
 }
 
-/// A member's metadata after a heartbeat. What the heartbeat leaves out is unchanged.
+/// Returns a member's metadata after a heartbeat. Fields that the heartbeat omits are unchanged.
 pub(super) fn metadata(
     before: &StreamsGroupMemberMetadataValue,
     request: &StreamsGroupHeartbeatRequest,

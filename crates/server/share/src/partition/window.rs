@@ -44,7 +44,7 @@ impl Span {
 pub(super) struct Window {
     pub(super) start: i64,
     pub(super) end: i64,
-    /// By first offset, like the indexes below.
+    /// The spans, keyed by first offset like the indexes below.
     spans: BTreeMap<i64, Span>,
     available: BTreeSet<i64>,
     archiving: BTreeSet<i64>,

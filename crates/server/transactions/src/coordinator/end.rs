@@ -1,7 +1,8 @@
-//! EndTxn: a transaction is committed or aborted.
+//! EndTxn: commits or aborts a transaction.
 //!
-//! Clients of transaction version 2 get another epoch with every end (KIP-890), so that an end which comes late is that of an
-//! epoch that is over. Invariant: with version 2 a request ends the transaction that it was sent for, or none.
+//! With transaction version 2 every EndTxn bumps the producer epoch (KIP-890), so a delayed request carries a
+//! stale epoch. Invariant: with version 2 a request ends the transaction that it was sent for, or none. The
+//! test `the_next_transaction_waits_until_the_previous_one_completes` checks it.
 
 use base::error_code::ErrorCode;
 use base::ids::ProducerId;
@@ -12,12 +13,12 @@ use crate::request::Reply;
 use crate::state::{State, Transaction};
 use crate::{EPOCH_A_TRANSACTION, TransactionalId};
 
-/// What becomes of an EndTxn.
+/// The result of validating an EndTxn request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Outcome {
-    /// The transaction ends now.
+    /// The request ends the transaction now.
     Ends,
-    /// It has ended like this before: the client did not get the answer.
+    /// The request is a retry: the transaction has already completed with the same result.
     HasEnded,
 }
 
@@ -54,7 +55,8 @@ impl TransactionCoordinator {
         }
     }
 
-    /// Writes down how the transaction ends, and has its partitions told.
+    /// Appends the PrepareCommit or PrepareAbort record and schedules the markers. A transaction without
+    /// partitions completes in the same batch.
     pub(super) fn write_end(
         &mut self,
         context: Context<'_>,
@@ -72,7 +74,7 @@ impl TransactionCoordinator {
     }
 }
 
-/// For clients that keep their epoch from one transaction to the next.
+/// Validates an EndTxn below transaction version 2, where the producer keeps its epoch across transactions.
 fn end_within_epoch(
     transaction: &Transaction,
     producer: Producer,
@@ -93,13 +95,13 @@ fn end_within_epoch(
     }
 }
 
-/// For clients whose every transaction has an epoch of its own.
+/// Validates an EndTxn of transaction version 2, where each transaction has its own producer epoch.
 fn end_of_epoch(
     transaction: &Transaction,
     producer: Producer,
     committed: bool,
 ) -> Result<Outcome, ErrorCode> {
-    // The next transaction is over before everybody knows how this one ended: its client asks again.
+    // The client is ending its next transaction while this one's markers are in flight. It must retry.
     if transaction.state.is_ending() && producer == transaction.producer_afterwards() {
         return Err(ErrorCode::CONCURRENT_TRANSACTIONS);
     }
@@ -124,7 +126,7 @@ fn end_of_epoch(
         State::PrepareCommit | State::PrepareAbort if ended_so => Err(ErrorCode::CONCURRENT_TRANSACTIONS),
         State::CompleteCommit | State::CompleteAbort if was_asked_before && ended_so => Ok(Outcome::HasEnded),
         State::CompleteCommit | State::CompleteAbort if was_asked_before => Err(ErrorCode::INVALID_TXN_STATE),
-        // A transaction without partitions can be given up, because its client may not know whether any was reached.
+        // An empty transaction may be aborted: the client may not know whether any partition was added.
         State::Empty | State::CompleteCommit | State::CompleteAbort if !committed => Ok(Outcome::Ends),
         _ => Err(ErrorCode::INVALID_TXN_STATE),
     }

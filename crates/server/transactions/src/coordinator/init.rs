@@ -1,7 +1,8 @@
-//! InitProducerId: a producer gets its id and epoch, and whoever had them before is fenced.
+//! InitProducerId: assigns a producer id and epoch, and fences the previous holder of the transactional id.
 //!
-//! What it had until now tells a producer that goes on after an error from one that was replaced. Invariant: no two callers that
-//! do not know of each other are given the same id and epoch.
+//! The producer id and epoch in the request (KIP-360) distinguish a producer that recovers from an error from
+//! one that was fenced. Invariant: two producer instances never get the same id and epoch; a request without
+//! an id and epoch always gets a new pair.
 
 use base::error_code::ErrorCode;
 use base::ids::{ProducerEpoch, ProducerId};
@@ -12,12 +13,12 @@ use crate::request::Reply;
 use crate::state::{State, Transaction};
 use crate::{EPOCH_A_TRANSACTION, TransactionalId};
 
-/// A producer that went on with another epoch.
+/// An epoch bump that a producer requested for itself (KIP-360).
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Renewed {
-    /// What it was given.
+    /// The producer id and epoch after the bump.
     now: Producer,
-    /// The epoch that it had before.
+    /// The epoch before the bump.
     before: ProducerEpoch,
 }
 
@@ -41,7 +42,8 @@ impl TransactionCoordinator {
         match transaction.state {
             State::PrepareCommit | State::PrepareAbort => refuse(ErrorCode::CONCURRENT_TRANSACTIONS),
             State::Ongoing => {
-                // The client comes back until the transaction has ended, and is given another epoch then.
+                // Abort the open transaction. The client retries until that completes, and then gets a new
+                // epoch.
                 let ended = transaction.ended(false, self.settings.transaction_version, true, now);
                 let mut decision = refuse(ErrorCode::CONCURRENT_TRANSACTIONS);
                 self.write_end(context, id, &ended, &mut decision);
@@ -62,7 +64,7 @@ impl TransactionCoordinator {
         Decision::write(vec![self.record(id, transaction)], Reply::Producer(Ok(transaction.producer)))
     }
 
-    /// What the producer gets; nothing when it needs an id that nobody has.
+    /// Returns the id and epoch for the response, or `None` if the caller must first allocate a producer id.
     fn next_producer(
         &mut self,
         id: &TransactionalId,
@@ -85,14 +87,15 @@ impl TransactionCoordinator {
             }
             return Ok(next);
         }
-        // The answer to its last request did not reach it.
+        // A retry after a lost response names the epoch before the last bump.
         match self.epoch_before(id, transaction) {
             Some(before) if before == had.epoch => Ok(Some(current)),
             _ => Err(ErrorCode::PRODUCER_FENCED),
         }
     }
 
-    /// The epoch from which the producer came to its present one, if it was the producer itself that went on.
+    /// Returns the epoch before the last bump, if its holder may recover: the producer requested the bump, or
+    /// the bump ended a transaction with version 2 (which includes an abort by the coordinator).
     fn epoch_before(&self, id: &TransactionalId, transaction: &Transaction) -> Option<ProducerEpoch> {
         let ended = matches!(transaction.state, State::CompleteCommit | State::CompleteAbort);
         if ended && transaction.version >= EPOCH_A_TRANSACTION {
@@ -104,7 +107,8 @@ impl TransactionCoordinator {
     }
 }
 
-/// The next epoch, or the first one of another id when there is none left; nothing while there is no such id.
+/// Returns the next epoch or, once epochs are exhausted, epoch 0 of `fresh`. `None` if `fresh` is needed and
+/// missing.
 fn after(transaction: &Transaction, fresh: Option<ProducerId>) -> Option<Producer> {
     let Producer { id, epoch } = transaction.producer;
     if transaction.is_exhausted() {
@@ -113,7 +117,7 @@ fn after(transaction: &Transaction, fresh: Option<ProducerId>) -> Option<Produce
     Some(Producer { id, epoch: ProducerEpoch(epoch.0 + 1) })
 }
 
-/// Whether the producer may be the one that the id belongs to: its epoch is still to be looked at.
+/// Whether the request's producer id belongs to this transactional id. The caller still checks the epoch.
 fn may_go_on(transaction: &Transaction, had: Producer) -> bool {
     had.id == transaction.producer.id || transaction.is_retry_of_last_epoch(had)
 }

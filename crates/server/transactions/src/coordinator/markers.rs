@@ -1,4 +1,4 @@
-//! Partitions are told how a transaction ended, until every one of them knows.
+//! Writes a transaction's commit or abort markers to its partitions, with retries, and then completes it.
 
 use base::time::Now;
 use machine::{Producer, TimerChange};
@@ -8,11 +8,12 @@ use crate::request::{Ending, WriteMarkers};
 use crate::state::Transaction;
 use crate::{TopicPartition, TransactionalId};
 
-/// The pause before partitions are told again that could not be reached.
+/// The backoff before markers that could not be written are sent again.
 const AGAIN_MS: i64 = 100;
 
 impl TransactionCoordinator {
-    /// Has all partitions of a transaction told, once it is committed how that ends.
+    /// Schedules markers for all partitions of a transaction. They are sent once the Prepare record is
+    /// committed.
     pub(super) fn tell(
         &mut self,
         context: Context<'_>,
@@ -56,7 +57,7 @@ impl TransactionCoordinator {
         self.complete(context, id)
     }
 
-    /// Tells those who do not know yet; when everybody does, that is written down.
+    /// Resends the missing markers, or completes the transaction if none is missing.
     pub(super) fn tell_again(&mut self, context: Context<'_>, id: &TransactionalId) -> Decision {
         match self.endings.get(id) {
             Some(ending) if ending.untold.is_empty() => self.complete(context, id),
@@ -68,7 +69,7 @@ impl TransactionCoordinator {
         }
     }
 
-    /// Everybody knows: the next transaction may begin.
+    /// Appends the CompleteCommit or CompleteAbort record, which lets the next transaction begin.
     fn complete(&mut self, context: Context<'_>, id: &TransactionalId) -> Decision {
         let ended = context.transactions.get(id).filter(|transaction| transaction.state.is_ending());
         let Some(ended) = ended else { return Decision::nothing() };
@@ -78,7 +79,7 @@ impl TransactionCoordinator {
         decision
     }
 
-    /// Forgets whom to tell of transactions that are over, or whose end was never written.
+    /// Drops the marker state of transactions that have completed, or whose Prepare record was rolled back.
     pub(super) fn forget_endings(&mut self, context: Context<'_>) {
         self.endings.retain(|id, ending| {
             let transaction = context.transactions.get(id);
@@ -87,7 +88,7 @@ impl TransactionCoordinator {
     }
 }
 
-/// The partitions of a transaction are looked at again after a pause.
+/// Returns the timer change that retries a transaction's markers after the backoff.
 pub(super) fn again(id: &TransactionalId, now: Now) -> TimerChange<Timer> {
     arm(Timer::Markers(id.clone()), now, AGAIN_MS)
 }

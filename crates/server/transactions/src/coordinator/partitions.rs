@@ -1,4 +1,4 @@
-//! AddPartitionsToTxn: partitions take part in a transaction, which begins with the first of them.
+//! AddPartitionsToTxn: adds partitions to a transaction, or verifies them. The first partition begins it.
 
 use base::error_code::ErrorCode;
 use machine::{Producer, Ticket, TimerChange};
@@ -8,10 +8,10 @@ use crate::request::Reply;
 use crate::state::{State, Transaction};
 use crate::{TopicPartition, TransactionalId};
 
-/// Partitions that are to take part.
+/// An AddPartitionsToTxn request, which may be parked until the previous transaction completes.
 #[derive(Clone, Debug)]
 pub(super) struct Waiting {
-    /// Who waits for the answer.
+    /// Identifies the request, for a deferred reply.
     pub(super) ticket: Ticket,
     pub(super) producer: Producer,
     pub(super) partitions: Vec<TopicPartition>,
@@ -50,7 +50,8 @@ impl TransactionCoordinator {
         }
     }
 
-    /// The transaction has ended: the next one begins with those who waited for that.
+    /// Replies to the requests that were parked until `transaction` completed. They begin the next
+    /// transaction.
     pub(super) fn add_waiting(
         &mut self,
         context: Context<'_>,
@@ -76,17 +77,17 @@ impl TransactionCoordinator {
     }
 }
 
-/// The transaction with the partitions; nothing if they take part already.
+/// Returns the transaction with the partitions added, or `None` if it is ongoing and already has them all.
 fn add(transaction: &Transaction, added: &Waiting, context: Context<'_>) -> Option<Transaction> {
     let is_known = transaction.state == State::Ongoing
         && added.partitions.iter().all(|partition| transaction.has(partition));
     (!is_known).then(|| transaction.with_partitions(&added.partitions, added.version, context.now.wall))
 }
 
-/// Whether this producer may go on with a transaction, or begin one.
+/// Checks that the producer may continue the current transaction or begin a new one.
 fn admit(transaction: Option<&Transaction>, producer: Producer) -> Result<&Transaction, ErrorCode> {
     let transaction = transaction.ok_or(ErrorCode::INVALID_PRODUCER_ID_MAPPING)?;
-    // It may know already what it has after this transaction.
+    // With version 2 the client learns its next id and epoch before the markers are written.
     if transaction.state.is_ending() && producer == transaction.producer_afterwards() {
         return Err(ErrorCode::CONCURRENT_TRANSACTIONS);
     }
@@ -99,7 +100,7 @@ fn admit(transaction: Option<&Transaction>, producer: Producer) -> Result<&Trans
     if transaction.state.is_ending() { Err(ErrorCode::CONCURRENT_TRANSACTIONS) } else { Ok(transaction) }
 }
 
-/// Which of the partitions take part in the producer's transaction.
+/// Returns an error code for each partition: NONE if it is part of the producer's transaction.
 pub(super) fn verify(
     transaction: Option<&Transaction>,
     producer: Producer,

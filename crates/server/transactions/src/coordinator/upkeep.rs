@@ -1,4 +1,4 @@
-//! What nobody asks for: transactions that take too long are aborted, ids that nobody uses are forgotten.
+//! Periodic cleanup: aborts timed-out transactions and expires unused transactional ids.
 
 use base::time::Now;
 use machine::TimerChange;
@@ -7,7 +7,7 @@ use super::{Context, Decision, Timer, TransactionCoordinator, arm};
 use crate::Record;
 use crate::state::State;
 
-/// So many transactional ids are changed at once: their records are one batch.
+/// The most transactional ids that one scan changes, because their records form one batch.
 const AT_ONCE: usize = 500;
 
 impl TransactionCoordinator {
@@ -19,7 +19,7 @@ impl TransactionCoordinator {
         arm(Timer::Expiry, now, self.settings.expiry_interval_ms)
     }
 
-    /// Aborts what takes too long, with an epoch that its producer does not have.
+    /// Aborts timed-out transactions, and bumps their epochs to fence the producers.
     pub(super) fn abort_late(&mut self, context: Context<'_>) -> Decision {
         self.forget_endings(context);
         let now = context.now.wall;

@@ -1,4 +1,4 @@
-//! How generations follow each other, and what is written of them.
+//! Rebalances, generation bumps and the records that they write.
 
 use super::scene::{Scene, check};
 
@@ -84,7 +84,7 @@ fn who_waits_for_an_assignment_is_sent_back_when_others_come_or_go() {
          two joins
            > two: generation 3 of range, two leads two"
     ));
-    // Apache Kafka forgets this answer.
+    // Apache Kafka never sends this response.
     check(&format!(
         "{begin}
          one leaves members=two

@@ -1,4 +1,4 @@
-//! What ListGroups tells of classic groups.
+//! ListGroups for classic groups.
 
 use super::scene::Scene;
 

@@ -1,4 +1,4 @@
-//! Offsets of classic groups: whose topics are in use, and when groups go that nobody needs.
+//! Offsets of classic groups: deletion, subscribed topics, and the expiration of offsets and groups.
 
 use super::scene::{Scene, check};
 
@@ -57,7 +57,7 @@ fn offsets_of_topics_that_members_read_are_not_deleted() {
 fn offsets_go_when_nobody_has_needed_them_for_the_retention_time() {
     let configs = [("offsets.retention.minutes", "1"), ("offsets.retention.check.interval.ms", "1000")];
     let check = |script: &str| Scene::new(&configs).check(script);
-    // Of a group without members: from the commit. What is left goes, too.
+    // In a group that never had members, retention starts at the commit. The empty group is deleted too.
     check(
         "one commits
            + t 5
@@ -67,7 +67,7 @@ fn offsets_go_when_nobody_has_needed_them_for_the_retention_time() {
            + no t
            + no group",
     );
-    // Of members that have left: from then on.
+    // Once all members have left, retention starts when the group became Empty.
     check(
         "one joins v3 session=60000
            + generation 0
@@ -87,7 +87,7 @@ fn offsets_go_when_nobody_has_needed_them_for_the_retention_time() {
            + no t
            + no group",
     );
-    // Of members that are there: those of topics that nobody reads.
+    // In a group with members, only offsets of unsubscribed topics expire.
     check(
         "one joins v3 session=60000
            + generation 0

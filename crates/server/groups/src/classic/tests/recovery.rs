@@ -1,4 +1,4 @@
-//! Leaders that fall and writes that are lost, in every state.
+//! Coordinator failovers and failed appends, in every group state.
 
 use super::scene::{Scene, check};
 
@@ -38,7 +38,7 @@ fn a_stable_group_goes_on_with_another_coordinator() {
 
 #[test]
 fn a_group_without_a_whole_generation_begins_anew() {
-    // Nobody has synced yet.
+    // No generation has been persisted yet.
     check(&format!(
         "{BEGIN}
          two syncs
@@ -49,7 +49,7 @@ fn a_group_without_a_whole_generation_begins_anew() {
          describe
            > Empty"
     ));
-    // Somebody waits for the others of an older generation, which goes on.
+    // The failover interrupts a rebalance, and the previous generation continues.
     check(&format!(
         "{BEGIN}{SYNCED}
          three joins v3
@@ -178,7 +178,7 @@ fn a_rebalance_goes_on_when_the_assignment_before_it_is_lost() {
            + generation 2 of range, one leads one:A two:B
          three joins v3\n"
     );
-    // Everybody is to join again.
+    // The append fails during the join phase.
     check(&format!(
         "{begin}
          writes are lost
@@ -189,7 +189,7 @@ fn a_rebalance_goes_on_when_the_assignment_before_it_is_lost() {
            > two: generation 3 of range, one leads
            > three: generation 3 of range, one leads"
     ));
-    // All have joined, and learn of it when they ask again.
+    // The append fails after the join phase. Members get the new generation when they retry.
     check(&format!(
         "{begin}
          two joins

@@ -1,14 +1,14 @@
-//! Plays as text: steps, and under each what came of it.
+//! A script language for tests: each step is followed by the records and responses that it must produce.
 //!
 //! ```text
-//! one joins v3                     one, two … are clients; v3 is the version of the request, otherwise the last one
-//!   + generation 0                 a record was written
+//! one joins v3                     one, two … are clients; v3 is the request version (default: the latest)
+//!   + generation 0                 an appended record
 //!   > one: generation 1 of range, one leads one
-//! two syncs gives=one:A,two:B      what a step says otherwise than usual
-//! wait 2000                        so many ms pass
+//! two syncs gives=one:A,two:B      options override the request's defaults
+//! wait 2000                        advances the clock, in milliseconds
 //! ```
-//! `writes wait` keeps all that is written from being committed until `writes go on` or `writes are lost`; `the leader falls`
-//! lets another one load what was committed.
+//! `writes wait` holds the high watermark back until `writes go on` commits the appends or `writes are lost`
+//! fails them. `the leader falls` is a coordinator failover, which keeps only committed records.
 
 use std::collections::BTreeMap;
 
@@ -38,7 +38,7 @@ use crate::list::list;
 use crate::request::{Reply, Verb};
 use crate::testing::Play;
 
-/// The configs of all plays: timers are short, a group has four members.
+/// The default configs: short timeouts, and at most four members per group.
 const CONFIGS: [(&str, &str); 4] = [
     ("group.initial.rebalance.delay.ms", "0"),
     ("group.min.session.timeout.ms", "1000"),
@@ -46,26 +46,26 @@ const CONFIGS: [(&str, &str); 4] = [
     ("group.max.size", "4"),
 ];
 
-/// Plays the steps, and compares all that came of them with the lines under them.
+/// Runs a script and compares each step's records and responses with the lines below it.
 #[track_caller]
 pub(super) fn check(script: &str) {
     Scene::new(&[]).check(script);
 }
 
-/// A play, and what its clients know.
+/// A coordinator under test, and the state of its scripted clients.
 pub(super) struct Scene {
     pub(super) play: Play,
     asked: BTreeMap<Ticket, String>,
-    /// The last id that was made for each client.
+    /// The member id that the coordinator last generated for each client.
     made: BTreeMap<String, String>,
-    /// The id that each was told.
+    /// The member id that each client last received.
     ids: BTreeMap<String, String>,
     generations: BTreeMap<String, i32>,
-    /// How much of the log was told.
+    /// The number of log records that have been reported.
     told: usize,
 }
 
-/// What a step says otherwise than usual.
+/// The options of a step.
 struct Words<'a>(Vec<&'a str>);
 
 impl<'a> Words<'a> {
@@ -88,7 +88,7 @@ impl<'a> Words<'a> {
 }
 
 impl Scene {
-    /// An empty coordinator with these configs beside the usual ones.
+    /// Creates an empty coordinator, with these configs overriding the defaults.
     pub(super) fn new(configs: &[(&str, &str)]) -> Self {
         Self {
             play: Play::new(Image::empty("cluster"), &[&CONFIGS[..], configs].concat()),
@@ -111,7 +111,7 @@ impl Scene {
         assert!(played == lines, "it came otherwise:\n{}", played.join("\n"));
     }
 
-    /// Plays one step. Gives what came of it, line by line.
+    /// Runs one step. Returns its records and responses, one per line.
     pub(super) fn step(&mut self, step: &str) -> Vec<String> {
         match step {
             "writes wait" => self.play.commits = false,
@@ -142,7 +142,7 @@ impl Scene {
         self.outcome()
     }
 
-    /// Allows so many members from now on.
+    /// Changes `group.max.size`.
     pub(super) fn shrink_to(&mut self, most: i32) {
         let mut surroundings = self.play.shard.soft().surroundings().clone();
         let mut config = surroundings.config.as_ref().clone();
@@ -251,7 +251,7 @@ impl Scene {
         }
     }
 
-    /// The id of a client; for whoever has none, the name itself.
+    /// Returns a client's member id, or the name itself if it has none.
     fn id_of(&self, name: &str) -> String {
         self.made.get(name).map_or(name, String::as_str).to_owned()
     }
@@ -263,7 +263,7 @@ impl Scene {
 
     fn outcome(&mut self) -> Vec<String> {
         let replies = std::mem::take(&mut self.play.replies);
-        // Names come from answers, and records use them.
+        // Remember the member id and generation of each JoinGroup response, for the client's next requests.
         for (ticket, reply) in &replies {
             if let Ok(Reply::JoinGroup(told)) = reply {
                 let who = self.asked[ticket].clone();
@@ -346,7 +346,7 @@ impl Scene {
         line
     }
 
-    /// The groups that pass both filters, by name, type and state.
+    /// Returns the groups that pass both filters, with their protocol type, state and group type.
     pub(super) fn list(&self, states: &[&str], types: &[&str]) -> String {
         let filter = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect();
         let request = ListGroupsRequest { states_filter: filter(states), types_filter: filter(types) };
@@ -368,7 +368,7 @@ impl Scene {
     }
 }
 
-/// `range:t+u,roundrobin:t`: each protocol with the topics that it subscribes to.
+/// Parses `range:t+u,roundrobin:t` as protocols, each with its subscribed topics.
 fn protocols(text: &str) -> Vec<JoinGroupRequestProtocol> {
     let one = |text: &str| {
         let (name, topics) = text.split_once(':').expect("protocol:topics");

@@ -1,8 +1,8 @@
-//! What each request comes to in each state of a group.
+//! The response to each request in each group state.
 
 use super::scene::Scene;
 
-/// Two members share a group.
+/// The steps that lead to a Stable group of two members.
 const STABLE: [&str; 6] = [
     "one joins v3",
     "one syncs gives=one:A",
@@ -12,7 +12,7 @@ const STABLE: [&str; 6] = [
     "two syncs",
 ];
 
-/// Steps, and what their client is answered after those that lead into a state.
+/// Runs the steps `before`, and then checks the response that the client of `step` gets.
 #[track_caller]
 fn check(before: &[&str], step: &str, expect: &str) {
     let mut scene = Scene::new(&[]);
@@ -25,7 +25,7 @@ fn check(before: &[&str], step: &str, expect: &str) {
     assert_eq!(answer.unwrap_or("waits"), expect, "{step} after {before:?}");
 }
 
-/// Where a row ends early the last answer is that of the other states, too.
+/// The expected responses. The last cell of a short row also applies to the remaining states.
 const ANSWERS: &str = "
     step                        | empty | preparing | completing | stable
     one beats                   | UNKNOWN_MEMBER_ID | REBALANCE_IN_PROGRESS | ok

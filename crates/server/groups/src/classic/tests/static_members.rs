@@ -1,8 +1,8 @@
-//! Static members (KIP-345): they stay while their processes are started anew.
+//! Static members (KIP-345), which keep their membership across restarts.
 
 use super::scene::check;
 
-/// `one` is the instance i and leads, `two` is k.
+/// `one` has the instance id i and is the leader; `two` has the instance id k.
 const BEGIN: &str = "one joins instance=i
            + generation 0
            > one: generation 1 of range, one leads one
@@ -73,7 +73,7 @@ fn another_choice_of_protocols_needs_a_rebalance() {
 
 #[test]
 fn a_new_process_in_the_middle_of_a_rebalance() {
-    // Others wait for it, and may go on.
+    // The restarted member's JoinGroup completes the join phase.
     check(&format!(
         "{BEGIN}{SYNCED}
          one joins instance=i
@@ -81,7 +81,7 @@ fn a_new_process_in_the_middle_of_a_rebalance() {
            > one: generation 3 of range, one leads one new
            > new: generation 3 of range, one leads"
     ));
-    // The old process waits, and is told.
+    // The old process has a pending JoinGroup, which is fenced.
     check(&format!(
         "{BEGIN}{SYNCED}
          two joins instance=k protocols=range:u
@@ -90,7 +90,7 @@ fn a_new_process_in_the_middle_of_a_rebalance() {
          two leaves members=x
            > two: x UNKNOWN_MEMBER_ID"
     ));
-    // The leader may assign to the old process: it has to do so again.
+    // The leader may be assigning to the old member id, so the group rebalances again.
     check(&format!(
         "{BEGIN}
          two syncs instance=k

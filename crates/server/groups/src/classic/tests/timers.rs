@@ -1,8 +1,8 @@
-//! What happens when nobody asks.
+//! Session, join and sync timeouts, and the initial rebalance delay.
 
 use super::scene::{Scene, check};
 
-/// `one` is a member alone, with the options that it joins with.
+/// Returns a script in which `one` joins with these options and forms a Stable group alone.
 fn begin(options: &str) -> String {
     format!(
         "one joins v3 {options}
@@ -56,7 +56,7 @@ fn the_others_learn_of_a_member_that_is_gone() {
 
 #[test]
 fn who_waits_needs_no_heartbeats() {
-    // For the others.
+    // With a pending JoinGroup.
     check(&format!(
         "{}
          two joins v3 session=1000
@@ -66,7 +66,7 @@ fn who_waits_needs_no_heartbeats() {
            > two: generation 2 of range, one leads",
         begin("")
     ));
-    // For the leader.
+    // With a pending SyncGroup.
     check(&format!(
         "{}
          two joins v3 session=1000
@@ -101,7 +101,7 @@ fn a_new_member_does_not_wait_for_ever() {
 
 #[test]
 fn who_does_not_join_again_in_time_is_left_out() {
-    // The longest time for a rebalance counts.
+    // The largest rebalance timeout applies.
     check(&format!(
         "{}
          two joins v3 rebalance=1000
@@ -112,7 +112,7 @@ fn who_does_not_join_again_in_time_is_left_out() {
            > one: UNKNOWN_MEMBER_ID",
         begin("rebalance=2000")
     ));
-    // In version 0 that is the session timeout.
+    // In version 0 the session timeout is the rebalance timeout.
     check(
         "one joins v0 session=3000 rebalance=20000
            + generation 0
@@ -150,7 +150,7 @@ fn who_does_not_ask_for_its_assignment_in_time_is_left_out() {
          two joins
            > two: generation 3 of range, two leads two"
     ));
-    // A follower, of a group that is stable.
+    // A follower in a Stable group.
     check(&format!(
         "{both}
          one syncs gives=one:A,two:B
@@ -162,7 +162,7 @@ fn who_does_not_ask_for_its_assignment_in_time_is_left_out() {
          one beats
            > one: REBALANCE_IN_PROGRESS"
     ));
-    // A member that has no time at all.
+    // A member with a rebalance timeout of 0.
     check(
         "one joins v3 rebalance=0
            + generation 0
@@ -171,7 +171,7 @@ fn who_does_not_ask_for_its_assignment_in_time_is_left_out() {
          one syncs
            > one: UNKNOWN_MEMBER_ID",
     );
-    // Everybody.
+    // All members.
     check(&format!(
         "{both}
          wait 2000
@@ -202,7 +202,7 @@ fn an_expected_member_is_waited_for_during_its_session_timeout() {
 #[test]
 fn an_empty_group_waits_for_more_members() {
     let delay = [("group.initial.rebalance.delay.ms", "3000")];
-    // Nobody else comes.
+    // No other member joins.
     Scene::new(&delay).check(
         "one joins v3
            + generation 0
@@ -212,7 +212,7 @@ fn an_empty_group_waits_for_more_members() {
          wait 1
            > one: generation 1 of range, one leads one",
     );
-    // Each that comes makes it wait longer, until the time for a rebalance is over.
+    // Each new member extends the delay, up to the rebalance timeout.
     Scene::new(&delay).check(
         "one joins v3 rebalance=7000
            + generation 0
@@ -229,7 +229,7 @@ fn an_empty_group_waits_for_more_members() {
            > three: generation 1 of range, one leads
            > four: generation 1 of range, one leads",
     );
-    // Whoever leaves does not cut it short.
+    // A LeaveGroup does not shorten the delay.
     Scene::new(&delay).check(
         "one joins v3
            + generation 0

@@ -1,12 +1,12 @@
-//! Regular expressions in the syntax of RE2, for names of topics.
+//! Regular expressions in RE2 syntax, for matching topic names.
 //!
-//! A name is ASCII, so every piece of an expression that matches one character is a set of 128. What is read is written
-//! down anew in that form for the `regex` crate, whose own syntax means other things in places: `[a[b]]`, `a{`, `(?x)`.
-//! Errors are those of RE2/J, in its words, because clients see them.
+//! Topic names are ASCII, so every single-character atom is a subset of 128 characters. The parser translates
+//! the expression into explicit sets for the `regex` crate, whose own syntax differs in places: `[a[b]]`,
+//! `a{`, `(?x)`. Error messages are RE2/J's, because clients see them.
 
 use regex::bytes::{Regex, RegexBuilder};
 
-/// The greatest number in braces.
+/// The largest repeat count.
 const REPEATS_MAX: u32 = 1000;
 
 /// The longest expression, in bytes: room for a thousand names.
@@ -17,7 +17,7 @@ const TOO_LARGE: &str = "expression is too large";
 /// Compiles an expression that matches whole names.
 ///
 /// # Errors
-/// Why it is none.
+/// The reason why it is invalid.
 pub(super) fn compile(expression: &str) -> Result<Regex, &'static str> {
     if expression.len() > LEN_MAX {
         return Err(TOO_LARGE);
@@ -25,16 +25,16 @@ pub(super) fn compile(expression: &str) -> Result<Regex, &'static str> {
     let mut reader = Reader::new(expression);
     reader.read()?;
     let whole = format!(r"\A(?:{})\z", reader.written);
-    // What is left are limits: of nesting, and of the size that repetitions of repetitions come to.
+    // Only limits can still fail: the nesting depth, and the compiled size of nested repetitions.
     RegexBuilder::new(&whole).unicode(false).build().map_err(|_| TOO_LARGE)
 }
 
-/// Reads an expression without compiling it, so no size is too large.
+/// Parses an expression without compiling it, so no size limit applies.
 pub(super) fn check(expression: &str) -> Result<(), &'static str> {
     Reader::new(expression).read()
 }
 
-/// Characters below 128, a bit for each.
+/// A set of ASCII characters, one bit each.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Set(u128);
 
@@ -45,7 +45,7 @@ impl Set {
         Self((0..128u8).filter(|character| is_in(*character)).fold(0, |set, character| set | 1 << character))
     }
 
-    /// Of code points, both included; an expression may name surrogates too.
+    /// Returns the ASCII part of an inclusive range of code points, which may include surrogates.
     fn range(first: u32, last: u32) -> Self {
         Self::of(|character| (first..=last).contains(&u32::from(character)))
     }
@@ -67,7 +67,7 @@ impl Set {
         if is_negated { Self(!self.0) } else { self }
     }
 
-    /// With the other case of every letter.
+    /// Returns the set with both cases of each of its letters.
     fn in_any_case(self) -> Self {
         Self::of(|character| {
             self.has(character.to_ascii_lowercase()) || self.has(character.to_ascii_uppercase())
@@ -86,7 +86,7 @@ impl Set {
     }
 }
 
-/// What `[:name:]` stands for.
+/// Returns the POSIX class `[:name:]`.
 fn posix(name: &str) -> Option<Set> {
     let (is_negated, name) = match name.strip_prefix('^') {
         Some(name) => (true, name),
@@ -112,7 +112,7 @@ fn posix(name: &str) -> Option<Set> {
     Some(Set::of(is_in).negated_if(is_negated))
 }
 
-/// What `\d` and the like stand for.
+/// Returns a Perl class such as `\d`.
 fn perl(letter: char) -> Option<Set> {
     let set = match letter.to_ascii_lowercase() {
         'd' => posix("digit")?,
@@ -139,7 +139,7 @@ const SCRIPTS: &str = "\
     Sinhala Sundanese Syloti_Nagri Syriac Tagalog Tagbanwa Tai_Le Tai_Tham Tai_Viet Tamil Telugu Thaana Thai \
     Tibetan Tifinagh Ugaritic Unknown Vai Yi";
 
-/// What `\p{name}` stands for: a general category, or a script.
+/// Returns the Unicode class `\p{name}`: a general category or a script.
 fn unicode(name: &str) -> Option<Set> {
     let is_among = |names: &str| names.split(' ').any(|known| known == name);
     match name {
@@ -156,17 +156,17 @@ fn unicode(name: &str) -> Option<Set> {
     }
 }
 
-/// Reads an expression from left to right and writes it down anew.
+/// Parses an expression from left to right and translates it for the `regex` crate.
 struct Reader<'a> {
     rest: &'a str,
     written: String,
-    /// Whether letters match in any case.
+    /// Whether matching is case-insensitive.
     in_any_case: bool,
-    /// The same for what is around each open parenthesis.
+    /// The case-insensitivity flag outside each open group.
     around: Vec<bool>,
-    /// Names of groups.
+    /// The names of the capture groups so far.
     names: Vec<&'a str>,
-    /// Whether there is something that can be repeated.
+    /// Whether the preceding element can take a repetition operator.
     has_operand: bool,
 }
 
@@ -207,7 +207,7 @@ impl<'a> Reader<'a> {
                         Some(braces) => self.repeat(&braces, was_repeated)?,
                         None => self.literal(),
                     }
-                    // RE2/J refuses to repeat even a brace that is only a character.
+                    // RE2/J rejects a repetition operator even after a literal brace.
                     is_repeated = true;
                 }
                 '\\' => self.escape()?,
@@ -246,7 +246,7 @@ impl<'a> Reader<'a> {
     }
 
     fn repeat(&mut self, operator: &str, was_repeated: bool) -> Result<(), &'static str> {
-        // Which of several ways to match is preferred does not matter here.
+        // Greediness does not affect whether a whole name matches.
         if self.rest.starts_with('?') {
             self.skip(1);
         }
@@ -260,7 +260,7 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    /// `{2}`, `{2,}` or `{2,5}`; `None` for braces that are nothing but braces.
+    /// Parses `{2}`, `{2,}` or `{2,5}`. Returns `None` if the brace is a literal.
     fn braces(&mut self) -> Result<Option<String>, &'static str> {
         let Some((inside, _)) = self.rest[1..].split_once('}') else { return Ok(None) };
         let (least, most) = inside
@@ -313,7 +313,7 @@ impl<'a> Reader<'a> {
         self.has_operand = false;
     }
 
-    /// `i)`, `i-s:` and the like. Only the case of letters matters to names of topics.
+    /// Parses flags such as `i)` or `i-s:`. Only case-insensitivity matters for topic names.
     fn flags(&mut self) -> Result<(), &'static str> {
         const REFUSED: &str = "invalid or unsupported Perl syntax";
         let mut in_any_case = self.in_any_case;
@@ -371,7 +371,7 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    /// `\d`, `\pL`, `\p{Greek}` and the like; `None` when something else follows.
+    /// Parses a class escape such as `\d`, `\pL` or `\p{Greek}`. Returns `None` if something else follows.
     fn named_set(&mut self) -> Result<Option<Set>, &'static str> {
         const REFUSED: &str = "invalid character class range";
         let Some(escaped) = self.rest.strip_prefix('\\') else { return Ok(None) };
@@ -397,13 +397,13 @@ impl<'a> Reader<'a> {
         Ok(Some(set.negated_if(is_negated != (letter == 'P'))))
     }
 
-    /// The character that `\n`, `\x2d`, `\.` and the like stand for.
+    /// Parses a character escape such as `\n`, `\x2d` or `\.`.
     fn escaped_character(&mut self) -> Result<u32, &'static str> {
         const REFUSED: &str = "invalid escape sequence";
         self.skip(1);
         let octal = |text: &str| text.chars().take_while(|digit| ('0'..='7').contains(digit)).count();
         Ok(match self.next().ok_or("trailing backslash at end of expression")? {
-            // One digit that is not 0 would refer to a group.
+            // A single nonzero digit would be a backreference.
             first @ '0'..='7' if first == '0' || octal(self.rest) > 0 => {
                 let more = octal(self.rest).min(2);
                 let digits = format!("{first}{}", &self.rest[..more]);
@@ -442,14 +442,14 @@ impl<'a> Reader<'a> {
             set = set.with(self.class_item()?);
         }
         self.skip(1);
-        // Both cases first: what is not in the class is in neither of them.
+        // Fold case before negating, so that a negated class excludes both cases.
         let set = if self.in_any_case { set.in_any_case() } else { set };
         set.negated_if(is_negated).write(&mut self.written);
         self.has_operand = true;
         Ok(())
     }
 
-    /// A character, a range, or a set that has a name.
+    /// Parses a character, a range or a named class.
     fn class_item(&mut self) -> Result<Set, &'static str> {
         const REFUSED: &str = "invalid character class range";
         if let Some((name, rest)) = self.rest.strip_prefix("[:").and_then(|named| named.split_once(":]")) {
