@@ -9,10 +9,10 @@
 //! The assignors are pure functions. Invariant: every partition of a subscribed topic is assigned to exactly
 //! one of its subscribers. The test `every_partition_goes_to_one_subscriber` checks it.
 
-mod even;
-pub(crate) mod order;
+pub(crate) mod java_order;
 mod range;
-mod uneven;
+mod uniform_heterogeneous;
+mod uniform_homogeneous;
 
 /// An index into [`Group::topics`] and a partition index.
 pub type Partition = (usize, i32);
@@ -78,11 +78,11 @@ impl Assignor {
         let mut shares = match self {
             _ if group.subscribers.is_empty() => return Vec::new(),
             Self::Range => return range::share_out(group),
-            Self::Uniform if group.is_alike => even::share_out(group),
-            Self::Uniform => uneven::share_out(group),
+            Self::Uniform if group.is_alike => uniform_homogeneous::share_out(group),
+            Self::Uniform => uniform_heterogeneous::share_out(group),
         };
         for (share, subscriber) in shares.iter_mut().zip(group.subscribers) {
-            order::sort_share(share, &subscriber.had);
+            java_order::sort_share(share, &subscriber.had);
         }
         shares
     }

@@ -6,18 +6,18 @@
 //! members; any other group is Empty and fully described by its record. The tests in `tests/recovery.rs`
 //! check it across failovers and failed appends.
 
-mod commit;
 mod group;
-mod join;
-mod leadership;
-mod leave;
+mod join_group;
+mod leave_group;
 mod members;
+mod offset_validation;
 mod rebalance;
+mod recovery;
 mod requests;
-mod sync;
+mod sync_and_heartbeat;
 #[cfg(test)]
 mod tests;
-mod turn;
+mod update;
 
 use std::collections::BTreeMap;
 
@@ -36,7 +36,7 @@ use group::State;
 pub(crate) use members::Member;
 pub use requests::check;
 pub(crate) use requests::{heartbeat_answer, join_refusal, leave_answer, sync_refusal};
-use turn::Turn;
+use update::Turn;
 
 use crate::coordinator::{Context, Decision};
 use crate::state::Groups;
@@ -123,7 +123,7 @@ impl ClassicGroups {
         let LeaveGroupRequest { group_id, members, .. } = request;
         let api_version = context.client.api_version;
         if !self.groups.contains_key(group_id.as_str()) {
-            return Decision::reply(leave_answer(api_version, leave::unknown(members)));
+            return Decision::reply(leave_answer(api_version, leave_group::unknown(members)));
         }
         let (decision, left) = self.decide(context, &group_id, |mut turn| turn.leave(members));
         Decision { reply: Some(leave_answer(api_version, left.unwrap_or_default())), ..decision }

@@ -12,24 +12,24 @@
 //! epoch never decreases, nor does a member's epoch until it leaves or rejoins. The test
 //! `a_partition_belongs_to_one_member_whatever_fails` checks both.
 
-mod change;
-pub(crate) mod classic;
+pub(crate) mod classic_members;
 mod describe;
-pub(crate) mod embedded;
-mod expression;
+pub(crate) mod embedded_protocol;
 mod group;
 mod heartbeat;
 mod leave;
 mod member;
 mod migration;
-mod offsets;
+mod offset_validation;
 mod partitions;
 mod reconcile;
 mod records;
+mod regex_subscription;
 mod settings;
-mod target;
-mod topics;
-mod upkeep;
+mod subscriptions;
+mod target_assignment;
+mod transient_state;
+mod update;
 
 use base::error_code::ErrorCode;
 use machine::TimerChange;
@@ -37,18 +37,18 @@ use metadata::features::GROUP_VERSION;
 use protocol::group_record::GroupRecord;
 
 pub use describe::describe;
-pub use expression::NameExpression;
 pub use group::ConsumerGroup;
 pub(crate) use heartbeat::{check, heartbeat, refused};
-pub use upkeep::Upkeep;
+pub use regex_subscription::NameExpression;
+pub use transient_state::Upkeep;
 
 use crate::classic::ClassicGroups;
 use crate::coordinator::{Context, Decision, Timer};
 use crate::request::Surroundings;
 use crate::{GroupId, MemberId};
-use change::Change;
 use member::{AWAY, MemberState};
 use settings::Settings;
+use update::Change;
 
 /// A timer of a consumer group.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -119,19 +119,19 @@ impl Soft for GroupCoordinator {
                     .type_of(&request.group_id)
                     .is_some_and(|kind| kind != GroupType::Classic) =>
             {
-                consumer::classic::join(classic, upkeep, context, ticket, request)
+                consumer::classic_members::join(classic, upkeep, context, ticket, request)
             }
             Verb::JoinGroup(request) => classic.join(context, ticket, request),
             Verb::SyncGroup(request) if context.groups.consumer.contains_key(request.group_id.as_str()) => {
-                consumer::classic::sync(upkeep, context, request)
+                consumer::classic_members::sync(upkeep, context, request)
             }
             Verb::SyncGroup(request) => classic.sync(context, ticket, request),
             Verb::Heartbeat(request) if context.groups.consumer.contains_key(request.group_id.as_str()) => {
-                consumer::classic::heartbeat(upkeep, context, request)
+                consumer::classic_members::heartbeat(upkeep, context, request)
             }
             Verb::Heartbeat(request) => classic.heartbeat(context, request),
             Verb::LeaveGroup(request) if context.groups.consumer.contains_key(request.group_id.as_str()) => {
-                consumer::classic::leave(classic, upkeep, context, request)
+                consumer::classic_members::leave(classic, upkeep, context, request)
             }
             Verb::LeaveGroup(request) => classic.leave(context, request),
             Verb::ConsumerGroupHeartbeat(request) => consumer::heartbeat(classic, upkeep, context, request),

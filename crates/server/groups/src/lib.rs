@@ -10,7 +10,6 @@
 //! partition that its id hashes to ([`partition_of`]). The crate does no I/O, reads no clock and draws no
 //! random numbers.
 
-mod admit;
 pub mod assign;
 pub mod classic;
 pub mod consumer;
@@ -26,13 +25,14 @@ pub mod streams;
 #[cfg(test)]
 mod testing;
 mod topic_hash;
+mod validation;
 
 use std::sync::Arc;
 
-pub use admit::admit;
 pub use coordinator::GroupCoordinator;
 pub use request::{Client, Reply, Request, Verb};
 pub use state::Groups;
+pub use validation::admit;
 
 /// The internal topic that stores group metadata and committed offsets.
 pub const OFFSETS_TOPIC: &str = "__consumer_offsets";

@@ -3,7 +3,7 @@
 use protocol::messages::list_groups_request::ListGroupsRequest;
 use protocol::messages::list_groups_response::ListedGroup;
 
-use crate::assign::order::in_timeline;
+use crate::assign::java_order::in_timeline;
 use crate::coordinator::GroupCoordinator;
 use crate::state::Groups;
 

@@ -10,7 +10,7 @@ mod assign;
 mod describe;
 mod group;
 mod heartbeat;
-mod state;
+mod partition_states;
 #[cfg(test)]
 mod tests;
 

@@ -7,11 +7,11 @@
 //! `no_task_is_ever_active_twice_and_the_group_converges` checks both.
 
 mod assign;
+mod configured_topology;
 mod describe;
 mod group;
 mod heartbeat;
-mod layout;
-mod offsets;
+mod offset_validation;
 mod reconcile;
 mod request;
 #[cfg(test)]

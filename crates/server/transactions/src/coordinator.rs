@@ -1,11 +1,11 @@
 //! The state machine of one `__transaction_state` partition: dispatches requests and timers to their
 //! handlers.
 
-mod end;
-mod init;
+mod add_partitions;
+mod end_txn;
+mod init_producer_id;
 mod markers;
-mod partitions;
-mod upkeep;
+mod timeouts;
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -17,8 +17,8 @@ use crate::request::{Ending, Reply, Settings, Verb, WriteMarkers};
 use crate::state::{Transaction, Transactions};
 use crate::{Record, TransactionalId};
 
-use init::Renewed;
-use partitions::Waiting;
+use add_partitions::Waiting;
+use init_producer_id::Renewed;
 
 /// The outcome of one request or timer: records to append, replies, marker writes and timer changes.
 pub(crate) type Decision = machine::Decision<TransactionCoordinator>;
@@ -104,7 +104,7 @@ impl Soft for TransactionCoordinator {
                 self.add_partitions(context, &id, waiting, may_wait)
             }
             Verb::VerifyPartitions { id, producer, partitions } => {
-                let code = partitions::verify(context.transactions.get(&id), producer, &partitions);
+                let code = add_partitions::verify(context.transactions.get(&id), producer, &partitions);
                 Decision::reply(Reply::Verified(code))
             }
             Verb::EndTxn { id, producer, committed, version, fresh } => {

@@ -25,7 +25,7 @@ use protocol::records::group_metadata_value::{GroupMetadataValue, MemberMetadata
 use wire::reader::Reader;
 
 use super::members::{Member, Members};
-use crate::consumer::embedded;
+use crate::consumer::embedded_protocol;
 use crate::list::GroupState;
 use crate::{GroupId, MemberId};
 
@@ -290,7 +290,7 @@ impl ClassicGroup {
     /// Whether a partition of a subscribed topic is unassigned. False if subscriptions or assignments cannot
     /// be decoded.
     pub(super) fn leaves_partitions_out(&self, image: &Image) -> bool {
-        let assigned = self.members.iter().map(|member| embedded::assignment(&member.assignment));
+        let assigned = self.members.iter().map(|member| embedded_protocol::assignment(&member.assignment));
         let (Some(topics), Some(assigned)) = (&self.topics, assigned.collect::<Option<Vec<_>>>()) else {
             return false;
         };

@@ -7,7 +7,7 @@ use protocol::messages::join_group_response::JoinGroupResponse;
 
 use super::ClassicTimer;
 use super::group::{FirstDelay, State};
-use super::turn::Turn;
+use super::update::Turn;
 use crate::request::Reply;
 
 impl Turn<'_> {

@@ -1,10 +1,10 @@
-//! Scripted tests of classic groups. [`scene`] describes the script language.
+//! Scripted tests of classic groups. [`script`] describes the script language.
 
 mod generations;
 mod list;
 mod offsets;
 mod recovery;
-mod scene;
+mod script;
 mod states;
 mod static_members;
 mod timers;

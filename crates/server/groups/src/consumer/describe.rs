@@ -11,7 +11,7 @@ use super::group::ConsumerGroup;
 use super::partitions::{Place, by_topic, sorted};
 use super::settings::default_assignor;
 use super::{is_enabled, member};
-use crate::assign::order;
+use crate::assign::java_order;
 use crate::coordinator::GroupCoordinator;
 use crate::state::Groups;
 
@@ -49,7 +49,7 @@ fn describe_member(group: &ConsumerGroup, image: &Image, id: &str, member: &memb
     let held: Vec<Place> = member.held().map(|held| held.place).collect();
     let target = group.targets.get(id).map(|target| sorted(target)).unwrap_or_default();
     let mut subscribed_topic_names = profile.subscribed_topic_names.clone();
-    order::sort_texts(&mut subscribed_topic_names);
+    java_order::sort_texts(&mut subscribed_topic_names);
     Member {
         member_id: id.to_owned(),
         instance_id: profile.instance_id.clone(),

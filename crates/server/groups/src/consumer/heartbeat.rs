@@ -6,12 +6,12 @@ use base::error_code::ErrorCode;
 use protocol::messages::consumer_group_heartbeat_request::{ConsumerGroupHeartbeatRequest, TopicPartitions};
 use protocol::messages::consumer_group_heartbeat_response::{Assignment, ConsumerGroupHeartbeatResponse};
 
-use super::change::Change;
-use super::expression::Expression;
 use super::group::ConsumerGroup;
 use super::member::{AWAY, LEFT, Member, Profile, find};
+use super::regex_subscription::Expression;
 use super::settings::Settings;
-use super::upkeep::Upkeep;
+use super::transient_state::Upkeep;
+use super::update::Change;
 use super::{ConsumerTimer, Refusal, is_enabled, migration, partitions, records};
 use crate::MemberId;
 use crate::assign::Assignor;

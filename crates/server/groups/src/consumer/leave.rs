@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::change::Change;
 use super::member::{AWAY, Member};
 use super::partitions::Held;
 use super::records;
+use super::update::Change;
 use crate::MemberId;
 use crate::classic::ClassicGroups;
 

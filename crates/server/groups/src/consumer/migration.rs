@@ -11,11 +11,11 @@ use protocol::messages::join_group_request::{JoinGroupRequest, JoinGroupRequestP
 use protocol::records::consumer_group_member_metadata_value::{ClassicMemberMetadata, ClassicProtocol};
 use protocol::records::group_metadata_key::GroupMetadataKey;
 
-use super::change::Change;
 use super::group::ConsumerGroup;
 use super::member::{Member, MemberState, Profile};
 use super::partitions::{Held, Place, by_topic};
-use super::{ConsumerTimer, Refusal, embedded, records};
+use super::update::Change;
+use super::{ConsumerTimer, Refusal, embedded_protocol, records};
 use crate::classic::{self, ClassicGroup, ClassicGroups};
 use crate::coordinator::Context;
 use crate::list::GroupState;
@@ -74,11 +74,11 @@ fn convert(context: &Context<'_>, id: &str, group: &ClassicGroup) -> Result<Vec<
     let epoch = group.generation();
     let (mut profiles, mut targets, mut currents) = (Vec::new(), Vec::new(), Vec::new());
     for member in group.members().iter() {
-        let subscription = embedded::subscription(&member.metadata(protocol)).ok_or(MALFORMED)?;
+        let subscription = embedded_protocol::subscription(&member.metadata(protocol)).ok_or(MALFORMED)?;
         let places = if member.assignment.is_empty() {
             Vec::new()
         } else {
-            let assignment = embedded::assignment(&member.assignment).ok_or(MALFORMED)?;
+            let assignment = embedded_protocol::assignment(&member.assignment).ok_or(MALFORMED)?;
             if assignment.user_data.is_some_and(|data| !data.is_empty()) {
                 return Err(
                     "an unsupported custom assignor is in use. Please refer to the documentation or switch to a \
@@ -86,7 +86,7 @@ fn convert(context: &Context<'_>, id: &str, group: &ClassicGroup) -> Result<Vec<
                 );
             }
             let topics = assignment.assigned_partitions.iter();
-            embedded::places(
+            embedded_protocol::places(
                 topics.map(|of| (of.topic.as_str(), &of.partitions[..])),
                 &context.surroundings.image,
             )
@@ -167,7 +167,7 @@ impl Change<'_> {
         group.assign(|member| {
             let target = self.group.targets.get(&*member.id).map_or(&[][..], |target| target);
             let places = target.iter().copied();
-            embedded::put_assignment(places, &member.metadata(&protocol), image)
+            embedded_protocol::put_assignment(places, &member.metadata(&protocol), image)
         });
         self.decision.records.extend(records::all_gone(&self.id, &self.group));
         self.decision.records.push(group.record());

@@ -20,7 +20,7 @@ pub(crate) struct Held {
     pub(crate) since: i32,
 }
 
-/// A member's target assignment, grouped by topic, in the order of its record. See [`crate::assign::order`].
+/// A member's target assignment, grouped by topic, in the order of its record. See [`crate::assign::java_order`].
 pub(crate) type Target = Arc<[Place]>;
 
 /// Reads owned partitions from a record. `epoch` is the member epoch, the default for records from before

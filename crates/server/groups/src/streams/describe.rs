@@ -6,8 +6,8 @@ use protocol::messages::streams_group_describe_response::{
 };
 use protocol::records::streams_group_topology_value as stored;
 
+use super::configured_topology::Layout;
 use super::group::{self, Tasks, by_subtopology};
-use super::layout::Layout;
 use crate::coordinator::GroupCoordinator;
 use crate::state::Groups;
 

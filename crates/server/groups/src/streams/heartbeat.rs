@@ -11,8 +11,8 @@ use protocol::messages::streams_group_heartbeat_response::{
 };
 
 use super::assign::{Candidate, assign};
+use super::configured_topology::{Layout, required_topics, sources};
 use super::group::{self, MemberState, StreamsGroup, Task, Tasks, Topology, by_subtopology};
-use super::layout::{Layout, required_topics, sources};
 use super::{Settings, StreamsReply, StreamsTimer, request};
 use crate::MemberId;
 use crate::consumer::Upkeep;

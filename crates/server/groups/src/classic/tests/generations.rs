@@ -1,6 +1,6 @@
 //! Rebalances, generation bumps and the records that they write.
 
-use super::scene::{Scene, check};
+use super::script::{Scene, check};
 
 #[test]
 fn a_member_alone_joins_works_and_leaves() {

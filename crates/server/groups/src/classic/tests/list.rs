@@ -1,6 +1,6 @@
 //! ListGroups for classic groups.
 
-use super::scene::Scene;
+use super::script::Scene;
 
 #[test]
 fn groups_are_listed_by_state_and_type() {

@@ -1,6 +1,6 @@
 //! Offsets of classic groups: deletion, subscribed topics, and the expiration of offsets and groups.
 
-use super::scene::{Scene, check};
+use super::script::{Scene, check};
 
 #[test]
 fn a_group_of_offsets_stays_when_they_are_gone() {

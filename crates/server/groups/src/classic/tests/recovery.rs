@@ -1,6 +1,6 @@
 //! Coordinator failovers and failed appends, in every group state.
 
-use super::scene::{Scene, check};
+use super::script::{Scene, check};
 
 const BEGIN: &str = "one joins v3
            + generation 0

@@ -1,6 +1,6 @@
 //! The response to each request in each group state.
 
-use super::scene::Scene;
+use super::script::Scene;
 
 /// The steps that lead to a Stable group of two members.
 const STABLE: [&str; 6] = [

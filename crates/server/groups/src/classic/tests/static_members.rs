@@ -1,6 +1,6 @@
 //! Static members (KIP-345), which keep their membership across restarts.
 
-use super::scene::check;
+use super::script::check;
 
 /// `one` has the instance id i and is the leader; `two` has the instance id k.
 const BEGIN: &str = "one joins instance=i

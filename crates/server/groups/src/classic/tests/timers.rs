@@ -1,6 +1,6 @@
 //! Session, join and sync timeouts, and the initial rebalance delay.
 
-use super::scene::{Scene, check};
+use super::script::{Scene, check};
 
 /// Returns a script in which `one` joins with these options and forms a Stable group alone.
 fn begin(options: &str) -> String {

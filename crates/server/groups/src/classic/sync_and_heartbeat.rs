@@ -12,7 +12,7 @@ use protocol::messages::sync_group_response::SyncGroupResponse;
 use super::ClassicTimer;
 use super::group::{ClassicGroup, State};
 use super::members::Waiting;
-use super::turn::Turn;
+use super::update::Turn;
 use crate::request::Reply;
 
 impl Turn<'_> {

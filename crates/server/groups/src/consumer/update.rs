@@ -19,7 +19,7 @@ use super::member::{Member, MemberState, Profile};
 use super::partitions::{Place, sorted};
 use super::reconcile::Step;
 use super::settings::{Settings, default_assignor};
-use super::upkeep::Upkeep;
+use super::transient_state::Upkeep;
 use super::{ConsumerTimer, Refusal, records};
 use crate::coordinator::{Context, Decision, Timer};
 use crate::request::Reply;

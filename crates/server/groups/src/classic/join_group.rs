@@ -10,7 +10,7 @@ use super::ClassicTimer;
 use super::group::State;
 use super::members::{Member, Waiting};
 use super::requests::join_refusal;
-use super::turn::Turn;
+use super::update::Turn;
 use crate::MemberId;
 use crate::request::{Client, Reply};
 

@@ -3,8 +3,8 @@
 use base::error_code::ErrorCode;
 use protocol::messages::offset_commit_request::OffsetCommitRequest;
 
+use super::configured_topology::sources;
 use super::group::StreamsGroup;
-use super::layout::sources;
 
 /// The first OffsetCommit version with member epochs.
 const EPOCHS_FROM: i16 = 9;

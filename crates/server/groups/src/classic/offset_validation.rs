@@ -7,7 +7,7 @@ use protocol::messages::offset_commit_request::OffsetCommitRequest;
 
 use super::ClassicGroups;
 use super::group::State;
-use super::turn::Turn;
+use super::update::Turn;
 use crate::coordinator::{Context, Decision, Timer};
 use crate::offsets::Expiry;
 use crate::state::Groups;

@@ -9,7 +9,7 @@ use metadata::image::{Image, Topic};
 use super::group::ConsumerGroup;
 use super::partitions::{Place, by_topic};
 use crate::MemberId;
-use crate::assign::{Assignor, Group, Partition, Subscriber, order};
+use crate::assign::{Assignor, Group, Partition, Subscriber, java_order};
 
 /// The subscribed topics, sorted by name so that ties are broken deterministically.
 struct Topics<'a> {
@@ -50,7 +50,7 @@ impl ConsumerGroup {
             reads[*number] = topics.find(self.topics_of(*subscription, image));
         }
         let mut members: Vec<_> = self.members.iter().collect();
-        order::sort_members(&mut members, |(id, _)| id, |(id, _)| is_new(id));
+        java_order::sort_members(&mut members, |(id, _)| id, |(id, _)| is_new(id));
         let subscribers = members.iter().map(|(id, member)| {
             let reads = &reads[subscriptions[&member.subscription()]];
             let target = self.targets.get(*id).map_or(&[][..], |target| target);
@@ -91,7 +91,7 @@ impl<'a> Topics<'a> {
             let place = self.places.get(&TopicId(id)).copied();
             if let Some(at) = place.filter(|at| reads.binary_search(at).is_ok()) {
                 partitions.retain(|partition| (0..self.counts[at]).contains(partition));
-                order::sort_partitions(&mut partitions);
+                java_order::sort_partitions(&mut partitions);
                 had.push((at, partitions));
             }
         }

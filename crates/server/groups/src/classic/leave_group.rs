@@ -5,7 +5,7 @@ use protocol::messages::leave_group_request::MemberIdentity;
 use protocol::messages::leave_group_response::MemberResponse;
 
 use super::group::State;
-use super::turn::Turn;
+use super::update::Turn;
 
 impl Turn<'_> {
     /// Removes the listed members, and rebalances if any was found. Returns a result for each.

@@ -18,12 +18,12 @@ use protocol::messages::leave_group_response::MemberResponse;
 use protocol::messages::sync_group_request::SyncGroupRequest;
 use protocol::messages::sync_group_response::SyncGroupResponse;
 
-use super::change::Change;
-use super::expression::Expression;
 use super::member::{Member, MemberState, Profile, find};
 use super::partitions::sorted;
-use super::upkeep::Upkeep;
-use super::{ConsumerTimer, embedded, migration};
+use super::regex_subscription::Expression;
+use super::transient_state::Upkeep;
+use super::update::Change;
+use super::{ConsumerTimer, embedded_protocol, migration};
 use crate::MemberId;
 use crate::classic::{ClassicGroups, heartbeat_answer, join_refusal, leave_answer, sync_refusal};
 use crate::coordinator::{Context, Decision};
@@ -178,9 +178,9 @@ impl Change<'_> {
 
         let before = self.member(&id);
         let metadata = &request.protocols[0].metadata;
-        let said = embedded::subscription(metadata).ok_or(ErrorCode::UNKNOWN_SERVER_ERROR)?;
+        let said = embedded_protocol::subscription(metadata).ok_or(ErrorCode::UNKNOWN_SERVER_ERROR)?;
         let owned = said.owned_partitions.iter().map(|of| (of.topic.as_str(), &of.partitions[..]));
-        let owned = migration::owned(embedded::places(owned, &self.context.surroundings.image));
+        let owned = migration::owned(embedded_protocol::places(owned, &self.context.surroundings.image));
         let profile = Profile {
             instance_id: request.group_instance_id.clone().or_else(|| before.profile.instance_id.clone()),
             rack_id: said.rack_id.filter(|rack| !rack.is_empty()).or_else(|| before.profile.rack_id.clone()),
@@ -271,7 +271,7 @@ impl Change<'_> {
         self.cancel(ConsumerTimer::Sync(id.clone()));
         self.arm(ConsumerTimer::Session(id), known.session_timeout_ms);
         let places = member.assigned.iter().map(|held| held.place);
-        Ok(embedded::put_assignment(places, &first.metadata, &self.context.surroundings.image))
+        Ok(embedded_protocol::put_assignment(places, &first.metadata, &self.context.surroundings.image))
     }
 
     fn beat(&mut self, request: &HeartbeatRequest) -> Result<(), ErrorCode> {

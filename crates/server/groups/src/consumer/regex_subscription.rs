@@ -8,8 +8,8 @@ mod re2;
 use base::error_code::ErrorCode;
 use protocol::records::consumer_group_regular_expression_value::ConsumerGroupRegularExpressionValue;
 
-use super::change::Change;
 use super::member::Member;
+use super::update::Change;
 use super::{ConsumerTimer, Refusal, records};
 use crate::MemberId;
 

@@ -8,7 +8,7 @@ use protocol::records::group_metadata_value::GroupMetadataValue;
 
 use super::group::{ClassicGroup, State};
 use super::members::{Member, Waiting};
-use super::turn::Turn;
+use super::update::Turn;
 use super::{ClassicGroups, ClassicTimer};
 use crate::GroupId;
 use crate::coordinator::{Context, Decision};
