@@ -1,25 +1,25 @@
-//! The files with the scenarios, and the broker that each of them needs.
+//! Loads scenario files, and the broker configs that each needs.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use crate::script::Script;
 
-/// A file and what stands in it.
+/// A parsed scenario file.
 #[derive(Clone, Debug)]
 pub struct File {
-    /// Where it lies.
+    /// The file's path.
     pub path: PathBuf,
     /// Its scenarios.
     pub script: Script,
-    /// Lines of `server.properties` that its broker needs: those of `broker.properties` in its folder or the nearest above.
+    /// The broker configs that it needs, from the nearest `broker.properties` in its folder or above.
     pub configs: Vec<(String, String)>,
 }
 
-/// All files below `roots`, or the roots themselves where they are files, by name.
+/// Reads all scenario files in `roots`, which may be files or folders, sorted by path.
 ///
 /// # Errors
-/// When one cannot be read or is none.
+/// A file cannot be read or parsed, or has no `broker.properties`.
 pub fn read(roots: &[PathBuf]) -> Result<Vec<File>, String> {
     let mut paths = Vec::new();
     for root in roots {

@@ -1,11 +1,11 @@
-//! Scripted requests to any broker, and what Apache Kafka answered to them.
+//! Conformance scenarios: scripted requests for any broker, with Apache Kafka's recorded responses.
 //!
 //! ```text
 //!  groups/**/*.txt ─► script ─► player ─► site: any broker, or a simulated node ─► outcomes ─┬─► recorded
 //!                                                                                            └─► compared
 //! ```
-//! What the files hold and how they are made anew stands in `README.md`. Nothing here knows what an answer should be:
-//! that is in the files, and comes from Apache Kafka.
+//! `README.md` describes the file format and how to record. The code contains no expected responses: they are
+//! all in the files, recorded from Apache Kafka.
 
 pub mod files;
 pub mod message;

@@ -1,4 +1,4 @@
-//! The program `scenarios`: plays scenarios against a broker, to record its answers or to compare them.
+//! The `scenarios` command: plays scenarios against a broker, to record its responses or to compare them.
 
 use std::fs;
 use std::net::{AddrParseError, SocketAddr};
@@ -15,20 +15,20 @@ use scenarios::site::tcp::Tcp;
 /// Plays scenarios against a broker.
 #[derive(Parser)]
 enum Command {
-    /// Write what it answers into the files.
+    /// Write the broker's responses into the files.
     Record(Target),
-    /// Show where it answers otherwise than the files say; 1 if it does anywhere.
+    /// Show where the broker's responses differ from the files. Exits with 1 if any does.
     Check(Target),
 }
 
 #[derive(Args)]
 struct Target {
-    /// Where the broker listens, such as 127.0.0.1:9092; or `simulated`: a node in this process for each scenario.
+    /// The broker's address, such as 127.0.0.1:9092, or `simulated` for an in-process node per scenario.
     broker: Broker,
     /// Files, or folders of them.
     #[arg(required = true)]
     files: Vec<PathBuf>,
-    /// How many scenarios are played at a time: most of them wait most of the time.
+    /// The number of scenarios played concurrently. They spend most of their time waiting.
     #[arg(long, default_value_t = 16)]
     threads: usize,
 }
@@ -93,7 +93,7 @@ fn play(target: &Target, files: &[File]) -> Result<Vec<(play::Place, play::Playe
         Broker::Simulated => Ok(play::simulated(files)),
         Broker::Listening(address) => {
             play::make_topics(files, &mut Tcp::new(address)?)?;
-            // The broker may have seen the same scenarios before.
+            // Use new group ids, because the broker may have run the same scenarios before.
             let run = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis());
             Ok(play::play(files, target.threads, &format!("{run:x}"), |_| Tcp::new(address)))
         }

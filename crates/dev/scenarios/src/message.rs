@@ -1,11 +1,11 @@
-//! Requests and answers between their short form in a scenario and the JSON form that holds every field.
+//! Converts messages between their short form in a scenario and the JSON form that has every field.
 //!
 //! ```text
 //! short   topics: {t: {0: ok, 1: UNKNOWN_TOPIC_OR_PARTITION}}
 //! whole   {"throttleTimeMs":0,"topics":[{"name":"t","partitions":[{"partitionIndex":0,"errorCode":0}, …]}]}
 //! ```
-//! Short is what a reader wants to see: fields that have their default are left out, elements of an array stand under
-//! their first field, errors have names, and the bytes of the consumer protocol are opened.
+//! The short form omits fields with default values, keys the elements of an array by their first field, names
+//! error codes, and decodes the bytes of the consumer protocol.
 
 mod fill;
 mod show;
@@ -19,14 +19,14 @@ use protocol::{Message, each_message, messages};
 pub use fill::fill;
 pub use show::{Form, show};
 
-/// An api with the definitions of its messages.
+/// An API and the schemas of its messages.
 #[derive(Clone, Copy, Debug)]
 pub struct Definition {
-    /// Its versions and more.
+    /// The API's key, name and versions.
     pub api: &'static Api,
-    /// The request.
+    /// The request schema.
     pub request: &'static Schema,
-    /// The answer.
+    /// The response schema.
     pub response: &'static Schema,
 }
 
@@ -42,7 +42,7 @@ static SCHEMAS: LazyLock<Vec<&'static Schema>> = LazyLock::new(|| {
 });
 
 impl Definition {
-    /// The api that Kafka calls so.
+    /// Returns the API with this Kafka name.
     pub fn find(name: &str) -> Option<Self> {
         let api = ApiKey::all().iter().find(|api| api.name == name)?;
         let of = |kind: MessageKind| {
@@ -53,7 +53,7 @@ impl Definition {
     }
 }
 
-/// The definition of the bytes that a classic consumer puts into this field.
+/// Returns the schema of the consumer protocol message that this field embeds.
 fn inside(field: &Field) -> &'static Schema {
     if field.name.to_lowercase().contains("assignment") {
         messages::consumer_protocol_assignment::ConsumerProtocolAssignment::SCHEMA
@@ -62,25 +62,25 @@ fn inside(field: &Field) -> &'static Schema {
     }
 }
 
-/// The version of the consumer protocol that is meant when none is given: what Apache's client 4.3 writes.
+/// The default version of the consumer protocol, which the Apache Kafka 4.3 client writes.
 const CONSUMER_PROTOCOL_VERSION: i16 = 3;
 
 /// How the elements of an array of structs are written: `{key: value}`, or `{key: {field: value, …}}`.
 struct Elements {
-    /// The field that an element stands under.
+    /// The field that serves as an element's key.
     key: &'static Field,
-    /// The others.
+    /// The other fields.
     rest: Vec<&'static Field>,
-    /// In no version is there more than one other field, so that it needs no name.
+    /// Whether every version has exactly one other field, whose name can then be omitted.
     is_pair: bool,
 }
 
 impl Elements {
-    /// How elements with these fields are written in a version.
+    /// Returns the layout of elements with these fields in a version.
     fn new(fields: &'static [Field], version: i16) -> Option<Self> {
         let present = |version: i16| fields.iter().filter(move |field| field.is_in(version));
         let is_pair = fields.iter().all(|field| present(field.versions.0).count() == 2);
-        // Some structs begin with what went wrong.
+        // Some structs start with an error code or message, which is no key.
         let names = |field: &Field| !matches!(field.kind, Kind::Error) && field.name != "ErrorMessage";
         let key = present(version).find(|field| names(field))?;
         let rest = present(version).filter(|field| field.name != key.name).collect();

@@ -1,8 +1,8 @@
-//! What is different in every run has a name: ids that a server draws, addresses, the group of the scenario.
+//! Placeholders for values that differ between runs: generated ids, addresses, and the scenario's group id.
 //!
 //! ```text
-//! request   memberId: $one        ─►  one-0f2e…        names that are known stand for their value
-//! answer    two-77ab…             ─►  $two             a new id gets a name at first sight
+//! request   memberId: $one        ─►  one-0f2e…        a bound name expands to its value
+//! response  two-77ab…             ─►  $two             a new id is bound to a name when first seen
 //! ```
 //! Invariant: two values never share a name, so what is equal in a transcript was equal on the wire.
 
@@ -11,7 +11,7 @@ use std::sync::LazyLock;
 use base::uuid::Uuid;
 use regex_lite::Regex;
 
-/// A member id of a classic group: what the client or the instance is called, and Java's text of a random id.
+/// Matches a classic member id: the client id or instance id, followed by a random UUID in Java's format.
 static MEMBER_ID: LazyLock<Regex> = LazyLock::new(|| {
     let hex = "[0-9a-f]";
     let pattern = format!("^(.*)-{hex}{{8}}-{hex}{{4}}-4{hex}{{3}}-{hex}{{4}}-{hex}{{12}}$");
@@ -21,20 +21,20 @@ static MEMBER_ID: LazyLock<Regex> = LazyLock::new(|| {
 /// The names of one run of one scenario.
 #[derive(Clone, Debug, Default)]
 pub struct Names {
-    /// Name without `$`, and what it stands for.
+    /// Each name without its `$`, and its value.
     bound: Vec<(String, String)>,
     topics: Vec<(String, Uuid)>,
     hashes: Vec<i64>,
-    /// Producer ids, by the order in which they were told.
+    /// Producer ids, in order of first appearance.
     producers: Vec<i64>,
-    /// Who is answered: a random id that says nothing of its owner is called like this client.
+    /// The client whose response is being shown. A random id without a prefix is named after it.
     pub asking: String,
 }
 
-/// What a client knows of itself, because it was told.
+/// A client's own state, taken from its responses.
 #[derive(Clone, Debug)]
 pub struct Own {
-    /// `$client`: how it is called.
+    /// `$client`: its name.
     pub client: String,
     /// `$me`: its member id; empty before it has one.
     pub member_id: String,
@@ -42,28 +42,28 @@ pub struct Own {
     pub epoch: i32,
     /// `$producer`: its producer id; -1 before it has one.
     pub producer_id: i64,
-    /// `$producerEpoch`: the epoch of that.
+    /// `$producerEpoch`: its producer epoch.
     pub producer_epoch: i16,
 }
 
 impl Names {
-    /// `$name` stands for `value` from now on.
+    /// Binds `$name` to `value`.
     pub fn bind(&mut self, name: &str, value: &str) {
         self.bound.push((name.to_owned(), value.to_owned()));
-        // The longest goes first, so that no part of a name or of a value is taken for another one.
+        // Longest first, so that a name is not mistaken for its prefix.
         self.bound.sort_by_key(|(name, _)| std::cmp::Reverse(name.len()));
     }
 
-    /// The topic has this id.
+    /// Binds a topic name to its id.
     pub fn bind_topic(&mut self, name: &str, id: Uuid) {
         self.topics.retain(|(topic, _)| topic != name);
         self.topics.push((name.to_owned(), id));
     }
 
-    /// The id of a topic, by its name or as Kafka prints it.
+    /// Returns a topic id, given the topic's name or the id in Kafka's text form.
     ///
     /// # Errors
-    /// When it is neither.
+    /// The text is neither.
     pub fn topic_id(&self, text: &str) -> Result<Uuid, String> {
         match self.topics.iter().find(|(topic, _)| topic == text) {
             Some((_, id)) => Ok(*id),
@@ -71,7 +71,7 @@ impl Names {
         }
     }
 
-    /// The topic with this id, or the id as Kafka prints it.
+    /// Returns the name of the topic with this id, or else the id in Kafka's text form.
     pub fn topic(&mut self, id: Uuid) -> String {
         match self.topics.iter().find(|(_, topic_id)| *topic_id == id) {
             Some((topic, _)) => self.collapse(&topic.clone()),
@@ -79,10 +79,10 @@ impl Names {
         }
     }
 
-    /// The text with every name in it replaced by what it stands for. A `$` before anything but a letter is one.
+    /// Replaces every name in the text with its value. A `$` that no letter follows is literal.
     ///
     /// # Errors
-    /// When nothing has such a name.
+    /// A name is not bound.
     pub fn expand(&self, text: &str, own: &Own) -> Result<String, String> {
         let mut out = String::new();
         let mut rest = text;
@@ -113,7 +113,7 @@ impl Names {
         Ok(out)
     }
 
-    /// The text with names for whatever is different in every run.
+    /// Replaces the values that differ between runs with their names.
     pub fn collapse(&mut self, text: &str) -> String {
         let mut values: Vec<_> = self.bound.clone();
         values.sort_by_key(|(_, value)| std::cmp::Reverse(value.len()));
@@ -130,7 +130,7 @@ impl Names {
         }
     }
 
-    /// The name of an id that a server drew for who is called `wish`.
+    /// Binds a generated id to the name `wish`, numbered if that is taken, and returns the name.
     fn name_new(&mut self, wish: &str, value: &str) -> String {
         let wish: String = wish.chars().filter(char::is_ascii_alphanumeric).collect();
         let wish = if wish.is_empty() { "member" } else { &wish };
@@ -142,18 +142,18 @@ impl Names {
         format!("${name}")
     }
 
-    /// The name of a hash: hashes of topics hang on the topics' ids.
+    /// Returns the name of a metadata hash, which varies with the topics' ids.
     pub fn hash(&mut self, hash: i64) -> String {
         format!("$hash-{}", place(&mut self.hashes, hash))
     }
 
-    /// The name of a producer id.
+    /// Returns the name of a producer id.
     pub fn producer(&mut self, id: i64) -> String {
         format!("$producer-{}", place(&mut self.producers, id))
     }
 }
 
-/// The place of a number among those that were told, from 1 on.
+/// Returns a number's 1-based position in order of first appearance, adding it if it is new.
 fn place(known: &mut Vec<i64>, number: i64) -> usize {
     let found = known.iter().position(|known| *known == number);
     found.unwrap_or_else(|| {
@@ -162,7 +162,7 @@ fn place(known: &mut Vec<i64>, number: i64) -> usize {
     }) + 1
 }
 
-/// Whether a text is an id that Kafka drew, as it prints them.
+/// Whether the text is a random UUID in Kafka's base64 form.
 fn is_random(text: &str) -> bool {
     const VERSION: u128 = 0xf << 76;
     text.len() == 22 && text.parse::<Uuid>().is_ok_and(|id| id.as_u128() & VERSION == 0x4 << 76)

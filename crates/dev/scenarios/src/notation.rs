@@ -1,4 +1,4 @@
-//! JSON as a person writes it: words need no quotes, and the braces around a whole line are left out.
+//! A relaxed JSON notation: words need no quotes, and the braces around a whole line are omitted.
 //!
 //! ```text
 //! generationId: 1, members: {$one: {clientId: one}}, partitions: [0, 1], reason: "it is late"
@@ -11,10 +11,10 @@ use std::str::CharIndices;
 
 use serde_json::{Map, Value};
 
-/// Reads `key: value, key: value`; nothing at all is an object without fields.
+/// Parses `key: value, key: value`. Empty text is an empty object.
 ///
 /// # Errors
-/// What was expected, and before which text.
+/// A syntax error, with the text at which it occurs.
 pub fn read_fields(text: &str) -> Result<Map<String, Value>, String> {
     let mut reader = Reader { text, rest: text.char_indices().peekable() };
     let fields = reader.fields(None)?;
@@ -70,7 +70,7 @@ fn put(value: &Value, out: &mut String) {
     }
 }
 
-/// A key may be a number, too: it is a text anyhow.
+/// Writes a key. A numeric key needs no quotes, because keys are always strings.
 fn put_key(key: &str, out: &mut String) {
     if !key.is_empty() && key.chars().all(is_word_letter) {
         out.push_str(key);
@@ -79,7 +79,7 @@ fn put_key(key: &str, out: &mut String) {
     }
 }
 
-/// Whether a text can do without quotes.
+/// Whether a string can be written without quotes.
 fn is_word(text: &str) -> bool {
     let begins = text.starts_with(|first: char| first.is_ascii_alphabetic() || "$_/".contains(first));
     begins && text.chars().all(is_word_letter) && !matches!(text, "true" | "false" | "null")
@@ -95,7 +95,7 @@ struct Reader<'a> {
 }
 
 impl Reader<'_> {
-    /// Fields up to `end`, which is taken, or to the end of the text.
+    /// Parses fields up to and including `end`, or to the end of the text.
     fn fields(&mut self, end: Option<char>) -> Result<Map<String, Value>, String> {
         let mut object = Map::new();
         while !self.ends(end)? {
@@ -154,7 +154,7 @@ impl Reader<'_> {
         while self.rest.next_if(|(_, letter)| is_word_letter(*letter)).is_some() {}
         let end = self.rest.peek().map_or(self.text.len(), |(at, _)| *at);
         let word = &self.text[start..end];
-        // Words and numbers do not overlap: what is no number, true, false or null is a text.
+        // A word that is not a number, `true`, `false` or `null` is a string.
         serde_json::from_str(word).unwrap_or_else(|_| Value::from(word))
     }
 
@@ -162,7 +162,7 @@ impl Reader<'_> {
         while self.rest.next_if(|(_, letter)| letter.is_whitespace()).is_some() {}
     }
 
-    /// Whether everything was read; takes the `end`.
+    /// Whether the list is finished. Consumes `end`.
     fn ends(&mut self, end: Option<char>) -> Result<bool, String> {
         self.skip_blanks();
         match (self.rest.peek(), end) {
@@ -176,7 +176,7 @@ impl Reader<'_> {
         }
     }
 
-    /// A comma, unless this was the last one.
+    /// Consumes a comma, which is optional after the last element.
     fn separator(&mut self, end: Option<char>) -> Result<(), String> {
         self.skip_blanks();
         match self.rest.peek() {

@@ -1,4 +1,4 @@
-//! Plays the scenarios of files, many at a time, and compares what came of them with what was recorded.
+//! Plays scenarios concurrently, and compares their outcomes with the recorded ones.
 
 use std::collections::VecDeque;
 use std::fmt::Write;
@@ -12,30 +12,30 @@ use crate::site::Site;
 use crate::site::simulated::Simulated;
 use crate::topics;
 
-/// What came of a scenario: the outcome of each of its items, those before the first title first.
+/// The result of a scenario: the outcome of each item, starting with the file's setup items.
 pub type Played = Result<Vec<Vec<String>>, String>;
 
-/// A scenario of some files.
+/// The position of a scenario in a list of files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Place {
-    /// Which file.
+    /// The index of the file.
     pub file: usize,
-    /// Which of its scenarios.
+    /// The index of the scenario in the file.
     pub scenario: usize,
 }
 
-/// What every file may use: its lines are played before those of the file.
+/// Returns the shared request templates, which are defined before each file's own lines.
 ///
 /// # Panics
-/// When it is no script.
+/// If `words.txt` does not parse.
 pub fn words() -> Vec<Item> {
     Script::parse(include_str!("words.txt")).expect("it is tested").before
 }
 
-/// Makes all topics that scenarios share, so that none of them appears while somebody is at work.
+/// Creates the topics that scenarios share, so that none appears while a scenario runs.
 ///
 /// # Errors
-/// When they cannot be made.
+/// A topic cannot be created.
 pub fn make_topics<S: Site>(files: &[File], site: &mut S) -> Result<(), String> {
     let connection = site.connect()?;
     let scripts = files.iter().map(|file| &file.script);
@@ -53,8 +53,8 @@ pub fn make_topics<S: Site>(files: &[File], site: &mut S) -> Result<(), String> 
     Ok(())
 }
 
-/// Plays every scenario, `threads` at a time, each on a site of its own that `open` gives for its file. `run` tells apart
-/// the groups of runs against the same broker. Results come in order.
+/// Plays every scenario, `threads` at a time, each on its own site from `open`. `run` makes the group ids
+/// unique across runs against one broker. Results are in file order.
 pub fn play<S: Site>(
     files: &[File],
     threads: usize,
@@ -72,7 +72,7 @@ pub fn play<S: Site>(
                 loop {
                     let next = queue.lock().unwrap_or_else(PoisonError::into_inner).pop_front();
                     let Some((number, place)) = next else { break };
-                    // Of one length, so that no group's id begins another one's.
+                    // A fixed width, so that no group id is a prefix of another.
                     let group = format!("scenario-{run}-{number:04}");
                     let file = &files[place.file];
                     let played = open(file).and_then(|mut site| play_one(&mut site, &group, file, place));
@@ -86,7 +86,7 @@ pub fn play<S: Site>(
     results
 }
 
-/// Plays every scenario on a node of its own in this process.
+/// Plays every scenario on its own in-process node.
 pub fn simulated(files: &[File]) -> Vec<(Place, Played)> {
     let threads = thread::available_parallelism().map_or(1, usize::from);
     play(files, threads, "simulated", |file| Simulated::start(&file.configs))
@@ -107,7 +107,7 @@ fn play_one<S: Site>(site: &mut S, group: &str, file: &File, place: Place) -> Pl
     file.script.before.iter().chain(&scenario.items).map(play).collect()
 }
 
-/// Writes into the files what came of their scenarios.
+/// Stores the scenarios' outcomes in the files' scripts.
 pub fn record(files: &mut [File], results: &[(Place, Played)]) {
     for (place, played) in results {
         let Ok(outcomes) = played else { continue };
@@ -127,13 +127,13 @@ pub fn record(files: &mut [File], results: &[(Place, Played)]) {
     }
 }
 
-/// How a scenario is called: its file and its title.
+/// Returns a scenario's name: its file and its title.
 pub fn name(files: &[File], place: Place) -> String {
     let file = &files[place.file];
     format!("{}: {}", file.path.display(), file.script.scenarios[place.scenario].title)
 }
 
-/// How a scenario differs from what was recorded; nothing when it does not.
+/// Describes how a scenario differs from its recording; `None` if it does not.
 pub fn difference(files: &[File], (place, played): &(Place, Played)) -> Option<String> {
     let script = &files[place.file].script;
     let scenario = &script.scenarios[place.scenario];

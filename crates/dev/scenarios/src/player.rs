@@ -1,9 +1,9 @@
-//! Plays a scenario and writes down what came of each step.
+//! Plays one scenario and renders the outcome of each step.
 //!
 //! ```text
-//! step ─► request ─► broker works ─► answers, in the order in which they were asked for ─► records it wrote
+//! step ─► request ─► the broker runs ─► responses, in request order ─► the records that it appended
 //! ```
-//! Invariant: the lines of an outcome are equal whenever the broker did the same, on any machine and at any time.
+//! Invariant: the same broker behavior gives the same outcome lines, on any machine and at any time.
 
 use std::collections::BTreeMap;
 
@@ -24,17 +24,17 @@ use crate::script::{Action, Item, Request, Step, Word};
 use crate::site::{ConnectionId, Site, Until};
 use crate::topics;
 
-/// Requests that may wait for other clients.
+/// Requests whose response may wait for other clients.
 const MAY_WAIT: [ApiKey; 2] = [ApiKey::JOIN_GROUP, ApiKey::SYNC_GROUP];
 
-/// Regular expressions are resolved beside the coordinator, which writes the result when it has it.
+/// The time allowed for resolving regular expressions, which the coordinator does asynchronously.
 const RESOLVING_MS: u64 = 300;
 
-/// Requests that change metadata, of which the coordinators hear a moment later.
+/// Requests that change metadata, which reaches the coordinators after a short delay.
 const SPREADS: [ApiKey; 3] =
     [ApiKey::DELETE_TOPICS, ApiKey::CREATE_PARTITIONS, ApiKey::INCREMENTAL_ALTER_CONFIGS];
 
-/// Requests of transactions: their ends are written down when everybody who takes part has heard of them.
+/// Transactional requests. A transaction's Complete record follows only after all its markers are written.
 const TRANSACTIONAL: [ApiKey; 8] = [
     ApiKey::INIT_PRODUCER_ID,
     ApiKey::ADD_PARTITIONS_TO_TXN,
@@ -47,20 +47,21 @@ const TRANSACTIONAL: [ApiKey; 8] = [
 ];
 const ENDING_MS: u64 = 300;
 
-/// One scenario under way.
+/// The state of a running scenario.
 pub struct Player<'a, S> {
     site: &'a mut S,
     group: String,
     names: Names,
-    /// Each down to its api.
+    /// The request templates, each resolved to its API.
     words: BTreeMap<String, Request>,
     clients: BTreeMap<String, Client>,
-    /// Requests without an answer, in the order in which they were sent.
+    /// The requests in flight, in send order.
     open: Vec<Open>,
-    /// What coordinators write: those of groups, and those of transactions once the scenario has any.
+    /// The watched logs: the group coordinator's, and the transaction coordinator's after the first
+    /// transactional request.
     logs: Vec<Offsets>,
     own: ConnectionId,
-    /// Somebody subscribed by a regular expression.
+    /// Whether a member has subscribed with a regular expression.
     resolves: bool,
 }
 
@@ -76,10 +77,10 @@ struct Open {
 }
 
 impl<'a, S: Site> Player<'a, S> {
-    /// Begins a scenario whose group is called `group`, which no other is.
+    /// Starts a scenario with the unique group id `group`.
     ///
     /// # Errors
-    /// When the broker coordinates no groups.
+    /// The broker has no group coordinator.
     pub fn new(site: &'a mut S, group: &str) -> Result<Self, String> {
         let mut names = Names::default();
         names.bind("group", group);
@@ -94,7 +95,7 @@ impl<'a, S: Site> Player<'a, S> {
         Ok(player)
     }
 
-    /// What is written into a log belongs to the outcome of each step from now on.
+    /// Includes a log's new records in the outcome of each later step.
     fn watch(&mut self, log: CoordinatorLog) -> Result<(), String> {
         let (written, topic_id) = Offsets::open(self.site, self.own, log, &self.group)?;
         self.names.bind_topic(records::topic(log), topic_id);
@@ -102,10 +103,10 @@ impl<'a, S: Site> Player<'a, S> {
         Ok(())
     }
 
-    /// Does what an item says. What a step came to, a line each.
+    /// Plays one item. Returns a step's outcome lines.
     ///
     /// # Errors
-    /// When the item says nothing that can be done, or the broker fails.
+    /// The item is invalid, or the broker fails.
     pub fn play(&mut self, item: &Item) -> Result<Vec<String>, String> {
         match item {
             Item::Comment(_) => Ok(Vec::new()),
@@ -132,7 +133,7 @@ impl<'a, S: Site> Player<'a, S> {
                 asking = Some(client.as_str());
             }
         }
-        // Records, too, may come a moment after the answer.
+        // Records may be appended shortly after the response.
         let open: Vec<_> = self.open.iter().map(|open| self.clients[&open.client].connection).collect();
         self.site.work(Until::Quiet { group: &self.group, open: &open })?;
         self.collect(asking, &mut outcome)?;
@@ -176,7 +177,7 @@ impl<'a, S: Site> Player<'a, S> {
         Ok(())
     }
 
-    /// The request with all that words and defaults add to it.
+    /// Expands a request with its template's fields and the defaults.
     fn whole(&self, request: &Request, own: &Own) -> Result<(Definition, i16, Value), String> {
         let Request { what, version, fields: usual } = self.resolved(request.what.as_str());
         let definition = Definition::find(&what).ok_or_else(|| format!("there is no api {what}"))?;
@@ -185,13 +186,13 @@ impl<'a, S: Site> Player<'a, S> {
         Ok((definition, version, whole))
     }
 
-    /// What a word stands for; any other text is the name of an api, of which nothing is said.
+    /// Returns the template with this name. Any other name is an API, with no preset fields.
     fn resolved(&self, what: &str) -> Request {
         let plain = || Request { what: what.to_owned(), version: None, fields: Map::new() };
         self.words.get(what).cloned().unwrap_or_else(plain)
     }
 
-    /// A word builds on what was known until now, which may have its own name.
+    /// Defines a template. It may extend an earlier one, also one with the same name.
     fn define(&mut self, Word { name, request, .. }: &Word) {
         let mut known = self.resolved(&request.what);
         known.version = request.version.or(known.version);
@@ -199,7 +200,7 @@ impl<'a, S: Site> Player<'a, S> {
         self.words.insert(name.clone(), known);
     }
 
-    /// Takes the answers that came.
+    /// Collects the responses that have arrived.
     fn collect(&mut self, asking: Option<&str>, outcome: &mut Vec<String>) -> Result<(), String> {
         let mut waiting = Vec::new();
         for open in std::mem::take(&mut self.open) {
@@ -228,7 +229,7 @@ impl<'a, S: Site> Player<'a, S> {
     }
 
     fn line(&self, Form { error, mut fields }: Form) -> String {
-        // A broker has groups of others, too.
+        // Hide the groups and transactions of other scenarios.
         for of_all in ["groups", "transactionStates"] {
             if let Some(Value::Object(groups)) = fields.get_mut(of_all) {
                 groups.retain(|name, _| name.starts_with("$group"));
@@ -248,13 +249,13 @@ impl<'a, S: Site> Player<'a, S> {
 }
 
 impl Own {
-    /// Who was told nothing yet.
+    /// Returns the state of a client that has had no response yet.
     fn nobody() -> Self {
         let (client, member_id) = Default::default();
         Self { client, member_id, epoch: -1, producer_id: -1, producer_epoch: -1 }
     }
 
-    /// What an answer says of the one who asked.
+    /// Updates the client's ids and epochs from a response.
     fn learn(&mut self, whole: &Value) {
         if let Some(id) = whole["memberId"].as_str().filter(|id| !id.is_empty()) {
             self.member_id = id.to_owned();
@@ -295,10 +296,10 @@ fn read_answer(definition: Definition, version: i16, mut input: Reader) -> Resul
     }
 }
 
-/// Asks on a connection that has nothing open, for the player itself.
+/// Sends one of the player's own requests on an idle connection, and returns the response.
 ///
 /// # Errors
-/// When there is no answer, or it is none.
+/// No response arrives, or it cannot be decoded.
 pub fn call<S: Site, Q: Message, A: Message>(
     site: &mut S,
     connection: ConnectionId,

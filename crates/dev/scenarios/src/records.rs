@@ -1,7 +1,7 @@
-//! What a broker writes into `__consumer_offsets` and `__transaction_state` for the groups and transactions of a scenario.
+//! Reads the records that a broker appends to `__consumer_offsets` and `__transaction_state` for a scenario.
 //!
-//! Invariant: nothing of a record is left out but its offset and timestamp; one whose bytes are not those that the
-//! definitions give for its fields says so.
+//! Invariant: only a record's offset and timestamp are omitted. A record whose bytes differ from the
+//! canonical encoding of its fields is flagged.
 
 use base::error_code::ErrorCode;
 use base::uuid::Uuid;
@@ -34,7 +34,7 @@ use crate::player::call;
 use crate::site::{ConnectionId, Site};
 use crate::topics;
 
-/// Where the coordinators of a log write.
+/// Returns the internal topic of a coordinator log.
 pub fn topic(log: CoordinatorLog) -> &'static str {
     match log {
         CoordinatorLog::Group => "__consumer_offsets",
@@ -43,10 +43,10 @@ pub fn topic(log: CoordinatorLog) -> &'static str {
     }
 }
 
-/// How far a batch may grow when it is decompressed.
+/// The maximum decompressed size of a batch.
 const LIMIT: usize = 1 << 20;
 
-/// Where to go on reading, by partition.
+/// A reader of a coordinator log, with its position in each partition.
 pub struct Offsets {
     log: CoordinatorLog,
     group: String,
@@ -54,11 +54,11 @@ pub struct Offsets {
 }
 
 impl Offsets {
-    /// Begins at the present end of all partitions of a log, and gives the topic's id. `group` begins the ids of the groups
-    /// or transactions that are looked for.
+    /// Starts at the current end of every partition of a log, and also returns the topic id. `group` is the
+    /// prefix of the group ids or transactional ids to report.
     ///
     /// # Errors
-    /// When the broker has no coordinator.
+    /// The broker's coordinator does not become available.
     pub fn open<S: Site>(
         site: &mut S,
         own: ConnectionId,
@@ -69,7 +69,7 @@ impl Offsets {
         let key_type = i8::from(log == CoordinatorLog::Transaction);
         let request =
             FindCoordinatorRequest { key: group.to_owned(), key_type, ..FindCoordinatorRequest::default() };
-        // The first to ask has the topic made, and its coordinators need a moment to begin.
+        // The first FindCoordinator creates the topic, and its coordinators then need time to load.
         until_it_is_there(site, |site| {
             let response: FindCoordinatorResponse = call(site, own, (ApiKey::FIND_COORDINATOR, 3), &request)?;
             Ok(response.error_code)
@@ -98,10 +98,10 @@ impl Offsets {
         Ok((Self { log, group: group.to_owned(), positions }, topic.topic_id))
     }
 
-    /// The records that were written since, those of one group in their order.
+    /// Returns the records appended since the last call, sorted by group and in log order within each.
     ///
     /// # Errors
-    /// When they cannot be read.
+    /// They cannot be fetched or decoded.
     pub fn read<S: Site>(&mut self, site: &mut S, own: ConnectionId) -> Result<Vec<Written>, String> {
         let mut written = Vec::new();
         while self.read_some(site, own, &mut written)? {}
@@ -109,7 +109,7 @@ impl Offsets {
         Ok(written)
     }
 
-    /// Whether there was anything.
+    /// Fetches once. Returns whether there were any records.
     fn read_some<S: Site>(
         &mut self,
         site: &mut S,
@@ -146,7 +146,7 @@ impl Offsets {
     }
 }
 
-/// Whether whoever coordinates the group, or the transaction, answers.
+/// Probes the coordinator of the group or transactional id, and returns its error code.
 fn look<S: Site>(
     site: &mut S,
     own: ConnectionId,
@@ -164,7 +164,7 @@ fn look<S: Site>(
     Ok(response.error_code)
 }
 
-/// Asks again while the answer is an error that passes.
+/// Retries a request while it returns a retriable error.
 fn until_it_is_there<S: Site>(
     site: &mut S,
     mut ask: impl FnMut(&mut S) -> Result<ErrorCode, String>,
@@ -193,8 +193,8 @@ fn read_batches(mut bytes: Bytes) -> Result<Vec<Record>, String> {
     Ok(all)
 }
 
-/// Records in a line each. Those of one kind that follow each other are sorted, because Apache Kafka takes their order
-/// from a hash map.
+/// Renders one line per record. Consecutive records of one type are sorted, because Apache Kafka takes their
+/// order from a hash map.
 pub fn show_all(written: &[Written], names: &mut Names) -> Vec<String> {
     let mut lines = Vec::new();
     for run in written.chunk_by(|a, b| a.group() == b.group() && a.kind.record_type == b.kind.record_type) {
@@ -205,18 +205,18 @@ pub fn show_all(written: &[Written], names: &mut Names) -> Vec<String> {
     lines
 }
 
-/// A record of a group.
+/// A decoded coordinator record.
 pub struct Written {
     kind: &'static CoordinatorRecord,
     key: Value,
-    /// With its version; nothing when what the key names is gone.
+    /// The value and its version; `None` for a tombstone.
     value: Option<(i16, Value)>,
-    /// The bytes are those that follow from the fields.
+    /// Whether encoding the fields reproduces the record's bytes.
     is_canonical: bool,
 }
 
 impl Written {
-    /// Nothing for what is no coordinator's record, such as a control record.
+    /// Decodes a record. Returns `None` if it is not a coordinator record, such as a control record.
     fn of(log: CoordinatorLog, record: &Record) -> Option<Self> {
         let (record_type, key_bytes) = versioned(record.key.as_ref()?)?;
         let kind = CoordinatorRecord::find(log, record_type)?;
@@ -238,7 +238,8 @@ impl Written {
         named.and_then(Value::as_str).unwrap_or_default()
     }
 
-    /// The record in a line: its kind, its key unless that is only the scenario's group, and its value.
+    /// Renders the record as a line: its type, its key unless that is only the scenario's group id, and its
+    /// value.
     fn show(&self, names: &mut Names) -> String {
         let mut line = self.kind.key.name.trim_end_matches("Key").to_owned();
         let mut key = show(self.kind.key, 0, &self.key, names).fields;

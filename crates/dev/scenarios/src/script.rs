@@ -1,21 +1,21 @@
-//! A file of scenarios: what is asked, and beneath it what was answered.
+//! The format of scenario files: each request, followed by its recorded responses and records.
 //!
 //! ```text
 //! # A comment.
-//! let admin = DescribeGroups groups: [$group]        a request that the file uses often
-//! one JoinGroup v3                                   before the first title: done before each scenario
-//!   < ok, generationId: 1                            the answer
+//! let admin = DescribeGroups groups: [$group]        a request template
+//! one JoinGroup v3                                   before the first title: setup for each scenario
+//!   < ok, generationId: 1                            the response
 //!
 //! == The title of a scenario
 //! topic u 2                                          a topic with two partitions
 //! two JoinGroup v3 memberId: $one,
-//!     protocols: {range: x}                          a long line goes on, indented by four or more
-//!   < waits                                          no answer yet
+//!     protocols: {range: x}                          a continuation line, indented by four or more
+//!   < waits                                          no response yet
 //! wait 1200 ms
-//!   two < ok, generationId: 2                        the answer to a request of an earlier step
-//!   + GroupMetadata v3 generation: 2                 a record that the broker wrote
+//!   two < ok, generationId: 2                        the response to a request of an earlier step
+//!   + GroupMetadata v3 generation: 2                 a record that the broker appended
 //! ```
-//! Invariant: a file that was read is written back as it was, but for the breaks of long lines.
+//! Invariant: parsing and printing a file reproduces it, except for the wrapping of long lines.
 
 use std::fmt::{self, Write};
 
@@ -23,65 +23,65 @@ use serde_json::{Map, Value};
 
 use crate::notation::read_fields;
 
-/// Longer lines are broken.
+/// The column at which lines are wrapped.
 const WIDTH: usize = 118;
 
 /// A file of scenarios.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Script {
-    /// What stands before the first title.
+    /// The setup items, which precede the first title.
     pub before: Vec<Item>,
     /// The scenarios, in order.
     pub scenarios: Vec<Scenario>,
 }
 
-/// Requests and what became of them.
+/// A titled sequence of steps and their recorded outcomes.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Scenario {
-    /// What it shows.
+    /// The title.
     pub title: String,
     /// Its lines.
     pub items: Vec<Item>,
 }
 
-/// A line of a file that is no outcome.
+/// A line of a file, other than an outcome.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Item {
-    /// A comment or an empty line, as it stands there.
+    /// A comment or an empty line, verbatim.
     Comment(String),
-    /// A word for a request.
+    /// The definition of a request template.
     Let(Word),
-    /// Something to do.
+    /// A step to play.
     Step(Step),
 }
 
-/// A request that has a name of its own.
+/// A named request template.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Word {
     /// The name.
     pub name: String,
-    /// What it stands for.
+    /// The request that it expands to.
     pub request: Request,
     text: String,
 }
 
-/// What is asked for: an api or a [`Word`], and what is said beyond that.
+/// A request: an API or a template ([`Word`]), and the fields that it overrides.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Request {
-    /// The api or the word.
+    /// The name of the API or template.
     pub what: String,
-    /// The version; the last stable one when there is none.
+    /// The API version. The default is the template's, or else the latest stable one.
     pub version: Option<i16>,
     /// Fields of the request.
     pub fields: Map<String, Value>,
 }
 
-/// Something to do, and what came of it.
+/// An action and its recorded outcome.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Step {
-    /// What is done.
+    /// The action.
     pub action: Action,
-    /// Answers and records, a line each, as they were recorded.
+    /// The recorded responses and records, one per line.
     pub outcome: Vec<String>,
     text: String,
 }
@@ -89,32 +89,32 @@ pub struct Step {
 /// What a step does.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Action {
-    /// There is a topic from now on.
+    /// Creates a topic, unless it exists.
     Topic {
         /// Its name.
         name: String,
-        /// How many partitions it has.
+        /// Its partition count.
         partitions: i32,
     },
-    /// Time passes.
+    /// Lets time pass.
     Wait {
-        /// How much.
+        /// The duration, in milliseconds.
         ms: u64,
     },
-    /// A client asks.
+    /// Sends a request.
     Ask {
-        /// Which client; each has a connection of its own.
+        /// The client's name. Each client has its own connection.
         client: String,
-        /// What it asks.
+        /// The request.
         request: Request,
     },
 }
 
 impl Script {
-    /// Reads a file.
+    /// Parses a file.
     ///
     /// # Errors
-    /// The number of the line that is none, and what is wrong with it.
+    /// A syntax error, with its line number.
     pub fn parse(text: &str) -> Result<Self, String> {
         let mut script = Self::default();
         for (number, line) in logical_lines(text) {
@@ -144,7 +144,7 @@ impl Script {
     }
 }
 
-/// Lines with their numbers, those that go on in the next one joined.
+/// Returns the lines with their numbers, with continuation lines joined.
 fn logical_lines(text: &str) -> Vec<(usize, String)> {
     let mut lines: Vec<(usize, String)> = Vec::new();
     for (index, line) in text.lines().enumerate() {
@@ -230,7 +230,7 @@ impl fmt::Display for Item {
     }
 }
 
-/// The line, broken behind commas that are not in quotes where it is too long.
+/// Wraps a long line after commas that are outside quotes.
 fn broken(line: &str, indentation: &str) -> String {
     let mut out = String::new();
     let mut column = 0;
@@ -247,7 +247,7 @@ fn broken(line: &str, indentation: &str) -> String {
     out
 }
 
-/// Parts that end with a comma and a blank, but for the last one. Lists stay whole, and so does what is in quotes.
+/// Splits a line after each comma and space, except inside lists and quotes.
 fn parts(line: &str) -> Vec<&str> {
     let (mut parts, mut start, mut quoted, mut last) = (Vec::new(), 0, false, ' ');
     let mut open = Vec::new();

@@ -1,53 +1,54 @@
-//! What scenarios are played against: a broker, the connections to it, and its time.
+//! The target of a scenario: a broker, the connections to it, and its clock.
 //!
-//! Two forms: [`tcp`] is any broker that listens somewhere, [`simulated`] a node in this process whose time is a number.
+//! There are two implementations: [`tcp`] for any listening broker, and [`simulated`] for an in-process node
+//! with a virtual clock.
 
 pub mod simulated;
 pub mod tcp;
 
 use bytes::Bytes;
 
-/// A connection, counted from 0.
+/// A connection's index.
 pub type ConnectionId = usize;
 
-/// For how long a broker works before somebody looks at its answers.
+/// The condition until which the broker runs before its responses are collected.
 #[derive(Clone, Copy, Debug)]
 pub enum Until<'a> {
-    /// This connection has an answer.
+    /// This connection has a response.
     Answered(ConnectionId),
-    /// Whatever can be answered now is answered; what is open then waits for time to pass or for somebody else.
+    /// The broker is idle: any request still in flight waits for a timer or for another client.
     Quiet {
-        /// Requests to the coordinator of this group are open, and no others.
+        /// The group whose coordinator has all requests in flight.
         group: &'a str,
-        /// On these connections.
+        /// The connections with a request in flight.
         open: &'a [ConnectionId],
     },
 }
 
-/// A broker and its time.
+/// A broker and its clock.
 pub trait Site {
-    /// Host and port by which it is reached, as it tells them to clients.
+    /// Returns the broker's advertised host and port.
     fn address(&self) -> (String, i32);
 
-    /// A new connection.
+    /// Opens a connection.
     ///
     /// # Errors
-    /// When nobody listens.
+    /// The broker is not listening.
     fn connect(&mut self) -> Result<ConnectionId, String>;
 
-    /// Sends a request: header and body without the size.
+    /// Sends a request: its header and body, without the size prefix.
     ///
     /// # Errors
-    /// When the connection is gone.
+    /// The connection is closed.
     fn send(&mut self, connection: ConnectionId, frame: Bytes) -> Result<(), String>;
 
-    /// Lets the broker work.
+    /// Lets the broker run until the condition holds.
     ///
     /// # Errors
-    /// When an answer that must come does not.
+    /// A required response does not arrive.
     fn work(&mut self, until: Until<'_>) -> Result<(), String>;
 
-    /// The next answer that came on a connection, without its size.
+    /// Takes a connection's next response, without the size prefix.
     fn receive(&mut self, connection: ConnectionId) -> Option<Bytes>;
 
     /// Lets time pass.

@@ -1,4 +1,4 @@
-//! Topics of scenarios: made when there is none yet, and known to everybody before the next step.
+//! Creates a scenario's topics, and waits until the coordinators know them.
 
 use base::error_code::ErrorCode;
 use base::uuid::Uuid;
@@ -11,18 +11,18 @@ use protocol::messages::metadata_response::{MetadataResponse, MetadataResponseTo
 use crate::player::call;
 use crate::site::{ConnectionId, Site};
 
-/// A broker serves clients from the newest metadata a moment before its coordinators know of it. A group whose topics
-/// appear while it is at work begins another epoch.
+/// The time allowed for new metadata to reach the coordinators, which see it shortly after clients do. A
+/// topic that appears while a group is running would bump the group epoch.
 pub const SPREADING_MS: u64 = 1000;
 
-/// How often a topic that is not there yet is looked for, and how long that takes between two looks.
+/// How many times a new topic is polled for, and the interval between polls.
 const LOOKS: usize = 200;
 const BETWEEN_LOOKS_MS: u64 = 50;
 
-/// There is a topic with so many partitions: its id.
+/// Creates a topic unless it exists, and returns its id.
 ///
 /// # Errors
-/// When there is one that has another number of partitions.
+/// The creation fails, or the topic exists with a different partition count.
 pub fn make<S: Site>(
     site: &mut S,
     connection: ConnectionId,
@@ -41,7 +41,7 @@ pub fn make<S: Site>(
     let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 30_000, validate_only: false };
     let response: CreateTopicsResponse = call(site, connection, (ApiKey::CREATE_TOPICS, 5), &request)?;
     match response.topics[0].error_code {
-        // Another scenario came first.
+        // Another scenario may have created it first.
         ErrorCode::NONE | ErrorCode::TOPIC_ALREADY_EXISTS => {}
         code => return Err(format!("topic {name}: {code}")),
     }
@@ -57,10 +57,10 @@ fn of_size(topic: &MetadataResponseTopic, name: &str, partitions: i32) -> Result
     }
 }
 
-/// The topic, once all of its partitions have a leader.
+/// Waits until all partitions of a topic have a leader, and returns its metadata.
 ///
 /// # Errors
-/// When that does not happen.
+/// The wait times out.
 pub fn wait_for<S: Site>(
     site: &mut S,
     connection: ConnectionId,

@@ -1,10 +1,10 @@
-//! Every scenario, played against a node in this process, must come out as it did with Apache Kafka.
+//! Every scenario, played against an in-process node, must have the outcome recorded from Apache Kafka.
 
 use std::path::PathBuf;
 
 use scenarios::{files, play};
 
-/// More differences than these are counted, not shown.
+/// The maximum number of differences that are printed.
 const SHOWN: usize = 10;
 
 #[test]
@@ -30,7 +30,7 @@ fn ottla_answers_as_apache_kafka_does() {
     assert!(done.is_empty(), "these are equal now and must leave pending.txt: {done:#?}");
 }
 
-/// Whether a line of the pending ones means this scenario.
+/// Whether a line of `pending.txt` covers this scenario.
 fn covers(line: &str, name: &str) -> bool {
     name.strip_prefix(line).is_some_and(|rest| rest.is_empty() || rest.starts_with(['/', ':']))
 }

@@ -1,7 +1,7 @@
-//! The promises of a node, each watched by a check of its own.
+//! The invariant checks of the single-node world, one per file.
 //!
-//! A check sees every event and keeps what it needs; it never asks the node. Invariant: what a check calls broken is
-//! broken for a client or an operator, whatever the node's code looks like.
+//! A check sees every event and keeps its own state; it never queries the node. So each violation is one that
+//! a client or an operator could observe, independently of the node's implementation.
 
 mod acked_survives;
 mod always_starts;
@@ -21,24 +21,24 @@ use std::fmt;
 use crate::event::Event;
 use crate::ledger::Ledger;
 
-/// One promise.
+/// The check of one invariant.
 pub trait Check {
-    /// What it is called.
+    /// Returns the name under which violations are reported.
     fn name(&self) -> &'static str;
 
-    /// Looks at what happened.
+    /// Processes an event.
     ///
     /// # Errors
-    /// The promise was broken; the text says how.
+    /// A description of how the invariant was violated.
     fn on(&mut self, event: &Event, ledger: &Ledger) -> Result<(), String>;
 }
 
-/// A promise that was broken.
+/// A violated invariant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
-    /// The check that found it.
+    /// The name of the check that found it.
     pub check: &'static str,
-    /// How.
+    /// A description of the violation.
     pub what: String,
 }
 
@@ -46,7 +46,7 @@ pub struct Violation {
 pub struct Checks(Vec<Box<dyn Check>>);
 
 impl Checks {
-    /// Fresh ones. `durable`: every topic has `flush.messages=1`.
+    /// Creates all checks. `durable` means that every topic has `flush.messages=1`.
     pub fn new(durable: bool) -> Self {
         Self(vec![
             Box::new(acked_survives::AckedSurvives::new(durable)),
@@ -64,10 +64,10 @@ impl Checks {
         ])
     }
 
-    /// Shows an event to all of them.
+    /// Passes an event to every check.
     ///
     /// # Errors
-    /// The first promise that was broken.
+    /// The first violation.
     pub fn on(&mut self, event: &Event, ledger: &Ledger) -> Result<(), Violation> {
         for check in &mut self.0 {
             check.on(event, ledger).map_err(|what| Violation { check: check.name(), what })?;

@@ -1,7 +1,8 @@
-//! Simulated clients: each is a value that does one step when the scheduler says so, in real request bytes.
+//! Simulated clients. Each is a state machine that takes one step when it is scheduled, and sends real
+//! request bytes.
 //!
-//! Invariant: a client that is not a vandal does nothing that Kafka's own clients would not do, so whatever it is refused
-//! needs a reason.
+//! Except for the vandal, a client does nothing that Kafka's own clients would not do, so every error that it
+//! gets must be explained by a fault.
 
 pub mod admin;
 pub mod consumer;
@@ -17,42 +18,42 @@ use crate::ledger::{Ledger, Place};
 use crate::network::Network;
 use crate::random::Random;
 
-/// What a client may use in a step.
+/// The environment of a client's step.
 pub struct Io<'a> {
-    /// The time.
+    /// The current time.
     pub now: Now,
-    /// Chance.
+    /// The client's random number generator.
     pub random: &'a mut Random,
-    /// The way to the node.
+    /// The connections to the node.
     pub network: &'a mut Network,
-    /// What all clients asked for.
+    /// The records and topics of all clients.
     pub ledger: &'a mut Ledger,
-    /// What is noted.
+    /// The events for the checks and the transcript.
     pub events: &'a mut Vec<Event>,
 }
 
-/// A client.
+/// A simulated client.
 pub trait Client {
-    /// What it is called.
+    /// Returns the client's name.
     fn name(&self) -> &str;
 
-    /// Whether a step would do something now.
+    /// Whether a step would make progress now.
     fn is_ready(&self, network: &Network, now: Now) -> bool;
 
-    /// When it has something to do by itself.
+    /// Returns the time of the client's next timer.
     fn next_timeout(&self) -> Option<MonoTime>;
 
-    /// Does something.
+    /// Takes one step.
     fn step(&mut self, io: &mut Io<'_>);
 
-    /// Partitions and offsets that an open fetch wants anything from, if one is open.
+    /// Returns the partitions and offsets of the fetch in flight, if any record must complete it.
     fn fetching(&self) -> Vec<(Place, i64)> {
         Vec::new()
     }
 
-    /// Begins nothing new; what is under way is finished.
+    /// Stops starting new work. Work in flight is finished.
     fn wind_down(&mut self);
 
-    /// What it still waits for; `None` when it has all it wants.
+    /// Describes what the client still waits for; `None` once it is done.
     fn waits_for(&self) -> Option<String>;
 }

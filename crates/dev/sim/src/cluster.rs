@@ -1,13 +1,13 @@
-//! Several machines, each with a disk and a clock of its own, joined by connections that stall, break and are refused: one
-//! controller, or a quorum of them, and the brokers that follow it.
+//! A simulated cluster: one controller or a quorum, and brokers. Each machine has its own disk and clock, and
+//! the connections between them stall, reset and are refused.
 //!
 //! ```text
-//!  loop: somebody on some machine is ready ─► one step ─► checks look
-//!        nobody is                         ─► time passes until the first timer of any machine
-//!        now and then                      ─► a machine dies or loses its power, a connection breaks, a way is cut;
-//!                                             replicas move, voters come and go
+//!  loop: a component on some machine is ready ─► it takes one step ─► the checks run
+//!        nothing is ready                     ─► time advances to the next timer
+//!        at random                            ─► a crash, a power loss, a connection reset, a network stall,
+//!                                                a reassignment, a voter change
 //! ```
-//! Invariant: all chance is drawn here or from streams forked here, so a seed is a run.
+//! Invariant: all randomness comes from this module's generator or its forks, so a seed determines the run.
 
 mod check;
 mod client;
@@ -48,23 +48,23 @@ use plan::Plan;
 use reader::CommittedReader;
 use transactor::Transactor;
 
-/// The first controller's place among the machines; the brokers come after it, and other controllers after those.
+/// The machine index of the first controller. The brokers follow it, and then the other controllers.
 const CONTROLLER: usize = 0;
-/// Steps before a run is brought to its end: the first thousand go by before everybody knows everybody.
+/// The default number of steps before a run winds down. The cluster takes about a thousand to form.
 const STEPS: u64 = 8000;
-/// Steps that a run may take to come to its end before it counts as stuck.
+/// The most steps that winding down may take before the run counts as stuck.
 const ENDING_STEPS: u64 = 400_000;
-/// Trouble seldom comes alone: after an end or a start of a machine the next end may follow within so many steps.
+/// Correlated failures: after a crash or a restart, another crash may follow within this many steps.
 const AFTERSHOCK_STEPS: i64 = 60;
 
-/// Everything of a run.
+/// The state of a cluster simulation.
 pub struct World {
     plan: Plan,
     steps: u64,
     random: Random,
     clock: Clock,
     machines: Vec<Machine>,
-    /// The step at which another one ends.
+    /// The step at which a correlated crash is due.
     aftershock: Option<u64>,
     /// The machine whose disk is full, and until when.
     full_disk: Option<(usize, MonoTime)>,
@@ -72,7 +72,7 @@ pub struct World {
     operator: Operator,
     writers: Vec<Writer>,
     transactors: Vec<Transactor>,
-    /// Reads what they commit.
+    /// A `read_committed` consumer of the transactors' records.
     reader: Option<CommittedReader>,
     groups: Option<groups::Clients>,
     queues: Option<queues::Clients>,
@@ -83,28 +83,28 @@ pub struct World {
     counts: Counts,
 }
 
-/// The ways between machines, each in one direction, that are cut for a while: what is sent on them comes later.
+/// Network faults: one-way stalls between machines, which delay what is sent, and swapped addresses.
 #[derive(Debug, Default)]
 pub(crate) struct Ways {
     stalled: Vec<(usize, usize, MonoTime)>,
-    /// Two machines whose names lead to each other, and until when.
+    /// Two machines whose addresses resolve to each other, and until when.
     swapped: Option<(usize, usize, MonoTime)>,
 }
 
-/// How often things happened in a run.
+/// The statistics of a run.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Counts {
-    /// Steps of anybody.
+    /// Scheduler steps.
     pub steps: u64,
-    /// Ends of machines.
+    /// Machine crashes.
     pub crashes: u64,
-    /// Ways that were cut, and connections that were broken.
+    /// Network stalls and connection resets.
     pub breaks: u64,
-    /// Records that writers were told are in.
+    /// Records that were acknowledged to writers.
     pub acked: u64,
-    /// Images that were published, by all nodes together.
+    /// Metadata images that were published, summed over all nodes.
     pub images: u64,
-    /// Transactions that their producers were told are committed.
+    /// Transactions whose commit was acknowledged.
     pub committed: u64,
     /// Reassignments that were begun or cancelled.
     pub reassignments: u64,
@@ -118,10 +118,10 @@ pub struct Counts {
     pub remote_records: u64,
 }
 
-/// The same with producers of transactions, and a reader of committed records.
+/// A cluster with transactional producers and a `read_committed` consumer.
 pub struct Transactions(World);
 
-/// The same with three or five controllers, any of which may lead.
+/// A cluster with a quorum of three or five controllers.
 pub struct Controllers(World);
 
 impl AddAssign for Counts {
@@ -166,12 +166,12 @@ impl fmt::Display for Counts {
 }
 
 impl Ways {
-    /// Whether what machine `from` sends to `to` arrives at present.
+    /// Whether traffic from machine `from` to machine `to` is currently delivered.
     pub(crate) fn is_open(&self, from: usize, to: usize, now: MonoTime) -> bool {
         !self.stalled.iter().any(|way| (way.0, way.1) == (from, to) && now < way.2)
     }
 
-    /// The machine that the name of `place` leads to.
+    /// Returns the machine that the address of machine `place` resolves to.
     fn resolve(&self, place: usize, now: MonoTime) -> usize {
         match self.swapped.filter(|(.., until)| now < *until) {
             Some((one, other, _)) if place == one => other,
@@ -180,7 +180,7 @@ impl Ways {
         }
     }
 
-    /// When the first way that is cut opens again.
+    /// Returns when the next stall ends.
     fn next_opening(&self, now: MonoTime) -> Option<MonoTime> {
         self.stalled.iter().map(|way| way.2).filter(|until| now < *until).min()
     }
@@ -314,7 +314,7 @@ impl World {
         let cluster_id = if self.plan.controllers > 1 {
             Uuid::from_u128(self.random.bits()).to_string()
         } else {
-            // A controller that is alone founds its cluster.
+            // A single controller formats itself and generates the cluster id.
             self.start(CONTROLLER)?;
             places.start = 1;
             self.machines[CONTROLLER].cluster_id().expect("it has just started")
@@ -326,7 +326,7 @@ impl World {
         Ok(())
     }
 
-    /// Now and then something goes wrong; a machine that is down comes back some time later.
+    /// Restarts machines whose downtime is over, and injects faults and operator changes at random.
     fn disturb(&mut self) -> Result<(), Violation> {
         let now = self.clock.now().mono;
         for place in 0..self.machines.len() {
@@ -370,7 +370,7 @@ impl World {
         started.map_err(|what| Violation { check: "always starts", what: format!("m{place}: {what}") })
     }
 
-    /// Now and then, a moment after what has just happened, a machine ends.
+    /// Sometimes schedules a correlated crash within the next few steps.
     fn shake(&mut self) {
         let within = self.random.range(1, AFTERSHOCK_STEPS) as u64;
         if self.random.chance(1, 4) {
@@ -401,7 +401,7 @@ impl World {
         Ok(())
     }
 
-    /// Lets one of those who are ready go on; when nobody is, time passes.
+    /// Runs one ready component, or advances the time if none is ready.
     fn step(&mut self) -> Result<(), Violation> {
         self.counts.steps += 1;
         self.clock.pass_ns(1000 + self.random.below(50_000));
@@ -436,7 +436,7 @@ impl World {
         if ready.is_empty() {
             return self.pass_time();
         }
-        // Writers are few beside what a node has to do for them.
+        // Favor clients, which are few compared with the work that they cause on the nodes.
         let index = match ready.len() > nodes && self.random.chance(1, 4) {
             true => nodes + self.random.below((ready.len() - nodes) as u64) as usize,
             false => self.random.below(ready.len() as u64) as usize,
@@ -511,7 +511,8 @@ impl World {
         Ok(())
     }
 
-    /// Nothing goes wrong any more: all machines come back, agree, and serve.
+    /// Stops injecting faults, restarts all machines, runs until the cluster converges, and runs the final
+    /// checks.
     fn bring_to_end(&mut self) -> Result<(), Violation> {
         self.transcript.line(format_args!("winding down"));
         self.ways.stalled.clear();
@@ -577,7 +578,7 @@ impl World {
         if let Some(place) = self.machines.iter().position(|machine| !machine.corrupt_logs().is_empty()) {
             return Some(format!("m{place} has not repaired {:?}", self.machines[place].corrupt_logs()));
         }
-        // An end that the reader sees is one only now that all of it is committed.
+        // The reader's end offsets are final only now that everything is committed.
         let reader = self.reader.as_mut()?;
         reader.wind_down();
         reader.waits_for()

@@ -1,4 +1,4 @@
-//! What a log or a fetch holds, read record by record.
+//! Decodes and verifies the records of a log or a fetch response.
 
 use base::ids::Offset;
 use bytes::Bytes;
@@ -8,24 +8,24 @@ use wire::record::Records;
 
 use crate::record::RecordId;
 
-/// The largest batch, decompressed.
+/// The maximum decompressed size of a batch.
 const LIMIT: usize = 1 << 20;
 
-/// A record and where it stands.
+/// A decoded record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Seen {
-    /// Its offset.
+    /// The offset.
     pub offset: i64,
-    /// Which one it is.
+    /// The record's id.
     pub record: RecordId,
-    /// Who wrote it: producer id, or -1.
+    /// The producer id, or -1.
     pub producer: i64,
 }
 
-/// Reads whole batches. With `may_be_cut` the last one may be incomplete, as in a fetch.
+/// Decodes batches. With `may_be_cut` the last one may be truncated, as in a fetch response.
 ///
 /// # Errors
-/// A sentence, when a checksum is wrong, offsets do not ascend, or a record is none that a client ever made.
+/// A checksum is wrong, offsets do not ascend, or a record was not produced by any client.
 pub fn read(bytes: &Bytes, may_be_cut: bool) -> Result<Vec<Seen>, String> {
     let mut decompressors = Decompressors::new();
     let mut seen: Vec<Seen> = Vec::new();
@@ -41,7 +41,7 @@ pub fn read(bytes: &Bytes, may_be_cut: bool) -> Result<Vec<Seen>, String> {
             return Err(format!("the batch at offset {} has a wrong checksum", batch.base_offset()));
         }
         if batch.attributes().is_control() {
-            // How a transaction ended is no record of anybody.
+            // A transaction marker is not a client's record.
             position += batch.size();
             continue;
         }
@@ -68,7 +68,7 @@ pub fn read(bytes: &Bytes, may_be_cut: bool) -> Result<Vec<Seen>, String> {
     Ok(seen)
 }
 
-/// The offset after the last of these whole batches, of which the last may hold no record of anybody.
+/// Returns the offset after the last complete batch, which may be a control batch.
 pub fn end(bytes: &Bytes) -> Option<Offset> {
     let (mut position, mut end) = (0, None);
     while let Ok(batch) = Batch::parse(&bytes[position..]) {

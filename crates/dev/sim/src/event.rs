@@ -1,4 +1,4 @@
-//! What is noted of a run, for the checks and the transcript.
+//! The events of a single-node run, for the checks and the transcript.
 
 use std::fmt;
 
@@ -12,131 +12,132 @@ use crate::ledger::{Place, ProducerKey};
 use crate::network::ConnectionId;
 use crate::record::RecordId;
 
-/// How a life of the node ended.
+/// How the node shut down, from least to most destructive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Ending {
-    /// It was asked to stop, and closed its files.
+    /// A clean shutdown, which closes all files.
     Clean,
-    /// The process died; what it had written is there.
+    /// The process was killed. Everything that it wrote survives.
     Killed,
-    /// The power went; of what was not synced any part may be there.
+    /// A power loss. Any part of the unsynced writes may be lost.
     PowerLost,
 }
 
-/// One log as its readers see it.
+/// The state of one log, as its readers see it.
 #[derive(Clone, Debug)]
 pub struct LogState {
-    /// Which partition.
+    /// The partition.
     pub place: Place,
-    /// Its topic's id.
+    /// The topic id.
     pub topic_id: TopicId,
-    /// Its ends.
+    /// The log's start and end offsets and its high watermark.
     pub ends: Ends,
-    /// Its disk failed.
+    /// Whether its log directory has failed.
     pub offline: bool,
-    /// All records from the log's start to its end, or what is wrong with them.
+    /// All records from the log start offset to the log end offset, or the error in reading them.
     pub records: Result<Vec<Seen>, String>,
 }
 
-/// Something that happened.
+/// An observable event of a run.
 #[derive(Clone, Debug)]
 pub enum Event {
-    /// The node serves clients: what it found.
+    /// The node has recovered and serves clients.
     Started {
-        /// Every partition it hosts, in order.
+        /// Every partition that it hosts, sorted.
         logs: Vec<LogState>,
-        /// Every topic of its metadata, in order.
+        /// Every topic in its metadata, sorted.
         topics: Vec<(String, TopicId)>,
-        /// Partitions that lie in a directory which failed before they were found, in order.
+        /// The partitions that were not loaded because their log directory failed, sorted.
         away: Vec<Place>,
     },
-    /// The node could not start.
+    /// The node failed to start.
     StartFailed {
-        /// Why.
+        /// The error.
         error: String,
-        /// Whether the disk had been told to fail.
+        /// Whether a disk fault had been injected.
         disk_failed: bool,
     },
-    /// The disk was told to fail from now on, in a way that its fault says.
+    /// A disk fault was injected.
     DiskFails,
-    /// The node gave up by itself, as it does when its metadata log fails.
+    /// The node halted, as it does when its metadata log fails.
     Halted {
-        /// Why.
+        /// The error.
         error: String,
-        /// Whether the disk had been told to fail.
+        /// Whether a disk fault had been injected.
         disk_failed: bool,
     },
-    /// The node is down. Not noted when it went down before it served anybody.
+    /// The node shut down after it had started serving.
     Ended {
-        /// How.
+        /// The kind of shutdown.
         ending: Ending,
-        /// Every partition just before.
+        /// The state of every partition just before it.
         logs: Vec<LogState>,
     },
-    /// It went down while it was starting.
+    /// The node shut down during startup.
     EndedEarly(Ending),
-    /// The ends of a log, after something was done to it.
+    /// A log's offsets changed.
     Ends(Place, TopicId, Ends),
-    /// A client sent a request that will be answered.
+    /// A client sent a request that expects a response.
     Asked(ConnectionId, i32, ApiKey),
-    /// A client got an answer.
+    /// A client received a response.
     Answered(ConnectionId, i32),
     /// A client sent a batch.
     Sent {
-        /// Where to.
+        /// The partition.
         place: Place,
         /// Its records, in order.
         records: Vec<RecordId>,
-        /// The idempotent producer and the sequence of the first record.
+        /// The idempotent producer's id and epoch, and the batch's base sequence.
         producer: Option<(ProducerKey, i32)>,
     },
-    /// A client was told that its batch is in the log.
+    /// A batch was acknowledged to its producer.
     Acked {
-        /// The life of the node that said so.
+        /// The life (number of earlier starts) of the node that acknowledged it.
         life: u64,
-        /// Where.
+        /// The partition.
         place: Place,
         /// The offset of its first record.
         base_offset: i64,
         /// Its records, in order.
         records: Vec<RecordId>,
     },
-    /// A client was told something else than yes.
+    /// A client received an error code.
     Refused {
-        /// Who.
+        /// The client's name.
         client: String,
-        /// What was asked.
+        /// The request's API.
         api: ApiKey,
-        /// The answer.
+        /// The error code.
         code: ErrorCode,
     },
-    /// A batch of an earlier life was sent again and is out of order now: a node that starts again knows of each producer
-    /// only the last batch, because Kafka's snapshots keep no more. Not doubled, but the client cannot know.
+    /// A batch that was retried across a restart got OUT_OF_ORDER_SEQUENCE_NUMBER. Kafka's producer snapshots
+    /// keep only each producer's last batch. The batch is not duplicated, but the client cannot know its
+    /// outcome.
     Forgotten(Place),
-    /// A consumer got records, or learned the high watermark.
+    /// A consumer received a successful fetch response for a partition.
     Fetched {
-        /// The life of the node that said so.
+        /// The life of the node that responded.
         life: u64,
-        /// From where.
+        /// The partition.
         place: Place,
-        /// What it asked for.
+        /// The fetch offset.
         position: i64,
-        /// The high watermark it was told.
+        /// The high watermark in the response.
         high_watermark: i64,
-        /// What it got, or what is wrong with it.
+        /// The records, or the error in decoding them.
         records: Result<Vec<Seen>, String>,
     },
-    /// A client was told that a topic is there.
+    /// A response reported that a topic exists, with this id.
     TopicTold(String, TopicId),
-    /// A client asks for a topic to be deleted.
+    /// A client is about to request a topic's deletion.
     DeleteAsked(String),
-    /// A client was told that it is.
+    /// A topic's deletion was acknowledged.
     Deleted(String),
-    /// A client got a producer id.
+    /// A client received a producer id and epoch.
     ProducerId(i64, i16),
-    /// The run's end was reached with nothing left to do for anybody: every partition then.
+    /// The run has wound down and the node is idle. It carries the state of every partition.
     Settled(Vec<LogState>),
-    /// Nothing can happen any more, but somebody waits.
+    /// A client waits, but no progress is possible.
     Stuck(String),
 }
 
@@ -206,7 +207,7 @@ fn put_logs(f: &mut fmt::Formatter<'_>, logs: &[LogState]) -> fmt::Result {
     Ok(())
 }
 
-/// Ends in the order start, durable, high watermark, end.
+/// Formats a log's start offset, durable end, high watermark and end offset.
 struct Shown<'a>(&'a Ends);
 
 impl fmt::Display for Shown<'_> {
@@ -216,7 +217,7 @@ impl fmt::Display for Shown<'_> {
     }
 }
 
-/// Records of one batch: they have numbers in a row.
+/// Formats the records of one batch, whose ids are consecutive.
 struct Range<'a>(&'a [RecordId]);
 
 impl fmt::Display for Range<'_> {

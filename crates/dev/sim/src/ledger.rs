@@ -1,6 +1,6 @@
-//! What clients have asked for in a run: which record went where, and which topics there may be.
+//! The clients' record of a run: the partition of every record sent, and the topics that may exist.
 //!
-//! The clients share it, as people who work together know of each other's topics; the checks look records up in it.
+//! All clients share it, so that they use each other's topics. The checks look records up in it.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use crate::record::RecordId;
 
-/// A partition by its topic's name. Names are used once in a run.
+/// A topic name and partition index. A run never reuses a topic name.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Place {
     /// The topic.
@@ -26,20 +26,20 @@ pub struct ProducerKey {
     pub epoch: i16,
 }
 
-/// What clients intend with a topic.
+/// A topic that clients create and use.
 #[derive(Clone, Debug)]
 pub struct Intent {
-    /// Partitions; `None` leaves it to the node's default.
+    /// The partition count; `None` uses the node's default.
     pub partitions: Option<i32>,
-    /// Configs.
+    /// The topic's configs.
     pub configs: Vec<(String, String)>,
-    /// Old segments are deleted: its logs need not begin at 0.
+    /// Whether retention deletes old segments, so that the log start offset may be above 0.
     pub retained: bool,
-    /// Somebody wants it to be deleted, or it is.
+    /// Whether its deletion has been requested.
     pub doomed: bool,
 }
 
-/// All that was asked for.
+/// All records and topics of a run.
 #[derive(Debug, Default)]
 pub struct Ledger {
     sent: Vec<Place>,
@@ -47,23 +47,23 @@ pub struct Ledger {
 }
 
 impl Ledger {
-    /// A new record for this place.
+    /// Allocates the id of a new record for this partition.
     pub fn record(&mut self, place: &Place) -> RecordId {
         self.sent.push(place.clone());
         RecordId(self.sent.len() as u64 - 1)
     }
 
-    /// Where a record was sent to; `None` if there is no such record.
+    /// Returns the partition to which a record was sent; `None` for an unknown record.
     pub fn place_of(&self, record: RecordId) -> Option<&Place> {
         self.sent.get(record.0 as usize)
     }
 
-    /// How many records were sent.
+    /// Returns the number of records sent.
     pub fn len(&self) -> usize {
         self.sent.len()
     }
 
-    /// Whether none was.
+    /// Whether no record was sent.
     pub fn is_empty(&self) -> bool {
         self.sent.is_empty()
     }
@@ -74,24 +74,24 @@ impl Ledger {
         assert!(before.is_none(), "a name is used once");
     }
 
-    /// How many topics there were in all.
+    /// Returns the number of topics, deleted ones included.
     pub fn topic_count(&self) -> usize {
         self.topics.len()
     }
 
-    /// A topic by its name.
+    /// Returns the topic with this name.
     pub fn topic(&self, name: &str) -> Option<&Intent> {
         self.topics.get(name)
     }
 
-    /// Somebody asks for its deletion.
+    /// Marks a topic for deletion.
     pub fn doom(&mut self, name: &str) {
         if let Some(topic) = self.topics.get_mut(name) {
             topic.doomed = true;
         }
     }
 
-    /// The topics that nobody wants to be deleted, in the order of their names.
+    /// Returns the topics that are not marked for deletion, sorted by name.
     pub fn living(&self) -> Vec<Arc<str>> {
         let living = self.topics.iter().filter(|(_, intent)| !intent.doomed);
         living.map(|(name, _)| name.clone()).collect()

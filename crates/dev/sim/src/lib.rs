@@ -1,12 +1,14 @@
-//! Runs whole nodes from a seed: the broker's own values on a simulated disk, clock and network, with simulated clients,
-//! crashes and failing disks, single-threaded and the same on every machine.
+//! A deterministic simulator: runs whole nodes from a seed, on a simulated disk, clock and network, with
+//! simulated clients, crashes and disk faults. It is single-threaded, and gives the same result on every
+//! machine.
 //!
 //! ```text
 //!  seed ─► plan ─► world: scheduler ─► clients, connections, shards, syncs, controller, crashes ─► events ─► checks
 //!                                                                                                    └► transcript
 //! ```
-//! What is simulated is what the roof brings (threads, sockets, clocks, files); everything below it is the real thing.
-//! Invariant: the same seed and options give the same transcript, so a seed that found something finds it again.
+//! Only the runtime (threads, sockets, clocks, files) is simulated; everything that it drives is production
+//! code. Invariant: the same seed and options give the same transcript, so a failing seed reproduces its
+//! failure.
 
 pub mod check;
 pub mod client;

@@ -1,13 +1,13 @@
-//! Runs seeds and says what they found.
+//! The `sim` command: runs seeds and reports violations.
 //!
 //! ```text
-//! sim --seed 7 --trace                     one run, every line
-//! sim --seed 7                             one run, the last lines if it found something
-//! sim --seeds 0..2000 --mode durable       many, and a summary
-//! sim --seeds 0..10000 --world cluster     the same of a controller and three to five brokers
-//! sim --seeds 0..5000 --world groups       the same with members of groups
-//! sim --seeds 0..10000 --world transactions   the same with transactions
-//! sim --seeds 0..20000 --world controllers    the same with three or five controllers, which come and go
+//! sim --seed 7 --trace                        one run, with its whole transcript
+//! sim --seed 7                                one run, with the last lines if it fails
+//! sim --seeds 0..2000 --mode durable          many runs of a single node, and a summary
+//! sim --seeds 0..10000 --world cluster        a controller and three to five brokers
+//! sim --seeds 0..5000 --world groups          a cluster with group members
+//! sim --seeds 0..10000 --world transactions   a cluster with transactional producers
+//! sim --seeds 0..20000 --world controllers    three or five controllers, with voter changes
 //! ```
 
 use std::ops::Range;
@@ -25,38 +25,38 @@ struct Arguments {
     /// The seed.
     #[arg(long, conflicts_with = "seeds", required_unless_present = "seeds")]
     seed: Option<u64>,
-    /// Many seeds, the last one exclusive.
+    /// A range of seeds, excluding the end.
     #[arg(long, value_name = "A..B", value_parser = range)]
     seeds: Option<Range<u64>>,
-    /// What is simulated.
+    /// The system to simulate.
     #[arg(long, default_value = "nodes")]
     world: WorldArgument,
-    /// What topics promise; each seed says if it is left out.
+    /// The durability of topics. By default each seed chooses.
     #[arg(long)]
     mode: Option<ModeArgument>,
-    /// Steps before a run is brought to its end; each world has its own default.
+    /// The number of steps before a run winds down. Each world has its own default.
     #[arg(long)]
     steps: Option<u64>,
-    /// Print every line as it comes.
+    /// Print the transcript while running.
     #[arg(long)]
     trace: bool,
-    /// Go on after a seed that found something.
+    /// Continue after a seed fails.
     #[arg(long)]
     keep_going: bool,
 }
 
-/// What is simulated.
+/// The system to simulate.
 #[derive(Clone, Copy, Debug, ValueEnum)]
 enum WorldArgument {
-    /// A whole node with producers and consumers, and its disk.
+    /// A single node with producers, consumers and disk faults.
     Nodes,
     /// A cluster whose clients are members of groups.
     Groups,
-    /// A controller and brokers on machines of their own, and the ways between them.
+    /// A controller and brokers on separate machines, with network faults.
     Cluster,
-    /// The same with producers of transactions, and a reader of committed records.
+    /// A cluster with transactional producers and a `read_committed` consumer.
     Transactions,
-    /// The same with three or five controllers instead of one.
+    /// A cluster with three or five controllers.
     Controllers,
     /// A cluster whose clients use a share group with a dead-letter topic.
     Queues,
@@ -64,10 +64,10 @@ enum WorldArgument {
     Tiering,
 }
 
-/// What topics promise.
+/// The durability of topics.
 #[derive(Clone, Copy, Debug, ValueEnum)]
 enum ModeArgument {
-    /// `flush.messages=1`: what is acked survives every crash.
+    /// `flush.messages=1`: acknowledged records survive every crash.
     Durable,
     /// Kafka's defaults.
     Default,
@@ -75,14 +75,14 @@ enum ModeArgument {
 
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
-    // A panic is told with its seed; the place is what is missing then.
+    // A panic's message is reported with its seed, so print only its location here.
     std::panic::set_hook(Box::new(|panic| {
         if let Some(place) = panic.location() {
             eprintln!("panic at {place}");
         }
     }));
     if arguments.trace {
-        // What the node itself logs stands between the lines of the transcript.
+        // Interleave the node's own log with the transcript.
         tracing_subscriber::fmt().without_time().with_ansi(false).with_max_level(LevelFilter::INFO).init();
     }
     let has_found = match arguments.world {
@@ -97,7 +97,7 @@ fn main() -> ExitCode {
     if has_found { ExitCode::FAILURE } else { ExitCode::SUCCESS }
 }
 
-/// Runs all seeds that are asked for. Whether one found something.
+/// Runs the requested seeds. Returns whether any failed.
 fn run_all<W: Run>(arguments: &Arguments) -> bool {
     let seeds = match (&arguments.seeds, arguments.seed) {
         (Some(seeds), _) => seeds.clone(),

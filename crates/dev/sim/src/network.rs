@@ -1,9 +1,9 @@
-//! Connections without sockets: frames on their way, in order, until either end is gone.
+//! Simulated connections: ordered queues of frames, until either end closes.
 //!
 //! ```text
 //!  client ─► to_server ─► session ─► sending ─► arrived ─► client
-//!                                     │           └ outlives the node, as bytes in a kernel do
-//!                                     └ the node's memory: ranges of files, not read yet
+//!                                     │           └ survives a crash of the node, like a socket buffer
+//!                                     └ in the node's memory; file ranges are not read yet
 //! ```
 
 use std::collections::{BTreeMap, VecDeque};
@@ -12,18 +12,18 @@ use std::fmt;
 use bytes::Bytes;
 use wire::output::Output;
 
-/// A connection; numbers are not used again.
+/// Identifies a connection. Ids are not reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ConnectionId(pub u64);
 
-/// All connections that somebody still holds an end of.
+/// A node's incoming connections that are open at one end at least.
 #[derive(Debug, Default)]
 pub struct Network {
     next: u64,
     changes: u64,
-    /// The node listens.
+    /// Whether the node accepts connections.
     pub accepting: bool,
-    /// How many lives the node had before this one.
+    /// The node's life: the number of times that it has shut down.
     pub life: u64,
     pipes: BTreeMap<ConnectionId, Pipe>,
 }
@@ -33,22 +33,22 @@ pub struct Network {
 pub struct Pipe {
     /// The life of the node that accepted it.
     pub life: u64,
-    /// Frames without their size.
+    /// Request frames, without their size prefix.
     pub to_server: VecDeque<Bytes>,
-    /// Replies in the node's memory.
+    /// Responses that are still in the node's memory.
     pub sending: VecDeque<Output>,
-    /// Replies that the client can read, without their size.
+    /// Response frames that the client can read, without their size prefix.
     pub arrived: VecDeque<Bytes>,
-    /// The client has not closed.
+    /// Whether the client's end is open.
     pub client_open: bool,
-    /// The node has not closed.
+    /// Whether the node's end is open.
     pub server_open: bool,
-    /// It is to the listener of a controller.
+    /// Whether the connection is to a controller listener.
     pub to_controller: bool,
 }
 
 impl Network {
-    /// A new connection, if the node listens.
+    /// Opens a connection. Returns `None` if the node does not accept connections.
     pub fn connect(&mut self) -> Option<ConnectionId> {
         if !self.accepting {
             return None;
@@ -61,29 +61,29 @@ impl Network {
         Some(id)
     }
 
-    /// Says whether a new connection is to the listener of a controller.
+    /// Sets whether a new connection is to a controller listener.
     pub fn mark(&mut self, id: ConnectionId, to_controller: bool) {
         if let Some(pipe) = self.pipes.get_mut(&id) {
             pipe.to_controller = to_controller;
         }
     }
 
-    /// A connection that an end still holds.
+    /// Returns a connection, mutably.
     pub fn pipe(&mut self, id: ConnectionId) -> Option<&mut Pipe> {
         self.pipes.get_mut(&id)
     }
 
-    /// The same, to look at.
+    /// Returns a connection.
     pub fn get(&self, id: ConnectionId) -> Option<&Pipe> {
         self.pipes.get(&id)
     }
 
-    /// Whether the client would find something: an answer, or the end.
+    /// Whether the client can read a response or an end of stream.
     pub fn readable(&self, id: ConnectionId) -> bool {
         self.pipes.get(&id).is_none_or(|pipe| !pipe.arrived.is_empty() || !pipe.server_open)
     }
 
-    /// The client sends a frame.
+    /// Sends a frame from the client.
     pub fn send(&mut self, id: ConnectionId, frame: Bytes) {
         self.changes += 1;
         if let Some(pipe) = self.pipes.get_mut(&id).filter(|pipe| pipe.server_open) {
@@ -91,12 +91,12 @@ impl Network {
         }
     }
 
-    /// The next answer.
+    /// Takes the client's next response.
     pub fn receive(&mut self, id: ConnectionId) -> Option<Bytes> {
         self.pipes.get_mut(&id)?.arrived.pop_front()
     }
 
-    /// The client closes its end.
+    /// Closes the client's end.
     pub fn close_by_client(&mut self, id: ConnectionId) {
         self.changes += 1;
         if let Some(pipe) = self.pipes.get_mut(&id) {
@@ -108,7 +108,7 @@ impl Network {
         }
     }
 
-    /// The node closes its end. What has arrived can still be read.
+    /// Closes the node's end. Responses that have arrived can still be read.
     pub fn close_by_server(&mut self, id: ConnectionId) {
         if let Some(pipe) = self.pipes.get_mut(&id) {
             pipe.server_open = false;
@@ -120,7 +120,7 @@ impl Network {
         }
     }
 
-    /// The node is gone.
+    /// Closes the node's end of every connection and stops accepting, as a crash does.
     pub fn close_all_by_server(&mut self) {
         self.accepting = false;
         for id in self.ids() {
@@ -128,17 +128,17 @@ impl Network {
         }
     }
 
-    /// How often clients have connected, sent or closed.
+    /// Returns a counter of client connects, sends and closes.
     pub fn changes(&self) -> u64 {
         self.changes
     }
 
-    /// All connections, to look at.
+    /// Iterates over all connections.
     pub fn pipes(&self) -> impl Iterator<Item = (&ConnectionId, &Pipe)> {
         self.pipes.iter()
     }
 
-    /// All connections.
+    /// Returns the ids of all connections.
     pub fn ids(&self) -> Vec<ConnectionId> {
         self.pipes.keys().copied().collect()
     }

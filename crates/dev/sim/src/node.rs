@@ -1,11 +1,11 @@
-//! A whole node without threads: the broker's values, driven one piece at a time by whoever calls.
+//! A whole node without threads. The caller runs its components one at a time.
 //!
 //! ```text
 //!  sessions ─► shard queues ─► run_shard ─► sync jobs ─► run_sync ─► shard queues
 //!     └► controller queue ─► run_metadata ─► sync job ─► run_metadata_sync
 //! ```
-//! Each piece does what its thread on the roof does between two waits. Invariant: nothing happens but in a call, so the
-//! order of calls is the whole truth about what ran beside what.
+//! Each call does what the component's thread in the runtime does between two waits. Invariant: nothing
+//! happens outside a call, so the order of calls fully determines the interleaving.
 
 mod cleaner;
 mod connections;
@@ -51,7 +51,7 @@ pub use wake::Flag;
 pub struct Node {
     broker: Arc<Broker>,
     metadata: Metadata,
-    /// The metadata was woken.
+    /// Set when the metadata task is woken.
     woken: Flag,
     groups: Coordinating<GroupCoordinator>,
     transactions: Coordinating<TransactionCoordinator>,
@@ -65,46 +65,46 @@ pub struct Node {
     connections: Connections,
     peers: Arc<Mutex<Vec<Arc<Peer>>>>,
     dirs: Arc<LogDirs>,
-    /// The ends of every log as they were noted last.
+    /// The offsets of each log, as last reported in an event.
     ends: HashMap<(Place, TopicId), Ends>,
 }
 
-/// A sync that was asked for and has not been done.
+/// An fsync that a shard has requested and that has not run yet.
 pub struct PendingSync {
-    /// The shard that asked.
+    /// The shard that requested it.
     shard: usize,
     slot: broker::partition::Slot,
     job: SyncJob,
 }
 
 impl Node {
-    /// Whether its broker is registered and let in.
+    /// Whether the node has finished starting and serves requests.
     pub fn is_serving(&self) -> bool {
         self.metadata.is_serving()
     }
 
-    /// Connections that something can be done for.
+    /// Returns the connections that have work to do.
     pub fn busy_connections(&self, network: &crate::network::Network, now: Now) -> Vec<ConnectionId> {
         self.connections.busy(network, now)
     }
 
-    /// Shards that something can be done for.
+    /// Returns the shards that have work to do.
     pub fn busy_shards(&self, now: Now) -> Vec<usize> {
         self.shards.busy(now)
     }
 
-    /// How many syncs wait to be done.
+    /// Returns the number of pending fsyncs.
     pub fn pending_syncs(&self) -> usize {
         self.shards.pending.len()
     }
 
-    /// Whether there is something to do about the metadata.
+    /// Whether the metadata task has work to do.
     pub fn is_metadata_busy(&self, now: Now) -> bool {
-        // While a sync is under way nothing can be decided about it.
+        // Its timers wait while an fsync of the metadata log is pending.
         self.woken.is_set() || (!self.metadata.has_sync() && self.metadata.next_timeout() <= now.mono)
     }
 
-    /// Whether the metadata log waits for a sync.
+    /// Whether an fsync of the metadata log is pending.
     pub fn has_metadata_sync(&self) -> bool {
         self.metadata.has_sync()
     }
@@ -129,7 +129,7 @@ impl Node {
         }
     }
 
-    /// When something is due by itself.
+    /// Returns the node's next timer.
     pub fn next_timeout(&self) -> Option<MonoTime> {
         let timeouts = [
             self.connections.next_timeout(),
@@ -143,23 +143,23 @@ impl Node {
         timeouts.into_iter().flatten().min()
     }
 
-    /// All connections to it are gone, and with them those who served them.
+    /// Drops all server sessions, after their connections were reset.
     pub fn break_connections(&mut self) {
         self.connections = Connections::default();
     }
 
-    /// Lets a shard run once.
+    /// Runs a shard once.
     pub fn run_shard(&mut self, index: usize, now: Now, events: &mut Vec<Event>) {
         self.shards.run(index, now);
         self.note_ends(events);
     }
 
-    /// Does one of the pending syncs.
+    /// Runs one of the pending fsyncs.
     pub fn run_sync(&mut self, index: usize) {
         self.shards.run_sync(index);
     }
 
-    /// Does what there is to do about the metadata.
+    /// Runs the metadata task once.
     ///
     /// # Errors
     /// The metadata log failed: the node halts.
@@ -168,10 +168,10 @@ impl Node {
         self.metadata.run(now)
     }
 
-    /// Does the sync of the metadata log.
+    /// Runs the pending fsync of the metadata log.
     ///
     /// # Errors
-    /// It failed: the node halts.
+    /// The fsync failed: the node halts.
     pub fn run_metadata_sync(&mut self, now: Now) -> Result<(), String> {
         let Some(job) = self.metadata.take_sync() else { return Ok(()) };
         self.woken.set();
@@ -189,7 +189,7 @@ impl Node {
         }
     }
 
-    /// Takes up new connections, and lets one that is busy read, answer and send.
+    /// Serves one connection: creates its session if it is new, reads requests and sends responses.
     pub fn serve(
         &mut self,
         id: ConnectionId,
@@ -200,12 +200,12 @@ impl Node {
         self.connections.serve(id, &self.broker, network, random, now);
     }
 
-    /// The other nodes that it began to ask since the last call: whoever drives it has to dial them.
+    /// Returns the peers that the node has created since the last call. The caller must connect them.
     pub fn take_peers(&self) -> Vec<Arc<Peer>> {
         std::mem::take(&mut self.peers.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// The metadata that it knows.
+    /// Returns the node's metadata image.
     pub fn image(&self) -> Arc<Image> {
         self.broker.image()
     }
@@ -223,22 +223,23 @@ impl Node {
         self.next_scrub = self.scrubber.run(&self.broker, now);
     }
 
-    /// How many logs its coordinators of groups have read.
+    /// Returns how many times its group coordinators have loaded a log.
     pub fn group_loads(&self) -> u64 {
         self.groups.loads
     }
 
-    /// What the first of them took for committed in its last run, and below which offset.
+    /// Returns the committed end offset and state of the coordinator of `__consumer_offsets-0`, as of its
+    /// last run.
     pub fn committed_groups(&self) -> Option<&(Offset, Groups)> {
         self.groups.committed.as_ref()
     }
 
-    /// A partition, if it is here.
+    /// Returns a partition, if this node hosts it.
     pub fn hosted(&self, topic: &str, index: PartitionIndex) -> Option<PartitionHandle> {
         self.broker.hosted(self.image().topic_by_name(topic)?.id, index)
     }
 
-    /// Where every log ends, and up to where it is committed.
+    /// Returns the end offsets and high watermark of every log.
     pub fn log_ends(&self) -> Vec<(TopicId, PartitionIndex, Ends)> {
         let end = |handle: &PartitionHandle| {
             let shared = &handle.shared;
@@ -247,11 +248,11 @@ impl Node {
         self.broker.partitions().iter().map(end).collect()
     }
 
-    /// Every log as its readers see it, in order, and whether this node leads it.
+    /// Returns the state of every log, sorted, and whether this node leads it.
     pub fn logs_and_roles(&self) -> Vec<(LogState, bool)> {
         let state = |handle: &PartitionHandle| {
             let mut state = state_of(&handle.shared);
-            // What brokers write is no client's record, and the auditor reads every replica of a tiered topic.
+            // Internal topics hold no client records, and the auditor reads every replica of a tiered topic.
             if Broker::is_internal(&handle.shared.topic)
                 || *handle.shared.topic == *METADATA_TOPIC
                 || handle.shared.reader().tiering().is_some()
@@ -265,12 +266,12 @@ impl Node {
         logs
     }
 
-    /// One log as its readers see it, if it is here.
+    /// Returns the state of one log, if this node hosts it.
     pub fn log(&self, topic: TopicId, index: PartitionIndex) -> Option<LogState> {
         self.broker.hosted(topic, index).map(|handle| state_of(&handle.shared))
     }
 
-    /// Every log as its readers see it, in order.
+    /// Returns the state of every log, sorted.
     pub fn logs(&self) -> Vec<LogState> {
         let mut logs: Vec<LogState> =
             self.broker.partitions().iter().map(|handle| state_of(&handle.shared)).collect();
@@ -278,7 +279,7 @@ impl Node {
         logs
     }
 
-    /// The ends of a log, if it can be read.
+    /// Returns a log's offsets, if it is hosted and online.
     pub fn ends(&self, place: &Place) -> Option<Ends> {
         let handles = self.broker.partitions().into_iter();
         let mut found =
@@ -286,7 +287,7 @@ impl Node {
         found.next().map(|handle| handle.shared.reader().ends())
     }
 
-    /// Every topic of the metadata, in order.
+    /// Returns every topic in the metadata, sorted.
     pub fn topics(&self) -> Vec<(String, TopicId)> {
         let image = self.broker.image();
         let mut topics: Vec<_> = image.topics().map(|topic| (topic.name.to_string(), topic.id)).collect();
@@ -294,7 +295,7 @@ impl Node {
         topics
     }
 
-    /// The partitions of the metadata that it does not host because a directory failed, in order.
+    /// Returns the partitions that are not hosted because a log directory failed, sorted.
     pub fn away(&self) -> Vec<Place> {
         if self.dirs.states().iter().all(|dir| dir.is_online()) {
             return Vec::new();

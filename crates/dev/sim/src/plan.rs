@@ -1,72 +1,73 @@
-//! What a seed decides before a run begins: the node's shape, the clients, what may go wrong and how often.
+//! The parameters that a seed chooses for a single-node run: the node's configs, the clients, the faults and
+//! their rates.
 //!
-//! Each run differs from others in kind and not only in its draws (one has slow syncs, another many crashes), because
-//! what every run does a little of, none does enough of.
+//! Runs differ in their parameters and not only in their draws (swarm testing): one has slow fsyncs, another
+//! many crashes. An even mix in every run would stress nothing enough.
 
 use crate::ledger::Intent;
 use crate::random::Random;
 
-/// What topics promise.
+/// The durability of topics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mode {
-    /// `flush.messages=1` everywhere: an ack means that a crash changes nothing.
+    /// `flush.messages=1` on every topic: acknowledged records survive every crash.
     Durable,
-    /// Kafka's defaults: a loss of power may cut the ends of logs.
+    /// Kafka's defaults: a power loss may truncate logs.
     Default,
 }
 
-/// What is asked of a run.
+/// The options of a run.
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
     /// The seed.
     pub seed: u64,
-    /// The mode; `None` lets the seed say.
+    /// The mode; `None` lets the seed choose.
     pub mode: Option<Mode>,
-    /// Steps before the run is brought to its end.
+    /// The number of steps before the run winds down.
     pub steps: u64,
-    /// Print every line as it comes.
+    /// Whether to print the transcript while running.
     pub trace: bool,
 }
 
-/// The decisions.
+/// The parameters of a run.
 #[derive(Clone, Debug)]
 pub struct Plan {
-    /// What topics promise.
+    /// The durability of topics.
     pub mode: Mode,
-    /// In durable mode: topics say so, and not the node's own config.
+    /// In durable mode, whether flushing is configured per topic instead of on the node.
     pub by_topic: bool,
-    /// Log directories.
+    /// The number of log directories.
     pub dirs: usize,
-    /// Shards of each.
+    /// The number of shards per log directory.
     pub shards: usize,
-    /// Topics at a time.
+    /// The maximum number of topics at a time.
     pub topics: usize,
-    /// Producers may create topics by asking about them.
+    /// Whether producers auto-create topics.
     pub creates: bool,
-    /// Topics are deleted.
+    /// Whether topics are deleted.
     pub deletes: bool,
-    /// Producers without an id, and with one.
+    /// The numbers of plain and of idempotent producers.
     pub producers: (usize, usize),
-    /// Consumers.
+    /// The number of consumers.
     pub consumers: usize,
-    /// Somebody sends nonsense.
+    /// Whether a client sends malformed requests.
     pub vandal: bool,
-    /// Segments are this long, about.
+    /// The segment size.
     pub segment_bytes: i64,
-    /// A crash about every so many steps.
+    /// The mean number of steps between crashes.
     pub crash_every: u64,
-    /// The disk fails about every so many steps; `None`: never.
+    /// The mean number of steps between disk faults; `None` for no faults.
     pub fault_every: Option<u64>,
-    /// The wall clock jumps about every so many steps.
+    /// The mean number of steps between jumps of the wall clock.
     pub jump_every: u64,
-    /// How often each kind of action is taken, in the order of [`crate::world::Kind`].
+    /// The scheduling weight of each kind of action, in the order of [`crate::world::Kind`].
     pub weights: [u32; 7],
-    /// Further lines of `server.properties`.
+    /// Additional lines of `server.properties`.
     pub configs: Vec<(String, String)>,
 }
 
 impl Plan {
-    /// The plan of a seed.
+    /// Draws a plan.
     pub fn draw(options: &Options, random: &mut Random) -> Self {
         let drawn = if random.chance(1, 2) { Mode::Durable } else { Mode::Default };
         let mode = options.mode.unwrap_or(drawn);
@@ -80,7 +81,7 @@ impl Plan {
             shards: random.range(1, 2) as usize,
             topics: random.range(1, 4) as usize,
             creates,
-            // A topic that somebody may make anew by asking about it cannot be expected to stay deleted.
+            // With auto-creation, a deleted topic cannot be expected to stay deleted.
             deletes: !creates && random.chance(1, 2),
             producers: (random.below(3) as usize, random.range(1, 3) as usize),
             consumers: random.below(4) as usize,
@@ -90,7 +91,7 @@ impl Plan {
             crash_every: *random.pick(&[50, 150, 400, 1000]),
             fault_every: random.chance(1, 4).then(|| *random.pick(&[200, 600])),
             jump_every: *random.pick(&[200, 5000]),
-            // The coordinators came later, and earlier seeds are to remain the runs they were.
+            // The coordinators' weight is fixed: drawing it would change the runs of recorded seeds.
             weights: std::array::from_fn(|kind| if kind < 6 { any_weight(random) } else { 4 }),
             configs: Vec::new(),
         }
@@ -101,7 +102,7 @@ impl Plan {
         self.mode == Mode::Durable
     }
 
-    /// What a new topic is to be like.
+    /// Draws the partition count and configs of a new topic.
     pub fn intent(&self, random: &mut Random) -> Intent {
         let mut configs = vec![("internal.segment.bytes".to_owned(), self.segment_bytes.to_string())];
         let mut set = |name: &str, value: &str| configs.push((name.to_owned(), value.to_owned()));
@@ -133,7 +134,7 @@ impl Plan {
         Intent { partitions, configs, retained, doomed: false }
     }
 
-    /// The node's `server.properties`.
+    /// Returns the node's `server.properties`.
     pub fn properties(&self) -> Vec<(String, String)> {
         let dirs: Vec<String> = (0..self.dirs).map(|index| format!("/data/{index}")).collect();
         let mut set = vec![
@@ -146,7 +147,7 @@ impl Plan {
             ("num.partitions", "2".to_owned()),
             ("default.replication.factor", "1".to_owned()),
             ("auto.create.topics.enable", self.creates.to_string()),
-            // So often, and so small, that a run meets several of each.
+            // Intervals and sizes are small, so that each of these tasks runs several times.
             ("log.initial.task.delay.ms", "200".to_owned()),
             ("log.retention.check.interval.ms", "200".to_owned()),
             ("log.flush.offset.checkpoint.interval.ms", "150".to_owned()),

@@ -1,4 +1,4 @@
-//! Random numbers from a seed: everything that a run leaves to chance is drawn here.
+//! The seeded random number generator, which is a run's only source of randomness.
 //!
 //! SplitMix64. Invariant: the same seed gives the same numbers on every machine.
 
@@ -7,48 +7,48 @@
 pub struct Random(u64);
 
 impl Random {
-    /// The stream of `seed`.
+    /// Creates the stream for `seed`.
     pub fn new(seed: u64) -> Self {
         Self(seed)
     }
 
-    /// A stream of its own, which does not change when this one is drawn from more or less often.
+    /// Returns an independent stream, which later draws from this one do not affect.
     pub fn fork(&mut self) -> Self {
         Self(self.draw())
     }
 
-    /// 64 bits.
+    /// Draws 64 bits.
     pub fn draw(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         mix(self.0)
     }
 
-    /// 128 bits.
+    /// Draws 128 bits.
     pub fn bits(&mut self) -> u128 {
         (u128::from(self.draw()) << 64) | u128::from(self.draw())
     }
 
-    /// A number below `bound`, which is positive.
+    /// Draws a number below `bound`, which must be positive.
     pub fn below(&mut self, bound: u64) -> u64 {
         self.draw() % bound
     }
 
-    /// A number from `low` to `high`, both inclusive.
+    /// Draws a number from `low` to `high`, both inclusive.
     pub fn range(&mut self, low: i64, high: i64) -> i64 {
         low + self.below((high - low + 1) as u64) as i64
     }
 
-    /// True `times` times in `of`.
+    /// Returns true with probability `times / of`.
     pub fn chance(&mut self, times: u64, of: u64) -> bool {
         self.below(of) < times
     }
 
-    /// One of `items`, which are not none.
+    /// Picks one of `items`, which must not be empty.
     pub fn pick<'a, T>(&mut self, items: &'a [T]) -> &'a T {
         &items[self.below(items.len() as u64) as usize]
     }
 
-    /// The index of one of `weights`, drawn by weight. Their sum is positive.
+    /// Draws an index of `weights`, in proportion to its weight. Their sum must be positive.
     pub fn weighted(&mut self, weights: &[u32]) -> usize {
         let sum: u64 = weights.iter().map(|weight| u64::from(*weight)).sum();
         let mut drawn = self.below(sum);
@@ -68,7 +68,7 @@ impl metadata::controller::Random for Random {
     }
 }
 
-/// Spreads the bits of a number over all 64.
+/// The SplitMix64 finalizer, which spreads each input bit over all 64 output bits.
 pub fn mix(number: u64) -> u64 {
     let mut mixed = number;
     mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);

@@ -1,9 +1,9 @@
-//! Records that can be told apart: each has a number, and its bytes follow from it.
+//! Self-verifying records: each has a unique number, from which its value is derived.
 //!
 //! ```text
 //! value = number u64 | pattern, whose length and bytes follow from the number
 //! ```
-//! Invariant: a value that was damaged, mixed or made up is not the value of any number.
+//! Invariant: a corrupted, spliced or fabricated value is not the value of any record.
 
 use std::fmt;
 
@@ -11,7 +11,7 @@ use bytes::Bytes;
 
 use crate::random::mix;
 
-/// The number of a record, given out in the order of sending.
+/// The number of a record, allocated in send order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RecordId(pub u64);
 
@@ -22,11 +22,11 @@ impl fmt::Display for RecordId {
 }
 
 impl RecordId {
-    /// Its bytes.
+    /// Returns the record's value.
     pub fn value(self) -> Vec<u8> {
         let mut value = self.0.to_be_bytes().to_vec();
         let length = match mix(self.0 ^ 0x5eed) % 16 {
-            // A batch is usually smaller than a sector of the disk, sometimes larger than four.
+            // A batch is usually smaller than a disk sector, and sometimes larger than four.
             0 => 600,
             long => long as usize * 5,
         };
@@ -38,7 +38,7 @@ impl RecordId {
         value
     }
 
-    /// The record whose value this is; `None` if no record has such a value.
+    /// Returns the record with this value; `None` if the value is not a valid one.
     pub fn of_value(value: Option<&Bytes>) -> Option<Self> {
         let value = value?;
         let id = Self(u64::from_be_bytes(*value.first_chunk()?));

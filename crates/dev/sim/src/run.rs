@@ -1,4 +1,4 @@
-//! One seed in one of the worlds.
+//! Runs one seed in one world.
 
 use std::fmt::Display;
 use std::ops::AddAssign;
@@ -9,54 +9,54 @@ use crate::plan::Options;
 use crate::transcript::Transcript;
 use crate::world::{Counts, World};
 
-/// A world that a seed brings to life.
+/// A simulated system that is built from a seed.
 pub trait Run {
-    /// How often things happened.
+    /// The statistics of a run.
     type Counts: Copy + Default + AddAssign + Display;
 
-    /// Steps before a run is brought to its end, if nothing else is asked for.
+    /// The default number of steps before a run winds down.
     const STEPS: u64 = 1500;
 
-    /// The world of a seed, before anything happened.
+    /// Builds the initial state for a seed.
     fn new(options: &Options) -> Self;
 
     /// Runs to the end.
     ///
     /// # Errors
-    /// The first promise that was broken.
+    /// The first violated invariant.
     fn run(&mut self) -> Result<(), Violation>;
 
-    /// What happened.
+    /// Returns the transcript.
     fn transcript(&self) -> &Transcript;
 
-    /// How often.
+    /// Returns the statistics.
     fn counts(&self) -> Self::Counts;
 }
 
-/// What became of a seed.
+/// The result of running a seed.
 #[derive(Clone, Debug)]
 pub struct Outcome<C = Counts> {
-    /// What was asked for.
+    /// The options of the run.
     pub options: Options,
-    /// The promise that was broken, if one was.
+    /// The violated invariant, if any.
     pub violation: Option<Violation>,
-    /// Stands for the whole transcript.
+    /// The hash of the whole transcript.
     pub hash: u64,
-    /// How often things happened.
+    /// The statistics.
     pub counts: C,
-    /// The last lines of the transcript with their numbers, when a promise was broken.
+    /// The last lines of the transcript with their numbers, if an invariant was violated.
     pub tail: Vec<(u64, String)>,
 }
 
-/// How many lines are shown of a seed that found something.
+/// The number of transcript lines shown for a failing seed.
 const SHOWN: usize = 60;
 
-/// Runs a seed of whole nodes. A panic counts as a broken promise.
+/// Runs a seed in the single-node world. A panic counts as a violation.
 pub fn run(options: &Options) -> Outcome {
     run_in::<World>(options)
 }
 
-/// Runs a seed of another world.
+/// Runs a seed in the world `W`. A panic counts as a violation.
 pub fn run_in<W: Run>(options: &Options) -> Outcome<W::Counts> {
     let mut world = W::new(options);
     let result = catch_unwind(AssertUnwindSafe(|| world.run()));

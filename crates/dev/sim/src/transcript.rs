@@ -1,8 +1,8 @@
-//! What happened in a run, line by line, and one number that stands for all of it.
+//! The transcript of a run: its lines, and a hash of all of them.
 
 use std::fmt;
 
-/// How many of the last lines are kept when a run is not traced.
+/// The number of most recent lines that are kept.
 const KEPT: usize = 400;
 
 /// The lines of a run. The hash covers all of them, also those that are no longer kept.
@@ -11,12 +11,12 @@ pub struct Transcript {
     lines: std::collections::VecDeque<String>,
     count: u64,
     hash: u64,
-    /// Every line is kept, and printed as it comes.
+    /// Whether every line is printed when it is added.
     traced: bool,
 }
 
 impl Transcript {
-    /// An empty one.
+    /// Creates an empty transcript.
     pub fn new(traced: bool) -> Self {
         Self { lines: Default::default(), count: 0, hash: 0xcbf2_9ce4_8422_2325, traced }
     }
@@ -38,22 +38,22 @@ impl Transcript {
         self.lines.push_back(line);
     }
 
-    /// Stands for all lines: runs with the same hash were the same.
+    /// Returns the hash of all lines. Runs with equal hashes were identical.
     pub fn hash(&self) -> u64 {
         self.hash
     }
 
-    /// How many lines there were.
+    /// Returns the number of lines added.
     pub fn len(&self) -> u64 {
         self.count
     }
 
-    /// Whether there was none.
+    /// Whether no line was added.
     pub fn is_empty(&self) -> bool {
         self.count == 0
     }
 
-    /// The last lines with their numbers.
+    /// Returns up to `most` of the last lines, with their numbers.
     pub fn last(&self, most: usize) -> impl Iterator<Item = (u64, &str)> {
         let from = self.lines.len().saturating_sub(most);
         let first = self.count - (self.lines.len() - from) as u64;

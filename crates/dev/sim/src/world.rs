@@ -1,11 +1,11 @@
-//! A node, its disk and its clients, and the scheduler that picks from the seed who goes next.
+//! The single-node world: a node, its disk, its clients, and the seeded scheduler that interleaves them.
 //!
 //! ```text
-//!  loop: something is ready ─► pick its kind by weight, then one of the kind ─► it does one step ─► checks look
-//!        nothing is ready   ─► time passes until somebody's timer
-//!        now and then       ─► a crash, a clean stop, a failing disk, a jump of the wall clock
+//!  loop: something is ready ─► pick a kind by weight, then one of that kind ─► one step ─► the checks run
+//!        nothing is ready   ─► time advances to the next timer
+//!        at random          ─► a crash, a clean shutdown, a disk fault, a jump of the wall clock
 //! ```
-//! Invariant: all chance is drawn here or from streams forked here, so a seed is a run.
+//! Invariant: all randomness comes from this module's generator or its forks, so a seed determines the run.
 
 mod crash;
 
@@ -32,22 +32,22 @@ use crate::random::Random;
 use crate::run::Run;
 use crate::transcript::Transcript;
 
-/// What kind of thing goes next.
+/// A kind of action that the scheduler can pick.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// A client's step.
     Client,
-    /// A turn of the node's end of a connection.
+    /// A turn of the server side of a connection.
     Connection,
     /// A run of a shard.
     Shard,
-    /// A sync of a partition's log.
+    /// An fsync of a partition's log.
     Sync,
-    /// A run of what keeps the metadata.
+    /// A run of the metadata task.
     Metadata,
-    /// A sync of the metadata log.
+    /// An fsync of the metadata log.
     MetadataSync,
-    /// A run of the coordinators of groups.
+    /// A run of the group, transaction or share coordinators.
     Groups,
 }
 
@@ -61,26 +61,26 @@ const KINDS: [Kind; 7] = [
     Kind::Groups,
 ];
 
-/// Steps that a run may take to come to its end before it counts as stuck.
+/// The most steps that winding down may take before the run counts as stuck.
 const ENDING_STEPS: u64 = 200_000;
 
-/// A disk that takes as much as anybody writes.
+/// A fault that never triggers: a disk with unlimited space.
 const NO_FAULT: Fault = Fault::Full { left: usize::MAX };
 const EVERYWHERE: &str = "";
 
-/// Everything of a run.
+/// The state of a single-node simulation.
 pub struct World {
     plan: Plan,
     steps: u64,
     random: Random,
     clock: Clock,
     disk: MemoryDisk,
-    /// How the disk was told to fail since the node's last start, if it was, and below which directory.
+    /// The disk fault injected since the node's last start, if any, and the directory that it affects.
     fault: Option<(Fault, &'static str)>,
-    /// No more of what goes wrong.
+    /// Whether the run is winding down, with no further faults.
     ending: bool,
     node: Option<Node>,
-    /// Serving was noted in this life.
+    /// Whether [`Event::Started`] was emitted since the last start.
     noted: bool,
     network: Network,
     ledger: Ledger,
@@ -91,20 +91,20 @@ pub struct World {
     counts: Counts,
 }
 
-/// How often things happened in a run.
+/// The statistics of a run.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Counts {
-    /// Steps of anybody.
+    /// Scheduler steps.
     pub steps: u64,
-    /// Ends of the node, the clean ones too.
+    /// Shutdowns of the node, clean ones included.
     pub endings: u64,
-    /// Records that clients were told are in.
+    /// Records that were acknowledged.
     pub acked: u64,
-    /// Records that consumers got.
+    /// Records that consumers received.
     pub fetched: u64,
-    /// Batches that were not remembered after a restart.
+    /// Retried batches that the node did not remember after a restart.
     pub forgotten: u64,
-    /// Times that the disk was told to fail.
+    /// Injected disk faults.
     pub faults: u64,
 }
 
@@ -180,7 +180,7 @@ impl Run for World {
 }
 
 impl World {
-    /// Everybody finishes what was begun; then the node stops or crashes once more, and is looked at a last time.
+    /// Lets the clients finish their work, restarts the node once more, and runs the final checks.
     fn bring_to_end(&mut self) -> Result<(), Violation> {
         self.transcript.line(format_args!("winding down"));
         self.ending = true;
@@ -213,7 +213,7 @@ impl World {
         self.note_settled()
     }
 
-    /// Whether the node has anything to do at once.
+    /// Whether the node has work that is ready now.
     fn is_busy(&self) -> bool {
         let ready = Ready::of(self, self.clock.now());
         KINDS.iter().any(|kind| *kind != Kind::Client && ready.has(*kind))
@@ -231,7 +231,7 @@ impl World {
         self.clients.iter().find_map(|(client, _)| client.waits_for())
     }
 
-    /// Lets one of those who are ready go on; when nobody is, time passes.
+    /// Runs one ready component, or advances the time if none is ready.
     fn step(&mut self) -> Result<(), Violation> {
         self.counts.steps += 1;
         self.clock.pass_ns(1000 + self.random.below(100_000));
@@ -302,7 +302,7 @@ impl World {
         Ok(())
     }
 
-    /// Nobody can do anything now.
+    /// Advances the time to the next timer, when nothing is ready.
     fn pass_time(&mut self) -> Result<(), Violation> {
         if let Some(asleep) = self.asleep() {
             self.note(Event::Stuck(asleep))?;
@@ -320,7 +320,7 @@ impl World {
         }
     }
 
-    /// A fetch that waits although there is something that it may read: the append that brought it should have woken it.
+    /// Describes a parked fetch for which records are available: their append should have woken it.
     fn asleep(&self) -> Option<String> {
         let node = self.node.as_ref()?;
         let fetches = self.clients.iter().flat_map(|(client, _)| {
@@ -334,12 +334,12 @@ impl World {
         readable.next()
     }
 
-    /// The node serves: what it found is noted, and clients may connect.
+    /// Once the node serves, reports its recovered state and lets clients connect.
     fn note_serving(&mut self) -> Result<(), Violation> {
         let Some(node) = self.node.as_ref().filter(|node| node.is_serving() && !self.noted) else {
             return Ok(());
         };
-        // What is there is looked at without the fault.
+        // Suspend the disk fault while reading the logs.
         self.disk.plan(NO_FAULT);
         let (logs, topics, away) = (node.logs(), node.topics(), node.away());
         let (fault, below) = self.fault.unwrap_or((NO_FAULT, EVERYWHERE));
@@ -364,7 +364,7 @@ impl World {
             Event::Fetched { records: Ok(records), .. } => self.counts.fetched += records.len() as u64,
             _ => {}
         }
-        // A patient client gives up in the end, which only matters when the node could have answered.
+        // A request timeout is a violation only if no disk fault prevented the response.
         if matches!(event, Event::Stuck(_)) && self.fault.is_some() {
             return Ok(());
         }
@@ -372,7 +372,7 @@ impl World {
     }
 }
 
-/// Who could go on.
+/// The components that are ready to run.
 struct Ready {
     clients: Vec<usize>,
     connections: Vec<ConnectionId>,

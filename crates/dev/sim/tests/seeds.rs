@@ -1,11 +1,11 @@
-//! Whole nodes from seeds: nothing that a node promises may be broken by any of them.
+//! Runs seeds of the single-node world. None may violate an invariant.
 
 use sim::plan::{Mode, Options};
 use sim::run::run;
 
-/// Seeds that found something once, with what that was.
+/// Regression seeds, each with the bug that it found.
 const FOUND: &str = include_str!("found.txt");
-/// So many that the suite stays fast; `cargo run --release -p sim -- --seeds 0..2000` is the long run.
+/// Few enough to keep the suite fast. The long run is `cargo run --release -p sim -- --seeds 0..2000`.
 const SEEDS: u64 = 100;
 const STEPS: u64 = 500;
 

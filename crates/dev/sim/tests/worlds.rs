@@ -1,16 +1,16 @@
-//! Groups and clusters from seeds: nothing that they promise may be broken by any of them.
+//! Runs seeds of the cluster worlds. None may violate an invariant.
 
 use sim::plan::Options;
 use sim::run::{Outcome, Run, run_in};
 use sim::{cluster, groups};
 
-/// Seeds that found something once, with what that was.
+/// Regression seeds, each with the bug that it found.
 const FOUND_IN_GROUPS: &str = include_str!("found_in_groups.txt");
 const FOUND_IN_CLUSTERS: &str = include_str!("found_in_clusters.txt");
 const FOUND_IN_TIERING: &str = include_str!("found_in_tiering.txt");
 const FOUND_IN_CONTROLLERS: &str = include_str!("found_in_controllers.txt");
-/// So many that the suite stays fast; `cargo run --release -p sim -- --world groups --seeds 0..5000` and `--world cluster` are the
-/// long runs.
+/// Few enough to keep the suite fast. For long runs, use
+/// `cargo run --release -p sim -- --world groups --seeds 0..5000`, and likewise for the other worlds.
 const CLUSTERS: u64 = 4;
 
 fn run<W: Run>(seed: u64) -> Outcome<W::Counts> {

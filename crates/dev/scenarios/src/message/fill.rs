@@ -13,11 +13,11 @@ use wire::output::Output;
 use super::{CONSUMER_PROTOCOL_VERSION, Elements, inside};
 use crate::names::{Names, Own};
 
-/// The message that `said` describes; what it does not say has the value of `usual`, or else the default. Fields of
-/// `usual` that the version does not have are left out.
+/// Builds the full message from the fields in `said`. Omitted fields come from `usual`, or else have their
+/// default. Fields of `usual` that the version lacks are ignored.
 ///
 /// # Errors
-/// When the version has no such field, or a value does not fit.
+/// The version lacks a field of `said`, or a value has the wrong type.
 pub fn fill(
     schema: &'static Schema,
     version: i16,
@@ -39,12 +39,12 @@ pub fn fill(
 struct Fill<'a> {
     version: i16,
     with: (&'a Names, &'a Own),
-    /// A field that the version does not have is an error.
+    /// Whether a field that the version lacks is an error.
     strict: bool,
 }
 
 impl Fill<'_> {
-    /// The fields that are said; the others are not there.
+    /// Converts the given fields, without adding defaults.
     fn fields(
         &self,
         fields: &'static [Field],
@@ -61,7 +61,7 @@ impl Fill<'_> {
         Ok(found)
     }
 
-    /// A struct with all of its fields.
+    /// Converts a struct, and adds the defaults of omitted fields.
     fn whole(&self, fields: &'static [Field], said: &Map<String, Value>) -> Result<Value, String> {
         let mut whole = self.fields(fields, said)?;
         for field in fields.iter().filter(|field| field.is_in(self.version)) {
@@ -82,7 +82,7 @@ impl Fill<'_> {
         }
     }
 
-    /// An element that stands under its first field.
+    /// Converts an array element that is keyed by its first field.
     fn element(&self, fields: &'static [Field], key: &str, value: &Value) -> Result<Value, String> {
         let Elements { key: first, rest, is_pair } =
             Elements::new(fields, self.version).ok_or("a struct without fields")?;
@@ -114,7 +114,7 @@ impl Fill<'_> {
                 let said = value.as_object().ok_or_else(|| wrong("batch"))?;
                 Ok(base64::encode(&batch(said, |value| self.number(value))?).into())
             }
-            // Said by its first field alone.
+            // A struct may be given as the value of its first field alone.
             (Kind::Struct(fields), _) => match value {
                 Value::Object(said) => self.whole(fields, said),
                 value => {
@@ -136,7 +136,8 @@ impl Fill<'_> {
         number.ok_or_else(|| format!("{value} is no number"))
     }
 
-    /// The bytes of a message of the consumer protocol: its version, then itself. `base64` stands for any other bytes.
+    /// Encodes a consumer protocol message, prefixed with its version. A `base64` field gives raw bytes
+    /// instead.
     fn inside(&self, field: &'static Field, said: &Map<String, Value>) -> Result<Vec<u8>, String> {
         if let Some(Value::String(text)) = said.get("base64") {
             return base64::decode(text).ok_or_else(|| format!("{text} is no base64"));
@@ -158,7 +159,8 @@ impl Fill<'_> {
     }
 }
 
-/// A batch of one record, `{producer: ID, epoch: EPOCH, sequence: FIRST, transactional: true}`; what is not said is not there.
+/// Encodes a batch of one record from `{producer: ID, epoch: EPOCH, sequence: FIRST, transactional: true}`.
+/// Omitted numbers are -1.
 fn batch(
     said: &Map<String, Value>,
     number: impl Fn(&Value) -> Result<i64, String>,

@@ -11,8 +11,8 @@ use super::{CONSUMER_PROTOCOL_VERSION, Elements, inside};
 use crate::names::Names;
 use crate::notation;
 
-/// Arrays whose order says nothing, because Apache Kafka takes their elements from a hash map, or from several
-/// coordinators at once: they are sorted.
+/// Arrays that are sorted before comparison. Their order is arbitrary, because Apache Kafka takes their
+/// elements from a hash map or from several coordinators.
 const UNORDERED: [(&str, &str); 25] = [
     ("JoinGroupResponse", "Members"),
     ("DescribeGroupsResponse", "Members"),
@@ -35,7 +35,7 @@ const UNORDERED: [(&str, &str); 25] = [
     ("AddPartitionsToTxnResponse", "ResultsByTopicV3AndBelow"),
     ("AddPartitionsToTxnResponse", "TopicResults"),
     ("AddPartitionsToTxnResponse", "ResultsByPartition"),
-    // Whatever schema it is in.
+    // An empty schema name matches every schema.
     ("", "TopicPartitions"),
     ("", "AssignedPartitions"),
     ("", "PartitionsPendingRevocation"),
@@ -44,16 +44,16 @@ const UNORDERED: [(&str, &str); 25] = [
 
 /// A message in its short form.
 pub struct Form {
-    /// What became of the request, when the message says so for all of it.
+    /// The top-level error code's name, if the message has one.
     pub error: Option<String>,
-    /// The other fields that are not their defaults.
+    /// The other fields that differ from their defaults.
     pub fields: Map<String, Value>,
 }
 
-/// The short form of a whole message. New ids get names.
+/// Converts a full message to its short form, and binds names to ids that it sees for the first time.
 pub fn show(schema: &'static Schema, version: i16, whole: &Value, names: &mut Names) -> Form {
     let mut show = Show { schema, version, names, time: None };
-    // A record is its bytes: what it does not say at the top is not left to guess.
+    // Records are compared exactly, so their top-level numbers are shown even if they are 0.
     let is_record = matches!(schema.kind, MessageKind::Key | MessageKind::Value);
     let mut fields = show.fields(schema.fields, whole, is_record);
     let has_error =
@@ -69,12 +69,13 @@ struct Show<'a> {
     schema: &'static Schema,
     version: i16,
     names: &'a mut Names,
-    /// The first time that the message names; others are told from there.
+    /// The first timestamp in the message. Later ones are shown relative to it.
     time: Option<i64>,
 }
 
 impl Show<'_> {
-    /// With `zeros` numbers are told that are 0, too.
+    /// Converts a struct's fields. With `zeros`, numbers without an explicit default are shown even if they
+    /// are 0.
     fn fields(&mut self, fields: &'static [Field], whole: &Value, zeros: bool) -> Map<String, Value> {
         let present = fields.iter().filter(|field| field.is_in(self.version)).collect::<Vec<_>>();
         self.some(&present, whole, zeros)
@@ -110,7 +111,7 @@ impl Show<'_> {
         }
     }
 
-    /// Elements stand under their first field, if that tells them apart.
+    /// Converts an array of structs, keyed by their first field if that is unique.
     fn elements(&mut self, fields: &'static [Field], elements: &[Value], is_unordered: bool) -> Value {
         let Some(Elements { key, rest, is_pair }) = Elements::new(fields, self.version) else {
             return Value::Array(elements.to_vec());
@@ -164,14 +165,15 @@ impl Show<'_> {
         }
     }
 
-    /// Times, and what hangs on them or on ids.
+    /// Converts a 64-bit field. Timestamps, producer ids, hashes and offsets that vary between runs become
+    /// names.
     fn long(&mut self, field: &'static Field, number: i64) -> Value {
         match field.name {
             name if name.to_lowercase().ends_with("timestamp") && number > 0 => {
                 let first = *self.time.get_or_insert(number);
                 if first == number { "$now".into() } else { format!("$now+{}", number - first).into() }
             }
-            // Of a transaction: when it began and when it went on, both of them now.
+            // A transaction's start and update times are both shown as `$now`.
             name if name.starts_with("Transaction") && name.ends_with("Ms") && number > 0 => "$now".into(),
             name if name.ends_with("ProducerId") && number >= 0 => self.names.producer(number).into(),
             "MetadataHash" if number != 0 => self.names.hash(number).into(),
@@ -181,7 +183,8 @@ impl Show<'_> {
         }
     }
 
-    /// A message of the consumer protocol if it is one, text if it can be read, base64 otherwise.
+    /// Converts bytes: to a consumer protocol message if they decode as one, to text if printable, and
+    /// otherwise to base64.
     fn bytes(&mut self, field: &'static Field, text: &str) -> Value {
         let bytes = base64::decode(text).unwrap_or_default();
         if let Some(opened) = self.opened(field, &bytes) {
@@ -212,8 +215,8 @@ impl Show<'_> {
     }
 }
 
-/// Whether nothing need be said of a value. Where a text may be null but has no default, null is what is usual, except
-/// in notes, which are empty.
+/// Whether a value can be omitted. A nullable string without an explicit default is omitted when null, except
+/// for metadata fields, which are omitted when empty.
 fn is_usual(field: &Field, version: i16, value: &Value) -> bool {
     let is_text = matches!(field.kind, Kind::String) && !field.array && !field.name.ends_with("etadata");
     if is_text && field.default.is_empty() && field.is_nullable_in(version) {
@@ -222,7 +225,7 @@ fn is_usual(field: &Field, version: i16, value: &Value) -> bool {
     is_default(field, value)
 }
 
-/// Nothing to say about something that could have failed: it went well.
+/// Shows a struct that has an error code, and only default values, as `ok`.
 fn or_ok(fields: &[&Field], shown: Map<String, Value>) -> Value {
     let can_fail = fields.iter().any(|field| matches!(field.kind, Kind::Error));
     if shown.is_empty() && can_fail { "ok".into() } else { Value::Object(shown) }

@@ -1,4 +1,4 @@
-//! Short forms of requests and answers, there and back.
+//! Round trips of requests and responses through their short form.
 
 use protocol::json::{bytes_to_json, json_to_bytes};
 use serde_json::{Map, Value};
@@ -19,7 +19,7 @@ fn own() -> Own {
     }
 }
 
-/// A request is filled, goes over the wire, and is shown again.
+/// Expands a request, encodes and decodes it, and converts it back to the short form.
 #[test]
 fn a_request_keeps_what_it_says() {
     let check = |api: &str, version: i16, usual: &str, said: &str, expect: &str| {

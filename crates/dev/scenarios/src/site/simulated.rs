@@ -1,5 +1,5 @@
-//! A node in this process on a disk in memory. Its time is a number that only [`Site::pass`] moves, so that a scenario
-//! that waits for minutes is over at once.
+//! An in-process node on an in-memory disk. Its clock is virtual, so a scenario that waits for minutes
+//! finishes at once.
 
 use std::sync::Arc;
 
@@ -14,16 +14,16 @@ use storage::disk::memory::MemoryDisk;
 
 use super::{ConnectionId, Site, Until};
 
-/// Steps without an end: the node keeps itself busy.
+/// The number of steps after which a node that is still busy counts as livelocked.
 const STEPS_MAX: usize = 1_000_000;
 
-/// Longer than a node takes to let itself in.
+/// The timeout of the node's startup.
 const START_MS: u64 = 60_000;
 
-/// A node that does not answer for so long never will.
+/// The request timeout.
 const PATIENCE_MS: i64 = 10_000;
 
-/// A node with its network, disk and time.
+/// A simulated node with its network, disk and clock.
 pub struct Simulated {
     node: Node,
     network: Network,
@@ -34,10 +34,10 @@ pub struct Simulated {
 }
 
 impl Simulated {
-    /// Starts a node with these lines of `server.properties` beyond those that every node needs.
+    /// Starts a node with these configs in addition to the required ones.
     ///
     /// # Errors
-    /// When it does not start.
+    /// The node fails to start.
     pub fn start(configs: &[(String, String)]) -> Result<Self, String> {
         let mut random = Random::new(1);
         let options = Options { seed: 1, mode: Some(Mode::Default), steps: 0, trace: false };
@@ -60,7 +60,7 @@ impl Simulated {
         Ok(site)
     }
 
-    /// Does everything that can be done without time passing.
+    /// Runs the node until it is idle, without advancing the clock.
     fn settle(&mut self) -> Result<(), String> {
         for _ in 0..STEPS_MAX {
             if !self.step()? {
@@ -70,14 +70,14 @@ impl Simulated {
         Err("the node never comes to rest".to_owned())
     }
 
-    /// Time passes until `at`, and what is due then is done.
+    /// Advances the clock to `at`, and runs the work that is then due.
     fn pass_until(&mut self, at: MonoTime) -> Result<(), String> {
         self.clock.pass_until(at);
         self.disk.set_wall(self.clock.now().wall);
         self.settle()
     }
 
-    /// Lets whoever has something to do go on once; false when nobody has.
+    /// Runs one ready component. Returns false if the node is idle.
     fn step(&mut self) -> Result<bool, String> {
         let (node, now) = (&mut self.node, self.clock.now());
         if let Some(id) = node.busy_connections(&self.network, now).first() {
@@ -117,7 +117,7 @@ impl Site for Simulated {
     fn work(&mut self, until: Until<'_>) -> Result<(), String> {
         self.settle()?;
         let Until::Answered(id) = until else { return Ok(()) };
-        // Some answers take their time, such as that of a deletion that waits for all brokers.
+        // Some responses wait for a timer, such as that of a deletion, which waits for all brokers.
         let end = self.clock.now().mono.plus_ms(PATIENCE_MS);
         while !self.network.readable(self.connections[id]) {
             match self.node.next_timeout().filter(|at| *at <= end) {

@@ -1,7 +1,7 @@
-//! A broker that listens somewhere, in real time.
+//! A broker reached over TCP, in real time.
 //!
-//! Whether a request waits or was only not answered yet cannot be seen from outside. A coordinator works on the requests
-//! for a partition one after the other, so what was sent after the request and is answered proves that it had its turn.
+//! A client cannot tell a parked request from a slow one. But a coordinator handles a partition's requests in
+//! order, so the response to a later probe proves that the earlier request was handled.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -18,43 +18,44 @@ use wire::output::Output;
 
 use super::{ConnectionId, Site, Until};
 
-/// A broker that does not answer for so long never will.
+/// The request timeout.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Turns of the coordinator after which nothing of a request is left to do: its own, a write, what follows from that.
+/// The number of probes after which a request is fully handled: its own turn, its write, and what follows
+/// from that.
 const TURNS: usize = 4;
 
-/// How long an answer may take from the coordinator's thread to here, on a machine that is busy.
+/// The time allowed for a response to travel from the coordinator's thread to the client, on a busy machine.
 const WAY: Duration = Duration::from_millis(250);
 
 /// Connections to one broker.
 pub struct Tcp {
     address: SocketAddr,
     connections: Vec<Connection>,
-    /// Proves that the coordinator had its turns.
+    /// The connection for probes.
     prober: ConnectionId,
 }
 
 struct Connection {
     stream: TcpStream,
     answers: Receiver<Bytes>,
-    /// Came while somebody waited for it.
+    /// A response that has been received but not taken yet.
     next: Option<Bytes>,
 }
 
 impl Tcp {
-    /// Connects.
+    /// Connects to the broker.
     ///
     /// # Errors
-    /// When nobody listens.
+    /// The broker is not listening.
     pub fn new(address: SocketAddr) -> Result<Self, String> {
         let mut site = Self { address, connections: Vec::new(), prober: 0 };
         site.prober = site.connect()?;
         Ok(site)
     }
 
-    /// Nobody leaves the group. That changes nothing, but it is only answered when everything that was written before is
-    /// there to be read.
+    /// Sends a LeaveGroup for an unknown member. It changes nothing, but its response waits until all earlier
+    /// writes are committed.
     fn probe(&mut self, group: &str) -> Result<(), String> {
         let header = RequestHeader {
             api_key: ApiKey::LEAVE_GROUP,
@@ -153,7 +154,7 @@ impl Site for Tcp {
 impl Drop for Tcp {
     fn drop(&mut self) {
         for connection in &self.connections {
-            // The threads that read end with their connections.
+            // Shutting the socket down ends its reader thread.
             let _ = connection.stream.shutdown(std::net::Shutdown::Both);
         }
     }

@@ -1,7 +1,7 @@
-//! What clients were told is in a log stays there, at its offset.
+//! A record that was acknowledged to a producer or returned to a consumer stays in the log, at its offset.
 //!
-//! Told means acked to a producer or returned to a consumer. A topic with `flush.messages=1` keeps it through every crash;
-//! another one through every end of the process, and through a loss of power as far as it was synced.
+//! With `flush.messages=1` it survives every crash. Otherwise it survives every process exit, and survives a
+//! power loss if it was fsynced.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -14,11 +14,12 @@ pub(super) struct AckedSurvives {
     durable: bool,
     life: u64,
     told: BTreeMap<Place, BTreeMap<i64, RecordId>>,
-    /// The worst end since the node last served.
+    /// The most destructive shutdown since the node last served.
     worst: Ending,
-    /// Of a log that was away then: the worst since it was last there.
+    /// For each log in a failed directory at that time: the most destructive shutdown since the log was last
+    /// loaded.
     worst_away: HashMap<Place, Ending>,
-    /// Durable ends of the logs when they were last there.
+    /// The fsynced end offset of each log when it was last loaded.
     durable_ends: HashMap<Place, i64>,
 }
 
@@ -37,7 +38,7 @@ impl AckedSurvives {
         }
     }
 
-    /// What an earlier life told may be gone by now, when that life could forget.
+    /// Whether a response from this life is binding. Without flushing, one from an earlier life may be stale.
     fn counts(&self, life: u64) -> bool {
         self.durable || life == self.life
     }
@@ -57,7 +58,7 @@ impl AckedSurvives {
                 Some(Ok(records)) => records.iter().map(|seen| (seen.offset, seen.record)).collect(),
                 Some(Err(_)) | None => HashMap::new(),
             };
-            // Somebody asked for its deletion, which may happen later: it may be gone, but what is there counts.
+            // A topic whose deletion was requested may be gone. If its log still exists, it is checked.
             let is_doomed = topic.is_none_or(|topic| topic.doomed) && !logs.contains_key(place);
             let kept_below = match keeps_all {
                 _ if is_doomed => 0,

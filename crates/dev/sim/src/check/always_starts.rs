@@ -1,4 +1,4 @@
-//! The node always starts again on what a crash left, and never gives up by itself while the disk works.
+//! The node restarts after every crash, and never halts while the disk works.
 
 use super::Check;
 use crate::event::Event;

@@ -1,6 +1,6 @@
-//! Nobody waits for ever, and what is in a log can be read in the end.
+//! Liveness: every request gets a response, and every record in a log eventually becomes readable.
 //!
-//! A wake-up that is lost leaves somebody waiting when there is nothing left to do.
+//! A lost wake-up shows as a client that still waits when the node is idle.
 
 use super::Check;
 use crate::event::Event;

@@ -1,4 +1,4 @@
-//! A fetch returns what was asked for, and nothing above the high watermark.
+//! A fetch returns contiguous records from the requested offset, all below the high watermark.
 
 use std::collections::HashMap;
 
@@ -8,7 +8,7 @@ use crate::ledger::{Ledger, Place};
 
 #[derive(Default)]
 pub(super) struct FetchBelowHighWatermark {
-    /// The high watermarks of this life as the node itself sees them.
+    /// The node's own high watermarks since its last start.
     known: HashMap<Place, i64>,
     life: u64,
 }

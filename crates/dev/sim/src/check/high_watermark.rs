@@ -1,4 +1,5 @@
-//! The high watermark never falls while the node lives, and the ends of a log keep their order.
+//! The high watermark never decreases while the node runs, and a log's start offset, last stable offset, high
+//! watermark and end offset stay in order.
 
 use std::collections::HashMap;
 

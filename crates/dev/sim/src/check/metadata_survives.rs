@@ -1,4 +1,5 @@
-//! A topic that a client was told of is there until somebody asks for its deletion; a deleted one does not come back.
+//! A topic that a client has seen exists until its deletion is requested, and a deleted topic does not
+//! reappear.
 
 use std::collections::{BTreeMap, BTreeSet};
 

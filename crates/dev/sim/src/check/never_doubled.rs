@@ -1,4 +1,4 @@
-//! An idempotent producer's records are in a log once, in the order in which they were sent.
+//! An idempotent producer's records appear in the log at most once, in the order in which they were sent.
 
 use std::collections::{HashMap, HashSet};
 
@@ -16,7 +16,7 @@ pub(super) struct NeverDoubled {
 fn check(log: &LogState) -> Result<(), String> {
     let mut last: HashMap<i64, RecordId> = HashMap::new();
     for seen in log.records.iter().flatten().filter(|seen| seen.producer >= 0) {
-        // Records are numbered in the order of sending, so one that is doubled is also out of order.
+        // Records are numbered in send order, so a duplicate is also out of order.
         if let Some(before) = last.insert(seen.producer, seen.record)
             && before >= seen.record
         {
@@ -36,7 +36,7 @@ impl Check for NeverDoubled {
     fn on(&mut self, event: &Event, _ledger: &Ledger) -> Result<(), String> {
         match event {
             Event::Ended { logs, .. } | Event::Started { logs, .. } => {
-                // After a loss of power offsets are given out again.
+                // After a power loss, offsets may be reused.
                 self.acked.clear();
                 logs.iter().try_for_each(check)
             }

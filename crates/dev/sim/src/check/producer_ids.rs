@@ -1,4 +1,4 @@
-//! A producer id is given to one producer, whatever happens to the node in between.
+//! No producer id and epoch is issued twice, also across restarts.
 
 use std::collections::BTreeSet;
 

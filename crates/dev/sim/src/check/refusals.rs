@@ -1,4 +1,4 @@
-//! Clients that do nothing wrong are refused only for reasons that they understand.
+//! Well-behaved clients get only error codes that the run's faults explain.
 
 use base::error_code::ErrorCode;
 
@@ -6,7 +6,7 @@ use super::Check;
 use crate::event::{Ending, Event};
 use crate::ledger::Ledger;
 
-/// What may happen to anybody at any time.
+/// Errors that any client may get at any time.
 const ALWAYS: [ErrorCode; 10] = [
     ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
     ErrorCode::UNKNOWN_TOPIC_ID,
@@ -20,15 +20,15 @@ const ALWAYS: [ErrorCode; 10] = [
     ErrorCode::NOT_CONTROLLER,
 ];
 
-/// What means that a log is shorter than clients were told.
+/// Errors that indicate the loss of acknowledged records.
 const AFTER_LOSS: [ErrorCode; 3] =
     [ErrorCode::OFFSET_OUT_OF_RANGE, ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER, ErrorCode::UNKNOWN_PRODUCER_ID];
 
 pub(super) struct Refusals {
     durable: bool,
-    /// Something was forgotten that clients may have been told.
+    /// Whether a power loss may have dropped acknowledged records.
     lost: bool,
-    /// The disk failed.
+    /// Whether a disk fault was injected.
     disk_failed: bool,
 }
 

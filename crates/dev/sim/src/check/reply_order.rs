@@ -1,4 +1,4 @@
-//! Each request is answered once, in the order of the requests of its connection.
+//! Each request gets one response, in request order on its connection.
 
 use std::collections::{BTreeMap, VecDeque};
 

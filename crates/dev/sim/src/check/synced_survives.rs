@@ -1,4 +1,4 @@
-//! What a log calls durable is there after every crash.
+//! Everything below a log's durable (fsynced) end offset survives every crash.
 
 use std::collections::HashMap;
 

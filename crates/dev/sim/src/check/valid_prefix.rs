@@ -1,4 +1,5 @@
-//! A log holds what clients sent to it, offset by offset, and a crash takes only from its end.
+//! A log holds only records that clients sent to it, at contiguous offsets, and a crash truncates only its
+//! tail.
 
 use std::collections::HashMap;
 
@@ -9,7 +10,7 @@ use crate::ledger::{Ledger, Place};
 
 #[derive(Default)]
 pub(super) struct ValidPrefix {
-    /// What each log held when the node last went down, and whether a failing disk may have written more than that.
+    /// Each log's records at the last shutdown, and whether a failing disk may have written more.
     before: HashMap<Place, (Vec<Seen>, bool)>,
 }
 
@@ -17,7 +18,7 @@ impl ValidPrefix {
     fn on_started(&self, log: &LogState, records: &[Seen]) -> Result<(), String> {
         let place = &log.place;
         let Some((before, may_be_longer)) = self.before.get(place) else { return Ok(()) };
-        // Retention takes from the begin, and what it took may come back.
+        // Retention deletes from the head, and deleted segments may reappear after a crash.
         let (start, is_start) = (log.ends.log_start.0, before.first().map_or(0, |seen| seen.offset));
         let before = &before[before.partition_point(|seen| seen.offset < start)..];
         let records = &records[records.partition_point(|seen| seen.offset < is_start)..];
@@ -51,7 +52,7 @@ fn check(log: &LogState, ledger: &Ledger) -> Result<Vec<Seen>, String> {
     Ok(records)
 }
 
-/// The unbroken runs of offsets.
+/// Returns the ranges of contiguous offsets.
 fn spans(records: &[Seen]) -> Vec<std::ops::RangeInclusive<i64>> {
     let runs = records.chunk_by(|a, b| a.offset + 1 == b.offset);
     runs.map(|run| run[0].offset..=run[run.len() - 1].offset).collect()
@@ -65,7 +66,7 @@ impl Check for ValidPrefix {
     fn on(&mut self, event: &Event, ledger: &Ledger) -> Result<(), String> {
         match event {
             Event::Ended { logs, .. } => {
-                // Those that were away meanwhile are as they were.
+                // Logs in a failed directory keep their previous entry.
                 for log in logs {
                     self.before.insert(log.place.clone(), (check(log, ledger)?, log.offline));
                 }

@@ -1,4 +1,4 @@
-//! An administrator: creates and deletes topics, and looks at the cluster.
+//! An admin client: creates and deletes topics, and describes the cluster.
 
 use std::sync::Arc;
 
@@ -25,13 +25,13 @@ use crate::network::Network;
 use crate::plan::Plan;
 use crate::random::Random;
 
-/// An administrator.
+/// A simulated admin client.
 pub struct Admin {
     name: String,
     link: Link<What>,
     topics: Topics,
     plan: Plan,
-    /// Things to be done until they are done.
+    /// The topics whose creation or deletion is retried until it succeeds.
     to_create: Vec<Arc<str>>,
     to_delete: Vec<Arc<str>>,
     rest_until: MonoTime,
@@ -47,7 +47,7 @@ enum What {
 }
 
 impl Admin {
-    /// An administrator who makes topics as the plan says.
+    /// Creates an admin client that manages topics according to the plan.
     pub fn new(name: &str, plan: Plan, to_create: Vec<Arc<str>>) -> Self {
         Self {
             name: name.to_owned(),
@@ -84,7 +84,8 @@ impl Admin {
     fn on_created(&mut self, name: &str, response: &CreateTopicsResponse, version: i16, io: &mut Io<'_>) {
         for topic in &response.topics {
             match topic.error_code {
-                // Also when an earlier try did it of which no answer came, or a producer did.
+                // The topic exists already if an earlier attempt lost its response, or a producer
+                // auto-created it.
                 ErrorCode::NONE | ErrorCode::TOPIC_ALREADY_EXISTS => {
                     self.to_create.retain(|wanted| **wanted != *name);
                     if topic.error_code == ErrorCode::NONE && version >= 7 {
@@ -100,7 +101,7 @@ impl Admin {
         for topic in &response.responses {
             match topic.error_code {
                 ErrorCode::NONE | ErrorCode::UNKNOWN_TOPIC_OR_PARTITION | ErrorCode::UNKNOWN_TOPIC_ID => {
-                    // A topic that is not there may be about to be made: by a request that is still under way.
+                    // An unknown topic does not count as deleted: a request in flight may still create it.
                     if topic.error_code == ErrorCode::NONE {
                         io.events.push(Event::Deleted(name.to_owned()));
                     }
@@ -243,7 +244,7 @@ impl Client for Admin {
     }
 }
 
-/// The topics that there are from the begin.
+/// Registers the topics that the run starts with.
 pub fn first_topics(plan: &Plan, ledger: &mut crate::ledger::Ledger, random: &mut Random) {
     for _ in 0..plan.topics.div_ceil(2) {
         let name: Arc<str> = format!("t{}", ledger.topic_count()).into();

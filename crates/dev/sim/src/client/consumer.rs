@@ -1,4 +1,5 @@
-//! A consumer that reads partitions by assignment: fetch sessions or none, long polls, resets when a log is shorter.
+//! A consumer with manually assigned partitions. It long-polls with or without a fetch session, and resets
+//! its position after OFFSET_OUT_OF_RANGE.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +22,7 @@ use crate::ledger::Place;
 use crate::network::Network;
 use crate::random::Random;
 
-/// A consumer.
+/// A simulated consumer.
 pub struct Consumer {
     name: String,
     link: Link<What>,
@@ -33,14 +34,14 @@ pub struct Consumer {
     min_bytes: i32,
     partition_max_bytes: i32,
     read_committed: bool,
-    /// Uses an incremental session.
+    /// Whether it uses an incremental fetch session.
     incremental: bool,
     session_id: i32,
     session_epoch: i32,
     positions: BTreeMap<Place, Position>,
-    /// What the session was told last.
+    /// The fetch positions that the session currently holds.
     told: BTreeMap<Place, (TopicId, i64)>,
-    /// What the open fetch wants.
+    /// The positions of the fetch in flight.
     fetching: Option<BTreeMap<Place, (TopicId, i64)>>,
     rest_until: MonoTime,
     ending: bool,
@@ -49,21 +50,21 @@ pub struct Consumer {
 #[derive(Clone, Copy, Debug)]
 struct Position {
     id: TopicId,
-    /// The next offset; `None` must be looked up.
+    /// The next offset to fetch; `None` until ListOffsets has resolved it.
     offset: Option<i64>,
-    /// As it was told last.
+    /// The high watermark from the last response.
     high_watermark: Option<i64>,
 }
 
 enum What {
     Metadata,
     ListOffsets,
-    /// With the positions that it was for.
+    /// A fetch, with its positions.
     Fetch(BTreeMap<Place, (TopicId, i64)>),
 }
 
 impl Consumer {
-    /// A consumer whose habits are drawn from `random`.
+    /// Creates a consumer whose configs and API versions are drawn from `random`.
     pub fn new(name: &str, random: &mut Random) -> Self {
         let fetch = any_version(ApiKey::FETCH, 4, random);
         Self {
@@ -101,7 +102,7 @@ impl Consumer {
         }
     }
 
-    /// Reads all there is.
+    /// Assigns all known partitions to this consumer.
     fn assign(&mut self, io: &mut Io<'_>) {
         let places: BTreeMap<_, _> = self.topics.places(io).into_iter().collect();
         self.positions.retain(|place, _| places.contains_key(place));
@@ -120,7 +121,7 @@ impl Consumer {
                 match partition.error_code {
                     ErrorCode::NONE => {
                         if let Some(position) = self.positions.get_mut(&place) {
-                            // A time after all records has no offset: the begin will do.
+                            // A timestamp after all records yields offset -1: start at the beginning.
                             position.offset = Some(partition.offset.max(0));
                         }
                     }
@@ -178,7 +179,7 @@ impl Consumer {
         }
     }
 
-    /// True when it had records.
+    /// Handles one partition of a fetch response. Returns whether it had records.
     fn on_partition(
         &mut self,
         place: &Place,
@@ -221,7 +222,7 @@ impl Consumer {
 
     fn ask_offsets(&mut self, io: &mut Io<'_>) -> bool {
         let unknown = self.positions.iter().filter(|(_, position)| position.offset.is_none());
-        // Mostly the begin; sometimes a time, or the end.
+        // Usually the earliest offset; sometimes a timestamp or the latest offset.
         let timestamp = match io.random.below(8) {
             0 => -1,
             1 => io.now.wall.0 - 100,
@@ -354,14 +355,14 @@ impl Client for Consumer {
     }
 
     fn fetching(&self) -> Vec<(Place, i64)> {
-        // One that wants more than a byte may wait although there is one.
+        // A fetch with `min_bytes` above 1 may legitimately wait although records are available.
         let wanted = self.fetching.iter().filter(|_| self.min_bytes <= 1 && self.link.open() > 0).flatten();
         wanted.map(|(place, (_, offset))| (place.clone(), *offset)).collect()
     }
 
     fn wind_down(&mut self) {
         self.ending = true;
-        // Metadata once more: topics may have come or gone.
+        // Refresh the metadata, because topics may have been created or deleted.
         self.topics.stale = true;
         self.positions.values_mut().for_each(|position| position.high_watermark = None);
     }

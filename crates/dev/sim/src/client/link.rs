@@ -1,4 +1,4 @@
-//! The client's end of a connection: requests out in bytes, answers back in order.
+//! The client side of a connection: encodes requests, and matches responses to them in order.
 
 use std::collections::VecDeque;
 
@@ -13,17 +13,17 @@ use super::Io;
 use crate::event::Event;
 use crate::network::{ConnectionId, Network};
 
-/// Longer than anything that the node is asked to wait for: who waits longer was forgotten.
+/// The request timeout. It exceeds every wait that a request asks for, so reaching it means a lost request.
 const PATIENCE_MS: i64 = 60_000;
 
-/// A connection that may have to be made. `W` is what the client remembers of a request.
+/// A connection that is established on demand. `W` is the client's context for each request.
 pub struct Link<W> {
     name: String,
     connection: Option<ConnectionId>,
     life: u64,
     next_correlation: i32,
     open: VecDeque<Open<W>>,
-    /// When to try again to connect.
+    /// The end of the reconnect backoff.
     retry_at: MonoTime,
 }
 
@@ -35,27 +35,27 @@ struct Open<W> {
     what: W,
 }
 
-/// What a look at the connection found.
+/// The result of polling a connection.
 pub enum Received<W> {
-    /// An answer: what was asked, its version and the body.
+    /// A response.
     Answer {
-        /// What was remembered.
+        /// The request's context.
         what: W,
-        /// The version of request and answer.
+        /// The API version of the request and the response.
         version: i16,
-        /// The answer.
+        /// The response body.
         body: Reader,
-        /// The life of the node that answered.
+        /// The life (number of earlier starts) of the node that responded.
         life: u64,
     },
-    /// The connection is gone, and with it the answers to these.
+    /// The connection was closed, with these requests in flight.
     Lost(Vec<W>),
-    /// Nothing.
+    /// No response has arrived.
     Nothing,
 }
 
 impl<W> Link<W> {
-    /// No connection yet.
+    /// Creates a link that is not connected yet.
     pub fn new(name: &str) -> Self {
         Self {
             name: name.to_owned(),
@@ -67,22 +67,22 @@ impl<W> Link<W> {
         }
     }
 
-    /// Whether there is a connection.
+    /// Whether the link is connected.
     pub fn is_connected(&self) -> bool {
         self.connection.is_some()
     }
 
-    /// The life of the node that the connection is to.
+    /// Returns the life of the node that accepted the connection.
     pub fn life(&self) -> u64 {
         self.life
     }
 
-    /// Requests without an answer.
+    /// Returns the number of requests in flight.
     pub fn open(&self) -> usize {
         self.open.len()
     }
 
-    /// Whether a look would find something, or connecting may be tried.
+    /// Whether a poll would find something, or the reconnect backoff has ended.
     pub fn is_ready(&self, network: &Network, now: Now) -> bool {
         match self.connection {
             Some(connection) => network.readable(connection) || self.is_overdue(now),
@@ -90,7 +90,7 @@ impl<W> Link<W> {
         }
     }
 
-    /// When it is to be looked at even if nothing comes.
+    /// Returns the next request timeout, or the end of the reconnect backoff.
     pub fn next_timeout(&self) -> Option<MonoTime> {
         match self.connection {
             Some(_) => self.open.front().map(|open| open.deadline),
@@ -102,7 +102,7 @@ impl<W> Link<W> {
         self.open.front().is_some_and(|open| open.deadline <= now.mono)
     }
 
-    /// Connects if need be; false when it cannot now.
+    /// Connects if necessary. Returns whether the link is connected.
     pub fn connect(&mut self, io: &mut Io<'_>) -> bool {
         if self.connection.is_some() {
             return true;
@@ -123,7 +123,7 @@ impl<W> Link<W> {
         }
     }
 
-    /// Sends a request; there is a connection. With `answered` an answer is awaited.
+    /// Sends a request on a connected link. `answered` is false for a request without a response (`acks=0`).
     pub fn send<M: Message>(
         &mut self,
         io: &mut Io<'_>,
@@ -155,7 +155,7 @@ impl<W> Link<W> {
         }
     }
 
-    /// Looks for an answer.
+    /// Polls for a response.
     pub fn receive(&mut self, io: &mut Io<'_>) -> Received<W> {
         let Some(connection) = self.connection else { return Received::Nothing };
         if let Some(frame) = io.network.receive(connection) {
@@ -175,7 +175,7 @@ impl<W> Link<W> {
     fn on_frame(&mut self, connection: ConnectionId, frame: bytes::Bytes, io: &mut Io<'_>) -> Received<W> {
         let first = frame.first_chunk().map(|bytes| i32::from_be_bytes(*bytes));
         io.events.push(Event::Answered(connection, first.unwrap_or(-1)));
-        // An answer to nothing is for the check of the order to report.
+        // The `reply_order` check reports an unsolicited response.
         let Some(open) = self.open.pop_front() else { return Received::Nothing };
         let mut body = Reader::new(frame);
         if decode_response_header(open.key, open.version, &mut body).ok() != Some(open.correlation) {
@@ -184,7 +184,7 @@ impl<W> Link<W> {
         Received::Answer { what: open.what, version: open.version, body, life: self.life }
     }
 
-    /// Closes the connection; what was under way.
+    /// Closes the connection and returns the requests that were in flight.
     pub fn disconnect(&mut self, io: &mut Io<'_>) -> Vec<W> {
         if let Some(connection) = self.connection.take() {
             io.network.close_by_client(connection);
@@ -194,17 +194,17 @@ impl<W> Link<W> {
     }
 }
 
-/// A version of the api that a client of some age would speak, `from` at least.
+/// Draws a supported version of the API, at least `from`.
 pub fn any_version(key: ApiKey, from: i16, random: &mut crate::random::Random) -> (ApiKey, i16) {
     let api = key.api().expect("clients use apis that there are");
     let version = random.range(i64::from(api.min.max(from)), i64::from(api.max));
     (key, version as i16)
 }
 
-/// Reads an answer. What cannot be read is a node's fault.
+/// Decodes a response.
 ///
 /// # Panics
-/// When it cannot be read.
+/// If the response is malformed, which is a bug in the node.
 pub fn read<M: Message>(mut body: Reader, version: i16) -> M {
     let message = M::decode(&mut body, version);
     let message = message.unwrap_or_else(|error| panic!("unreadable answer: {error}"));

@@ -1,10 +1,11 @@
-//! A producer: plain with any acks, or idempotent with several batches in flight, retries and reconnects.
+//! A producer: either plain with any `acks`, or idempotent with several batches in flight, retries and
+//! reconnects.
 //!
 //! ```text
 //!  batches of one partition:   [seq 0 in flight][seq 3 waiting: must be sent again][seq 5 in flight]   at most five
 //! ```
-//! Invariant: an idempotent producer sends a batch again with the same id and sequence until it is answered for good, and
-//! never gives its records to another id.
+//! Invariant: an idempotent producer retries a batch with the same producer id and sequence until it gets a
+//! final response, and never resends its records under another producer id.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -29,19 +30,19 @@ use crate::network::Network;
 use crate::random::Random;
 use crate::record::RecordId;
 
-/// Kafka remembers as many batches of a producer.
+/// The number of batches that a broker remembers per producer and partition.
 const WINDOW: usize = 5;
 
-/// What a producer promises and wants to be promised.
+/// A producer's delivery guarantee.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// The field `Acks`: 0, 1 or -1.
+    /// No idempotence, with this value of `acks`: 0, 1 or -1.
     Plain(i16),
-    /// acks=all, and each record once.
+    /// Idempotence, with `acks=all`.
     Idempotent,
 }
 
-/// A producer.
+/// A simulated producer.
 pub struct Producer {
     name: String,
     kind: Kind,
@@ -52,17 +53,17 @@ pub struct Producer {
     init: (ApiKey, i16),
     compression: Compression,
     compressors: Compressors,
-    /// Creates topics by asking about them.
+    /// Whether its Metadata requests allow topic auto-creation.
     creates: bool,
-    /// `timeout_ms` of its requests.
+    /// The `timeout_ms` of its Produce requests.
     timeout_ms: i32,
-    /// Requests in flight at most.
+    /// The maximum number of requests in flight.
     in_flight: usize,
     id: Option<ProducerKey>,
     partitions: BTreeMap<Place, Partition>,
     next_batch: u64,
     rest_until: MonoTime,
-    /// Something else than a produce is not answered yet.
+    /// Whether a Metadata or InitProducerId request is in flight.
     asked: bool,
     ending: bool,
 }
@@ -77,19 +78,19 @@ struct Batch {
     number: u64,
     records: Vec<RecordId>,
     bytes: Bytes,
-    /// The life of the node in which it was sent first.
+    /// The life of the node to which it was first sent.
     life: u64,
     in_flight: bool,
 }
 
-/// What is remembered of a request.
+/// The context of a request in flight.
 enum What {
     Metadata,
     Init,
     Produce(Vec<Part>),
 }
 
-/// One batch of a produce.
+/// One batch of a Produce request.
 struct Part {
     place: Place,
     topic_id: TopicId,
@@ -98,7 +99,7 @@ struct Part {
 }
 
 impl Producer {
-    /// A producer whose habits are drawn from `random`.
+    /// Creates a producer whose configs and API versions are drawn from `random`.
     pub fn new(name: &str, kind: Kind, creates: bool, random: &mut Random) -> Self {
         let produce = any_version(ApiKey::PRODUCE, 0, random);
         let codec = match random.below(10) {
@@ -106,7 +107,7 @@ impl Producer {
             1 => CompressionType::Snappy,
             _ => CompressionType::None,
         };
-        // Topics have ids from version 10 on, and a produce names them by id from 13 on.
+        // Metadata returns topic ids from version 10, and Produce requires them from version 13.
         let metadata = any_version(ApiKey::METADATA, if produce.1 >= 13 { 10 } else { 1 }, random);
         Self {
             name: name.to_owned(),
@@ -151,7 +152,7 @@ impl Producer {
         }
     }
 
-    /// The batch must be sent again, if this producer does such a thing.
+    /// Marks a batch for a retry. Only idempotent producers keep their batches.
     fn requeue(&mut self, place: &Place, number: u64) {
         if let Some(partition) = self.partitions.get_mut(place)
             && let Some(batch) = partition.batches.iter_mut().find(|batch| batch.number == number)
@@ -224,7 +225,7 @@ impl Producer {
                 let Part { place, records, .. } = part;
                 io.events.push(Event::Acked { life, place, base_offset: answer.base_offset, records });
             }
-            // An earlier batch was not taken, so this one could not be; or it was given up already.
+            // An earlier batch failed, so this one is out of order; or the batch was already abandoned.
             ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER if index != Some(0) => {
                 self.requeue(&part.place, part.number);
             }
@@ -247,13 +248,13 @@ impl Producer {
         }
     }
 
-    /// Whether a batch was sent before the node's present life.
+    /// Whether a batch was first sent before the node's last restart.
     fn is_older(&self, part: &Part, life: u64) -> bool {
         let batches = self.partitions.get(&part.place).map(|partition| &partition.batches);
         batches.is_some_and(|all| all.iter().any(|batch| batch.number == part.number && batch.life < life))
     }
 
-    /// What is under way may be in the log or not, nobody can know: another id goes on.
+    /// Abandons the batches in flight, whose outcome is unknown, and continues with a new producer id.
     fn begin_anew(&mut self) {
         self.id = None;
         self.partitions.clear();
@@ -322,7 +323,7 @@ impl Producer {
         }
     }
 
-    /// A partition that has something to be sent again, or any.
+    /// Chooses a partition, preferring one that has a batch to retry.
     fn choose(&self, places: &[(Place, Known)], io: &mut Io<'_>) -> Option<(Place, Known)> {
         let resend = self
             .partitions
@@ -340,7 +341,7 @@ impl Producer {
         Some(io.random.pick(places).clone())
     }
 
-    /// What goes to this partition next: the first batch that must be sent again, or a new one.
+    /// Returns a partition's next batch: the first one to retry, or a new one.
     fn batch(&mut self, place: &Place, io: &mut Io<'_>) -> Option<(u64, Vec<RecordId>, Bytes)> {
         let again = self.partitions.get_mut(place);
         if let Some(batch) = again.and_then(|all| all.batches.iter_mut().find(|batch| !batch.in_flight)) {
@@ -380,7 +381,7 @@ impl Producer {
 }
 
 fn find<'a>(response: &'a ProduceResponse, part: &Part) -> Option<&'a PartitionProduceResponse> {
-    // The topics of a request are told apart by name or by id, whichever the version has.
+    // A response identifies topics by name or by id, depending on its version.
     let topics = response.responses.iter().filter(|topic| {
         topic.name == *part.place.topic || (topic.name.is_empty() && topic.topic_id == part.topic_id.0)
     });
@@ -447,7 +448,8 @@ impl Client for Producer {
         if io.random.chance(1, 40) && !self.ending {
             self.topics.stale = true;
         }
-        // Some wait for their answers before they ask something else, some do not.
+        // Sometimes drain the requests in flight before a Metadata or InitProducerId request, and sometimes
+        // pipeline it.
         let asks = self.topics.stale || (self.kind == Kind::Idempotent && self.id.is_none());
         if asks && self.link.open() > 0 && (self.asked || io.random.chance(1, 2)) {
             self.rest_until = io.now.mono.plus_ms(1);

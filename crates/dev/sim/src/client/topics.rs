@@ -1,4 +1,4 @@
-//! What a client knows of topics, from Metadata.
+//! A client's metadata cache.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,37 +13,37 @@ use super::Io;
 use crate::event::Event;
 use crate::ledger::Place;
 
-/// A topic as Metadata told it.
+/// A topic's cached metadata.
 #[derive(Clone, Copy, Debug)]
 pub struct Known {
-    /// Its id; zero in versions that do not tell it.
+    /// The topic id; zero for Metadata versions without ids.
     pub id: TopicId,
-    /// Its partitions.
+    /// The number of partitions.
     pub partitions: i32,
 }
 
-/// Topics by name.
+/// The cached topics, by name.
 #[derive(Debug)]
 pub struct Topics {
     known: BTreeMap<Arc<str>, Known>,
-    /// Something is wrong with what is known.
+    /// Whether the cache needs a refresh.
     pub stale: bool,
 }
 
 impl Default for Topics {
-    /// Nothing is known yet.
+    /// Creates an empty cache that needs a refresh.
     fn default() -> Self {
         Self { known: BTreeMap::new(), stale: true }
     }
 }
 
 impl Topics {
-    /// A topic, if it is known.
+    /// Returns a topic's cached metadata.
     pub fn get(&self, name: &str) -> Option<Known> {
         self.known.get(name).copied()
     }
 
-    /// Every partition of the living topics among those known.
+    /// Returns every partition of the cached topics whose deletion has not been requested.
     pub fn places(&self, io: &Io<'_>) -> Vec<(Place, Known)> {
         let living =
             self.known.iter().filter(|(name, _)| io.ledger.topic(name).is_some_and(|topic| !topic.doomed));
@@ -54,7 +54,7 @@ impl Topics {
         places.collect()
     }
 
-    /// The request by which they are learned; it creates them as well when `create` says so.
+    /// Builds the Metadata request for a refresh. `create` allows topic auto-creation.
     pub fn request(&self, version: i16, create: bool, io: &Io<'_>) -> MetadataRequest {
         let topics = io.ledger.living().into_iter().map(|name| MetadataRequestTopic {
             name: Some(name.to_string()),
@@ -62,14 +62,14 @@ impl Topics {
         });
         let topics: Vec<_> = topics.collect();
         MetadataRequest {
-            // An empty list means none from version 1 on.
+            // From version 1, an empty list requests no topics.
             topics: Some(topics),
             allow_auto_topic_creation: create || version < 4,
             ..MetadataRequest::default()
         }
     }
 
-    /// Takes an answer.
+    /// Updates the cache from a Metadata response.
     pub fn learn(&mut self, client: &str, response: &MetadataResponse, version: i16, io: &mut Io<'_>) {
         self.stale = false;
         if response.error_code != ErrorCode::NONE {

@@ -1,4 +1,5 @@
-//! A client that sends nonsense: the node must close the connection or answer, and go on serving others.
+//! A client that sends malformed requests. The node must respond or close the connection, and keep serving
+//! others.
 
 use base::time::{MonoTime, Now};
 use base::uuid::Uuid;
@@ -16,7 +17,7 @@ use super::link::any_version;
 use super::{Client, Io};
 use crate::network::{ConnectionId, Network};
 
-/// A vandal.
+/// A simulated client that sends malformed requests.
 pub struct Vandal {
     name: String,
     connection: Option<ConnectionId>,
@@ -25,7 +26,7 @@ pub struct Vandal {
 }
 
 impl Vandal {
-    /// One.
+    /// Creates a client that is not connected yet.
     pub fn new(name: &str) -> Self {
         Self { name: name.to_owned(), connection: None, rest_until: MonoTime(0), ending: false }
     }
@@ -42,7 +43,7 @@ impl Vandal {
         }
     }
 
-    /// A produce whose batch does not match its checksum.
+    /// Returns a Produce request whose batch fails its CRC check.
     fn damaged_produce(&self, io: &mut Io<'_>) -> Bytes {
         let mut builder = BatchBuilder::new(Compression::None);
         builder.append(io.now.wall.0, None, Some(b"what a vandal writes"), &[]);
@@ -68,7 +69,7 @@ impl Vandal {
         self.frame(key, version.min(12), &request)
     }
 
-    /// A fetch that asks for strange things, or whose bytes are not what they were.
+    /// Returns a Fetch request with extreme field values and, if `damage` is set, corrupted bytes.
     fn damaged_fetch(&self, io: &mut Io<'_>, damage: bool) -> Bytes {
         let living = io.ledger.living();
         let topic = living.first().map_or("t0", |name| name);
@@ -97,7 +98,7 @@ impl Vandal {
             return frame;
         }
         let mut bytes = frame.to_vec();
-        // Not the key: another request might say something that makes sense.
+        // Keep the API key and version, or the bytes might form a valid request of another API.
         let place = 4 + io.random.below(bytes.len() as u64 - 4) as usize;
         bytes[place] = io.random.draw() as u8;
         bytes.truncate(bytes.len() - io.random.below(3) as usize);

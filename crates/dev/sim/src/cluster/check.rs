@@ -1,4 +1,4 @@
-//! What must hold among several machines, whatever goes wrong.
+//! The cluster's safety invariants, which must hold under every fault.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,19 +19,19 @@ use crate::content::Seen;
 use crate::event::LogState;
 use crate::record::RecordId;
 
-/// What was promised so far.
+/// The history that the invariants are checked against.
 #[derive(Default)]
 pub(super) struct Promises {
-    /// What the metadata is at each offset that somebody published.
+    /// The metadata image at each offset that some node published.
     images: BTreeMap<Offset, Arc<Image>>,
-    /// The newest that each machine published in its present life.
+    /// The latest metadata offset that each machine has published since its last start.
     newest: BTreeMap<usize, Offset>,
-    /// Who leads a partition in an epoch.
+    /// The leader of each partition in each leader epoch.
     leaders: BTreeMap<(TopicId, PartitionIndex, LeaderEpoch), i32>,
     acked: Vec<Acked>,
-    /// What a leader had committed when it ended: anybody may have read it.
+    /// The records below a leader's high watermark when it crashed. A consumer may have read them.
     shown: BTreeSet<(TopicId, PartitionIndex, i64, RecordId)>,
-    /// The newest metadata that the transcript tells of.
+    /// The latest metadata offset that the transcript reports.
     told: Option<Offset>,
 }
 
@@ -39,7 +39,7 @@ fn broken(check: &'static str, what: String) -> Result<(), Violation> {
     Err(Violation { check, what })
 }
 
-/// Whether a snapshot, read back, is this image.
+/// Whether a snapshot replays to this image.
 fn is_snapshot_of(image: &Image, id: SnapshotId, bytes: Bytes) -> Result<bool, Box<dyn std::error::Error>> {
     let snapshot = Snapshot::read(bytes)?;
     let mut state = State::new(Image::empty(image.cluster_id()));
@@ -51,12 +51,12 @@ fn is_snapshot_of(image: &Image, id: SnapshotId, bytes: Bytes) -> Result<bool, B
 }
 
 impl Promises {
-    /// A machine begins a new life: it may know less for a while.
+    /// Resets a crashed machine's metadata offset, which may be lower after its restart.
     pub(super) fn forget(&mut self, place: usize) {
         self.newest.remove(&place);
     }
 
-    /// A machine's metadata, looked at; whether it was new.
+    /// Checks the image that a machine has published. Returns whether it is new for that machine.
     pub(super) fn published(&mut self, place: usize, image: Arc<Image>) -> Result<bool, Violation> {
         let offset = image.offset();
         let before = self.newest.insert(place, offset);
@@ -96,7 +96,7 @@ impl Promises {
         Ok(())
     }
 
-    /// What the newest metadata says of partitions and the one before it did not, each told once, for the transcript.
+    /// Returns the partition changes of the latest image for the transcript, once per image.
     pub(super) fn news(&mut self) -> Vec<String> {
         let mut newest = self.images.iter().rev();
         let Some((offset, now)) = newest.next() else { return Vec::new() };
@@ -119,8 +119,8 @@ impl Promises {
         news
     }
 
-    /// A record is in, as a machine says: that machine must have been its leader, and all in sync must have it. The
-    /// `weak` one may have lost it since.
+    /// Checks an acknowledged record: the responding broker was a leader of the partition, and every ISR
+    /// member has the record. The `weak` machine is exempt, because it may have lost it since.
     pub(super) fn acked(
         &mut self,
         acked: Acked,
@@ -148,7 +148,8 @@ impl Promises {
         Ok(())
     }
 
-    /// A machine is about to end: what it shows as committed must never change.
+    /// Records the committed records of the partitions that a machine leads, before it crashes. They must
+    /// survive.
     pub(super) fn shown(&mut self, machine: &Machine, may_be_corrupt: bool) -> Result<(), Violation> {
         let mut committed: BTreeMap<_, _> =
             machine.log_ends().into_iter().map(|(topic, index, ends)| ((topic, index), ends)).collect();
@@ -168,11 +169,12 @@ impl Promises {
         Ok(())
     }
 
-    /// Each snapshot on a machine says what the log said at its offset. How many it has.
+    /// Checks that each metadata snapshot on a machine equals the image at its offset. Returns the number
+    /// compared.
     pub(super) fn snapshots(&self, machine: &Machine) -> Result<u64, Violation> {
         let mut count = 0;
         for (id, bytes) in machine.snapshots() {
-            // Of two images that a node publishes in one step only the second is seen.
+            // If a node publishes two images in one step, only the second is recorded.
             let Some(image) = self.images.get(&id.end_offset.plus(-1)) else { continue };
             match is_snapshot_of(image, id, bytes) {
                 Ok(true) => count += 1,
@@ -183,7 +185,7 @@ impl Promises {
         Ok(count)
     }
 
-    /// A partition that has no leader, is under-replicated, or still moves.
+    /// Describes a partition that has no leader, is under-replicated, or is being reassigned.
     pub(super) fn unsettled(image: &Image) -> Option<String> {
         let all = image.topics().flat_map(|topic| topic.partitions.iter().map(move |one| (topic, one)));
         let mut unsettled = all.filter(|(_, (_, one))| {
@@ -195,7 +197,8 @@ impl Promises {
         unsettled.next().map(|(topic, (index, partition))| format!("{}-{index}: {partition:?}", topic.name))
     }
 
-    /// A partition whose replicas do not end in the same place, or do not know yet that all of it is committed.
+    /// Describes a partition whose replicas differ in their log end offsets, or have a high watermark below
+    /// that offset.
     pub(super) fn lagging(machines: &[Machine]) -> Option<String> {
         let mut ends = BTreeMap::new();
         let mut all = machines.iter().flat_map(Machine::log_ends);
@@ -212,7 +215,8 @@ impl Promises {
         })
     }
 
-    /// All is quiet: every machine has what the metadata gives it, and nothing that was acked is missing.
+    /// The final check: each machine hosts exactly its assigned replicas, all replicas are equal, and no
+    /// acknowledged or committed record is missing.
     pub(super) fn settled(&self, machines: &[Machine]) -> Result<(), Violation> {
         let image = machines[CONTROLLER].image().expect("it is up");
         let mut found = BTreeSet::new();

@@ -1,7 +1,7 @@
-//! A client that makes topics, learns who leads, and writes there, one request after the other.
+//! A client that creates topics, looks up their leaders and produces to them, one request at a time.
 //!
-//! It never sends a record twice: what was not answered is forgotten, and may be there or not. So may what only the leader has
-//! confirmed (`acks=1`): the next leader may lack it, and its log and that of the last one part.
+//! It never retries a record. One without a response may or may not be in the log, and is not checked.
+//! Neither is one written with `acks=1`: the next leader may lack it, which makes the logs diverge.
 
 use std::collections::BTreeMap;
 
@@ -32,15 +32,15 @@ use crate::record::RecordId;
 const CREATE: (ApiKey, i16) = (ApiKey::CREATE_TOPICS, 7);
 const METADATA: (ApiKey, i16) = (ApiKey::METADATA, 12);
 const PRODUCE: (ApiKey, i16) = (ApiKey::PRODUCE, 13);
-/// Records that are to be acked after the last disturbance.
+/// The number of records that must be acknowledged after the last fault.
 const LAST: u32 = 5;
-/// Longer than a broker lets anybody wait.
+/// The request timeout, which exceeds every wait on the broker.
 const PATIENCE_MS: i64 = 40_000;
 
-/// A record that is in.
+/// A record that was acknowledged with `acks=all`.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Acked {
-    /// The machine that said so.
+    /// The machine that acknowledged it.
     pub(super) by: usize,
     pub(super) topic: TopicId,
     pub(super) partition: i32,
@@ -48,22 +48,22 @@ pub(super) struct Acked {
     pub(super) record: RecordId,
 }
 
-/// The client.
+/// A simulated non-idempotent producer.
 pub(super) struct Writer {
     number: usize,
-    /// Its topics need two replicas in sync.
+    /// Whether its topics need at least two replicas, for `min.insync.replicas=2`.
     is_replicated: bool,
     random: Random,
-    /// Partitions by topic, and who leads each.
+    /// The cached leader of each partition.
     leaders: BTreeMap<(TopicId, i32), usize>,
-    /// The next of its topics.
+    /// The number of the next topic to create.
     next_topic: u32,
     next_record: u64,
     asked: Option<Asked>,
     not_before: MonoTime,
-    /// What is still to be acked before it ends; `None` while it goes on for ever.
+    /// The acknowledgements still needed before it stops; `None` until the run winds down.
     left: Option<u32>,
-    /// Why the last record was refused.
+    /// The last Produce error.
     refusal: ErrorCode,
 }
 
@@ -77,7 +77,7 @@ struct Asked {
 enum What {
     Create,
     Metadata,
-    /// With the acks that were asked for.
+    /// A Produce request. The last field is its `acks`.
     Produce(TopicId, i32, RecordId, i16),
 }
 
@@ -120,7 +120,7 @@ impl Writer {
         }
     }
 
-    /// Asks something, or takes the answer; a record that is in now.
+    /// Sends a request or handles its response. Returns a record that has just been acknowledged.
     pub(super) fn step(&mut self, machines: &mut [Machine], now: Now) -> Option<Acked> {
         let Some(asked) = self.asked.take() else {
             self.ask(machines, now);
@@ -216,7 +216,8 @@ impl Writer {
     }
 }
 
-/// The pause between two requests. At the end of a run clients mostly wait for sessions to be over, and need not hurry.
+/// Draws the pause between two requests. It is longer while winding down, when clients mostly wait for
+/// session timeouts.
 pub(super) fn pause_ms(is_ending: bool, random: &mut Random) -> i64 {
     random.range(0, if is_ending { 300 } else { 20 })
 }
@@ -233,7 +234,7 @@ pub(super) fn frame<M: Message>(api: (ApiKey, i16), request: &M) -> Bytes {
     framed("writer", api, |output| request.encode(api.1, output))
 }
 
-/// The same of a client with a name.
+/// Encodes a request with this client id.
 pub(super) fn frame_from(client: &str, version: i16, request: &Request) -> Bytes {
     framed(client, (request.api_key(), version), |output| request.encode(version, output))
 }

@@ -1,12 +1,12 @@
-//! Groups on a cluster: members that do what Kafka's clients do, while their coordinator moves from broker to broker.
+//! The groups world: members that behave like Kafka's clients, while their coordinator moves between brokers.
 //!
 //! ```text
 //!  members, admins ─► calls ─► a broker's connection ─► its coordinator ─► __consumer_offsets-0 on three brokers
-//!        ▲                                                │                      │ what is committed
-//!        └──────────────────── checks ◄──── answers ◄─────┘          checks ◄────┘
+//!        ▲                                                │                      │ committed records
+//!        └──────────────────── checks ◄─── responses ◄────┘          checks ◄────┘
 //! ```
-//! Besides all that happens to a cluster, topics grow and go, appends of the coordinator are refused, its log is
-//! compacted, and a producer writes into it. Invariant: the same seed and options give the same transcript.
+//! In addition to the cluster's faults, topics grow and are deleted, the coordinator's appends fail, its log
+//! is compacted, and a producer writes to it. Invariant: the same seed and options give the same transcript.
 
 mod admin;
 mod call;
@@ -37,7 +37,7 @@ pub struct World(super::World);
 impl Run for World {
     type Counts = Counts;
 
-    /// Sessions of members last for seconds.
+    /// Enough steps to cover member sessions, which last for seconds.
     const STEPS: u64 = 20_000;
 
     fn new(options: &Options) -> Self {

@@ -26,10 +26,10 @@ use crate::random::Random;
 /// The weak machine's second log directory.
 pub(super) const SECOND_DIR: &str = "/data2";
 const VOLUME_BYTES: u64 = 8 << 20;
-/// Each incident that a run has happens about once in so many steps.
+/// The mean number of steps between two incidents of an enabled kind.
 const EVERY_STEPS: u64 = 1_500;
 
-/// The incidents that a run has.
+/// The kinds of incident that are enabled in a run.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Incidents {
     pub(super) lost_files: bool,
@@ -99,7 +99,8 @@ impl World {
         }
     }
 
-    /// The operator repairs what does not repair itself.
+    /// Ends the incidents that need an operator: restores addresses and disk space, and restarts a machine
+    /// with a failed directory.
     pub(super) fn end_incidents(&mut self) -> Result<(), Violation> {
         self.ways.swapped = None;
         if let Some((place, _)) = self.full_disk.take() {
@@ -202,7 +203,8 @@ impl World {
         self.transcript.line(format_args!("incident: {what}"));
     }
 
-    /// Checks newly published metadata for outages that nothing caused.
+    /// Checks newly published metadata: no offline replica joins the ISR, and no live broker is fenced
+    /// without a fault.
     pub(super) fn check_outages(&self, before: &Image, image: &Image) -> Result<(), Violation> {
         for (topic, (index, partition)) in
             image.topics().flat_map(|topic| topic.partitions.iter().map(move |one| (topic, one)))

@@ -1,4 +1,4 @@
-//! What became of every transaction, and what a reader of committed records saw of it.
+//! The outcome of every transaction, and which of its records a `read_committed` consumer saw.
 //!
 //! Invariant: each record belongs to one transaction.
 
@@ -7,17 +7,17 @@ use std::collections::BTreeMap;
 use crate::check::Violation;
 use crate::record::RecordId;
 
-/// A transaction, in the order of their beginnings.
+/// Identifies a transaction. Ids follow the order in which transactions began.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct TransactionId(usize);
 
-/// How a transaction ended, as its producer knows it.
+/// A transaction's outcome, as its producer knows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fate {
     Open,
     Committed,
     Aborted,
-    /// Its commit was asked for, and nobody has said what came of that.
+    /// The producer sent a commit, and was fenced before it learned the result.
     Unknown,
 }
 
@@ -26,7 +26,7 @@ struct Entry {
     fate: Fate,
 }
 
-/// See the module.
+/// The transactions of a run, and the records that were read.
 #[derive(Default)]
 pub(super) struct Ledger {
     transactions: Vec<Entry>,
@@ -53,12 +53,12 @@ impl Ledger {
         entry.fate = fate;
     }
 
-    /// How many ended well.
+    /// Returns the number of transactions whose commit was acknowledged.
     pub(super) fn committed(&self) -> u64 {
         self.transactions.iter().filter(|entry| entry.fate == Fate::Committed).count() as u64
     }
 
-    /// A reader of committed records was given this one.
+    /// Checks a record that the `read_committed` consumer received: it is no duplicate, and is not aborted.
     pub(super) fn read(&mut self, record: RecordId) -> Result<(), Violation> {
         let times = self.read.entry(record).or_default();
         *times += 1;
@@ -74,7 +74,8 @@ impl Ledger {
         Ok(())
     }
 
-    /// Everything that is committed was read.
+    /// The final check: committed transactions were read completely, aborted ones not at all, and no
+    /// transaction in part.
     pub(super) fn settled(&self) -> Result<(), Violation> {
         for (id, Entry { records, fate }) in self.transactions.iter().enumerate() {
             let read = records.iter().filter(|record| self.read.contains_key(record)).count();

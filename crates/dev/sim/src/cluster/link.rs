@@ -16,7 +16,7 @@ const REQUEST_TIMEOUT_MS: i64 = 20_000;
 /// A machine, and a connection to it.
 pub(super) type Connection = (usize, ConnectionId);
 
-/// What a client works with during one step.
+/// The environment of a client's step.
 pub(super) struct Stage<'a> {
     pub(super) machines: &'a mut [Machine],
     pub(super) random: &'a mut Random,

@@ -1,6 +1,7 @@
-//! One machine: a disk, a clock that goes a little wrong, perhaps a running node, and the connections that it made to others.
+//! One simulated machine: a disk, a drifting clock, a node if it is up, and its outgoing connections.
 //!
-//! A connection is held by the machine that accepted it ([`Network`]); the one that dialled has a peer's session at its end.
+//! A connection is stored in the [`Network`] of the machine that accepted it. The connecting machine holds
+//! its peer session.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -27,20 +28,20 @@ use crate::network::{ConnectionId, Network};
 use crate::node::{Flag, Node};
 use crate::random::Random;
 
-/// Somebody's turn on a machine.
+/// A component that the scheduler can run for one step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Turn {
-    /// The node's end of a connection that another machine or a client made.
+    /// The server side of a connection from a client or another machine.
     Connection(ConnectionId),
     /// A shard.
     Shard(usize),
-    /// A sync of a partition's log.
+    /// An fsync of a partition's log.
     Sync,
-    /// What keeps the metadata.
+    /// The metadata task: the quorum, the controller and metadata replay.
     Metadata,
-    /// A sync of the metadata log.
+    /// An fsync of the metadata log.
     MetadataSync,
-    /// The coordinators of groups.
+    /// The group, transaction and share coordinators.
     Groups,
     /// The cleaner of compacted logs.
     Cleaner,
@@ -48,15 +49,15 @@ pub(super) enum Turn {
     Scrubber,
     /// The tasks of tiered storage.
     Tiering,
-    /// This machine's end of a connection that it made.
+    /// The client side of one of this machine's outgoing connections.
     Peer(usize),
-    /// A client, which is on no machine.
+    /// A producer. Clients run on no machine.
     Writer,
-    /// A producer of transactions, likewise.
+    /// A transactional producer.
     Transactor,
-    /// A reader of committed records, likewise.
+    /// The `read_committed` consumer.
     Reader,
-    /// The members of groups and their admins, likewise.
+    /// The group members and their admin clients.
     Members,
     /// The producer and the workers of a share group.
     Workers,
@@ -64,41 +65,42 @@ pub(super) enum Turn {
     Store,
 }
 
-/// A machine.
+/// A simulated machine.
 pub(super) struct Machine {
     place: usize,
     properties: Vec<(String, String)>,
     pub(super) disk: MemoryDisk,
     pub(super) store: Option<Arc<dyn RemoteStore>>,
     rejects_controllers: bool,
-    /// Its monotonic clock gains or loses so many parts in a million, and its wall clock is off by so many ms.
+    /// The drift of its monotonic clock in parts per million. `skew_ms` is the offset of its wall clock.
     drift_ppm: i64,
     skew_ms: i64,
     node: Option<Node>,
-    /// Whether it is a controller, and no broker.
+    /// Whether it is a controller. Otherwise it is a broker.
     is_controller: bool,
-    /// When it comes back.
+    /// When it restarts after a crash.
     up_at: MonoTime,
-    /// The connections that others made to it.
+    /// Its incoming connections.
     pub(super) network: Network,
     dialled: Vec<Dialled>,
     seen: Option<Seen>,
 }
 
-/// What a node has to do. That holds until it has had a turn, its network has more `changes`, or a timer is due.
+/// A cache of a node's ready components. It is valid until the node takes a turn, its network changes, or a
+/// timer is due.
 struct Seen {
     turns: Vec<Turn>,
     changes: u64,
     until: MonoTime,
 }
 
-/// Another machine as this one asks it.
+/// An outgoing connection to another machine.
 struct Dialled {
     peer: Arc<Peer>,
     to: usize,
-    /// It was woken, or its time has come.
+    /// Whether it was woken or its timer is due.
     is_due: bool,
-    /// What it has to send waits for the way to open.
+    /// Whether its output waits for a network stall to end.
     is_held: bool,
     woken: Flag,
     link: Option<(ConnectionId, PeerSession)>,
@@ -123,19 +125,19 @@ impl Machine {
         }
     }
 
-    /// The time as this machine has it.
+    /// Converts the true time to this machine's clocks.
     pub(super) fn clock(&self, now: Now) -> Now {
         let drifted = i128::from(now.mono.0) * i128::from(1_000_000 + self.drift_ppm) / 1_000_000;
         Now { mono: MonoTime(drifted as u64), wall: now.wall.plus_ms(self.skew_ms) }
     }
 
-    /// When its own clock shows `own`, a little late rather than early.
+    /// Converts a time of this machine's monotonic clock to the true time, rounding up.
     fn true_time(&self, own: MonoTime) -> MonoTime {
         let passed = i128::from(own.0) * 1_000_000 / i128::from(1_000_000 + self.drift_ppm);
         MonoTime(u64::try_from(passed + 2).unwrap_or(u64::MAX))
     }
 
-    /// One of the brokers, which stand behind the first controller.
+    /// Returns the index of a random broker. The brokers follow the first controller.
     pub(super) fn any_broker(machines: &[Self], random: &mut Random) -> usize {
         let brokers = machines.iter().filter(|machine| !machine.is_controller).count();
         1 + random.below(brokers as u64) as usize
@@ -171,7 +173,7 @@ impl Machine {
         self.node.is_none() && self.up_at <= now
     }
 
-    /// Makes its directory one of the cluster, as `kafka-storage format` does.
+    /// Formats its log directory for the cluster, as `kafka-storage format` does.
     pub(super) fn format(&self, cluster_id: &str, voters: InitialVoters, random: &mut Random) {
         let format = Format {
             cluster_id: cluster_id.to_owned(),
@@ -207,7 +209,8 @@ impl Machine {
         Ok(())
     }
 
-    /// The process ends; with its power, if `torn` says so, the machine loses what it had not synced.
+    /// Kills the process. If `torn` is set, the machine also loses power, and the seed decides which unsynced
+    /// writes survive.
     pub(super) fn crash(machines: &mut [Self], place: usize, torn: Option<u64>, up_at: MonoTime) {
         Self::hang_up(machines, place);
         let machine = &mut machines[place];
@@ -219,7 +222,7 @@ impl Machine {
         machine.up_at = up_at;
     }
 
-    /// Every connection from and to a machine is reset: what was under way on it is lost.
+    /// Resets every connection from and to a machine. Data in flight is lost.
     pub(super) fn break_connections(machines: &mut [Self], place: usize) {
         Self::hang_up(machines, place);
         let Self { network, node, .. } = &mut machines[place];
@@ -227,7 +230,7 @@ impl Machine {
         node.iter_mut().for_each(Node::break_connections);
     }
 
-    /// The connections that it made are gone, at both ends.
+    /// Closes a machine's outgoing connections, at both ends.
     fn hang_up(machines: &mut [Self], from: usize) {
         machines[from].seen = None;
         for index in 0..machines[from].dialled.len() {
@@ -241,7 +244,7 @@ impl Machine {
         }
     }
 
-    /// Adds whose turn it may be on a machine.
+    /// Appends a machine's ready components to `ready`.
     pub(super) fn ready(
         machines: &mut [Self],
         place: usize,
@@ -264,12 +267,12 @@ impl Machine {
         ready.extend(peers.map(|(index, _)| (place, Turn::Peer(index))));
     }
 
-    /// Something outside of the machine may have woken its node.
+    /// Invalidates the cache of ready components, after an external event may have woken the node.
     pub(super) fn look_again(&mut self) {
         self.seen = None;
     }
 
-    /// Asks the node what it has to do, unless that is known.
+    /// Refreshes the cache of ready components, unless it is still valid.
     fn look(&mut self, now: Now) {
         let changes = self.network.changes();
         let is_known =
@@ -286,7 +289,7 @@ impl Machine {
         turns.extend(node.is_tiering_busy(own).then_some(Turn::Tiering));
         turns.extend(node.next_cleaning().filter(|at| *at <= own.mono).map(|_| Turn::Cleaner));
         turns.extend(node.next_scrub().filter(|at| *at <= own.mono).map(|_| Turn::Scrubber));
-        // A node that has something to do is looked at again when it has done it.
+        // A busy node needs no deadline: its next turn invalidates the cache.
         let next =
             || node.next_timeout().into_iter().chain(node.next_cleaning()).chain(node.next_scrub()).min();
         let mut until = turns.is_empty().then(next).flatten().unwrap_or(MonoTime(u64::MAX));
@@ -351,7 +354,7 @@ impl Machine {
         Ok(())
     }
 
-    /// Lets its node do all that it can for one connection.
+    /// Serves one connection until it has no more work.
     pub(super) fn serve(&mut self, id: ConnectionId, random: &mut Random, now: Now) {
         let own = self.clock(now);
         let Some(node) = &mut self.node else { return };
@@ -361,7 +364,7 @@ impl Machine {
         }
     }
 
-    /// What a machine's connection task does for a peer: dial, send, take answers.
+    /// Runs the connection task of one peer: connects, receives responses and sends requests.
     fn peer_turn(machines: &mut [Self], (from, index): (usize, usize), ways: &Ways, now: Now) {
         let own = machines[from].clock(now);
         let dialled = &mut machines[from].dialled[index];
@@ -418,17 +421,17 @@ impl Machine {
         }
     }
 
-    /// When something is due by itself, by the true clock, on a machine where nobody was ready.
+    /// Returns an idle machine's next timer or restart, in true time.
     pub(super) fn next_timeout(&self, now: MonoTime) -> MonoTime {
         self.seen.as_ref().map_or(self.up_at.max(MonoTime(now.0 + 1)), |seen| seen.until)
     }
 
-    /// The metadata that its node knows.
+    /// Returns the node's metadata image.
     pub(super) fn image(&self) -> Option<Arc<Image>> {
         Some(self.node.as_ref()?.image())
     }
 
-    /// The snapshots of the metadata on its disk, but for the one that formatting left.
+    /// Returns the metadata snapshots on its disk, except the bootstrap snapshot.
     pub(super) fn snapshots(&self) -> Vec<(SnapshotId, Bytes)> {
         let (disk, dir) = (self.patient_disk(), Path::new("/data/__cluster_metadata-0"));
         let files = disk.list(dir).expect("the disk is well").into_iter();
@@ -444,24 +447,24 @@ impl Machine {
         self.node.as_ref().is_some_and(Node::is_serving)
     }
 
-    /// Whether its shards have work to do.
+    /// Whether the node is down, or has pending fsyncs or shard work.
     pub(super) fn is_busy(&self) -> bool {
         self.node
             .as_ref()
             .is_none_or(|node| node.pending_syncs() > 0 || !node.busy_shards(Now::default()).is_empty())
     }
 
-    /// Where its logs end, and up to where they are committed.
+    /// Returns the end offsets and high watermark of each of its logs.
     pub(super) fn log_ends(&self) -> Vec<(TopicId, PartitionIndex, Ends)> {
         self.node.as_ref().map(Node::log_ends).unwrap_or_default()
     }
 
-    /// One of its logs.
+    /// Returns one of its logs.
     pub(super) fn log(&self, topic: TopicId, index: PartitionIndex) -> Option<LogState> {
         self.node.as_ref()?.log(topic, index)
     }
 
-    /// Its logs, and whether it leads each.
+    /// Returns its logs, and whether it leads each.
     pub(super) fn logs(&self) -> Vec<(LogState, bool)> {
         self.node.as_ref().map(Node::logs_and_roles).unwrap_or_default()
     }

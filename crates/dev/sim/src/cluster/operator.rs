@@ -1,6 +1,8 @@
-//! An operator who changes the cluster while it is in trouble: replicas move, leaders are elected, voters come and go.
+//! A simulated operator that changes the cluster during faults: reassigns partitions, elects preferred
+//! leaders, and adds and removes voters.
 //!
-//! Invariant: it asks for nothing that gives up a promise: no unclean election, no fewer replicas than must be in sync.
+//! Its random changes never weaken a guarantee: no unclean election, and no fewer replicas than
+//! `min.insync.replicas`.
 
 use base::error_code::ErrorCode;
 use bytes::Bytes;
@@ -32,14 +34,14 @@ const ADD_VOTER: (ApiKey, i16) = (ApiKey::ADD_RAFT_VOTER, 0);
 const REMOVE_VOTER: (ApiKey, i16) = (ApiKey::REMOVE_RAFT_VOTER, 0);
 pub(super) const TIMEOUT_MS: i32 = 5_000;
 
-/// The operator. It does not wait for one change before it asks for the next.
+/// The operator. It does not wait for one change to finish before it requests the next.
 pub(super) struct Operator {
     random: Random,
-    /// Requests under way: to which machine, on which connection, of which kind.
+    /// The requests in flight: their machine, connection and API.
     asked: Vec<(usize, ConnectionId, (ApiKey, i16))>,
 }
 
-/// A request, and the same in words.
+/// An encoded admin request, and its description for the transcript.
 pub(super) struct Order {
     api: (ApiKey, i16),
     frame: Bytes,
@@ -47,7 +49,7 @@ pub(super) struct Order {
 }
 
 impl Order {
-    /// A partition is to have these replicas; none: it is to stop moving.
+    /// Reassigns a partition to these replicas, or cancels its reassignment for `None`.
     pub(super) fn reassign(topic: &str, partition_index: i32, replicas: Option<Vec<i32>>) -> Self {
         let words = format!("move {topic}-{partition_index} to {replicas:?}");
         let partitions = vec![ReassignablePartition { partition_index, replicas }];
@@ -57,7 +59,7 @@ impl Order {
         Self { api: REASSIGN, frame: frame(REASSIGN, &request), words }
     }
 
-    /// Asked under the one name that may write into internal topics.
+    /// Encodes a request with the only client id that may produce to internal topics.
     pub(super) fn new(request: &Request, version: i16, words: String) -> Self {
         Self {
             api: (request.api_key(), version),
@@ -72,7 +74,7 @@ impl Operator {
         Self { random, asked: Vec::new() }
     }
 
-    /// Now and then asks a broker for a change, by what that broker knows; says for which.
+    /// At random, sends a broker a change that is based on that broker's metadata. Returns its description.
     pub(super) fn ask(&mut self, plan: &Plan, machines: &mut [Machine]) -> Option<String> {
         if !self.random.chance(1, plan.change_every?) {
             return None;
@@ -90,7 +92,7 @@ impl Operator {
         self.send(order, to, machines)
     }
 
-    /// Asks a broker, if it listens; says for what.
+    /// Sends a request to a broker. Returns its description, or `None` if the broker is not listening.
     pub(super) fn send(&mut self, order: Order, to: usize, machines: &mut [Machine]) -> Option<String> {
         let connection = machines[to].network.connect()?;
         machines[to].network.send(connection, order.frame);
@@ -98,7 +100,7 @@ impl Operator {
         Some(order.words)
     }
 
-    /// Takes the answers that have come, and counts the changes that were made.
+    /// Collects the responses that have arrived, and counts the successful changes.
     pub(super) fn hear(&mut self, machines: &mut [Machine], counts: &mut Counts) {
         self.asked.retain(|&(to, connection, api)| {
             let network = &mut machines[to].network;
@@ -133,12 +135,12 @@ impl Operator {
         Order { api: ADD_VOTER, frame: frame(ADD_VOTER, &request), words: format!("add voter {voter_id}") }
     }
 
-    /// Gives a partition two or three other replicas; one that moves may be told to stay instead.
+    /// Reassigns a random partition to two or three random brokers, or cancels its reassignment.
     fn reassign(&mut self, plan: &Plan, image: &Image) -> Option<Order> {
         let all = image.topics().flat_map(|topic| topic.partitions.iter().map(move |one| (topic, one)));
         let (topic, (index, partition)) =
             { all }.nth(self.random.below(image.partition_count().max(1) as u64) as usize)?;
-        // That takes copies away, of which a weak machine may have the only other one.
+        // Cancelling removes replicas, which could leave the only copy on the weak machine.
         let cancels =
             plan.weak.is_none() && !partition.adding_replicas.is_empty() && self.random.chance(1, 2);
         let mut brokers: Vec<i32> = (1..=plan.brokers as i32).collect();

@@ -1,4 +1,4 @@
-//! What a seed decides before a run of several machines begins.
+//! The parameters that a seed chooses for a cluster simulation.
 
 use base::ids::{DirectoryId, NodeId};
 use base::uuid::Uuid;
@@ -8,43 +8,45 @@ use quorum::{Endpoint, ReplicaKey, Voter};
 use super::incidents::{Incidents, SECOND_DIR};
 use crate::random::Random;
 
-/// The decisions.
+/// The parameters of a run.
 #[derive(Clone, Debug)]
 pub(super) struct Plan {
-    /// Brokers beside the controller.
+    /// The number of brokers.
     pub(super) brokers: usize,
-    /// Clients that make topics and write.
+    /// The number of producers that create topics and write to them.
     pub(super) writers: usize,
-    /// Clients with transactions.
+    /// The number of transactional producers.
     pub(super) transactors: usize,
-    /// A machine ends about every so many steps.
+    /// The mean number of steps between crashes.
     pub(super) crash_every: u64,
-    /// It is down for so long at most, in ms: often for longer than a broker's session.
+    /// The maximum downtime in milliseconds, often longer than a broker's session.
     pub(super) down_ms: i64,
-    /// A way is cut or connections break about every so many steps.
+    /// The mean number of steps between network stalls or connection resets.
     pub(super) break_every: u64,
-    /// A way is cut for so long at most, in ms.
+    /// The maximum length of a network stall, in milliseconds.
     pub(super) stall_ms: i64,
-    /// Nothing is flushed, every partition has several replicas, and only this machine ever loses its power: what two in sync
-    /// have survives. `None`: all may lose it, and all is flushed before it is acked.
+    /// The only machine that loses power. Nothing is then flushed, and durability rests on
+    /// `min.insync.replicas=2`. With `None`, any machine may lose power, and every record is flushed before
+    /// it is acknowledged.
     pub(super) weak: Option<usize>,
-    /// `metadata.log.max.record.bytes.between.snapshots`: who was away begins with a snapshot if it is small.
+    /// `metadata.log.max.record.bytes.between.snapshots`. If it is small, a restarted node must fetch a
+    /// snapshot.
     pub(super) snapshot_bytes: i64,
-    /// `broker.session.timeout.ms`: with a short one more leaders are replaced while they still run.
+    /// `broker.session.timeout.ms`. If it is short, more leaders are replaced while they still run.
     pub(super) session_ms: i64,
-    /// How many controllers there are.
+    /// The number of controllers.
     pub(super) controllers: usize,
-    /// The log says who votes, not the configuration: voters may come and go.
+    /// Whether the voter set is in the log (KIP-853) and can change, instead of being configured.
     pub(super) has_dynamic_voters: bool,
-    /// An operator asks for a change about every so many steps.
+    /// The mean number of steps between operator changes.
     pub(super) change_every: Option<u64>,
-    /// Of all nodes, instead of the usual ones.
+    /// Config overrides for all nodes.
     pub(super) configs: Vec<(String, String)>,
     pub(super) incidents: Incidents,
 }
 
 impl Plan {
-    /// The plan of a seed.
+    /// Draws a plan.
     pub(super) fn draw(random: &mut Random) -> Self {
         Self {
             brokers: *random.pick(&[3, 3, 4, 5]),
@@ -70,12 +72,12 @@ impl Plan {
         place == super::CONTROLLER || place > self.brokers
     }
 
-    /// The machines that are controllers.
+    /// Returns the indexes of the controller machines.
     pub(super) fn controller_places(&self) -> impl Iterator<Item = usize> {
         (0..self.brokers + self.controllers).filter(|place| self.is_controller(*place))
     }
 
-    /// Who votes first, as a machine is told when it is formatted.
+    /// Returns the initial voters with which a machine is formatted.
     pub(super) fn initial_voters(&self, place: usize) -> InitialVoters {
         match (self.is_controller(place), self.has_dynamic_voters) {
             (false, _) => InitialVoters::Unknown,
@@ -84,7 +86,7 @@ impl Plan {
         }
     }
 
-    /// The `server.properties` of a machine.
+    /// Returns a machine's `server.properties`.
     pub(super) fn properties(&self, place: usize) -> Vec<(String, String)> {
         let (quorum, name): (_, fn(usize) -> String) = match self.controllers == 1 || self.has_dynamic_voters
         {
@@ -112,7 +114,7 @@ impl Plan {
             ("node.id", place.to_string()),
             ("controller.listener.names", "CONTROLLER".to_owned()),
             (quorum, controllers),
-            // Nobody is there to start a broker again that gives up.
+            // The simulator does not restart a broker whose registration times out.
             ("initial.broker.registration.timeout.ms", i32::MAX.to_string()),
             ("broker.session.timeout.ms", self.session_ms.to_string()),
             ("broker.heartbeat.interval.ms", (self.session_ms / 4).to_string()),
@@ -145,14 +147,15 @@ impl Plan {
     }
 }
 
-/// In two runs of three segments end so soon that the logs of coordinators are compacted.
+/// Returns configs that, in two runs of three, roll segments so soon that the coordinators' logs are
+/// compacted.
 pub(super) fn compaction(roll_ms: i64, random: &mut Random) -> Vec<(String, String)> {
     let configs = [("log.roll.ms", roll_ms), ("log.cleaner.backoff.ms", roll_ms / 2)];
     let is_on = random.chance(2, 3);
     configs.iter().filter(|_| is_on).map(|(name, value)| ((*name).to_owned(), value.to_string())).collect()
 }
 
-/// A controller as a voter.
+/// Returns the voter entry of a controller.
 pub(super) fn voter(place: usize) -> Voter {
     let endpoint =
         Endpoint { name: "CONTROLLER".to_owned(), host: "127.0.0.1".to_owned(), port: port(place) };
@@ -163,7 +166,7 @@ pub(super) fn voter(place: usize) -> Voter {
     }
 }
 
-/// Where a machine listens.
+/// Returns the port on which a machine listens.
 pub(super) fn port(place: usize) -> u16 {
     9000 + place as u16
 }
@@ -171,7 +174,7 @@ pub(super) fn port(place: usize) -> u16 {
 /// The port of a listener that only its own machine reaches.
 const LOCAL_PORT: u16 = 8000;
 
-/// The machine that listens there; `None` for [`LOCAL_PORT`].
+/// Returns the machine that listens at an address; `None` for [`LOCAL_PORT`].
 pub(super) fn place(address: &str) -> Option<usize> {
     let port = address.rsplit_once(':').and_then(|(_, port)| port.parse::<usize>().ok());
     port.expect("every address here is one of a machine").checked_sub(9000)

@@ -31,7 +31,7 @@ const LOCK_MS: i64 = 1_000;
 /// A cluster whose clients use a share group.
 pub struct World(super::World);
 
-/// What a seed decides about the queue.
+/// The share group parameters that a seed chooses.
 #[derive(Clone, Copy, Debug)]
 struct QueuePlan {
     partitions: i32,
@@ -41,7 +41,7 @@ struct QueuePlan {
     starts_at_latest: bool,
 }
 
-/// What a client works with during one step.
+/// The environment of a client's step.
 struct Scene<'a> {
     machines: &'a mut [Machine],
     random: &'a mut Random,
@@ -179,7 +179,7 @@ impl Clients {
         }
     }
 
-    /// What is missing before the run can end.
+    /// Describes what the run still waits for.
     pub(super) fn waits_for(&mut self, machines: &[Machine]) -> Option<String> {
         self.producer.waits_for().or_else(|| self.history.unsettled(machines, self.plan))
     }
@@ -188,7 +188,7 @@ impl Clients {
         self.history.check_dead_letters(machines, self.plan)
     }
 
-    /// The workers' indexes, and the next one for the producer.
+    /// Returns the ready clients: the workers by index, and the next index for the producer.
     fn ready(&self, machines: &[Machine], now: Now) -> impl Iterator<Item = usize> {
         let links = self.workers.iter().map(|worker| &worker.link).chain([&self.producer.link]);
         links.enumerate().filter(move |(_, link)| link.is_ready(machines, now)).map(|(client, _)| client)

@@ -1,4 +1,4 @@
-//! A reader of committed records: it follows the partitions of transactions from their first offset to their end.
+//! A `read_committed` consumer that reads the transactional topic from its first offset to its end.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,14 +28,15 @@ const FETCH: (ApiKey, i16) = (ApiKey::FETCH, 12);
 const READ_COMMITTED: i8 = 1;
 const PATIENCE_MS: i64 = 40_000;
 
-/// See the module.
+/// A simulated `read_committed` consumer.
 pub(super) struct CommittedReader {
     random: Random,
     leaders: BTreeMap<i32, usize>,
     positions: BTreeMap<i32, i64>,
-    /// Partitions that were read to an end behind which nothing is open, since the last look at the producers.
+    /// The partitions that were read to the high watermark with no transaction open, after the producers
+    /// finished.
     finished: BTreeSet<i32>,
-    /// Producers write nothing more.
+    /// Whether the producers have finished.
     ends: bool,
     asked: Option<(usize, ConnectionId, Option<i32>, MonoTime)>,
     not_before: MonoTime,
@@ -47,7 +48,7 @@ impl CommittedReader {
         Self { random, leaders, positions, finished, ends: false, asked: None, not_before: MonoTime(0) }
     }
 
-    /// Nothing more will be written: it reads to the end.
+    /// Reports that the producers have finished, so that the consumer stops at the end of each partition.
     pub(super) fn wind_down(&mut self) {
         self.ends = true;
     }
@@ -159,7 +160,8 @@ impl CommittedReader {
     }
 }
 
-/// Each batch of a response, and whether a consumer returns its records: not those of markers and of aborted transactions.
+/// Returns each batch of a response, and whether a consumer returns its records. It skips markers and aborted
+/// transactions.
 pub(super) fn committed_batches(data: &PartitionData) -> Result<Vec<(Bytes, bool)>, String> {
     let mut rest = data.records.clone().unwrap_or_default().to_bytes().map_err(|error| error.to_string())?;
     let mut aborted: Vec<(i64, i64)> = data
@@ -201,7 +203,7 @@ pub(super) fn fetch(partition: i32, fetch_offset: i64) -> FetchRequest {
     }
 }
 
-/// Whether a control batch says that a transaction is aborted.
+/// Whether a control batch is an abort marker.
 fn is_abort(bytes: &Bytes) -> bool {
     let records = Records::new(bytes, &mut Decompressors::new(), 1 << 16);
     let key = records.ok().and_then(|mut records| records.next()?.ok()?.key);

@@ -1,4 +1,4 @@
-//! What seeds find too seldom, step by step on a cluster in which nothing else goes wrong.
+//! Scripted tests, on an otherwise healthy cluster, of interleavings that random seeds rarely reach.
 
 use base::ids::PartitionIndex;
 use protocol::messages::create_topics_request::{
@@ -14,7 +14,7 @@ use crate::record::RecordId;
 const TOPIC: &str = "scripted";
 
 impl World {
-    /// Three brokers, and a topic with one partition on these.
+    /// Starts three brokers, and creates a topic with one partition on `broker_ids`.
     fn calm(broker_ids: Vec<i32>) -> Self {
         let mut random = Random::new(0);
         let plan = Plan { brokers: 3, writers: 0, weak: None, session_ms: 9000, ..Plan::draw(&mut random) };
@@ -35,11 +35,11 @@ impl World {
         world
     }
 
-    /// Asks broker 1, and lets a moment pass: less than a fetch waits.
+    /// Sends a request to broker 1 and runs for 100 ms, which is less than a replica fetch waits.
     fn order(&mut self, order: Order) {
         self.operator.send(order, 1, &mut self.machines).unwrap();
         let until = self.clock.now().mono.plus_ms(100);
-        // A way that is none, so that time stops there.
+        // A dummy stall, whose end makes the clock stop at that time.
         self.ways.stalled.push((0, 0, until));
         while self.clock.now().mono < until {
             self.step().unwrap();
@@ -52,7 +52,7 @@ impl World {
         self.order(Order::new(&Request::Produce(request), 13, String::new()));
     }
 
-    /// The records that a broker has, if it has a log.
+    /// Returns the records of a broker's replica, if it has one.
     fn records(&self, place: usize) -> Option<Vec<u64>> {
         let topic = self.machines[place].image()?.topic_by_name(TOPIC)?.id;
         let log = self.machines[place].log(topic, PartitionIndex(0))?;
@@ -64,7 +64,7 @@ impl World {
 fn a_late_answer_does_not_go_into_the_new_log_of_a_replica_that_was_away() {
     let mut world = World::calm(vec![1, 2]);
     world.write(1);
-    // Broker 2 has asked for what follows, and the answer hangs on its way.
+    // Broker 2 has a fetch in flight, and the stall delays its response.
     world.ways.stalled.push((1, 2, world.clock.now().mono.plus_ms(20_000)));
     world.write(2);
     assert_eq!(world.records(2), Some(vec![1]));

@@ -133,7 +133,7 @@ impl Tiering {
             || self.auditor.link.is_ready(machines, now)
     }
 
-    /// Lets the store handle a request, or the auditor go on.
+    /// Runs one request on the store, or one step of the auditor.
     pub(super) fn step(
         &mut self,
         machines: &mut [Machine],
@@ -170,7 +170,8 @@ impl Tiering {
         segments
     }
 
-    /// Each replica starts no later than DeleteRecords asked, and the store has all that it deleted above that.
+    /// Checks that no replica's log start offset is past the DeleteRecords offset, and that the store has
+    /// every record above it that was deleted locally.
     fn check_replicas(&self, machines: &[Machine]) -> Result<(), Violation> {
         let stored = std::cell::LazyCell::new(|| self.complete_segments());
         for (place, handle) in replicas(machines) {
@@ -206,7 +207,8 @@ impl Tiering {
         300 * self.auditor.last_pass_records
     }
 
-    /// What is missing before the run can end: all is uploaded, the store holds nothing else, and every replica serves all records.
+    /// Describes what the run still waits for: everything is uploaded, the store has no orphans, and every
+    /// replica serves all records.
     pub(super) fn waits_for(&mut self, machines: &[Machine]) -> Option<String> {
         if self.auditor.is_in_last_pass() {
             return self.auditor.waits_for();

@@ -1,10 +1,10 @@
-//! A transactional producer, one request after the other, that asks again until it knows what became of it; and copies of its
-//! requests that arrive late.
+//! A transactional producer that sends one request at a time and retries until it knows the outcome. It also
+//! sends delayed duplicates of its requests.
 //!
 //! ```text
-//!  id and epoch ─► records to some partitions, each until it is acked ─► commit, or abort, until it is answered ─► …
-//!        ▲                                                                       │ fenced: what became of it is unknown
-//!        └───────────────────────────────────────────────────────────────────────┘
+//!  InitProducerId ─► Produce to some partitions, until acknowledged ─► EndTxn, until answered ─► …
+//!        ▲                                                               │ fenced: the outcome is unknown
+//!        └───────────────────────────────────────────────────────────────┘
 //! ```
 
 use std::collections::BTreeMap;
@@ -39,9 +39,9 @@ use crate::network::ConnectionId;
 use crate::random::Random;
 use crate::record::RecordId;
 
-/// The topic that all of them write to.
+/// The topic that all transactional producers write to.
 pub(super) const TOPIC: &str = "tx";
-/// Its partitions.
+/// The topic's partition count.
 pub(super) const PARTITIONS: i32 = 3;
 
 const CREATE: (ApiKey, i16) = (ApiKey::CREATE_TOPICS, 7);
@@ -49,16 +49,16 @@ pub(super) const METADATA: (ApiKey, i16) = (ApiKey::METADATA, 12);
 const FIND: (ApiKey, i16) = (ApiKey::FIND_COORDINATOR, 4);
 const INIT: (ApiKey, i16) = (ApiKey::INIT_PRODUCER_ID, 4);
 const ADD: (ApiKey, i16) = (ApiKey::ADD_PARTITIONS_TO_TXN, 3);
-/// Longer than a broker lets anybody wait.
+/// The request timeout, which exceeds every wait on the broker.
 const PATIENCE_MS: i64 = 40_000;
-/// Transactions that are to be committed after the last disturbance.
+/// The number of transactions that must commit after the last fault.
 const LAST: u32 = 2;
 
-/// The producer.
+/// A simulated transactional producer.
 pub(super) struct Transactor {
     number: usize,
     random: Random,
-    /// Each of its transactions has an epoch of its own (KIP-890); otherwise it speaks as clients did before.
+    /// Whether it uses transaction version 2 (KIP-890), with one epoch per transaction.
     is_newer: bool,
     timeout_ms: i32,
     leaders: BTreeMap<i32, usize>,
@@ -69,20 +69,20 @@ pub(super) struct Transactor {
     next_record: u64,
     asked: Option<Asked>,
     not_before: MonoTime,
-    /// Copies of requests, and when they arrive.
+    /// Delayed duplicates of requests, with their arrival times.
     late: Vec<(MonoTime, usize, Bytes)>,
     left: Option<u32>,
 }
 
-/// A transaction under way.
+/// An ongoing transaction.
 struct Open {
     id: TransactionId,
-    /// What is still to be written, last first.
+    /// The records still to be produced, in reverse order.
     batches: Vec<(i32, RecordId)>,
-    /// Partitions that the coordinator knows of, for older clients.
+    /// The partitions added with AddPartitionsToTxn, below transaction version 2.
     added: Vec<i32>,
     commits: bool,
-    /// Its end was asked for, perhaps in vain.
+    /// Whether EndTxn was sent, successfully or not.
     ends: bool,
 }
 
@@ -154,7 +154,7 @@ impl Transactor {
         own.into_iter().chain(self.late.iter().map(|(at, ..)| *at)).min()
     }
 
-    /// Asks something, or takes the answer. Says what, for the transcript.
+    /// Sends a request or handles its response. Returns a line for the transcript.
     pub(super) fn step(&mut self, machines: &mut [Machine], ledger: &mut Ledger, now: Now) -> String {
         if let Some(place) = self.late.iter().position(|(at, ..)| *at <= now.mono) {
             let (_, to, frame) = self.late.swap_remove(place);
@@ -254,7 +254,7 @@ impl Transactor {
         self.producer = Some((id, epoch));
     }
 
-    /// An error that passes is met by asking again, any other one by beginning anew.
+    /// Handles an error: retries after a retriable one, and starts over with InitProducerId after any other.
     fn refused(&mut self, code: ErrorCode, what: What, ledger: &mut Ledger) {
         self.leaders.clear();
         self.coordinator = None;
@@ -264,7 +264,7 @@ impl Transactor {
         }
         self.producer = None;
         if let Some(open) = self.transaction.take() {
-            // Nobody commits a transaction whose commit was never asked for.
+            // A transaction cannot have committed unless its commit was sent.
             let may_be_committed = open.commits && open.ends;
             ledger.ended(open.id, if may_be_committed { Fate::Unknown } else { Fate::Aborted });
         }
@@ -288,8 +288,8 @@ impl Transactor {
             self.not_before = now.mono.plus_ms(self.random.range(1, 200));
             return;
         };
-        // A request that was on its way for long: older clients have nothing to tell the end of one transaction from that
-        // of the next by.
+        // Send a delayed duplicate. Not of EndTxn below transaction version 2, where it could end the next
+        // transaction.
         let may_be_late = matches!(what, What::Produce(_)) || (matches!(what, What::End) && self.is_newer);
         if may_be_late && self.left.is_none() && self.random.chance(1, 5) {
             let late_ms = *self.random.pick(&[10, 100, 5_000]);
@@ -396,7 +396,7 @@ fn produce(
     ProduceRequest { transactional_id: Some(name), acks: -1, timeout_ms: 30_000, topic_data: vec![topic] }
 }
 
-/// Asks about all topics.
+/// Returns a Metadata request for all topics.
 pub(super) fn everything() -> MetadataRequest {
     MetadataRequest { topics: None, ..MetadataRequest::default() }
 }

@@ -1,4 +1,5 @@
-//! The cleaner of a node: one segment a turn, so that anything may happen to a log while it is compacted.
+//! The node's log cleaner. It processes one segment per turn, so that any event can interleave with a
+//! compaction.
 
 use std::io::ErrorKind;
 
@@ -9,7 +10,7 @@ use storage::clean::{CleanError, CleanRound, Cleanable, Pace, dirtiest};
 
 use super::Node;
 
-/// See the module.
+/// The state of the log cleaner between turns.
 #[derive(Default)]
 pub(super) struct Cleaner {
     next_turn: MonoTime,
@@ -26,20 +27,20 @@ impl Pace for Unhurried {
 }
 
 impl Node {
-    /// When its cleaner has something to do; never before it serves and has a compacted log.
+    /// Returns when the cleaner runs next; `None` until the node serves and has a compacted log.
     pub fn next_cleaning(&self) -> Option<MonoTime> {
         (self.shards.has_compacted && self.is_serving()).then_some(self.cleaner.next_turn)
     }
 
-    /// Whether it has compacted anything in this life.
+    /// Whether the cleaner has replaced a segment since the node started.
     pub fn has_cleaned(&self) -> bool {
         self.cleaner.has_swapped
     }
 
-    /// Begins a compaction, or does its next step.
+    /// Starts a compaction, or runs its next step.
     ///
     /// # Errors
-    /// Why a log cannot be compacted.
+    /// The compaction failed for a reason other than an injected fault.
     pub fn run_cleaner(&mut self, now: Now) -> Result<(), String> {
         self.cleaner.next_turn = now.mono.plus_ms(self.broker.config().log_cleaner_backoff_ms);
         match self.clean(now) {

@@ -1,7 +1,7 @@
-//! The node's ends of connections: what the roof's connection task does, turn by turn.
+//! The server side of connections: the runtime's connection task, run turn by turn.
 //!
-//! Invariant: a session is looked at for the same reasons as on the roof (it was woken, a frame may be handed over, a
-//! reply left, its time came) and for no other, so a wake-up that is missing there is missing here.
+//! Invariant: a session is polled for exactly the same reasons as in the runtime (a wake-up, a frame that it
+//! can accept, a sent response, a timer), so a wake-up that is lost there is also lost here.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -17,10 +17,10 @@ use super::Flag;
 use crate::network::{ConnectionId, Network, Pipe};
 use crate::random::Random;
 
-/// Replies waiting to be sent beyond which no further request is taken.
+/// The number of unsent responses at which no further request is read.
 const SENDING_LIMIT: usize = 8;
 
-/// All connections that a session serves.
+/// The server sessions, by connection.
 #[derive(Default)]
 pub(super) struct Connections(BTreeMap<ConnectionId, Served>);
 
@@ -58,7 +58,7 @@ impl Connections {
     ) {
         let Some(pipe) = network.pipe(id) else { return };
         let served = self.0.entry(id).or_insert_with(|| Served::new(broker, pipe.to_controller));
-        // What a client sent before it closed may be read or not.
+        // Requests that a client sent before closing may or may not be read.
         let given_up = !pipe.client_open && (pipe.to_server.is_empty() || random.chance(1, 2));
         if given_up || served.turn(pipe, random, now).is_err() {
             self.0.remove(&id);
@@ -77,11 +77,11 @@ impl Served {
         Self { session: BrokerSession::new(broker.clone(), context, woken.waker()), woken }
     }
 
-    /// Err: the connection closes.
+    /// Runs one turn. An error closes the connection.
     fn turn(&mut self, pipe: &mut Pipe, random: &mut Random, now: Now) -> Result<(), ()> {
         self.woken.take();
         self.session.advance(now).map_err(drop)?;
-        // As many frames as have come; a client's segments end anywhere.
+        // Read a random number of frames, because TCP segments end anywhere.
         let mut readable = random.below(pipe.to_server.len() as u64 + 1) + 1;
         while readable > 0 && self.session.accepts() && pipe.sending.len() < SENDING_LIMIT {
             let Some(bytes) = pipe.to_server.pop_front() else { break };
@@ -100,7 +100,7 @@ impl Served {
             assert_eq!(size, i32::try_from(frame.len() - 4).ok(), "a reply is as long as it says");
             pipe.arrived.push_back(frame.slice(4..));
         }
-        // The roof looks again when everything left and more may be taken.
+        // The runtime polls again once all responses are sent and the session accepts more requests.
         if sent > 0 && pipe.sending.is_empty() && self.session.accepts() {
             self.woken.set();
         }

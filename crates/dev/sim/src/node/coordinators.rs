@@ -1,4 +1,4 @@
-//! The coordinators of an internal topic: their logs are read in the same step in which that is asked for.
+//! Runs the coordinators of one internal topic. A log is loaded in the same step that requests the load.
 
 use std::sync::Arc;
 use std::sync::mpsc::channel;
@@ -14,9 +14,9 @@ pub(super) struct Coordinating<M: Logged> {
     coordinators: Coordinators<M>,
     queue: Arc<CoordinatorQueue<M>>,
     woken: Flag,
-    /// How many logs were read.
+    /// The number of log loads.
     pub(super) loads: u64,
-    /// What the coordinator of the first partition took for committed in the last run, and below which offset.
+    /// The committed end offset and state of the coordinator of partition 0, as of the last run.
     pub(super) committed: Option<(Offset, M::Hard)>,
 }
 
@@ -33,7 +33,7 @@ impl<M: Logged> Coordinating<M> {
         }
     }
 
-    /// The way to them.
+    /// Returns the coordinators' request queue.
     pub(super) fn queue(&self) -> &Arc<CoordinatorQueue<M>> {
         &self.queue
     }

@@ -1,4 +1,4 @@
-//! The simulated machine as a node sees it at its start: nothing runs but when it is its turn.
+//! The [`Host`] on which a simulated node starts. It spawns nothing: the scheduler runs every component.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::Waker;
@@ -27,7 +27,7 @@ use super::shards::Shards;
 use super::shares::Sharing;
 use crate::random::Random;
 
-/// Does one after the other.
+/// Runs work items sequentially.
 pub(super) struct Alone;
 
 impl Workers for Alone {
@@ -36,7 +36,7 @@ impl Workers for Alone {
     }
 }
 
-/// A machine with what it runs for the node.
+/// The host, and the components that the node starts on it.
 pub(super) struct Machine {
     disk: Arc<dyn Disk>,
     now: Now,
@@ -49,7 +49,7 @@ pub(super) struct Machine {
     /// The store of tiered storage, and what wakes its tasks.
     pub(super) store: Option<(Arc<dyn RemoteStore>, Waker)>,
     pub(super) shards: Shards,
-    /// Other nodes that this one began to ask.
+    /// The peers that the node has created.
     pub(super) peers: Arc<Mutex<Vec<Arc<Peer>>>>,
 }
 

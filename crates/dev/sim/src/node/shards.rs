@@ -1,4 +1,4 @@
-//! The shards of a node and the syncs that they asked for.
+//! A node's shards and their pending fsyncs.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use super::{Flag, PendingSync};
 pub(super) struct Shards {
     shards: Vec<Driven>,
     pub(super) pending: Vec<PendingSync>,
-    /// One of them was given a compacted log.
+    /// Whether any shard hosts a compacted log.
     pub(super) has_compacted: bool,
 }
 
@@ -23,7 +23,7 @@ struct Driven {
 }
 
 impl Shards {
-    /// One more.
+    /// Adds a shard and returns its queue.
     pub(super) fn add(&mut self) -> Arc<ShardQueue> {
         let woken = Flag::default();
         let queue = Arc::new(ShardQueue::new(woken.waker()));
@@ -58,7 +58,7 @@ impl Shards {
         self.shards[shard].queue.submit_one(Op::Synced(slot, job.run()));
     }
 
-    /// Runs every shard until its queue is empty, as a stop does.
+    /// Closes every shard's queue and drains it, as a clean shutdown does.
     pub(super) fn finish(&mut self, now: Now) {
         for index in 0..self.shards.len() {
             self.shards[index].queue.close();

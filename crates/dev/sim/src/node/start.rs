@@ -1,4 +1,4 @@
-//! The start of a node on what its disk holds.
+//! Starts a node from the contents of its disk.
 
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ impl Node {
     /// Starts with these `server.properties`.
     ///
     /// # Errors
-    /// What is in the way.
+    /// The config is invalid, or recovery failed.
     pub fn start(
         disk: Arc<dyn Disk>,
         properties: Vec<(String, String)>,
@@ -51,7 +51,7 @@ impl Node {
         machine.store = store.map(|store| (store, tiering_woken.waker()));
         let node::Node { broker, dirs, metadata } = node::start(&config, listeners, &mut machine)?;
         let Machine { woken, groups, transactions, shares, shards, peers, .. } = machine;
-        // It looks once without being woken.
+        // The metadata task runs once without a wake-up.
         woken.set();
         let groups = groups.expect("a node starts them");
         let transactions = transactions.expect("a node starts them");

@@ -1,4 +1,5 @@
-//! A clean stop, in the order of the roof: no more requests, the metadata log closed, every log closed, directories marked.
+//! A clean shutdown, in the runtime's order: stop serving, close the metadata log, close all logs, mark the
+//! directories clean.
 
 use std::sync::Arc;
 
@@ -9,15 +10,15 @@ use super::machine::Alone;
 use super::{Node, state_of};
 use crate::event::LogState;
 
-/// What is left of a node that was stopped.
+/// The result of a clean shutdown.
 pub struct Stopped {
     handles: Vec<PartitionHandle>,
-    /// Whether every directory could be marked.
+    /// Whether the logs were closed and every directory was marked clean.
     pub result: Result<(), String>,
 }
 
 impl Node {
-    /// Stops.
+    /// Shuts the node down cleanly.
     pub fn stop(self, now: Now) -> Stopped {
         let Self { broker, metadata, mut shards, connections, dirs, .. } = self;
         drop(connections);
@@ -34,7 +35,7 @@ impl Node {
 }
 
 impl Stopped {
-    /// The logs as a reader would have seen them last.
+    /// Returns the final state of every log, sorted.
     pub fn logs(&self) -> Vec<LogState> {
         let mut logs: Vec<LogState> = self.handles.iter().map(|handle| state_of(&handle.shared)).collect();
         logs.sort_by(|a, b| a.place.cmp(&b.place));

@@ -1,10 +1,10 @@
-//! Wakers that only remember that they were called.
+//! Wakers that only set a flag.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Wake, Waker};
 
-/// Set by a wake-up, until it is taken.
+/// A flag that a wake-up sets and [`Flag::take`] clears.
 #[derive(Clone, Default)]
 pub struct Flag(Arc<Woken>);
 
@@ -22,22 +22,22 @@ impl Wake for Woken {
 }
 
 impl Flag {
-    /// Sets it.
+    /// Returns a waker that sets the flag.
     pub fn waker(&self) -> Waker {
         Waker::from(self.0.clone())
     }
 
-    /// Whether it is set.
+    /// Whether the flag is set.
     pub fn is_set(&self) -> bool {
         self.0.0.load(Ordering::Relaxed)
     }
 
-    /// Unsets it; whether it was set.
+    /// Clears the flag and returns its previous value.
     pub fn take(&self) -> bool {
         self.0.0.swap(false, Ordering::Relaxed)
     }
 
-    /// Sets it from here.
+    /// Sets the flag.
     pub fn set(&self) {
         self.0.0.store(true, Ordering::Relaxed);
     }

@@ -1,4 +1,4 @@
-//! What goes wrong in a run: ends of the node, failing disks, jumps of the wall clock, and the starts after them.
+//! Fault injection in the single-node world: crashes, disk faults, jumps of the wall clock, and restarts.
 
 use std::io;
 use std::path::Path;
@@ -11,7 +11,7 @@ use crate::event::{Ending, Event};
 use crate::node::Node;
 
 impl World {
-    /// Now and then something goes wrong; a node that is down comes back some time later.
+    /// Restarts the node if it is down, and otherwise injects faults at random.
     pub(super) fn disturb(&mut self) -> Result<(), Violation> {
         if self.node.is_none() {
             let down_ms = self.random.range(1, 3000) as u64;
@@ -26,7 +26,7 @@ impl World {
         if self.plan.fault_every.is_some_and(|every| self.random.chance(1, every)) {
             self.fail_disk()?;
         }
-        // A disk that fails does not do so for ever.
+        // Crash sooner during a disk fault, because a restart clears it.
         let every = if self.fault.is_some() { self.plan.crash_every.min(100) } else { self.plan.crash_every };
         if self.random.chance(1, every) {
             let endings = [Ending::Clean, Ending::Killed, Ending::PowerLost, Ending::PowerLost];
@@ -47,7 +47,7 @@ impl World {
             4 => Fault::Every { operation: Operation::Read, error: io::ErrorKind::Other },
             _ => Fault::Full { left: self.random.below(2000) as usize },
         };
-        // The directory without the metadata log may fail alone: then the node goes on.
+        // The directory without the metadata log may fail alone, and the node then keeps running.
         let below = if self.plan.dirs == 2 && self.random.chance(1, 2) { "/data/1" } else { EVERYWHERE };
         self.transcript.line(format_args!("{fault:?} below {below}/"));
         self.disk.plan_below(fault, Path::new(below));
@@ -56,7 +56,7 @@ impl World {
         self.note(Event::DiskFails)
     }
 
-    /// The node ends. What the disk keeps of it depends on how.
+    /// Shuts the node down. The kind of shutdown decides which writes survive.
     pub(super) fn crash(&mut self, ending: Ending) -> Result<(), Violation> {
         let Some(node) = self.node.take() else { return Ok(()) };
         self.counts.endings += 1;
@@ -70,7 +70,7 @@ impl World {
             Ending::Clean => Ok(node.stop(now)),
             Ending::Killed | Ending::PowerLost => Err(node),
         };
-        // What is there is looked at without the fault: a reader that fails says nothing of what is on the disk.
+        // Clear the disk fault before reading the logs: a failed read says nothing about the disk's contents.
         self.disk.plan(NO_FAULT);
         let (ending, logs) = match stopped {
             Ok(stopped) => {
@@ -92,18 +92,19 @@ impl World {
         self.note(event)
     }
 
-    /// What the disk keeps when the node ends.
+    /// Discards the writes that do not survive this kind of shutdown.
     fn end_disk(&mut self, ending: Ending) {
         let crash = match ending {
             Ending::Killed => Crash::KeepAll,
             _ if self.random.chance(1, 3) => Crash::LoseUnsynced,
-            // Who stopped cleanly has nothing that a loss of power could take.
+            // A clean shutdown gets a power loss too, because it must have fsynced everything.
             _ => Crash::Torn(self.random.draw()),
         };
         self.disk.crash(crash);
     }
 
-    /// Starts a node on what the disk kept. One that fails because the disk does is started again without that.
+    /// Starts a node from the disk's contents. If a disk fault fails the start, the next attempt runs without
+    /// it.
     pub(super) fn start_node(&mut self) -> Result<(), Violation> {
         self.transcript.line(format_args!("starting"));
         if !self.ending && self.plan.fault_every.is_some() && self.random.chance(1, 10) {
@@ -120,7 +121,7 @@ impl World {
             Ok(node) => self.node = Some(node),
             Err(error) => {
                 self.note(Event::StartFailed { error, disk_failed })?;
-                // A disk on which nothing works any more is what a process sees that dies in the middle.
+                // A start that a disk fault interrupts is equivalent to a crash during startup.
                 self.fault = None;
                 let ending = *self.random.pick(&[Ending::Killed, Ending::PowerLost]);
                 self.end_disk(ending);
@@ -131,7 +132,7 @@ impl World {
         Ok(())
     }
 
-    /// The node gave up by itself, if it did.
+    /// Crashes the node if `result` reports that it halted.
     pub(super) fn on_halt(&mut self, result: Result<(), String>) -> Result<(), Violation> {
         let Err(error) = result else { return Ok(()) };
         self.note(Event::Halted { error, disk_failed: self.fault.is_some() })?;

@@ -1,4 +1,4 @@
-//! Somebody outside of groups: reads what they committed, commits for groups that nobody is in, deletes offsets and groups.
+//! An admin client: fetches and commits offsets as a non-member, and deletes offsets and groups.
 
 use std::collections::BTreeSet;
 
@@ -13,13 +13,13 @@ use super::member::{Client, Io, NEVER, Share};
 use super::offsets::{self, By};
 use super::topics::{Place, partitions};
 
-/// See the module.
+/// A simulated admin client of groups.
 pub(super) struct Admin {
     name: String,
     groups: Vec<String>,
     topics: Vec<String>,
     next: MonoTime,
-    /// About so much time lies between two questions, in ms.
+    /// The maximum pause between two requests, in milliseconds.
     pace_ms: i64,
     open: BTreeSet<CallId>,
     only_reads: bool,

@@ -1,4 +1,4 @@
-//! What members and admins ask, and what they are told.
+//! The requests of members and admin clients, and their responses.
 
 use std::fmt;
 use std::sync::Arc;
@@ -9,54 +9,57 @@ use groups::{Reply, Verb};
 use metadata::image::Image;
 use protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 
-/// Names a call. Later ones have higher numbers.
+/// Identifies a call. Later calls have higher ids.
 pub(super) type CallId = u64;
 
-/// What the coordinator answers; an error that is no answer of its own stands for one that has it.
+/// A response. `Err` is a coordinator-level error in it, after which the client looks up the coordinator
+/// again.
 pub(super) type Answer = Result<Reply, ErrorCode>;
 
-/// A question that has reached a broker.
+/// A request that has reached a broker.
 #[derive(Clone, Debug)]
 pub(super) struct Call {
     pub(super) id: CallId,
-    /// Whose it is, among the clients.
+    /// The index of the client that sent it.
     pub(super) client: usize,
     pub(super) api_version: i16,
     pub(super) question: Question,
-    /// The metadata of the broker that was asked.
+    /// The metadata image of the broker that received it.
     pub(super) image: Arc<Image>,
-    /// Its place among all that was asked, which is the order of the log: by the coordinator's epoch first.
+    /// Its position among all requests, ordered by coordinator epoch first. That is also the order in the
+    /// log.
     pub(super) order: Order,
     pub(super) life: Life,
     pub(super) incarnation: Incarnation,
     pub(super) asked_at: MonoTime,
 }
 
-/// The epoch of the coordinator that was asked, and how many calls reached a broker before.
+/// The coordinator epoch, and the sequence number with which the call reached a broker.
 pub(super) type Order = (i32, u64);
 
-/// The reading of the log that a coordinator lives on: its machine, the life of that, and how often it has read the log in it.
+/// Identifies one load of the coordinator's log: the machine, the machine's life, and its number of loads in
+/// that life.
 pub(super) type Life = (usize, u64, u64);
 
-/// Which group of its name a call is about: one that is gone may come back, and is another one.
+/// Distinguishes groups with the same id: a group that is deleted and created again is a different group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Incarnation {
-    /// So many were gone before.
+    /// The group was deleted this many times before.
     After(usize),
-    /// One went while this call was under way: it is compared with no other.
+    /// The group was deleted while this call was in flight, so the call is compared with no other.
     Unknown(CallId),
 }
 
 #[derive(Clone, Debug)]
 pub(super) enum Question {
-    /// What the coordinator decides.
+    /// A request that the coordinator's state machine handles.
     Decide(Verb),
-    /// OffsetFetch without `RequireStable`, which reads what is committed.
+    /// OffsetFetch without `RequireStable`, which reads the committed state.
     Read(OffsetFetchRequestGroup),
 }
 
 impl Question {
-    /// The group it is about; several for no question that clients here ask.
+    /// Returns the request's group id. No simulated client sends a request for several groups.
     pub(super) fn group(&self) -> &str {
         match self {
             Self::Read(request) | Self::Decide(Verb::OffsetFetch(request)) => &request.group_id,
@@ -77,7 +80,7 @@ impl Question {
         }
     }
 
-    /// The api's name.
+    /// Returns the API name.
     pub(super) fn name(&self) -> &'static str {
         match self {
             Self::Read(_) | Self::Decide(Verb::OffsetFetch(_)) => "OffsetFetch",

@@ -1,7 +1,7 @@
-//! The promises of a group coordinator, each watched by a check of its own.
+//! The invariant checks of the group coordinator, one per file.
 //!
-//! A check sees what was asked, in the order in which it reached a broker, and what was answered, in the order in
-//! which it left it. It never asks the coordinator.
+//! A check sees requests in the order in which they reach a broker, and responses in the order in which they
+//! leave it. It never queries the coordinator.
 
 mod committed;
 mod epochs;
@@ -16,26 +16,26 @@ use super::call::{Answer, Call};
 use super::member::Claim;
 use crate::check::Violation;
 
-/// One promise.
+/// The check of one invariant.
 trait Check {
-    /// What it is called.
+    /// Returns the name under which violations are reported.
     fn name(&self) -> &'static str;
 
-    /// The coordinator is asked.
+    /// Called when a request reaches the coordinator.
     fn asked(&mut self, _: &Call) {}
 
-    /// The coordinator has answered.
+    /// Called when the coordinator responds.
     fn answered(&mut self, _: &Call, _: &Answer) -> Result<(), String> {
         Ok(())
     }
 
-    /// A topic is gone, and what was committed of it.
+    /// Called when a topic is deleted, and with it its committed offsets.
     fn topic_gone(&mut self, _: TopicId) {}
 
-    /// A group is gone, or has become one of the other kind.
+    /// Called when a group is deleted or converted to the other protocol.
     fn group_gone(&mut self, _group: &str) {}
 
-    /// A client says what it works on.
+    /// Called when a client reports the partitions that it consumes.
     fn claimed(&mut self, _client: usize, _: &Claim, _now: MonoTime) -> Result<(), String> {
         Ok(())
     }
@@ -66,7 +66,7 @@ impl Checks {
         each(&mut self.all, |check| check.answered(call, answer))
     }
 
-    /// A committed record says that a group is gone.
+    /// Reports that a group's tombstone was committed.
     pub(super) fn group_gone(&mut self, group: &str) {
         self.all.iter_mut().for_each(|check| check.group_gone(group));
     }

@@ -1,9 +1,9 @@
-//! A member of a classic group as the Java client is one: it joins, one of them assigns, it syncs, and beats until it has to
-//! join again.
+//! A classic group member, modeled on the Java consumer: it joins, assigns if it is the leader, syncs, and
+//! heartbeats until it must rejoin.
 //!
 //! ```text
 //!  Away ─► Joins ─► Joining ─► Syncing ─► Stable ─► Joins …
-//!    ▲       the coordinator is asked         └─ dies, leaves, reads something else
+//!    ▲       requests to the coordinator      └─ crashes, leaves, changes its subscription
 //!    └────────────────────────────────────────┘
 //! ```
 
@@ -29,12 +29,13 @@ use super::member::{Claim, Client, Io, NEVER, Share};
 use super::offsets::{self, By};
 use super::topics::{Place, partitions};
 
-/// What every member can do, in an order of its own. If it were not the same for all, whoever comes after another leader has
-/// loaded the group would be refused: its record knows no protocol but the one that was taken.
+/// The protocols that every member supports, each in its own order. The set must be the same for all: the
+/// group's record keeps only the selected protocol, so after a failover a member without it would be
+/// rejected.
 const PROTOCOLS: [&str; 2] = ["range", "sticky"];
 const BACKOFF_MS: i64 = 200;
 
-/// Versions of the apis that one client speaks.
+/// The API versions that one client uses.
 #[derive(Clone, Copy, Debug)]
 struct Versions {
     join: i16,
@@ -45,12 +46,12 @@ struct Versions {
 }
 
 const NEW: Versions = Versions { join: 9, sync: 5, heartbeat: 4, leave: 5, commit: 10 };
-/// Static members, who do not know that a leader may have nothing to assign.
+/// Versions with static membership, but without `SkipAssignment` (KIP-814).
 const MIDDLE: Versions = Versions { join: 7, sync: 5, heartbeat: 4, leave: 4, commit: 8 };
-/// Nobody is sent back with an id.
+/// Versions without MEMBER_ID_REQUIRED (KIP-394).
 const OLD: Versions = Versions { join: 3, sync: 2, heartbeat: 2, leave: 2, commit: 6 };
 
-/// See the module.
+/// A simulated member of a classic group.
 pub(super) struct ClassicMember {
     name: String,
     group: String,
@@ -58,30 +59,30 @@ pub(super) struct ClassicMember {
     versions: Versions,
     session_timeout_ms: i32,
     rebalance_timeout_ms: i32,
-    /// All topics that there may be.
+    /// The topics that it may subscribe to.
     choice: Vec<String>,
     topics: Vec<String>,
-    /// In a group that becomes one of the other kind everybody must like the same protocol best: there each member is held to
-    /// its own first one, which may not be what its generation took.
+    /// Whether it prefers the last protocol. Never set in a group with mixed protocols: a consumer group
+    /// expects each classic member's first protocol, which may not be the one that its generation selected.
     prefers_last: bool,
     state: State,
-    /// How many processes it had.
+    /// The number of times that its process has started.
     process: u64,
     member_id: String,
     generation: i32,
     protocol: Option<String>,
     assigned: BTreeSet<Place>,
-    /// How many partitions its topics had when it assigned them; nothing if it did not.
+    /// The partition counts from which it computed the assignment; `None` if it is not the leader.
     assigned_of: Option<BTreeMap<String, i32>>,
-    /// It may lead without knowing what its last process assigned (see KIP-814): of topics that changed while it was away
-    /// nobody takes notice.
+    /// Whether it may be a restarted static leader that skipped the assignment (KIP-814), and so missed topic
+    /// changes during its downtime.
     may_lead: bool,
     heartbeat: Option<(CallId, MonoTime)>,
-    /// Its session began anew no earlier than this.
+    /// A lower bound of the time at which the coordinator last reset its session timeout.
     alive_at: MonoTime,
-    /// When the first join was sent that no answer came to: its group may have let it in since.
+    /// When the first unanswered JoinGroup was sent. The group may have admitted the member since then.
     joining_since: Option<MonoTime>,
-    /// Calls that its group does not wait for.
+    /// Offset commits and fetches in flight.
     others: BTreeSet<CallId>,
     behaves: bool,
     leaves: bool,
@@ -89,15 +90,15 @@ pub(super) struct ClassicMember {
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum State {
-    /// There is no process until then.
+    /// The process is down until this time.
     Away(MonoTime),
-    /// It joins then.
+    /// It sends JoinGroup at this time.
     Joins(MonoTime),
     Joining(CallId),
     Syncing(CallId),
-    /// It sends a heartbeat then.
+    /// It heartbeats at this time.
     Stable(MonoTime),
-    /// It has said that it leaves.
+    /// Its LeaveGroup is in flight.
     Leaving(CallId),
     Gone,
 }
@@ -116,7 +117,7 @@ impl ClassicMember {
             _ => OLD,
         };
         let mut member = Self {
-            // Ids of static members begin with this name, those of others with the client's.
+            // A static member's id starts with its instance id; a dynamic member's with its client id.
             instance: is_static.then(|| format!("static-{name}")),
             name,
             group: group.to_owned(),
@@ -152,7 +153,7 @@ impl ClassicMember {
         }
     }
 
-    /// Another process of this member, or the first one.
+    /// Starts or restarts the member's process.
     fn begin(&mut self, io: &mut Io<'_>) {
         self.process += 1;
         self.member_id.clear();
@@ -214,7 +215,8 @@ impl ClassicMember {
         }
         self.may_lead = self.instance.is_some() && self.member_id.is_empty();
         self.member_id.clone_from(&response.member_id);
-        // A member that joins its own generation once more is told that again, and no more is expected of it (as Kafka does).
+        // As in Kafka, rejoining the current generation returns it again and does not reset the session
+        // timeout.
         if self.generation != response.generation_id {
             self.alive_at = since.unwrap_or(self.alive_at);
         }
@@ -254,7 +256,7 @@ impl ClassicMember {
         }
     }
 
-    /// What the Java client does about an error of its group.
+    /// Handles a group error as the Java consumer does.
     fn send_back(&mut self, code: ErrorCode, io: &mut Io<'_>) {
         match code {
             ErrorCode::UNKNOWN_MEMBER_ID => {
@@ -282,11 +284,11 @@ impl ClassicMember {
     }
 
     fn known(&self, io: &Io<'_>) -> BTreeMap<String, i32> {
-        // A leader minds the topics of all members.
+        // The leader watches the topics of all members.
         self.choice.iter().map(|topic| (topic.clone(), partitions(io.image, topic))).collect()
     }
 
-    /// What a stable member does when its heartbeat is due.
+    /// Heartbeats, or at random crashes, leaves or changes the subscription.
     fn live(&mut self, io: &mut Io<'_>) {
         self.state = State::Stable(io.within_ms(i64::from(self.session_timeout_ms) / 3));
         if self.leaves {
@@ -306,7 +308,7 @@ impl ClassicMember {
                     if io.random.chance(1, 2) {
                         io.say("dies");
                         self.forget_generation(io);
-                        // Of a process that never comes back the group learns by its silence alone.
+                        // If the process never restarts, only its session timeout removes it from the group.
                         if io.random.chance(1, 4) {
                             return self.state = State::Gone;
                         }
@@ -365,8 +367,8 @@ impl ClassicMember {
         self.state = State::Leaving(io.ask(self.versions.leave, Question::Decide(Verb::LeaveGroup(request))));
     }
 
-    /// Says what it works on, and until when it may: the next generation cannot begin earlier without it, unless it is
-    /// static.
+    /// Reports the partitions that it consumes, and until when it may: no generation can start without it
+    /// before then. A static member claims none.
     fn claim(&self, io: &mut Io<'_>) {
         let id = |name: &str| io.image.topic_by_name(name).map(|topic| topic.id.0);
         let partitions = self.assigned.iter().filter_map(|(topic, partition)| Some((id(topic)?, *partition)));
@@ -381,7 +383,7 @@ impl ClassicMember {
 
     fn group_answered(&mut self, answer: Option<&Answer>, io: &mut Io<'_>) {
         match answer {
-            // It looks for the coordinator and asks again.
+            // Look up the coordinator again and retry.
             None | Some(Err(_)) => self.join_soon(io),
             Some(Ok(Reply::JoinGroup(response))) => self.joined(response, io),
             Some(Ok(Reply::SyncGroup(response))) => self.synced(response, io),
@@ -441,7 +443,7 @@ impl Client for ClassicMember {
                 let is_done = matches!(answer, Some(Ok(_)));
                 self.state = match self.leaves {
                     true if is_done => State::Gone,
-                    // It tries once more.
+                    // Retry the LeaveGroup.
                     true => State::Joins(io.within_ms(BACKOFF_MS)),
                     false => State::Away(io.within_ms(8000)),
                 };

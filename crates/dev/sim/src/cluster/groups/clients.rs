@@ -1,6 +1,6 @@
-//! All members and admins of a run, and their questions and answers on the way.
+//! The members and admin clients of a run, and their requests and responses in transit.
 //!
-//! Invariant: the questions of one client arrive in the order in which it asked them.
+//! Invariant: one client's requests arrive in the order in which it sent them.
 
 mod brokers;
 mod phases;
@@ -28,7 +28,7 @@ use crate::network::ConnectionId;
 use crate::random::Random;
 use crate::transcript::Transcript;
 
-/// What the clients meet, at one moment.
+/// The clients' view of the cluster during one step.
 pub(in crate::cluster) struct Cluster<'a> {
     pub(in crate::cluster) machines: &'a mut [Machine],
     pub(in crate::cluster) operator: &'a mut Operator,
@@ -36,23 +36,23 @@ pub(in crate::cluster) struct Cluster<'a> {
     pub(in crate::cluster) now: Now,
 }
 
-/// See the module.
+/// All clients of the groups world, with their checks.
 pub(in crate::cluster) struct Clients {
     plan: Plan,
     random: Random,
-    /// The newest metadata of any machine.
+    /// The latest metadata image of any machine.
     image: Arc<Image>,
     clients: Vec<Seat>,
-    /// What is on its way, by its arrival.
+    /// The messages in transit, by arrival time.
     messages: BTreeMap<(MonoTime, u64), Message>,
     sent: u64,
-    /// What brokers were asked and have not answered, in that order, each on a connection of its own.
+    /// The requests in flight on brokers, in arrival order, each on its own connection.
     open: Vec<(Call, usize, ConnectionId)>,
     next_call: CallId,
     next_offset: i64,
-    /// The last one that each machine's coordinator was seen in.
+    /// The last coordinator load seen on each machine.
     lives: BTreeMap<usize, Life>,
-    /// What the run is at, and when that is looked at next.
+    /// The run's phase. It is evaluated again at `next_look`.
     phase: Phase,
     next_look: MonoTime,
     log: CommittedLog,
@@ -60,20 +60,20 @@ pub(in crate::cluster) struct Clients {
     counts: Counts,
 }
 
-/// A client with what its library would know.
+/// A client and its connection state.
 struct Seat {
     client: Box<dyn Client>,
-    /// The machine that it takes for the coordinator.
+    /// Its cached coordinator.
     coordinator: Option<usize>,
-    /// When its last question arrives.
+    /// The arrival time of its last request.
     arrival: MonoTime,
 }
 
-/// Something that arrives, from or at the client of this number.
+/// A message from or to the client with this index.
 enum Message {
-    /// With the version of its api.
+    /// A request, with its API version.
     Question(usize, CallId, i16, Box<Question>),
-    /// Nothing: the connection is gone.
+    /// A response, or `None` for a lost connection.
     Answer(usize, CallId, Option<Box<Answer>>),
 }
 
@@ -108,7 +108,7 @@ impl Clients {
         Counts { appends: self.log.batches(), compacted: self.log.is_compacted.into(), ..self.counts }
     }
 
-    /// When the first of them goes on by itself.
+    /// Returns the time of the next client timer, message arrival or phase evaluation.
     pub(in crate::cluster) fn next_timeout(&self) -> MonoTime {
         let message = self.messages.first_key_value().map(|((at, _), _)| *at);
         self.clients.iter().map(|seat| seat.client.due()).chain(message).fold(self.next_look, MonoTime::min)
@@ -119,7 +119,7 @@ impl Clients {
             || self.open.iter().any(|(_, to, connection)| machines[*to].network.readable(*connection))
     }
 
-    /// Does one thing that is due.
+    /// Handles one event that is due.
     pub(in crate::cluster) fn step(&mut self, cluster: &mut Cluster<'_>) -> Result<(), Violation> {
         let now = cluster.now.mono;
         self.take_answers(cluster)?;
@@ -140,7 +140,7 @@ impl Clients {
         }
     }
 
-    /// A client does something, and what it asks is on its way.
+    /// Runs a client's action, checks its claims, and sends its requests.
     fn with_client(
         &mut self,
         index: usize,
@@ -167,7 +167,7 @@ impl Clients {
         Ok(())
     }
 
-    /// Sends a question, which may be lost, or its answer.
+    /// Sends a request. The request or its response may be lost.
     fn post(&mut self, client: usize, id: CallId, (version, question): (i16, Question), now: Now) {
         let at = self.within_ms(self.plan.way_ms, now).max(self.clients[client].arrival);
         self.clients[client].arrival = at;
@@ -181,7 +181,8 @@ impl Clients {
         self.send_at(at, Message::Question(client, id, version, Box::new(question)));
     }
 
-    /// Sends an answer. After a bad one, or none, a client looks for its coordinator anew.
+    /// Sends a response. After a coordinator error or a lost connection, the client forgets its cached
+    /// coordinator.
     fn tell(&mut self, client: usize, id: CallId, answer: Option<Answer>, now: Now) {
         if !matches!(answer, Some(Ok(_))) {
             self.clients[client].coordinator = None;

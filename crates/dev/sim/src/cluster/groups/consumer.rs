@@ -1,11 +1,12 @@
-//! A member of a consumer group (KIP-848) that follows the protocol to the letter: it works on a partition only while it
-//! may be sure that nobody else does.
+//! A consumer group member (KIP-848) that follows the protocol strictly: it consumes a partition only while
+//! it can be sure that no other member does.
 //!
 //! ```text
-//!  answer assigns it ─► works on it ─► answer takes it away ─► gives it up, in its time ─► heartbeat without it
+//!  response assigns it ─► consumes it ─► response revokes it ─► releases it ─► heartbeat without it
 //! ```
-//! What it may be sure of follows from its own clock: its session began anew no earlier than it sent the last heartbeat that
-//! was answered, and the time to give something up no earlier than it sent the first one whose answer may have said so.
+//! It derives that from its own clock. Its session timeout started no earlier than it sent the last
+//! successful heartbeat, and its rebalance timeout no earlier than it sent the first heartbeat whose response
+//! may have revoked a partition.
 
 use std::collections::BTreeSet;
 
@@ -23,13 +24,13 @@ use super::offsets::{self, By};
 use super::topics::Place;
 
 const BACKOFF_MS: i64 = 200;
-/// The epoch of whoever leaves for good, and of a static member that will be back.
+/// The member epochs for leaving, and for a static member that leaves temporarily.
 const LEAVES: i32 = -1;
 const WILL_BE_BACK: i32 = -2;
 
 type Partitions = BTreeSet<(Uuid, i32)>;
 
-/// See the module.
+/// A simulated member of a consumer group.
 pub(super) struct ConsumerMember {
     name: String,
     group: String,
@@ -39,30 +40,30 @@ pub(super) struct ConsumerMember {
     rebalance_timeout_ms: i32,
     choice: Vec<String>,
     topics: Vec<String>,
-    /// How often they were others.
+    /// The number of subscription changes.
     subscriptions: u64,
     state: State,
-    /// How many processes it had.
+    /// The number of times that its process has started.
     process: u64,
     member_id: String,
     epoch: i32,
-    /// What it works on.
+    /// The partitions that it consumes.
     owned: Partitions,
-    /// What it was told to have.
+    /// The assignment from the last response that had one.
     target: Partitions,
-    /// When what it has to give up is given up.
+    /// When the revocation in progress completes.
     revoked_at: Option<MonoTime>,
-    /// What the coordinator heard last of what it has; `None` makes the next heartbeat say everything.
+    /// The owned partitions that it last reported; `None` makes the next heartbeat a full one.
     reported: Option<Partitions>,
     open: Option<Heartbeat>,
-    /// When the last heartbeat that was answered was sent.
+    /// The send time of the last successful heartbeat.
     alive_at: MonoTime,
-    /// When the first heartbeat was sent whose answer may have taken something away that is not given up yet.
+    /// The send time of the first heartbeat whose response may have started the revocation in progress.
     revoking_since: Option<MonoTime>,
-    /// The same of one whose answer never came.
+    /// The send time of the first heartbeat whose response was lost.
     in_doubt_since: Option<MonoTime>,
     others: BTreeSet<CallId>,
-    /// It names the partitions of its commits and fetches by what it was told.
+    /// Topic names by id, for its offset commits and fetches.
     names: Vec<(Uuid, String)>,
     behaves: bool,
     leaves: bool,
@@ -72,17 +73,17 @@ struct Heartbeat {
     call: CallId,
     sent_at: MonoTime,
     subscriptions: u64,
-    /// What it says that the member has, if it does.
+    /// The owned partitions that the heartbeat reports, if any.
     owned: Option<Partitions>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum State {
-    /// There is no process until then.
+    /// The process is down until this time.
     Away(MonoTime),
-    /// It sends a heartbeat then.
+    /// It heartbeats at this time.
     Lives(MonoTime),
-    /// It has said that it goes, with this epoch.
+    /// Its leave request, with this member epoch, is in flight.
     Leaving(i32),
     Gone,
 }
@@ -135,7 +136,7 @@ impl ConsumerMember {
         }
     }
 
-    /// Another process of this member, or the first one.
+    /// Starts or restarts the member's process.
     fn begin(&mut self, io: &mut Io<'_>) {
         self.process += 1;
         self.member_id = format!("{}-{:x}", self.name, io.random.draw());
@@ -144,7 +145,7 @@ impl ConsumerMember {
         self.join_anew(io);
     }
 
-    /// It has nothing, and joins with its next heartbeat.
+    /// Drops all partitions, and rejoins with the next heartbeat.
     fn join_anew(&mut self, io: &mut Io<'_>) {
         self.epoch = 0;
         self.give_up_all(io);
@@ -159,7 +160,7 @@ impl ConsumerMember {
         self.claim(io);
     }
 
-    /// Says what it works on, and until when it may.
+    /// Reports the partitions that it consumes, and until when it may.
     fn claim(&self, io: &mut Io<'_>) {
         let session = self.alive_at.plus_ms(self.session_timeout_ms);
         let asked_since = self.open.as_ref().map(|open| open.sent_at);
@@ -224,7 +225,7 @@ impl ConsumerMember {
                     if io.random.chance(1, 2) {
                         io.say("dies");
                         self.give_up_all(io);
-                        // Of a process that never comes back the group learns by its silence alone.
+                        // If the process never restarts, only its session timeout removes it from the group.
                         if io.random.chance(1, 4) {
                             return self.state = State::Gone;
                         }
@@ -256,7 +257,7 @@ impl ConsumerMember {
         }
     }
 
-    /// Takes over what it was told to have. What it has to give up has been given up.
+    /// Completes the revocation and adopts the assignment.
     fn reconcile(&mut self, io: &mut Io<'_>) {
         self.revoked_at = None;
         self.owned.clone_from(&self.target);
@@ -280,7 +281,7 @@ impl ConsumerMember {
         }
         self.epoch = response.member_epoch;
         self.alive_at = beat.sent_at;
-        // It may read something else since it sent the heartbeat, and has to say so with the next.
+        // If the subscription changed since the heartbeat was sent, the next one must be a full one.
         self.reported =
             beat.owned.or(self.reported.take()).filter(|_| beat.subscriptions == self.subscriptions);
         let since = self.in_doubt_since.take().unwrap_or(beat.sent_at);
@@ -300,7 +301,7 @@ impl ConsumerMember {
             }
         } else {
             if self.reported.as_ref() == Some(&self.owned) {
-                // The coordinator knows that everything is given up.
+                // The coordinator has seen the revocation complete.
                 self.revoking_since = None;
             }
             self.revoked_at = None;
@@ -312,7 +313,7 @@ impl ConsumerMember {
         self.claim(io);
     }
 
-    /// It does not know whether the coordinator heard it: it will say everything once more.
+    /// Handles a heartbeat with an unknown outcome: the next one is a full one.
     fn lost(&mut self, beat: Heartbeat, io: &mut Io<'_>) {
         self.reported = None;
         self.in_doubt_since.get_or_insert(beat.sent_at);

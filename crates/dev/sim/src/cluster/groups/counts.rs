@@ -1,22 +1,22 @@
-//! How often things happened in a run of groups.
+//! The statistics of a run of the groups world.
 
 use std::fmt;
 use std::ops::AddAssign;
 
-/// How often things happened in a run.
+/// The statistics of a run.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Counts {
-    /// Steps of anybody.
+    /// Scheduler steps.
     pub steps: u64,
-    /// Questions that reached a broker.
+    /// Requests that reached a broker.
     pub asked: u64,
-    /// Loads of the log.
+    /// Loads of the coordinator's log.
     pub lives: u64,
-    /// Ends of machines.
+    /// Machine crashes.
     pub crashes: u64,
     /// Batches that were committed.
     pub appends: u64,
-    /// Questions that were refused because an append failed.
+    /// Requests that failed because an append failed.
     pub failed: u64,
     /// Runs in which the log was compacted.
     pub compacted: u64,

@@ -1,4 +1,4 @@
-//! What is committed of the partition that remembers groups, read from any broker that has it.
+//! An independent replay of the committed part of `__consumer_offsets`, read from any replica.
 //!
 //! Invariant: `states` has the state after each batch.
 
@@ -17,12 +17,12 @@ use wire::record::Records;
 
 use crate::check::Violation;
 
-/// See the module.
+/// The committed group state after each batch of the log.
 pub(super) struct CommittedLog {
-    /// A broker has compacted its replica.
+    /// Whether some broker has compacted its replica.
     pub(super) is_compacted: bool,
     states: BTreeMap<Offset, Groups>,
-    /// The groups that went, or became one of the other kind, in this order.
+    /// The groups that were deleted or converted, in log order.
     gone: Vec<String>,
 }
 
@@ -39,12 +39,12 @@ impl CommittedLog {
         self.states.len() as u64 - 1
     }
 
-    /// How many groups of this name went.
+    /// Returns how often a group with this id was deleted or converted.
     pub(super) fn gone(&self, group: &str) -> usize {
         self.gone.iter().filter(|gone| *gone == group).count()
     }
 
-    /// Reads what a replica knows to be committed and is news. Gives the groups that went in it.
+    /// Replays a replica's newly committed batches. Returns the groups that they delete or convert.
     pub(super) fn follow(&mut self, replica: &LogReader) -> &[String] {
         let (before, high_watermark) = (self.gone.len(), replica.ends().high_watermark);
         while *self.last().0 < high_watermark {
@@ -54,7 +54,7 @@ impl CommittedLog {
         &self.gone[before..]
     }
 
-    /// A coordinator takes `known` for what is committed below `end`.
+    /// Checks that `known`, a coordinator's committed state at offset `end`, equals the replayed state.
     pub(super) fn check_known(
         &self,
         end: Offset,
@@ -62,7 +62,7 @@ impl CommittedLog {
         groups: &[String],
     ) -> Result<(), Violation> {
         let said = self.states.get(&end);
-        // After a compaction a group without members and offsets may be there or not.
+        // After compaction, a group without members and offsets may or may not exist.
         let is_alike =
             |said| self.is_compacted && groups.iter().all(|group| seen(said, group) == seen(known, group));
         if said == Some(known) || said.is_some_and(is_alike) {
@@ -96,7 +96,7 @@ impl CommittedLog {
     }
 }
 
-/// A consumer group's members, and any group's offsets.
+/// Returns the state that compaction must preserve: a consumer group, and any group's offsets.
 fn seen<'a>(state: &'a Groups, group: &str) -> (Option<&'a ConsumerGroup>, String) {
     (state.consumer_group(group), format!("{:?}", state.offsets().of_group(group).collect::<Vec<_>>()))
 }

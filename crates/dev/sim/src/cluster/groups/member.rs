@@ -1,4 +1,4 @@
-//! What all simulated members and admins have in common: they are due, they ask, they are told.
+//! The interface that all simulated members and admin clients implement.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -11,72 +11,72 @@ use super::call::{Answer, CallId, Question};
 use super::topics::Place;
 use crate::random::Random;
 
-/// Never, as far as a run is concerned.
+/// A time that no run reaches.
 pub(super) const NEVER: MonoTime = MonoTime(u64::MAX);
 
-/// What a client may use.
+/// The environment of a client's action.
 pub(super) struct Io<'a> {
     pub(super) now: Now,
     pub(super) random: &'a mut Random,
-    /// The topics as every client knows them.
+    /// The topic metadata, which all clients share.
     pub(super) image: &'a Arc<Image>,
-    /// What is asked, each with the version of its api.
+    /// The requests to send, each with its API version.
     pub(super) asked: Vec<(CallId, i16, Question)>,
     pub(super) next_call: &'a mut CallId,
-    /// Every committed offset is another one, so that a fetch says whose commit it found.
+    /// Every commit uses a unique offset, so that a fetched offset identifies its commit.
     pub(super) next_offset: &'a mut i64,
-    /// What is told to the checks.
+    /// The ownership claims for the checks.
     pub(super) claims: Vec<Claim>,
-    /// What stands in the transcript.
+    /// The lines for the transcript.
     pub(super) said: Vec<String>,
 }
 
-/// A member of a consumer group works on these partitions, until then at the latest.
+/// A member's claim to consume these partitions, at most until `until`.
 #[derive(Clone, Debug)]
 pub(super) struct Claim {
     pub(super) group: String,
-    /// Which of the member's processes: one that hangs goes on working beside the next.
+    /// The member's process number. A hung process keeps consuming alongside its successor.
     pub(super) process: u64,
     pub(super) partitions: BTreeSet<(Uuid, i32)>,
     pub(super) until: MonoTime,
 }
 
-/// How a member sees its group.
+/// A stable member's view of its group: its epoch, subscription and assignment.
 #[derive(Clone, Debug)]
 pub(super) struct Share {
     pub(super) group: String,
-    /// Generation or epoch.
+    /// The generation or member epoch.
     pub(super) epoch: i32,
     pub(super) topics: Vec<String>,
     pub(super) has: BTreeSet<Place>,
 }
 
-/// A member with its processes, one after the other, or somebody else who asks.
+/// A member, across the restarts of its process, or an admin client.
 pub(super) trait Client {
     fn name(&self) -> &str;
 
-    /// When it does something by itself.
+    /// Returns the time of its next action.
     fn due(&self) -> MonoTime;
 
-    /// Does what is due.
+    /// Performs the action that is due.
     fn act(&mut self, io: &mut Io<'_>);
 
-    /// A call is answered; nothing: it is lost, and may have been asked or not.
+    /// Handles a response. `None` means a lost connection: the request may or may not have been handled.
     fn told(&mut self, io: &mut Io<'_>, call: CallId, answer: Option<&Answer>);
 
-    /// Whether it waits for the answer.
+    /// Whether it still waits for this call's response.
     fn awaits(&self, call: CallId) -> bool;
 
-    /// From now on it does nothing that disturbs others.
+    /// Stops its random crashes, leaves and subscription changes.
     fn behave(&mut self);
 
-    /// It leaves its group as soon as it can, for good.
+    /// Makes it leave its group permanently, as soon as it can.
     fn leave(&mut self, now: Now);
 
-    /// Whether it has left for good, or never was a member.
+    /// Whether it has left permanently, or never was a member.
     fn is_gone(&self) -> bool;
 
-    /// What it has when nothing is under way; `None` while there is.
+    /// Returns its assignment if it is stable.
     fn share(&self) -> Option<Share>;
 }
 
@@ -92,14 +92,14 @@ impl<'a> Io<'a> {
         Self { now, random, image, asked, next_call, next_offset, claims, said }
     }
 
-    /// Asks. The answer comes with this number.
+    /// Queues a request. Returns the id with which the response will arrive.
     pub(super) fn ask(&mut self, api_version: i16, question: Question) -> CallId {
         *self.next_call += 1;
         self.asked.push((*self.next_call, api_version, question));
         *self.next_call
     }
 
-    /// A moment within so many ms from now.
+    /// Draws a time within the next `most` milliseconds.
     pub(super) fn within_ms(&mut self, most: i64) -> MonoTime {
         let ms = self.random.range(1, most.max(1));
         self.now.mono.plus_ms(ms)

@@ -1,6 +1,7 @@
-//! Commits and fetches of offsets, as members and admins make them.
+//! The OffsetCommit and OffsetFetch requests of members and admin clients.
 //!
-//! What is committed says by itself which commit it is: offset, epoch and metadata all follow from one number.
+//! A committed value identifies its commit: the offset is unique, and the leader epoch and metadata derive
+//! from it.
 
 use groups::Verb;
 use protocol::messages::offset_commit_request::{
@@ -12,22 +13,22 @@ use super::call::{CallId, Question};
 use super::member::Io;
 use super::topics::Place;
 
-/// Who commits or fetches.
+/// The sender of an offset commit or fetch.
 #[derive(Clone, Copy)]
 pub(super) struct By<'a> {
     pub(super) group: &'a str,
     pub(super) member_id: &'a str,
-    /// Generation or epoch; -1 outside of a group.
+    /// The generation or member epoch; -1 for a non-member.
     pub(super) epoch: i32,
     pub(super) instance: Option<&'a str>,
 }
 
-/// The epoch that is committed with an offset.
+/// Returns the leader epoch that is committed with an offset.
 pub(super) fn leader_epoch(offset: i64) -> i32 {
     (offset % 5) as i32
 }
 
-/// The metadata that is committed with an offset.
+/// Returns the metadata that is committed with an offset.
 pub(super) fn metadata(offset: i64) -> String {
     if offset % 3 == 0 { String::new() } else { format!("m{offset}") }
 }
@@ -68,8 +69,8 @@ pub(super) fn commit<'a>(
     io.ask(version, Question::Decide(Verb::OffsetCommit(request.into())))
 }
 
-/// Asks for these partitions, or for all that the group has. `is_stable`: as consumers do, who must not miss what is
-/// written and not committed yet.
+/// Fetches the offsets of these partitions, or all of the group's. `is_stable` sets `RequireStable`, as
+/// consumers do so that they do not miss pending offsets.
 pub(super) fn fetch<'a>(
     io: &mut Io<'_>,
     by: By<'_>,

@@ -1,35 +1,36 @@
-//! What a seed decides before a run of groups begins: who is there, what goes wrong and how often.
+//! The parameters that a seed chooses for a run of the groups world: its clients, faults and fault rates.
 //!
-//! As in [`crate::plan`], runs differ in kind: what every run does a little of, none does enough of.
+//! As in [`crate::plan`], each run emphasizes different faults (swarm testing).
 
 use crate::cluster;
 use crate::random::Random;
 
-/// The protocol that the members of a group speak.
+/// A member's group protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
-    /// The classic one: its members assign.
+    /// The classic protocol: the group leader assigns.
     Classic,
-    /// That of KIP-848: the coordinator assigns.
+    /// The consumer protocol (KIP-848): the coordinator assigns.
     Consumer,
 }
 
-/// The decisions.
+/// The parameters of a run.
 #[derive(Clone, Debug)]
 pub(super) struct Plan {
     /// The members of each group.
     pub(super) groups: Vec<Vec<Kind>>,
     pub(super) topics: usize,
-    /// Of so many members in four another process takes the place of the last one (KIP-345).
+    /// How many members in four are static (KIP-345).
     pub(super) statics: u64,
     pub(super) admins: usize,
-    /// At times the coordinator's log takes no batch above a size up to this one.
+    /// If set, the offsets topic's `max.message.bytes` is at times lowered to at most this, which fails
+    /// appends.
     pub(super) batch_bytes: Option<i64>,
-    /// How long a question or an answer is on its way, at most, in ms.
+    /// The maximum latency of a request or response, in milliseconds.
     pub(super) way_ms: i64,
-    /// So many questions in a thousand are lost, or their answers are.
+    /// How many requests in a thousand are lost, or lose their response.
     pub(super) lost: u64,
-    /// Something happens to the coordinator's log or to topics every so many ms, about.
+    /// The mean interval between changes to topics or to the coordinator's log, in milliseconds.
     pub(super) disturbed_ms: i64,
     pub(super) session_timeout_ms: i64,
 }
@@ -43,15 +44,16 @@ impl Plan {
         (0..self.groups.len()).map(|index| format!("group{index}")).collect()
     }
 
-    /// Whether members of both kinds meet in a group. Those of the classic one know topics by name alone, so that whoever
-    /// has a partition of a topic that comes back seems to have the new one's.
+    /// Whether a group has members of both protocols. Classic members know topics only by name, so the owner
+    /// of a deleted topic's partition would appear to own that of the recreated topic.
     pub(super) fn is_mixed(&self) -> bool {
         self.groups
             .iter()
             .any(|members| members.contains(&Kind::Classic) && members.contains(&Kind::Consumer))
     }
 
-    /// The cluster that they meet: calmer than others, so that groups come to rest between two coordinators.
+    /// Draws the cluster's plan. It has fewer faults than other worlds, so that groups stabilize between
+    /// failovers.
     pub(super) fn cluster(&self, random: &mut Random) -> cluster::Plan {
         cluster::Plan {
             brokers: 3,
@@ -69,7 +71,7 @@ impl Plan {
     pub(super) fn draw(random: &mut Random) -> Self {
         let session_timeout_ms = *random.pick(&[6000, 12_000]);
         let groups = (0..random.range(1, 3)).map(|_| {
-            // Of one kind, or of both (see KIP-848's migration).
+            // One protocol, or both to exercise the online migration of KIP-848.
             let kinds = *random.pick(&[
                 &[Kind::Classic][..],
                 &[Kind::Consumer],

@@ -1,4 +1,4 @@
-//! The topics that groups read and the one that remembers them, and what an operator does to both.
+//! The operator's requests for the subscribed topics and the offsets topic.
 
 use base::time::Now;
 use groups::OFFSETS_TOPIC;
@@ -23,21 +23,21 @@ use crate::cluster::operator::{Order, TIMEOUT_MS};
 
 const BATCH_LIMIT: &str = "max.message.bytes";
 
-/// A partition by the name of its topic.
+/// A topic name and a partition index.
 pub(super) type Place = (String, i32);
 
-/// How many partitions a topic has in an image.
+/// Returns a topic's partition count, or 0 if it does not exist.
 pub(super) fn partitions(image: &Image, name: &str) -> i32 {
     image.topic_by_name(name).map_or(0, |topic| topic.partitions.len() as i32)
 }
 
-/// The first to look for a coordinator has its topic made.
+/// Returns a FindCoordinator request. The first one creates the offsets topic.
 pub(super) fn find_coordinator() -> Order {
     let request = FindCoordinatorRequest { key: "any".to_owned(), ..Default::default() };
     Order::new(&Request::FindCoordinator(request), 3, "find a coordinator".to_owned())
 }
 
-/// Makes a topic anew, or gives it more partitions.
+/// Returns a request that creates a topic, or adds partitions to it.
 pub(super) fn grow(image: &Image, name: &str, by: i32) -> Order {
     let (count, timeout_ms) = (partitions(image, name) + by, TIMEOUT_MS);
     let (words, name) = (format!("{name} is to have {count} partitions"), name.to_owned());
@@ -52,7 +52,7 @@ pub(super) fn grow(image: &Image, name: &str, by: i32) -> Order {
     Order::new(&request, 3, words)
 }
 
-/// Deletes a topic.
+/// Returns a request that deletes a topic.
 pub(super) fn delete(name: &str) -> Order {
     let request = DeleteTopicsRequest {
         topic_names: vec![name.to_owned()],
@@ -62,12 +62,12 @@ pub(super) fn delete(name: &str) -> Order {
     Order::new(&Request::DeleteTopics(request), 5, format!("delete {name}"))
 }
 
-/// Whether the coordinator's log refuses batches for their size.
+/// Whether the offsets topic has a `max.message.bytes` override.
 pub(super) fn limits_batches(image: &Image) -> bool {
     image.topic_config(OFFSETS_TOPIC).contains_key(BATCH_LIMIT)
 }
 
-/// The coordinator's log is to refuse batches above this size, or none any more.
+/// Returns a request that sets or removes the offsets topic's `max.message.bytes`.
 pub(super) fn limit_batches(bytes: Option<i64>) -> Order {
     const SET: i8 = 0;
     const DELETE: i8 = 1;
@@ -85,7 +85,7 @@ pub(super) fn limit_batches(bytes: Option<i64>) -> Order {
     Order::new(&Request::IncrementalAlterConfigs(request), 1, format!("{BATCH_LIMIT} is to be {bytes:?}"))
 }
 
-/// A producer writes into the coordinator's log: an offset goes that never was there.
+/// Returns a Produce request to the offsets topic, with a tombstone for an offset that never existed.
 pub(super) fn write_foreign(now: Now) -> Order {
     let key = OffsetCommitKey { group: "nobody".into(), topic: "none".into(), partition: 0 };
     let mut bytes = Output::new();

@@ -1,4 +1,4 @@
-//! Calls as they cross a connection.
+//! Converts calls to protocol requests, and protocol responses to replies.
 
 use base::error_code::ErrorCode;
 use bytes::Bytes;
@@ -10,7 +10,8 @@ use wire::reader::Reader;
 
 use super::call::{Answer, Call, Question};
 
-/// The coordinator is elsewhere, loads its log, or could not write: a client looks for it and asks again.
+/// Errors of a coordinator that has moved, is loading, or failed to append. The client looks it up again and
+/// retries.
 const OF_THE_COORDINATOR: [ErrorCode; 4] = [
     ErrorCode::COORDINATOR_NOT_AVAILABLE,
     ErrorCode::NOT_COORDINATOR,
@@ -18,7 +19,7 @@ const OF_THE_COORDINATOR: [ErrorCode; 4] = [
     ErrorCode::UNKNOWN_SERVER_ERROR,
 ];
 
-/// The request that asks a question.
+/// Returns the protocol request of a call.
 pub(super) fn request(question: &Question) -> Request {
     let fetch = |group: OffsetFetchRequestGroup, require_stable| {
         Request::OffsetFetch(OffsetFetchRequest { groups: vec![group], require_stable, ..Default::default() })
@@ -40,7 +41,7 @@ pub(super) fn request(question: &Question) -> Request {
     }
 }
 
-/// What a frame answers to a call.
+/// Decodes the response to a call.
 pub(super) fn answer(call: &Call, frame: Bytes) -> Answer {
     let (key, mut body) = (request(&call.question).api_key(), Reader::new(frame));
     decode_response_header(key, call.api_version, &mut body).expect("an answer has a header");
@@ -59,7 +60,7 @@ pub(super) fn answer(call: &Call, frame: Bytes) -> Answer {
     codes(&reply).into_iter().find(|code| OF_THE_COORDINATOR.contains(code)).map_or(Ok(reply), Err)
 }
 
-/// All error codes in a reply.
+/// Returns the error codes of a reply.
 pub(super) fn codes(reply: &Reply) -> Vec<ErrorCode> {
     match reply {
         Reply::JoinGroup(reply) => vec![reply.error_code],

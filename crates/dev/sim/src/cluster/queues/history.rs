@@ -1,4 +1,4 @@
-//! What the clients of a share group saw, and what must hold of it.
+//! The history of a share group's deliveries and acknowledgements, and its invariants.
 //!
 //! - A record is not delivered after its accept or reject was confirmed, and its delivery count grows after a confirmed release.
 //! - A locked record is not delivered to another member.

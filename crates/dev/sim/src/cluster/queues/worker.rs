@@ -19,7 +19,7 @@ use crate::cluster::link::{Connection, Link, leader};
 use crate::cluster::machine::Machine;
 
 const HEARTBEAT_INTERVAL_MS: i64 = 2_000;
-/// Every so manyth record fails each time it is processed.
+/// One record in this many is a poison record, which fails each time it is processed.
 const POISON_EVERY: u64 = 17;
 
 pub(super) struct Worker {

@@ -30,7 +30,7 @@ struct State {
     fault_every: Option<u64>,
     latency_ms: i64,
     down_until: MonoTime,
-    /// Each with when it is handled; `None` until that is drawn.
+    /// The pending requests, each with its due time; `None` until that is drawn.
     requests: Vec<(Option<MonoTime>, Request, Option<Responder>)>,
 }
 

@@ -1,6 +1,7 @@
-//! A commit that was acknowledged is what a later fetch gives, or something that was committed behind it.
+//! OffsetFetch returns the last acknowledged offset commit, or a later one.
 //!
-//! Everything is known by its place among all that the coordinator was asked, which is its place in the log, too.
+//! Each commit or deletion is identified by its position among the coordinator's requests, which is also its
+//! order in the log.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,19 +18,19 @@ use crate::cluster::groups::topics::Place;
 #[derive(Default)]
 pub(super) struct Committed {
     groups: BTreeMap<String, BTreeMap<Place, History>>,
-    /// What fetches must find at least.
+    /// For each fetch in flight, the oldest write that it may return for each partition.
     fetches: BTreeMap<CallId, BTreeMap<Place, Order>>,
-    /// The topic that each offset was committed of.
+    /// The topic id for which each offset value was committed.
     topics: BTreeMap<i64, TopicId>,
     deleted: BTreeSet<TopicId>,
 }
 
-/// What was said of a partition.
+/// The offset commits and deletions of one partition.
 #[derive(Default)]
 struct History {
-    /// Each with its place; no offset where it was forgotten.
+    /// Each write with its position. `None` is a deletion.
     writes: Vec<(Order, Option<i64>)>,
-    /// The newest of which a client was told.
+    /// The latest write that a client has seen acknowledged or has fetched.
     least: Order,
 }
 
@@ -48,7 +49,7 @@ impl Committed {
 
     fn raise(&mut self, group: &str, place: &Place, call: &Call) {
         let history = self.groups.get_mut(group).and_then(|places| places.get_mut(place));
-        // Who deletes a group knows nothing of what is committed behind that.
+        // A DeleteGroups does not cover partitions that were first committed after it.
         if let Some(history) =
             history.filter(|history| history.writes.iter().any(|(order, _)| *order == call.order))
         {
@@ -93,7 +94,8 @@ impl Committed {
             let order = history.look(least, partition, is_deleted).map_err(|what| {
                 format!("{}'s offset of {place:?}, fetched at {:?}: {what}", request.group_id, call.order)
             })?;
-            // What was committed of a deleted topic is not told to whoever asks for one that has its name, and may be there.
+            // An offset of a deleted topic is hidden from a fetch for its recreated namesake, but may still
+            // be stored.
             if partition.committed_offset >= 0 {
                 history.least = history.least.max(order);
             }
@@ -103,7 +105,8 @@ impl Committed {
 }
 
 impl History {
-    /// The place of the write that a fetch found, which is not older than `least`. An offset whose topic `is_deleted` may be gone.
+    /// Returns the position of the write that a fetch returned, which must not precede `least`. An offset
+    /// whose topic `is_deleted` may be missing.
     fn look(
         &self,
         least: Order,
@@ -180,7 +183,7 @@ impl Check for Committed {
             ) => return self.found(call, request, answer),
             (Question::Decide(Verb::OffsetCommit(request)), Ok(Reply::OffsetCommit(answer))) => {
                 for topic in &answer.topics {
-                    // The newest version names topics by their ids alone.
+                    // The latest version identifies topics only by id.
                     let known = call.image.topic_by_id(TopicId(topic.topic_id));
                     let name = known.map_or(topic.name.as_str(), |known| &known.name);
                     for partition in topic.partitions.iter().filter(|one| one.error_code.is_none()) {

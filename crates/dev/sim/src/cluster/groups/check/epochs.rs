@@ -1,4 +1,5 @@
-//! The epoch of a member of a consumer group never falls, and whoever names one before the last two is fenced (KIP-848).
+//! A consumer group member's epoch never decreases, and a heartbeat with an epoch older than the last two is
+//! fenced (KIP-848).
 
 use std::collections::BTreeMap;
 
@@ -7,18 +8,18 @@ use groups::{Reply, Verb};
 use super::Check;
 use crate::cluster::groups::call::{Answer, Call, Incarnation, Order, Question};
 
-/// A member with its group.
+/// A group id, the group's incarnation, and a member id.
 type Member = (String, Incarnation, String);
 
 #[derive(Default)]
 pub(super) struct Epochs(BTreeMap<Member, Told>);
 
-/// The last two epochs that a member was told. The older one is good for whoever did not hear of the newer one.
+/// The last two epochs that a member received. The older one stays valid in case a response was lost.
 #[derive(Clone, Copy, Default)]
 struct Told {
     before: i32,
     last: i32,
-    /// How much the coordinator had been asked when it was asked for the answer with the last one.
+    /// The position of the request whose response carried the last epoch.
     order: Order,
 }
 

@@ -1,9 +1,9 @@
-//! Generations of classic groups: they never fall, each has one leader, no partition is given twice in one, and whoever names
-//! one that has passed is refused.
+//! Generations of classic groups: they never decrease, each has one leader, no partition is assigned twice in
+//! one, and a request with a stale generation is rejected.
 //!
-//! What the coordinator has told of a generation before its assignment is written dies with it: another life may give the
-//! same number to another generation. Within one life no generation is issued twice, even after a failed write: Kafka's
-//! `ClassicGroup` keeps its generation in memory, where a rollback does not reach it.
+//! A generation whose assignment is not persisted yet is lost when the coordinator reloads, and its number
+//! may be reused. Within one load no generation is issued twice, even after a failed write: Kafka's
+//! `ClassicGroup` keeps its generation in memory, which a rollback does not change.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,30 +15,31 @@ use crate::cluster::groups::call::{Answer, Call, CallId, Incarnation, Life, Ques
 use crate::cluster::groups::classic::places;
 use crate::cluster::groups::topics::Place;
 
-/// A group: its name, and which of that name.
+/// A group id and the group's incarnation.
 type Group = (String, Incarnation);
 
 #[derive(Default)]
 pub(super) struct Generations {
-    /// The newest that members were told, and in which life of the coordinator.
+    /// The latest generation in a JoinGroup response, and the coordinator load that issued it.
     told: BTreeMap<Group, (Life, i32)>,
-    /// The newest whose members were given their assignments.
+    /// The latest generation with a successful SyncGroup.
     synced: BTreeMap<Group, i32>,
     leaders: BTreeMap<(Group, Life, i32), String>,
-    /// Who was given what.
+    /// The member to which each partition was assigned.
     given: BTreeMap<(Group, Life, i32), BTreeMap<Place, String>>,
-    /// The last one that members of any group of this name were told, and in which life.
+    /// The last generation issued for each group id, in any incarnation, and the coordinator load that issued
+    /// it.
     last: BTreeMap<String, (Life, i32)>,
-    /// Groups that are, or were, coordinated by epochs of members.
+    /// Groups that use or have used the consumer protocol.
     consumer_groups: BTreeSet<String>,
-    /// Who a member is over all its processes, where its id does not say so: one that came while its group was a consumer group
-    /// has an id from there.
+    /// The instance id of each static member id. The id of a member that joined a consumer group does not
+    /// contain it.
     instances: BTreeMap<String, String>,
-    /// Questions in the name of a generation that has passed.
+    /// The requests in flight that carry a stale generation.
     late: BTreeSet<CallId>,
 }
 
-/// The generation that somebody claims to be a member of.
+/// Returns the generation that a member's request carries.
 fn named(question: &Question) -> Option<i32> {
     match question {
         Question::Decide(Verb::SyncGroup(request)) => Some(request.generation_id),
@@ -62,7 +63,8 @@ fn is_accepted(answer: &Answer) -> bool {
 }
 
 impl Generations {
-    /// Who a member is over all its processes: the ids of most static members begin with their instance.
+    /// Returns a member's identity across restarts: its instance id if it is static, and otherwise its member
+    /// id.
     fn identity<'a>(&'a self, member_id: &'a str) -> &'a str {
         const CHANCE: usize = "-00000000-0000-0000-0000-000000000000".len();
         if let Some(instance) = self.instances.get(member_id) {
@@ -88,7 +90,7 @@ impl Generations {
         self.told.insert(group.clone(), (life, generation));
         self.last.insert(group.0.clone(), (life, generation));
         let leader = self.identity(&response.leader).to_owned();
-        // Members of a consumer group that speak the classic protocol have no leader.
+        // Classic members of a consumer group have no leader.
         if leader.is_empty() {
             return Ok(());
         }
@@ -147,7 +149,7 @@ impl Check for Generations {
                 let synced = self.synced.entry(group.clone()).or_default();
                 *synced = generation.max(*synced);
                 if self.consumer_groups.contains(name) {
-                    // Partitions move one by one there.
+                    // A consumer group moves partitions incrementally, within a generation.
                     return Ok(());
                 }
                 let member = self.identity(&request.member_id).to_owned();

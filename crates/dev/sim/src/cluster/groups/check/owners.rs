@@ -1,7 +1,8 @@
-//! Of a consumer group at most one member works on a partition at a time (KIP-848).
+//! In a consumer group, at most one member consumes a partition at a time (KIP-848).
 //!
-//! There is one gap, which is Kafka's: a group that goes back to the classic protocol writes down what its members should
-//! have, not what they have. If it becomes a consumer group again before all have joined anew, that is taken for theirs.
+//! There is one exception, as in Kafka: a downgrade persists the members' target assignments, not their
+//! current ones. If the group is upgraded again before all members have rejoined, the targets are taken as
+//! current.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,16 +11,17 @@ use base::time::MonoTime;
 use super::Check;
 use crate::cluster::groups::member::Claim;
 
-/// By so much a session may end early on a machine whose clock is fast.
+/// How much earlier a session may expire on a machine whose clock runs fast.
 const DRIFT_MS: i64 = 20;
 
-/// A client's process.
+/// A client's index and process number.
 type Who = (usize, u64);
 
 #[derive(Default)]
 pub(super) struct Owners {
     claims: BTreeMap<Who, Claim>,
-    /// Those whose group became another one while they worked, until they let go of everything, as they are told to.
+    /// Processes whose group was converted or deleted while they owned partitions. They are exempt until they
+    /// own none.
     overtaken: BTreeSet<Who>,
 }
 

@@ -1,4 +1,4 @@
-//! Whoever does what Kafka's clients do is refused only for what can happen to them.
+//! Members that behave like Kafka's clients get only the error codes that the protocol expects.
 
 use base::error_code::ErrorCode;
 
@@ -8,7 +8,7 @@ use crate::cluster::groups::wire::codes;
 
 pub(super) struct Refusals;
 
-/// The group went on without the member.
+/// Errors that mean that the group has moved on without the member.
 const MEMBER: [ErrorCode; 6] = [
     ErrorCode::UNKNOWN_MEMBER_ID,
     ErrorCode::FENCED_INSTANCE_ID,

@@ -1,4 +1,4 @@
-//! What members of a classic group tell each other: topics that they read, and the partitions that their leader gives them.
+//! The embedded consumer protocol of simulated classic members, and the leader's assignor.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +14,7 @@ use wire::reader::Reader;
 use crate::cluster::groups::member::Io;
 use crate::cluster::groups::topics::{Place, partitions};
 
-/// Gives every partition to one of those who read its topic.
+/// Assigns each topic's partitions round-robin to its subscribers.
 pub(super) fn assign(members: &[JoinGroupResponseMember], io: &Io<'_>) -> Vec<SyncGroupRequestAssignment> {
     let mut readers: BTreeMap<String, Vec<usize>> = BTreeMap::new();
     for (index, member) in members.iter().enumerate() {
@@ -57,7 +57,7 @@ fn subscription(metadata: &Bytes) -> Vec<String> {
     subscription.expect("members subscribe as consumers do").topics
 }
 
-/// The partitions that a member is given; none when it is given nothing at all.
+/// Decodes an assignment. Empty bytes mean no partitions.
 pub(in crate::cluster::groups) fn places(assignment: &Bytes) -> BTreeSet<Place> {
     if assignment.is_empty() {
         return BTreeSet::new();

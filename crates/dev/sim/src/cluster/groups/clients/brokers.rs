@@ -1,7 +1,7 @@
-//! Where the clients meet the brokers: what is asked and answered there, and what the checks see of it.
+//! Delivers the clients' requests to brokers, collects the responses, and passes both to the checks.
 //!
-//! Invariant: a broker takes up a question as it arrives, and an answer is taken as the coordinator gives it, so the checks know
-//! the order of both.
+//! Invariant: a broker reads a request as soon as it arrives, and a response is collected as soon as the
+//! coordinator produces it, so the checks see the true order of both.
 
 use base::error_code::ErrorCode;
 use base::ids::PartitionIndex;
@@ -15,10 +15,10 @@ use crate::cluster::groups::call::{Answer, Call, CallId, Incarnation, Life, Ques
 use crate::cluster::groups::wire;
 use crate::cluster::machine::{Machine, Turn};
 
-/// All groups belong to it.
+/// The only partition of the offsets topic.
 const PARTITION: PartitionIndex = PartitionIndex(0);
 
-/// The machine that coordinates by this metadata.
+/// Returns the machine that is the group coordinator according to this image.
 pub(super) fn coordinator(image: &Image) -> Option<usize> {
     usize::try_from(image.topic_by_name(OFFSETS_TOPIC)?.partition(PARTITION)?.leader.0).ok()
 }
@@ -33,7 +33,7 @@ fn life(machines: &[Machine], place: usize) -> Life {
 }
 
 impl Clients {
-    /// A machine has had a turn.
+    /// Updates the checks after a machine's turn.
     pub(in crate::cluster) fn after(
         &mut self,
         place: usize,
@@ -67,7 +67,8 @@ impl Clients {
         self.take_answers(cluster)
     }
 
-    /// A question reaches the broker that its client takes for the coordinator, by what any broker says.
+    /// Delivers a request to the client's cached coordinator, or to the one that a random broker's metadata
+    /// names.
     pub(super) fn ask(
         &mut self,
         client: usize,
@@ -78,7 +79,7 @@ impl Clients {
         let (seat, machines, now) = (&mut self.clients[client], &mut *cluster.machines, cluster.now);
         let any = Machine::any_broker(machines, &mut self.random);
         seat.coordinator = seat.coordinator.or_else(|| coordinator(&*machines[any].image()?));
-        // A broker listens for clients only once it is let in.
+        // A broker accepts clients only once it is registered and unfenced.
         let serving = seat.coordinator.filter(|to| machines[*to].is_serving());
         let reached =
             serving.and_then(|to| Some((to, machines[to].image()?, machines[to].network.connect()?)));
@@ -100,7 +101,7 @@ impl Clients {
         self.take_answers(cluster)
     }
 
-    /// Takes what has come on any connection: an answer, or its end.
+    /// Collects the responses and disconnects of all connections.
     pub(super) fn take_answers(&mut self, cluster: &mut Cluster<'_>) -> Result<(), Violation> {
         let done = self
             .open
@@ -119,8 +120,9 @@ impl Clients {
         Ok(())
     }
 
-    /// A coordinator that has not heard of its successor goes on answering what needs no write, as Kafka's does. Of that nothing is
-    /// promised, and here it is lost on its way; a commit that it acknowledges counts.
+    /// Whether a response is checked. As in Kafka, a deposed coordinator keeps answering requests that need
+    /// no write. Those responses carry no guarantee and are dropped; an offset commit that it acknowledges
+    /// still counts.
     fn is_binding(&self, call: &Call) -> bool {
         epoch(&call.image) == epoch(&self.image)
             || matches!(call.question, Question::Decide(Verb::OffsetCommit(_)))

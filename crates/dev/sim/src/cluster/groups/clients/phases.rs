@@ -1,7 +1,7 @@
-//! The course of a run of groups.
+//! The phases of a run of the groups world.
 //!
 //! ```text
-//!  topics are made ─► anything goes wrong ─► nothing does: all have their share ─► all leave ─► all groups are deleted
+//!  create topics ─► inject faults ─► converge without faults ─► all members leave ─► delete all groups
 //! ```
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,20 +18,20 @@ use crate::cluster::groups::topics::{self, partitions};
 use crate::cluster::machine::Machine;
 use crate::cluster::operator::Order;
 
-/// Nobody waits longer for an answer: the longest time to join, to sync and to write, and some more.
+/// The longest that a request may wait: the join, sync and write timeouts, plus a margin.
 const PATIENCE_MS: i64 = 120_000;
-/// Between two looks while something is waited for.
+/// The interval at which a phase's end condition is polled.
 const LOOK_MS: i64 = 500;
 
-/// What a run is at.
+/// The phase of a run.
 #[derive(Debug)]
 pub(super) enum Phase {
     Begins,
     Disturbed,
-    /// With what is not as it should be yet.
+    /// Converging. The text says what has not converged yet.
     Settles(String),
     Leaves,
-    /// With the groups that are still there: the sessions of those must be over whose goodbye was lost.
+    /// Deleting these remaining groups. A member whose leave request was lost must time out first.
     Deletes(Vec<String>),
 }
 
@@ -48,14 +48,14 @@ impl Phase {
 }
 
 impl Clients {
-    /// Nothing goes wrong any more.
+    /// Stops injecting faults.
     pub(in crate::cluster) fn wind_down(&mut self) {
         (self.phase, self.plan.lost) = (Phase::Settles(String::new()), 0);
         self.next_look = Default::default();
         self.clients.iter_mut().for_each(|seat| seat.client.behave());
     }
 
-    /// What keeps the run from its end.
+    /// Describes what the run still waits for.
     pub(in crate::cluster) fn waits_for(&self) -> Option<String> {
         match &self.phase {
             Phase::Settles(what) => Some(what.clone()),
@@ -66,7 +66,8 @@ impl Clients {
         }
     }
 
-    /// Does what the phase asks for, or goes on to the next.
+    /// Performs the current phase's action or moves to the next phase, and checks that no request waits too
+    /// long.
     pub(super) fn look(&mut self, cluster: &mut Cluster<'_>) -> Result<(), Violation> {
         let now = cluster.now;
         self.next_look = now.mono.plus_ms(LOOK_MS);
@@ -119,7 +120,8 @@ impl Clients {
         Ok(())
     }
 
-    /// What is to be done until all topics are there and the coordinator can write.
+    /// Returns the next operator request needed for all topics to exist and the coordinator's appends to
+    /// succeed.
     fn repair(&mut self) -> Option<Order> {
         if partitions(&self.image, OFFSETS_TOPIC) == 0 {
             return Some(topics::find_coordinator());
@@ -154,7 +156,8 @@ impl Clients {
         }
     }
 
-    /// What is not yet as it should be: a member without a share, a partition without an owner or with two.
+    /// Describes what has not converged: a member that is not stable, mixed epochs, or a partition without
+    /// exactly one owner.
     fn unsettled(&self) -> Option<String> {
         let mut groups: BTreeMap<String, Vec<Share>> = BTreeMap::new();
         for client in self.clients.iter().map(|seat| &seat.client).filter(|client| !client.is_gone()) {
