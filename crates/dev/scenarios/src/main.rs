@@ -84,7 +84,7 @@ fn check(target: &Target) -> Result<bool, String> {
     let results = play(target, &files)?;
     let differences: Vec<_> = results.iter().filter_map(|result| play::difference(&files, result)).collect();
     differences.iter().for_each(|difference| println!("{difference}"));
-    println!("{} scenarios are equal, {} are not", results.len() - differences.len(), differences.len());
+    println!("{} scenarios match, {} differ", results.len() - differences.len(), differences.len());
     Ok(differences.is_empty())
 }
 

@@ -15,7 +15,7 @@ use regex_lite::Regex;
 static MEMBER_ID: LazyLock<Regex> = LazyLock::new(|| {
     let hex = "[0-9a-f]";
     let pattern = format!("^(.*)-{hex}{{8}}-{hex}{{4}}-4{hex}{{3}}-{hex}{{4}}-{hex}{{12}}$");
-    Regex::new(&pattern).expect("it is a pattern")
+    Regex::new(&pattern).expect("the pattern is valid")
 });
 
 /// The names of one run of one scenario.
@@ -67,7 +67,9 @@ impl Names {
     pub fn topic_id(&self, text: &str) -> Result<Uuid, String> {
         match self.topics.iter().find(|(topic, _)| topic == text) {
             Some((_, id)) => Ok(*id),
-            None => text.parse().map_err(|_| format!("{text} is no topic of this scenario and no id")),
+            None => {
+                text.parse().map_err(|_| format!("{text} is neither a topic of this scenario nor a topic id"))
+            }
         }
     }
 
@@ -105,7 +107,7 @@ impl Names {
             let producers = producers.map(|(at, id)| (format!("producer-{}", at + 1), id.to_string()));
             let known = known.into_iter().map(|(name, value)| (name.to_owned(), value));
             let mut named = bound.chain(producers).chain(known).filter(|(name, _)| rest.starts_with(name));
-            let (name, value) = named.next().ok_or_else(|| format!("nothing is called ${rest}"))?;
+            let (name, value) = named.next().ok_or_else(|| format!("unknown name ${rest}"))?;
             out.push_str(&value);
             rest = &rest[name.len()..];
         }
@@ -137,7 +139,7 @@ impl Names {
         let is_free = |name: &String| self.bound.iter().all(|(taken, _)| taken != name);
         let numbered = (2..).map(|number| format!("{wish}-{number}"));
         let name =
-            std::iter::once(wish.to_owned()).chain(numbered).find(is_free).expect("numbers do not end");
+            std::iter::once(wish.to_owned()).chain(numbered).find(is_free).expect("the sequence is infinite");
         self.bind(&name, value);
         format!("${name}")
     }

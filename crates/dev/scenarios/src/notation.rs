@@ -107,7 +107,7 @@ impl Reader<'_> {
             self.take(':')?;
             let value = self.value()?;
             if object.insert(key.clone(), value).is_some() {
-                return Err(format!("{key} stands there twice"));
+                return Err(format!("duplicate key {key}"));
             }
             self.separator(end)?;
         }
@@ -147,7 +147,7 @@ impl Reader<'_> {
                 _ => {}
             }
         }
-        Err("a quote that does not end".to_owned())
+        Err("unterminated string".to_owned())
     }
 
     fn word(&mut self, start: usize) -> Value {

@@ -29,7 +29,7 @@ pub struct Place {
 /// # Panics
 /// If `words.txt` does not parse.
 pub fn words() -> Vec<Item> {
-    Script::parse(include_str!("words.txt")).expect("it is tested").before
+    Script::parse(include_str!("words.txt")).expect("words.txt parses").before
 }
 
 /// Creates the topics that scenarios share, so that none appears while a scenario runs.

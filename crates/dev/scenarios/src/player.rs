@@ -146,7 +146,7 @@ impl<'a, S: Site> Player<'a, S> {
 
     fn ask(&mut self, client: &str, request: &Request) -> Result<(), String> {
         if self.open.iter().any(|open| open.client == client) {
-            return Err(format!("{client} still waits for an answer"));
+            return Err(format!("{client} still waits for a response"));
         }
         if !self.clients.contains_key(client) {
             let own = Own { client: client.to_owned(), ..Own::nobody() };
@@ -180,7 +180,7 @@ impl<'a, S: Site> Player<'a, S> {
     /// Expands a request with its template's fields and the defaults.
     fn whole(&self, request: &Request, own: &Own) -> Result<(Definition, i16, Value), String> {
         let Request { what, version, fields: usual } = self.resolved(request.what.as_str());
-        let definition = Definition::find(&what).ok_or_else(|| format!("there is no api {what}"))?;
+        let definition = Definition::find(&what).ok_or_else(|| format!("unknown API {what}"))?;
         let version = request.version.or(version).unwrap_or(definition.api.max);
         let whole = fill(definition.request, version, &request.fields, &usual, (&self.names, own))?;
         Ok((definition, version, whole))
@@ -204,7 +204,7 @@ impl<'a, S: Site> Player<'a, S> {
     fn collect(&mut self, asking: Option<&str>, outcome: &mut Vec<String>) -> Result<(), String> {
         let mut waiting = Vec::new();
         for open in std::mem::take(&mut self.open) {
-            let client = self.clients.get_mut(&open.client).expect("it asked");
+            let client = self.clients.get_mut(&open.client).expect("the client sent a request");
             let is_own = asking == Some(&open.client);
             let who = if is_own { String::new() } else { format!("{} ", open.client) };
             match self.site.receive(client.connection) {
@@ -292,7 +292,7 @@ fn read_answer(definition: Definition, version: i16, mut input: Reader) -> Resul
     let whole = bytes_to_json(definition.response, version, &mut input).map_err(|error| error.to_string())?;
     match input.remaining() {
         0 => Ok(whole),
-        rest => Err(format!("{rest} bytes behind the answer to {}", definition.api.name)),
+        rest => Err(format!("{rest} trailing bytes in the response to {}", definition.api.name)),
     }
 }
 
@@ -317,7 +317,7 @@ pub fn call<S: Site, Q: Message, A: Message>(
     request.encode(version, &mut out).map_err(|error| error.to_string())?;
     site.send(connection, out.to_bytes().map_err(|error| error.to_string())?)?;
     site.work(Until::Answered(connection))?;
-    let mut input = Reader::new(site.receive(connection).ok_or("no answer")?);
+    let mut input = Reader::new(site.receive(connection).ok_or("no response")?);
     decode_response_header(key, version, &mut input).map_err(|error| error.to_string())?;
     A::decode(&mut input, version).map_err(|error| error.to_string())
 }

@@ -175,7 +175,7 @@ fn until_it_is_there<S: Site>(
         }
         site.pass(100)?;
     }
-    Err("a coordinator does not get ready".to_owned())
+    Err("the coordinator did not become available".to_owned())
 }
 
 fn read_batches(mut bytes: Bytes) -> Result<Vec<Record>, String> {

@@ -168,7 +168,7 @@ impl Item {
         let words: Vec<&str> = line.split(' ').collect();
         let action = match words[..] {
             ["let", name, "=", ..] => {
-                let (_, request) = line.split_once("= ").ok_or("a word stands for a request")?;
+                let (_, request) = line.split_once("= ").ok_or("expected let NAME = REQUEST")?;
                 return Ok(Self::Let(Word {
                     name: name.to_owned(),
                     request: Request::parse(request)?,

@@ -27,7 +27,7 @@ fn ottla_answers_as_apache_kafka_does() {
     assert!(differences.is_empty(), "{}", differences[..SHOWN.min(differences.len())].join("\n"));
     let done: Vec<_> =
         pending.iter().zip(open).filter(|(_, is_open)| !is_open).map(|(line, _)| line).collect();
-    assert!(done.is_empty(), "these are equal now and must leave pending.txt: {done:#?}");
+    assert!(done.is_empty(), "these match now and must be removed from pending.txt: {done:#?}");
 }
 
 /// Whether a line of `pending.txt` covers this scenario.

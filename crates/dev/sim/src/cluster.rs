@@ -157,9 +157,9 @@ impl fmt::Display for Counts {
         } = self;
         write!(
             f,
-            "{steps} steps, {crashes} ends of machines, {breaks} breaks of ways and connections, {acked} records acked, \
+            "{steps} steps, {crashes} crashes, {breaks} network faults, {acked} records acked, \
              {images} images published, {committed} transactions committed, {reassignments} reassignments, \
-             {voter_changes} changes of voters, {snapshots} snapshots compared, {accepted} records accepted, \
+             {voter_changes} voter changes, {snapshots} snapshots compared, {accepted} records accepted, \
              {remote_records} remote records read"
         )
     }
@@ -350,12 +350,13 @@ impl World {
             self.counts.breaks += 1;
             let place = self.random.below(self.machines.len() as u64) as usize;
             if self.random.chance(1, 3) {
-                self.transcript.line(format_args!("connections of m{place} break"));
+                self.transcript.line(format_args!("connections of m{place} are reset"));
                 Machine::break_connections(&mut self.machines, place);
             } else {
                 let other = self.random.below(self.machines.len() as u64) as usize;
                 let until = now.plus_ms(self.random.range(1, self.plan.stall_ms));
-                self.transcript.line(format_args!("nothing comes from m{place} to m{other} until {until:?}"));
+                self.transcript
+                    .line(format_args!("the network from m{place} to m{other} stalls until {until:?}"));
                 self.ways.stalled.retain(|way| now < way.2);
                 self.ways.stalled.push((place, other, until));
             }
@@ -389,7 +390,7 @@ impl World {
         self.counts.crashes += 1;
         let loses_power = self.random.chance(1, 2) && self.plan.weak.is_none_or(|weak| weak == place);
         let down_ms = self.random.range(1, self.plan.down_ms);
-        self.transcript.line(format_args!("m{place} ends, power lost: {loses_power}, for {down_ms} ms"));
+        self.transcript.line(format_args!("m{place} crashes, power lost: {loses_power}, for {down_ms} ms"));
         let up_at = self.clock.now().mono.plus_ms(down_ms);
         let torn = self.random.draw();
         let victim = self.choose_victim(place).zip(self.machines[place].cluster_id());
@@ -503,8 +504,8 @@ impl World {
             .chain(self.groups.iter().map(groups::Clients::next_timeout));
         let Some(next) = machines.chain(clients).chain(self.ways.next_opening(now)).min() else {
             return Err(Violation {
-                check: "everybody served",
-                what: "nothing can happen any more".to_owned(),
+                check: "every client is served",
+                what: "no further progress is possible".to_owned(),
             });
         };
         self.clock.pass_until(next);
@@ -536,7 +537,7 @@ impl World {
             }
             if self.counts.steps >= last + self.tiering.as_ref().map_or(0, tiering::Tiering::extra_steps) {
                 let what = format!("after {ENDING_STEPS} steps: {who}");
-                return Err(Violation { check: "everybody served", what });
+                return Err(Violation { check: "every client is served", what });
             }
             self.step()?;
         }
@@ -560,11 +561,11 @@ impl World {
         let is_behind =
             |machine: &Machine| machine.image().map(|image| image.offset()) != newest || machine.is_busy();
         if let Some(place) = self.machines.iter().position(is_behind) {
-            return Some(format!("m{place} does not know the newest metadata, or has work to do"));
+            return Some(format!("m{place} lags behind the latest metadata, or is busy"));
         }
         let image = self.machines[CONTROLLER].image().expect("it serves");
         if let Some(partition) = Promises::unsettled(&image) {
-            return Some(format!("without a leader, or moving: {partition}"));
+            return Some(format!("without a leader, under-replicated or being reassigned: {partition}"));
         }
         let workers = self.queues.as_mut().and_then(|queues| queues.waits_for(&self.machines));
         let writer = workers.or_else(|| self.writers.iter().find_map(Writer::waits_for));

@@ -54,7 +54,7 @@ pub fn read(bytes: &Bytes, may_be_cut: bool) -> Result<Vec<Seen>, String> {
                 return Err(format!("offset {offset} comes after {}", seen[seen.len() - 1].offset));
             }
             let record = RecordId::of_value(record.value.as_ref())
-                .ok_or_else(|| format!("nobody made the record at offset {offset}"))?;
+                .ok_or_else(|| format!("no client produced the record at offset {offset}"))?;
             seen.push(Seen { offset, record, producer });
         }
         if batch.last_offset() != Offset(seen.last().map_or(-1, |last| last.offset)) {

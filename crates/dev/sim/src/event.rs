@@ -184,7 +184,7 @@ impl fmt::Display for Event {
             Self::Deleted(name) => write!(f, "topic {name} is deleted"),
             Self::ProducerId(id, epoch) => write!(f, "producer id {id} epoch {epoch}"),
             Self::Settled(logs) => {
-                f.write_str("everybody is served;")?;
+                f.write_str("every client is served;")?;
                 put_logs(f, logs)
             }
             Self::Stuck(who) => write!(f, "stuck: {who}"),

@@ -123,10 +123,10 @@ fn run_all<W: Run>(arguments: &Arguments) -> bool {
                 break;
             }
         } else if arguments.seeds.is_none() {
-            println!("seed {seed}: nothing found; transcript {:016x}", outcome.hash);
+            println!("seed {seed}: no violation; transcript {:016x}", outcome.hash);
         }
     }
-    println!("{runs} runs, {counts}; {} runs found something", found.len());
+    println!("{runs} runs, {counts}; {} runs failed", found.len());
     if !found.is_empty() {
         println!("seeds: {found:?}");
     }

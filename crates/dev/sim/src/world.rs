@@ -124,7 +124,7 @@ impl fmt::Display for Counts {
         let Self { steps, endings, acked, fetched, forgotten, faults } = self;
         write!(
             f,
-            "{steps} steps, {endings} ends of a node, {faults} disk faults, {acked} records acked, {fetched} fetched, \
+            "{steps} steps, {endings} shutdowns, {faults} disk faults, {acked} records acked, {fetched} fetched, \
              {forgotten} batches not remembered after a restart"
         )
     }
@@ -316,7 +316,7 @@ impl World {
                 self.transcript.line(format_args!("time passes to {}", mono.0));
                 Ok(())
             }
-            None => self.note(Event::Stuck("nothing will ever happen".to_owned())),
+            None => self.note(Event::Stuck("no further progress is possible".to_owned())),
         }
     }
 
@@ -329,7 +329,11 @@ impl World {
         let mut readable = fetches.filter_map(|(name, place, offset)| {
             let ends = node.ends(&place)?;
             let is_there = ends.log_start.0 <= offset && offset < ends.high_watermark.0;
-            is_there.then(|| format!("{name} sleeps at offset {offset} of {place}, which has {ends:?}"))
+            is_there.then(|| {
+                format!(
+                    "the fetch of {name} is still parked at offset {offset} of {place}, which has {ends:?}"
+                )
+            })
         });
         readable.next()
     }

@@ -89,14 +89,14 @@ impl Fill<'_> {
         let mut said = match value {
             value if is_pair => rest.iter().map(|only| (name(only), value.clone())).collect(),
             Value::Object(said) => said.clone(),
-            _ => return Err(format!("{key} has several fields: they stand in braces")),
+            _ => return Err(format!("{key} has several fields, which need braces")),
         };
         said.insert(name(first), Value::from(key));
         self.whole(fields, &said)
     }
 
     fn one(&self, field: &'static Field, value: &Value) -> Result<Value, String> {
-        let wrong = |what: &str| format!("{}: {value} is no {what}", name(field));
+        let wrong = |what: &str| format!("{}: {value} is not a valid {what}", name(field));
         let (names, own) = self.with;
         let text = match value {
             Value::String(text) => Some(names.expand(text, own)?),
@@ -107,7 +107,7 @@ impl Fill<'_> {
             (Kind::Uuid, Some(text)) => Ok(names.topic_id(&text)?.to_string().into()),
             (Kind::Bytes | Kind::Records, Some(text)) => Ok(base64::encode(text.as_bytes()).into()),
             (Kind::Bytes, None) => {
-                let object = value.as_object().ok_or_else(|| wrong("text and no message"))?;
+                let object = value.as_object().ok_or_else(|| wrong("string or consumer protocol message"))?;
                 Ok(base64::encode(&self.inside(field, object)?).into())
             }
             (Kind::Records, None) => {
@@ -125,7 +125,7 @@ impl Fill<'_> {
             (Kind::Bool, None) if value.is_boolean() => Ok(value.clone()),
             (_, Some(text)) => Ok(text.parse::<i64>().map_err(|_| wrong("number"))?.into()),
             (_, None) if value.is_number() => Ok(value.clone()),
-            _ => Err(wrong("value for it")),
+            _ => Err(wrong("value")),
         }
     }
 
@@ -133,21 +133,21 @@ impl Fill<'_> {
         let (names, own) = self.with;
         let text = value.as_str().map(|text| names.expand(text, own)).transpose()?;
         let number = text.map_or_else(|| value.as_i64(), |text| text.parse().ok());
-        number.ok_or_else(|| format!("{value} is no number"))
+        number.ok_or_else(|| format!("{value} is not a number"))
     }
 
     /// Encodes a consumer protocol message, prefixed with its version. A `base64` field gives raw bytes
     /// instead.
     fn inside(&self, field: &'static Field, said: &Map<String, Value>) -> Result<Vec<u8>, String> {
         if let Some(Value::String(text)) = said.get("base64") {
-            return base64::decode(text).ok_or_else(|| format!("{text} is no base64"));
+            return base64::decode(text).ok_or_else(|| format!("{text} is not valid base64"));
         }
         let mut said = said.clone();
         let version = match said.shift_remove("version") {
             Some(version) => version.as_i64().and_then(|version| i16::try_from(version).ok()),
             None => Some(CONSUMER_PROTOCOL_VERSION),
         };
-        let version = version.ok_or("a version is a small number")?;
+        let version = version.ok_or("the version must be a 16-bit integer")?;
         let schema = inside(field);
         let whole = Fill { version, with: self.with, strict: true }.whole(schema.fields, &said)?;
         let mut out = Output::new();

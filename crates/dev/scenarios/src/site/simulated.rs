@@ -51,7 +51,7 @@ impl Simulated {
         let mut waited = 0;
         while !site.node.is_serving() {
             if waited > START_MS {
-                return Err("the node does not let itself in".to_owned());
+                return Err("the node did not finish starting".to_owned());
             }
             site.pass(10)?;
             waited += 10;
@@ -67,7 +67,7 @@ impl Simulated {
                 return Ok(());
             }
         }
-        Err("the node never comes to rest".to_owned())
+        Err("the node never becomes idle".to_owned())
     }
 
     /// Advances the clock to `at`, and runs the work that is then due.
@@ -122,7 +122,7 @@ impl Site for Simulated {
         while !self.network.readable(self.connections[id]) {
             match self.node.next_timeout().filter(|at| *at <= end) {
                 Some(at) => self.pass_until(at)?,
-                None => return Err("the node does not answer".to_owned()),
+                None => return Err("the node does not respond".to_owned()),
             }
         }
         Ok(())

@@ -88,7 +88,7 @@ impl Tcp {
                 connection.next = Some(answer);
                 Ok(())
             }
-            Err(RecvTimeoutError::Timeout) => Err("the broker does not answer".to_owned()),
+            Err(RecvTimeoutError::Timeout) => Err("the broker does not respond".to_owned()),
             Err(RecvTimeoutError::Disconnected) => Err("the broker closed the connection".to_owned()),
         }
     }

@@ -32,7 +32,7 @@ impl AckedSurvives {
     fn tell(&mut self, place: &Place, offset: i64, record: RecordId) -> Result<(), String> {
         match self.told.entry(place.clone()).or_default().insert(offset, record) {
             Some(before) if before != record => {
-                Err(format!("clients were told of {before} and of {record} at offset {offset} of {place}"))
+                Err(format!("clients saw both {before} and {record} at offset {offset} of {place}"))
             }
             _ => Ok(()),
         }
@@ -70,7 +70,9 @@ impl AckedSurvives {
                 .find(|(offset, record)| **offset < kept_below && found.get(offset) != Some(record));
             if let Some((offset, record)) = lost {
                 let now = found.get(offset).map_or("nothing".to_owned(), ToString::to_string);
-                return Err(format!("{record} was told at offset {offset} of {place}; now there is {now}"));
+                return Err(format!(
+                    "clients saw {record} at offset {offset} of {place}; now there is {now}"
+                ));
             }
             told.retain(|offset, record| found.get(offset) == Some(record));
         }

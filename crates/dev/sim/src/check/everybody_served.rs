@@ -10,7 +10,7 @@ pub(super) struct EverybodyServed;
 
 impl Check for EverybodyServed {
     fn name(&self) -> &'static str {
-        "everybody is served"
+        "every client is served"
     }
 
     fn on(&mut self, event: &Event, _ledger: &Ledger) -> Result<(), String> {

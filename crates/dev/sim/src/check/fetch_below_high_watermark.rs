@@ -36,7 +36,9 @@ impl Check for FetchBelowHighWatermark {
                     records.as_ref().map_err(|error| format!("{place} from {position}: {error}"))?;
                 let known = self.known.get(place).copied();
                 if *life == self.life && known.is_some_and(|known| *high_watermark > known) {
-                    return Err(format!("{place}: {high_watermark} was told, but {known:?} is true"));
+                    return Err(format!(
+                        "{place}: fetched high watermark {high_watermark}, actual {known:?}"
+                    ));
                 }
                 let (Some(first), Some(last)) = (records.first(), records.last()) else { return Ok(()) };
                 if last.offset >= *high_watermark {
@@ -44,7 +46,7 @@ impl Check for FetchBelowHighWatermark {
                 }
                 if first.offset > *position || last.offset < *position {
                     let got = first.offset..=last.offset;
-                    return Err(format!("{place}: offset {position} was asked for, {got:?} came"));
+                    return Err(format!("{place}: a fetch at offset {position} returned {got:?}"));
                 }
                 if records.windows(2).any(|pair| pair[0].offset + 1 != pair[1].offset) {
                     return Err(format!("{place} from {position}: offsets are missing"));

@@ -22,11 +22,11 @@ impl HighWatermark {
             return Err(format!("{place}: {ends:?} are out of order"));
         }
         if last_stable > high_watermark {
-            return Err(format!("{place}: {ends:?}: nothing is stable above the high watermark"));
+            return Err(format!("{place}: {ends:?}: the last stable offset is above the high watermark"));
         }
         match self.known.insert((place.clone(), id), high_watermark) {
             Some(before) if before > high_watermark => {
-                Err(format!("{place}: it was {before} and is {high_watermark}"))
+                Err(format!("{place}: it fell from {before} to {high_watermark}"))
             }
             _ => Ok(()),
         }

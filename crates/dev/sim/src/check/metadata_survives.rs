@@ -28,7 +28,7 @@ impl Check for MetadataSurvives {
                 if let Some(before) = self.told.insert(name.clone(), *id)
                     && before != *id
                 {
-                    return Err(format!("{name} was told as {} and as {}", before.0, id.0));
+                    return Err(format!("{name} was reported with the ids {} and {}", before.0, id.0));
                 }
             }
             Event::DeleteAsked(name) => {
@@ -44,14 +44,14 @@ impl Check for MetadataSurvives {
                     match found.get(name.as_str()) {
                         Some(is) if is == id => {}
                         Some(is) => return Err(format!("{name} was {} and is {}", id.0, is.0)),
-                        None => return Err(format!("{name} was told and is gone")),
+                        None => return Err(format!("{name} was reported to a client and is gone")),
                     }
                 }
                 if let Some(name) = self.deleted.iter().find(|name| found.contains_key(name.as_str())) {
                     return Err(format!("{name} was deleted and is back"));
                 }
                 if let Some(name) = found.keys().find(|name| ledger.topic(name).is_none()) {
-                    return Err(format!("nobody asked for {name}"));
+                    return Err(format!("no client created {name}"));
                 }
             }
             _ => {}

@@ -30,7 +30,7 @@ fn check(log: &LogState) -> Result<(), String> {
 
 impl Check for NeverDoubled {
     fn name(&self) -> &'static str {
-        "never doubled"
+        "no duplicates"
     }
 
     fn on(&mut self, event: &Event, _ledger: &Ledger) -> Result<(), String> {

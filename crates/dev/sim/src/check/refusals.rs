@@ -40,7 +40,7 @@ impl Refusals {
 
 impl Check for Refusals {
     fn name(&self) -> &'static str {
-        "refusals have a reason"
+        "errors have a cause"
     }
 
     fn on(&mut self, event: &Event, _ledger: &Ledger) -> Result<(), String> {
@@ -52,7 +52,7 @@ impl Check for Refusals {
                     || (self.lost && AFTER_LOSS.contains(code))
                     || (self.disk_failed && *code == ErrorCode::KAFKA_STORAGE_ERROR);
                 if !reason {
-                    return Err(format!("{client} asked for {api} and was told {code}"));
+                    return Err(format!("{client} got {code} for {api}"));
                 }
             }
             Event::Ended { ending: Ending::PowerLost, .. } | Event::EndedEarly(Ending::PowerLost) => {

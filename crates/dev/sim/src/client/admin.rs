@@ -72,11 +72,11 @@ impl Admin {
             What::DescribeCluster => {
                 let response: DescribeClusterResponse = read(body, version);
                 assert_eq!(response.error_code, ErrorCode::NONE);
-                assert_eq!(response.brokers.len(), 1, "there is one node, and it answers");
+                assert_eq!(response.brokers.len(), 1, "the cluster has one broker");
             }
             What::ApiVersions => {
                 let response: ApiVersionsResponse = read(body, version);
-                assert!(!response.api_keys.is_empty(), "something is served");
+                assert!(!response.api_keys.is_empty(), "the node supports some API");
             }
         }
     }

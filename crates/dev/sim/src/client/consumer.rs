@@ -169,7 +169,7 @@ impl Consumer {
                     named && place.partition == data.partition_index
                 });
                 let Some((place, (_, position))) = place else {
-                    panic!("nobody asked for {} {:?}", topic.topic, topic.topic_id)
+                    panic!("the fetch did not request {} {:?}", topic.topic, topic.topic_id)
                 };
                 any |= self.on_partition(place, *position, &data, life, io);
             }
@@ -203,7 +203,7 @@ impl Consumer {
                 return false;
             }
         }
-        let bytes = data.records.as_ref().map(|records| records.to_bytes().expect("an answer is in memory"));
+        let bytes = data.records.as_ref().map(|records| records.to_bytes().expect("a response is in memory"));
         let records = content::read(&bytes.unwrap_or_default(), true);
         let last = records.as_ref().ok().and_then(|records| records.last()).map(|seen| seen.offset);
         position.high_watermark = Some(data.high_watermark);

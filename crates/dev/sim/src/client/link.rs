@@ -196,7 +196,7 @@ impl<W> Link<W> {
 
 /// Draws a supported version of the API, at least `from`.
 pub fn any_version(key: ApiKey, from: i16, random: &mut crate::random::Random) -> (ApiKey, i16) {
-    let api = key.api().expect("clients use apis that there are");
+    let api = key.api().expect("clients use known APIs");
     let version = random.range(i64::from(api.min.max(from)), i64::from(api.max));
     (key, version as i16)
 }
@@ -207,7 +207,7 @@ pub fn any_version(key: ApiKey, from: i16, random: &mut crate::random::Random) -
 /// If the response is malformed, which is a bug in the node.
 pub fn read<M: Message>(mut body: Reader, version: i16) -> M {
     let message = M::decode(&mut body, version);
-    let message = message.unwrap_or_else(|error| panic!("unreadable answer: {error}"));
-    assert_eq!(body.remaining(), 0, "an answer ends where its frame ends");
+    let message = message.unwrap_or_else(|error| panic!("malformed response: {error}"));
+    assert_eq!(body.remaining(), 0, "a response has no trailing bytes");
     message
 }

@@ -189,7 +189,7 @@ impl Producer {
                 let response: ProduceResponse = read(body, version);
                 for part in parts {
                     let answer = find(&response, &part);
-                    let answer = answer.unwrap_or_else(|| panic!("no answer for {}", part.place)).clone();
+                    let answer = answer.unwrap_or_else(|| panic!("no response for {}", part.place)).clone();
                     self.on_part(part, &answer, life, io);
                 }
             }

@@ -110,7 +110,7 @@ impl Vandal {
         let header = RequestHeader { api_key, api_version, correlation_id: 0, client_id };
         let mut output = Output::new();
         header.encode(&mut output).expect("the name is short");
-        request.encode(api_version, &mut output).expect("the version can say it");
+        request.encode(api_version, &mut output).expect("the version can encode the request");
         output.to_bytes().expect("a request is in memory")
     }
 }

@@ -61,7 +61,7 @@ impl Promises {
         let offset = image.offset();
         let before = self.newest.insert(place, offset);
         if before.is_some_and(|before| offset < before) {
-            broken("metadata goes on", format!("m{place} went from {before:?} back to {offset}"))?;
+            broken("metadata offsets never fall", format!("m{place} went from {before:?} back to {offset}"))?;
         }
         if before == Some(offset) || offset < Offset::ZERO {
             return Ok(false);
@@ -69,8 +69,8 @@ impl Promises {
         match self.images.get(&offset) {
             Some(known) if **known != *image => {
                 broken(
-                    "one metadata",
-                    format!("at {offset} m{place} knows other metadata than another machine"),
+                    "metadata images agree",
+                    format!("at {offset} the image of m{place} differs from another machine's"),
                 )?;
             }
             Some(_) => {}
@@ -89,7 +89,7 @@ impl Promises {
                 let known = *self.leaders.entry((topic.id, *index, epoch)).or_insert(leader);
                 if known != leader {
                     let what = format!("{}-{index}: {known} and {leader} lead in epoch {epoch}", topic.name);
-                    broken("one leader an epoch", what)?;
+                    broken("one leader per epoch", what)?;
                 }
             }
         }
@@ -141,7 +141,7 @@ impl Promises {
                 continue;
             };
             if !records.iter().any(|seen| (seen.offset, seen.record) == (acked.offset, acked.record)) {
-                broken("all in sync have it", format!("{acked:?}, but m{place} lacks it"))?;
+                broken("the ISR has acked records", format!("{acked:?}, but m{place} lacks it"))?;
             }
         }
         self.acked.push(acked);
@@ -161,7 +161,7 @@ impl Promises {
             let Some(ends) = committed.get(&(log.topic_id, index)) else { continue };
             let records = match log.records {
                 Ok(records) => records,
-                Err(error) => return broken("logs are whole", format!("{}: {error}", log.place)),
+                Err(error) => return broken("logs are intact", format!("{}: {error}", log.place)),
             };
             let shown = records.iter().filter(|seen| seen.offset < ends.high_watermark.0);
             self.shown.extend(shown.map(|seen| (log.topic_id, index, seen.offset, seen.record)));
@@ -228,11 +228,14 @@ impl Promises {
                 let name = &log.place;
                 hosted.insert((log.topic_id, index));
                 let Some(partition) = image.partition(log.topic_id, index) else {
-                    return broken("replicas follow", format!("m{place} has {name}, which is no partition"));
+                    return broken(
+                        "replicas match the metadata",
+                        format!("m{place} has {name}, which is not in the metadata"),
+                    );
                 };
                 if leads != (partition.leader.0 == place as i32) {
                     let what = format!("m{place} leads {name}: {leads}; the leader is {}", partition.leader);
-                    broken("replicas follow", what)?;
+                    broken("replicas match the metadata", what)?;
                 }
                 match log.records {
                     Ok(records) => {
@@ -248,7 +251,7 @@ impl Promises {
                             )?;
                         }
                     }
-                    Err(error) => broken("logs are whole", format!("m{place}, {name}: {error}"))?,
+                    Err(error) => broken("logs are intact", format!("m{place}, {name}: {error}"))?,
                 }
             }
             let assigned = image.topics().flat_map(|topic| {
@@ -262,7 +265,7 @@ impl Promises {
                 let strays: Vec<_> = hosted.difference(&assigned).collect();
                 let missing: Vec<_> = assigned.difference(&hosted).collect();
                 broken(
-                    "replicas follow",
+                    "replicas match the metadata",
                     format!("m{place} has no log of {missing:?}, and too many: {strays:?}"),
                 )?;
             }

@@ -248,11 +248,11 @@ fn framed(
         RequestHeader { api_key, api_version, correlation_id: 1, client_id: Some(client.to_owned()) };
     let mut output = Output::new();
     header.encode(&mut output).expect("the name is short");
-    body(&mut output).expect("the version can say it");
+    body(&mut output).expect("the version can encode the request");
     output.to_bytes().expect("a request is in memory")
 }
 
 pub(super) fn read<M: Message>(body: &mut Reader, (key, version): (ApiKey, i16)) -> M {
-    decode_response_header(key, version, body).expect("an answer has a header");
-    M::decode(body, version).expect("an answer can be read")
+    decode_response_header(key, version, body).expect("a response has a header");
+    M::decode(body, version).expect("a response can be decoded")
 }

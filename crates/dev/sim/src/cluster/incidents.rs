@@ -90,7 +90,7 @@ impl World {
         if incidents.swapped_addresses && self.random.chance(1, EVERY_STEPS) {
             let [one, other] = [(); 2].map(|()| self.random.below(self.machines.len() as u64) as usize);
             if self.plan.is_controller(one) == self.plan.is_controller(other) {
-                self.incident(format_args!("the names of m{one} and m{other} lead to each other"));
+                self.incident(format_args!("the addresses of m{one} and m{other} are swapped"));
                 self.ways.swapped = Some((one, other, now.plus_ms(self.random.range(100, 8_000))));
                 [one, other]
                     .into_iter()

@@ -186,7 +186,7 @@ impl Machine {
             ignore_formatted: false,
         };
         let disk = self.patient_disk();
-        format.run(&*disk, WallTime(0), random, &mut |_| {}).expect("the disk is well");
+        format.run(&*disk, WallTime(0), random, &mut |_| {}).expect("the disk works");
     }
 
     pub(super) fn cluster_id(&self) -> Option<String> {
@@ -339,7 +339,7 @@ impl Machine {
             | Turn::Members
             | Turn::Store
             | Turn::Workers => {
-                unreachable!("none of them is a node's")
+                unreachable!("these turns do not belong to a node")
             }
         }
         let new = node.take_peers();
@@ -378,7 +378,7 @@ impl Machine {
         let to = dialled.to;
         let (may_send, may_receive) = (ways.is_open(from, to, now.mono), ways.is_open(to, from, now.mono));
 
-        let [machine, other] = machines.get_disjoint_mut([from, to]).expect("they are two");
+        let [machine, other] = machines.get_disjoint_mut([from, to]).expect("the machines differ");
         let dialled = &mut machine.dialled[index];
         dialled.woken.take();
         let Some((connection, session)) = &mut dialled.link else {
@@ -394,7 +394,7 @@ impl Machine {
                 }
                 None => {
                     let is_certain = may_send && may_receive && (is_rejected || other.node.is_none());
-                    dialled.peer.refused(is_certain, &"nobody answers", own);
+                    dialled.peer.refused(is_certain, &"the connection failed", own);
                 }
             }
             return;
@@ -434,10 +434,10 @@ impl Machine {
     /// Returns the metadata snapshots on its disk, except the bootstrap snapshot.
     pub(super) fn snapshots(&self) -> Vec<(SnapshotId, Bytes)> {
         let (disk, dir) = (self.patient_disk(), Path::new("/data/__cluster_metadata-0"));
-        let files = disk.list(dir).expect("the disk is well").into_iter();
+        let files = disk.list(dir).expect("the disk works").into_iter();
         let ids = files.filter_map(|file| SnapshotId::parse(&file.name));
         let read = |id: SnapshotId| {
-            let bytes = read_file(&*disk, &dir.join(id.file_name())).expect("the disk is well");
+            let bytes = read_file(&*disk, &dir.join(id.file_name())).expect("the disk works");
             (id, bytes.expect("it is listed").into())
         };
         ids.filter(|id| *id != SnapshotId::BOOTSTRAP).map(read).collect()

@@ -115,7 +115,7 @@ impl CommittedReader {
     }
 
     fn take(&mut self, partition: i32, data: &PartitionData, ledger: &mut Ledger) -> Result<(), Violation> {
-        let wrong = |what: String| Violation { check: "logs are whole", what };
+        let wrong = |what: String| Violation { check: "logs are intact", what };
         let position = self.positions.entry(partition).or_default();
         for (bytes, is_visible) in committed_batches(data).map_err(wrong)? {
             let end = content::end(&bytes).map_or(0, |end| end.0);

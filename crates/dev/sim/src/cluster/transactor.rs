@@ -161,7 +161,7 @@ impl Transactor {
             if let Some(connection) = machines[to].network.connect() {
                 machines[to].network.send(connection, frame);
             }
-            return format!("an old request comes to m{to}");
+            return format!("a delayed duplicate arrives at m{to}");
         }
         let Some(asked) = self.asked.take() else {
             self.ask(machines, ledger, now);
@@ -176,7 +176,7 @@ impl Transactor {
             Some(mut body) => self.take(asked.what, &mut body, ledger),
             None => Err(ErrorCode::NETWORK_EXCEPTION),
         };
-        let said = format!("{:?} is told {:?}: {told:?}", self.producer, asked.what);
+        let said = format!("{:?} gets the result of {:?}: {told:?}", self.producer, asked.what);
         if let Err(code) = told {
             self.not_before = now.mono.plus_ms(pause_ms(self.left.is_some(), &mut self.random));
             self.refused(code, asked.what, ledger);
@@ -221,20 +221,20 @@ impl Transactor {
                 check(
                     response.results_by_topic_v3_and_below[0].results_by_partition[0].partition_error_code,
                 )?;
-                self.transaction.as_mut().expect("it is under way").added.push(partition);
+                self.transaction.as_mut().expect("a transaction is open").added.push(partition);
                 Ok(())
             }
             What::Produce(partition) => {
                 let response: ProduceResponse = read(body, self.produce());
                 check(response.responses[0].partition_responses[0].error_code)?;
                 *self.sequences.entry(partition).or_default() += 1;
-                self.transaction.as_mut().expect("it is under way").batches.pop();
+                self.transaction.as_mut().expect("a transaction is open").batches.pop();
                 Ok(())
             }
             What::End => {
                 let response: EndTxnResponse = read(body, self.end());
                 check(response.error_code)?;
-                let open = self.transaction.take().expect("it is under way");
+                let open = self.transaction.take().expect("a transaction is open");
                 ledger.ended(open.id, if open.commits { Fate::Committed } else { Fate::Aborted });
                 if self.is_newer {
                     self.identify(response.producer_id, response.producer_epoch);

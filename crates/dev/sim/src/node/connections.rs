@@ -94,10 +94,10 @@ impl Served {
         }
         let sent = random.below(pipe.sending.len() as u64 + 1);
         for _ in 0..sent {
-            let output = pipe.sending.pop_front().expect("there are as many");
+            let output = pipe.sending.pop_front().expect("the count is at most the queue's length");
             let frame = output.to_bytes().map_err(drop)?;
             let size = frame.first_chunk().map(|bytes| i32::from_be_bytes(*bytes));
-            assert_eq!(size, i32::try_from(frame.len() - 4).ok(), "a reply is as long as it says");
+            assert_eq!(size, i32::try_from(frame.len() - 4).ok(), "a response matches its size prefix");
             pipe.arrived.push_back(frame.slice(4..));
         }
         // The runtime polls again once all responses are sent and the session accepts more requests.

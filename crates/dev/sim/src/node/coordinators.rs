@@ -56,7 +56,7 @@ impl<M: Logged> Coordinating<M> {
         });
         events.push(Event::Look(PartitionIndex(0), look));
         self.coordinators.run(&mut events, now, &mut loads);
-        self.committed = told.try_recv().expect("a look is answered at once");
+        self.committed = told.try_recv().expect("the callback runs in the same step");
         self.loads += loads.len() as u64;
         for load in loads {
             load.run();

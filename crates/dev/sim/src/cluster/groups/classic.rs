@@ -295,7 +295,7 @@ impl ClassicMember {
             return self.say_goodbye(io);
         }
         if self.assigned_of.as_ref().is_some_and(|known| *known != self.known(io)) {
-            io.say("has something to assign anew");
+            io.say("rejoins because the topics changed");
             return self.join_soon(io);
         }
         if self.behaves && std::mem::take(&mut self.may_lead) {
@@ -322,7 +322,7 @@ impl ClassicMember {
                     return self.say_goodbye(io);
                 }
                 2 => {
-                    io.say("reads other topics");
+                    io.say("changes its subscription");
                     self.subscribe(io);
                     return self.join_soon(io);
                 }
@@ -387,7 +387,7 @@ impl ClassicMember {
             None | Some(Err(_)) => self.join_soon(io),
             Some(Ok(Reply::JoinGroup(response))) => self.joined(response, io),
             Some(Ok(Reply::SyncGroup(response))) => self.synced(response, io),
-            Some(Ok(other)) => panic!("{} was told {other:?}", self.name),
+            Some(Ok(other)) => panic!("{} received {other:?}", self.name),
         }
     }
 

@@ -156,7 +156,7 @@ impl Clients {
         }
         for claim in claims {
             transcript.line(format_args!(
-                "{name} works on {:?} from {} until {}",
+                "{name} consumes {:?} from {} until {}",
                 claim.partitions, now.mono.0, claim.until.0
             ));
             self.checks.claimed(index, &claim, now.mono)?;

@@ -240,7 +240,7 @@ impl ConsumerMember {
                     return self.say_goodbye(epoch, io);
                 }
                 2 => {
-                    io.say("reads other topics");
+                    io.say("changes its subscription");
                     self.subscribe(io);
                     self.reported = None;
                 }
@@ -295,7 +295,7 @@ impl ConsumerMember {
         if !self.owned.is_subset(&self.target) {
             self.revoking_since.get_or_insert(since);
             if self.revoked_at.is_none() {
-                io.say("has to give up partitions");
+                io.say("must revoke partitions");
                 let slow_ms = if self.behaves || !io.random.chance(1, 4) { 500 } else { 25_000 };
                 self.revoked_at = Some(io.within_ms(slow_ms));
             }
@@ -388,7 +388,7 @@ impl Client for ConsumerMember {
         };
         let response = match answer {
             Some(Ok(Reply::ConsumerGroupHeartbeat(response))) => Some(response),
-            Some(Ok(other)) => panic!("{} was told {other:?}", self.name),
+            Some(Ok(other)) => panic!("{} received {other:?}", self.name),
             Some(Err(_)) | None => None,
         };
         match (self.state, response) {
@@ -437,7 +437,7 @@ fn by_topic(partitions: &Partitions) -> Vec<TopicPartitions> {
         if topics.last().is_none_or(|last| last.topic_id != *topic_id) {
             topics.push(TopicPartitions { topic_id: *topic_id, ..TopicPartitions::default() });
         }
-        topics.last_mut().expect("there is one now").partitions.push(*partition);
+        topics.last_mut().expect("an entry was just pushed").partitions.push(*partition);
     }
     topics
 }

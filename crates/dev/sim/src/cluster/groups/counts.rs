@@ -39,8 +39,8 @@ impl fmt::Display for Counts {
         let Self { steps, asked, lives, crashes, appends, failed, compacted } = self;
         write!(
             f,
-            "{steps} steps, {asked} questions, {lives} loads of the log, {crashes} crashes, {appends} appends, {failed} \
-             questions refused for a failed one, compacted in {compacted}"
+            "{steps} steps, {asked} requests, {lives} log loads, {crashes} crashes, {appends} appends, {failed} \
+             requests failed by an append, {compacted} runs with compaction"
         )
     }
 }

@@ -48,8 +48,8 @@ impl CommittedLog {
     pub(super) fn follow(&mut self, replica: &LogReader) -> &[String] {
         let (before, high_watermark) = (self.gone.len(), replica.ends().high_watermark);
         while *self.last().0 < high_watermark {
-            let read = replica.read(*self.last().0, high_watermark, 1, true).expect("the disk is well");
-            self.take(&read.records.expect("no offset is left out").to_bytes().expect("the disk is well"));
+            let read = replica.read(*self.last().0, high_watermark, 1, true).expect("the disk works");
+            self.take(&read.records.expect("no offset is left out").to_bytes().expect("the disk works"));
         }
         &self.gone[before..]
     }
@@ -68,8 +68,8 @@ impl CommittedLog {
         if said == Some(known) || said.is_some_and(is_alike) {
             return Ok(());
         }
-        let what = format!("below {end} it knows {known:?}, the log says {said:?}");
-        Err(Violation { check: "the log says what the coordinator knows", what })
+        let what = format!("at {end} it has {known:?}, but the log replays to {said:?}");
+        Err(Violation { check: "the coordinator's state matches the log", what })
     }
 
     fn last(&self) -> (&Offset, &Groups) {

@@ -51,7 +51,7 @@ pub(super) fn commit<'a>(
         }
         *io.next_offset += 1;
         let offset = *io.next_offset;
-        topics.last_mut().expect("there is one now").partitions.push(OffsetCommitRequestPartition {
+        topics.last_mut().expect("an entry was just pushed").partitions.push(OffsetCommitRequestPartition {
             partition_index: *partition,
             committed_offset: offset,
             committed_leader_epoch: leader_epoch(offset),
@@ -84,7 +84,7 @@ pub(super) fn fetch<'a>(
                 let name = topic.clone();
                 topics.push(OffsetFetchRequestTopics { name, ..OffsetFetchRequestTopics::default() });
             }
-            topics.last_mut().expect("there is one now").partition_indexes.push(*partition);
+            topics.last_mut().expect("an entry was just pushed").partition_indexes.push(*partition);
         }
         topics
     });

@@ -91,7 +91,7 @@ pub(super) fn write_foreign(now: Now) -> Order {
     let mut bytes = Output::new();
     GroupRecord::OffsetCommit(key, None).encode(4, &mut bytes).expect("the version is known");
     let mut batch = BatchBuilder::new(Compression::None);
-    batch.append(now.wall.0, Some(&bytes.to_bytes().expect("it lies in memory")), None, &[]);
+    batch.append(now.wall.0, Some(&bytes.to_bytes().expect("the output is in memory")), None, &[]);
     let partition_data =
         vec![PartitionProduceData { index: 0, records: Some(Piece::Memory(batch.finish())) }];
     let topic_data =

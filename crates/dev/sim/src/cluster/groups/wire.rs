@@ -37,15 +37,15 @@ pub(super) fn request(question: &Question) -> Request {
         Question::Decide(Verb::DeleteGroups(groups_names)) => {
             Request::DeleteGroups(DeleteGroupsRequest { groups_names })
         }
-        Question::Decide(other) => unreachable!("no client here asks {other:?}"),
+        Question::Decide(other) => unreachable!("no simulated client sends {other:?}"),
     }
 }
 
 /// Decodes the response to a call.
 pub(super) fn answer(call: &Call, frame: Bytes) -> Answer {
     let (key, mut body) = (request(&call.question).api_key(), Reader::new(frame));
-    decode_response_header(key, call.api_version, &mut body).expect("an answer has a header");
-    let reply = match Response::decode(key, call.api_version, &mut body).expect("an answer can be read") {
+    decode_response_header(key, call.api_version, &mut body).expect("a response has a header");
+    let reply = match Response::decode(key, call.api_version, &mut body).expect("a response can be decoded") {
         Response::JoinGroup(response) => Reply::JoinGroup(response),
         Response::SyncGroup(response) => Reply::SyncGroup(response),
         Response::Heartbeat(response) => Reply::Heartbeat(response),
@@ -55,7 +55,7 @@ pub(super) fn answer(call: &Call, frame: Bytes) -> Answer {
         Response::OffsetFetch(mut response) => Reply::OffsetFetch(response.groups.remove(0)),
         Response::OffsetDelete(response) => Reply::OffsetDelete(response),
         Response::DeleteGroups(response) => Reply::DeleteGroups(response.results),
-        other => unreachable!("no client here asks for {other:?}"),
+        other => unreachable!("no simulated client expects {other:?}"),
     };
     codes(&reply).into_iter().find(|code| OF_THE_COORDINATOR.contains(code)).map_or(Ok(reply), Err)
 }

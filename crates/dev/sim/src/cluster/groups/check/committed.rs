@@ -119,7 +119,7 @@ impl History {
             && (found.committed_leader_epoch, found.metadata.as_deref().unwrap_or_default())
                 != (leader_epoch(offset), metadata(offset).as_str())
         {
-            return Err(format!("nobody committed {found:?}"));
+            return Err(format!("no client committed {found:?}"));
         }
         let fits = |written: Option<i64>| {
             written == wanted || (wanted.is_none() && written.is_some_and(&is_deleted))
@@ -130,7 +130,10 @@ impl History {
             None if wanted.is_none() && least == Order::default() => Ok(least),
             _ => {
                 let told = self.writes.iter().rfind(|(order, _)| *order == least);
-                Err(format!("it is {wanted:?}, after {told:?} was told; all writes: {:?}", self.writes))
+                Err(format!(
+                    "it is {wanted:?}, after {told:?} was acknowledged; all writes: {:?}",
+                    self.writes
+                ))
             }
         }
     }

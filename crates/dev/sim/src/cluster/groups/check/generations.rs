@@ -100,7 +100,7 @@ impl Generations {
         }
         if !response.members.is_empty() && response.leader != response.member_id {
             return Err(format!(
-                "{} is told the members of {group:?}, which {leader} leads",
+                "{} received the member list of {group:?}, which {leader} leads",
                 response.member_id
             ));
         }
@@ -129,7 +129,7 @@ impl Check for Generations {
     fn answered(&mut self, call: &Call, answer: &Answer) -> Result<(), String> {
         let name = call.question.group();
         if self.late.remove(&call.id) && is_accepted(answer) && !self.consumer_groups.contains(name) {
-            return Err(format!("{} {} names a generation that has passed", call.question.name(), call.id));
+            return Err(format!("{} {} was accepted with a stale generation", call.question.name(), call.id));
         }
         let group = || (name.to_owned(), call.incarnation);
         match (&call.question, answer) {
@@ -158,7 +158,7 @@ impl Check for Generations {
                     let text = format!("{place:?} in generation {generation} of {group:?}");
                     let known = given.entry(place).or_insert_with(|| member.clone());
                     if *known != member {
-                        return Err(format!("{text} was given to {known} and to {member}"));
+                        return Err(format!("{text} was assigned to {known} and to {member}"));
                     }
                 }
                 Ok(())

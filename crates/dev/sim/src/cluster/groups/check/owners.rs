@@ -52,7 +52,7 @@ impl Check for Owners {
         for (other, held) in others {
             if let Some((topic, partition)) = held.partitions.intersection(&claim.partitions).next() {
                 return Err(format!(
-                    "clients and processes {who:?} and {other:?} of {} both work on partition {partition} of {topic}",
+                    "clients and processes {who:?} and {other:?} of {} both consume partition {partition} of {topic}",
                     claim.group
                 ));
             }

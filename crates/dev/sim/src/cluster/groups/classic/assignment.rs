@@ -47,7 +47,7 @@ pub(super) fn embedded(message: &impl Message) -> Bytes {
     let mut out = Output::new();
     out.put_i16(0);
     message.encode(0, &mut out).expect("version 0 carries it");
-    out.to_bytes().expect("it lies in memory")
+    out.to_bytes().expect("the output is in memory")
 }
 
 fn subscription(metadata: &Bytes) -> Vec<String> {

@@ -60,7 +60,7 @@ impl Clients {
         match &self.phase {
             Phase::Settles(what) => Some(what.clone()),
             Phase::Deletes(left) if left.is_empty() => {
-                self.open.first().map(|(call, ..)| format!("{} has no answer", call.id))
+                self.open.first().map(|(call, ..)| format!("{} has no response", call.id))
             }
             phase => Some(format!("groups are at {phase:?}")),
         }
@@ -84,7 +84,7 @@ impl Clients {
         }) {
             Some(call) => {
                 let what = format!("{} waits for {}: {}", call.client, call.id, call.question);
-                Err(Violation { check: "everybody is answered", what })
+                Err(Violation { check: "every request gets a response", what })
             }
             None => Ok(()),
         }
@@ -96,7 +96,7 @@ impl Clients {
             Phase::Settles(_) => match self.unsettled() {
                 Some(what) => self.phase = Phase::Settles(what),
                 None => {
-                    cluster.transcript.line(format_args!("everybody leaves"));
+                    cluster.transcript.line(format_args!("all members leave"));
                     self.clients.iter_mut().for_each(|seat| seat.client.leave(cluster.now));
                     self.phase = Phase::Leaves;
                 }
@@ -161,7 +161,7 @@ impl Clients {
     fn unsettled(&self) -> Option<String> {
         let mut groups: BTreeMap<String, Vec<Share>> = BTreeMap::new();
         for client in self.clients.iter().map(|seat| &seat.client).filter(|client| !client.is_gone()) {
-            let Some(share) = client.share() else { return Some(format!("{} has no share", client.name())) };
+            let Some(share) = client.share() else { return Some(format!("{} is not stable", client.name())) };
             groups.entry(share.group.clone()).or_default().push(share);
         }
         groups.into_iter().find_map(|(group, shares)| {
@@ -172,7 +172,8 @@ impl Clients {
             let count = topics.iter().map(|topic| partitions(&self.image, topic) as usize).sum::<usize>();
             let given: Vec<_> = shares.iter().flat_map(|share| &share.has).collect();
             let is_complete = given.len() == count && given.iter().collect::<BTreeSet<_>>().len() == count;
-            (!is_complete).then(|| format!("{group} does not share {count} partitions out: {shares:?}"))
+            (!is_complete)
+                .then(|| format!("{group} has not assigned each of {count} partitions once: {shares:?}"))
         })
     }
 }
