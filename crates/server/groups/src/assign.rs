@@ -75,16 +75,16 @@ impl Assignor {
     /// Computes each subscriber's target assignment, grouped by topic. The order decides which partitions the
     /// member keeps in the next assignment.
     pub fn share_out(self, group: &Group<'_>) -> Vec<Vec<Partition>> {
-        let mut shares = match self {
+        let mut assignments = match self {
             _ if group.subscribers.is_empty() => return Vec::new(),
-            Self::Range => return range::share_out(group),
-            Self::Uniform if group.is_alike => uniform_homogeneous::share_out(group),
-            Self::Uniform => uniform_heterogeneous::share_out(group),
+            Self::Range => return range::assign(group),
+            Self::Uniform if group.is_alike => uniform_homogeneous::assign(group),
+            Self::Uniform => uniform_heterogeneous::assign(group),
         };
-        for (share, subscriber) in shares.iter_mut().zip(group.subscribers) {
-            java_order::sort_share(share, &subscriber.had);
+        for (assignment, subscriber) in assignments.iter_mut().zip(group.subscribers) {
+            java_order::sort_assignment(assignment, &subscriber.had);
         }
-        shares
+        assignments
     }
 }
 

@@ -35,8 +35,8 @@ pub(crate) use group::ClassicGroup;
 use group::State;
 pub(crate) use members::Member;
 pub use requests::check;
-pub(crate) use requests::{heartbeat_answer, join_refusal, leave_answer, sync_refusal};
-use update::Turn;
+pub(crate) use requests::{heartbeat_response, join_error, leave_response, sync_error};
+use update::GroupUpdate;
 
 use crate::coordinator::{Context, Decision};
 use crate::state::Groups;
@@ -79,7 +79,7 @@ impl ClassicGroups {
         if !self.groups.contains_key(request.group_id.as_str()) {
             let id: GroupId = request.group_id.as_str().into();
             let group = match record {
-                Some(record) => ClassicGroup::recorded(id.clone(), record),
+                Some(record) => ClassicGroup::from_record(id.clone(), record),
                 None if request.member_id.is_empty() => {
                     let group = ClassicGroup::new(id.clone(), context.now.wall);
                     decision.records.push(group.record());
@@ -87,14 +87,14 @@ impl ClassicGroups {
                 }
                 None => {
                     let api_version = context.client.api_version;
-                    let refusal = join_refusal(api_version, &request.member_id, ErrorCode::UNKNOWN_MEMBER_ID);
+                    let refusal = join_error(api_version, &request.member_id, ErrorCode::UNKNOWN_MEMBER_ID);
                     return Decision::reply(refusal);
                 }
             };
             self.groups.insert(id, group);
         }
-        let group = self.groups.get_mut(request.group_id.as_str()).expect("it is there now");
-        let reply = Turn::new(context, group, &mut decision).join(ticket, &request);
+        let group = self.groups.get_mut(request.group_id.as_str()).expect("it was just inserted");
+        let reply = GroupUpdate::new(context, group, &mut decision).join(ticket, &request);
         Decision { reply, ..decision }
     }
 
@@ -105,17 +105,18 @@ impl ClassicGroups {
         ticket: Ticket,
         request: SyncGroupRequest,
     ) -> Decision {
-        let synced = |mut turn: Turn<'_>| turn.sync(ticket, &request);
+        let synced = |mut update: GroupUpdate<'_>| update.sync(ticket, &request);
         let (decision, synced) = self.decide(context, &request.group_id, synced);
         let synced = synced.unwrap_or(Err(ErrorCode::UNKNOWN_MEMBER_ID));
-        Decision { reply: synced.unwrap_or_else(|code| Some(sync_refusal(code))), ..decision }
+        Decision { reply: synced.unwrap_or_else(|code| Some(sync_error(code))), ..decision }
     }
 
     /// Handles a Heartbeat.
     pub(crate) fn heartbeat(&mut self, context: &Context<'_>, request: HeartbeatRequest) -> Decision {
-        let (decision, beat) = self.decide(context, &request.group_id, |mut turn| turn.heartbeat(&request));
-        let code = beat.unwrap_or(Err(ErrorCode::UNKNOWN_MEMBER_ID)).err().unwrap_or(ErrorCode::NONE);
-        Decision { reply: Some(heartbeat_answer(code)), ..decision }
+        let (decision, result) =
+            self.decide(context, &request.group_id, |mut update| update.heartbeat(&request));
+        let code = result.unwrap_or(Err(ErrorCode::UNKNOWN_MEMBER_ID)).err().unwrap_or(ErrorCode::NONE);
+        Decision { reply: Some(heartbeat_response(code)), ..decision }
     }
 
     /// Handles a LeaveGroup that [`check`] has converted to the batched form.
@@ -123,20 +124,20 @@ impl ClassicGroups {
         let LeaveGroupRequest { group_id, members, .. } = request;
         let api_version = context.client.api_version;
         if !self.groups.contains_key(group_id.as_str()) {
-            return Decision::reply(leave_answer(api_version, leave_group::unknown(members)));
+            return Decision::reply(leave_response(api_version, leave_group::unknown_members(members)));
         }
-        let (decision, left) = self.decide(context, &group_id, |mut turn| turn.leave(members));
-        Decision { reply: Some(leave_answer(api_version, left.unwrap_or_default())), ..decision }
+        let (decision, left) = self.decide(context, &group_id, |mut update| update.leave(members));
+        Decision { reply: Some(leave_response(api_version, left.unwrap_or_default())), ..decision }
     }
 
     /// Handles an expired timer.
     pub(crate) fn timer(&mut self, context: &Context<'_>, id: &GroupId, timer: ClassicTimer) -> Decision {
-        let due = |mut turn: Turn<'_>| match timer {
-            ClassicTimer::Join => turn.join_time_is_over(),
-            ClassicTimer::Sync => turn.sync_time_is_over(),
-            ClassicTimer::Session(member) => turn.session_is_over(&member),
+        let on_timeout = |mut update: GroupUpdate<'_>| match timer {
+            ClassicTimer::Join => update.on_join_timeout(),
+            ClassicTimer::Sync => update.on_sync_timeout(),
+            ClassicTimer::Session(member) => update.on_session_timeout(&member),
         };
-        self.decide(context, id, due).0
+        self.decide(context, id, on_timeout).0
     }
 
     /// Runs a handler on a group. The handler's result is `None` if the group is not in memory.
@@ -144,11 +145,11 @@ impl ClassicGroups {
         &mut self,
         context: &Context<'_>,
         id: &str,
-        decide: impl FnOnce(Turn<'_>) -> T,
+        decide: impl FnOnce(GroupUpdate<'_>) -> T,
     ) -> (Decision, Option<T>) {
         let mut decision = Decision::nothing();
         let group = self.groups.get_mut(id);
-        let decided = group.map(|group| decide(Turn::new(context, group, &mut decision)));
+        let decided = group.map(|group| decide(GroupUpdate::new(context, group, &mut decision)));
         (decision, decided)
     }
 

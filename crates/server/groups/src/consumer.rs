@@ -46,9 +46,9 @@ use crate::classic::ClassicGroups;
 use crate::coordinator::{Context, Decision, Timer};
 use crate::request::Surroundings;
 use crate::{GroupId, MemberId};
-use member::{AWAY, MemberState};
+use member::{MemberState, STATIC_LEAVE_EPOCH};
 use settings::Settings;
-use update::Change;
+use update::GroupUpdate;
 
 /// A timer of a consumer group.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -84,7 +84,7 @@ impl ConsumerGroup {
     /// Returns the tombstones that delete the group, or NON_EMPTY_GROUP.
     pub(crate) fn delete(&self, id: &str) -> Result<Vec<GroupRecord>, ErrorCode> {
         if self.members.is_empty() {
-            Ok(records::all_gone(id, self))
+            Ok(records::group_tombstones(id, self))
         } else {
             Err(ErrorCode::NON_EMPTY_GROUP)
         }
@@ -109,10 +109,14 @@ pub(crate) fn load(context: &Context<'_>) -> Vec<TimerChange<Timer>> {
         for (member_id, member) in &group.members {
             // A classic member keeps its own session timeout: its partitions must not move before that
             // expires.
-            let own = member.profile.classic_member_metadata.as_ref().map(|known| known.session_timeout_ms);
+            let own = member
+                .metadata
+                .classic_member_metadata
+                .as_ref()
+                .map(|classic_metadata| classic_metadata.session_timeout_ms);
             arm(ConsumerTimer::Session(member_id.clone()), own.unwrap_or(session_timeout_ms));
             if member.state == MemberState::Unrevoked && !member.is_classic() {
-                arm(ConsumerTimer::Rebalance(member_id.clone()), member.profile.rebalance_timeout_ms);
+                arm(ConsumerTimer::Rebalance(member_id.clone()), member.metadata.rebalance_timeout_ms);
             }
         }
     }
@@ -126,21 +130,21 @@ pub(crate) fn timer(
     id: &GroupId,
     timer: ConsumerTimer,
 ) -> Decision {
-    let Some(mut change) = Change::find(context, upkeep, id) else { return Decision::nothing() };
+    let Some(mut update) = GroupUpdate::find(context, upkeep, id) else { return Decision::nothing() };
     match timer {
-        ConsumerTimer::Resolve => change.resolve_expressions(),
+        ConsumerTimer::Resolve => update.resolve_expressions(),
         ConsumerTimer::Session(member) | ConsumerTimer::Join(member) | ConsumerTimer::Sync(member) => {
-            change.leave(classic, &[member]);
+            update.leave(classic, &[member]);
         }
         ConsumerTimer::Rebalance(member) => {
             // The member may have revoked its partitions, or left temporarily, since the timer was set.
-            let state = change.member(&member);
-            if state.state == MemberState::Unrevoked && state.epoch != AWAY {
-                change.leave(classic, &[member]);
+            let state = update.member(&member);
+            if state.state == MemberState::Unrevoked && state.epoch != STATIC_LEAVE_EPOCH {
+                update.leave(classic, &[member]);
             }
         }
     }
-    change.decide(None)
+    update.finish(None)
 }
 
 #[cfg(test)]

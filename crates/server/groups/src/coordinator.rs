@@ -74,7 +74,7 @@ impl GroupCoordinator {
     }
 
     /// Calls a handler with the in-memory state and a [`Context`].
-    fn with<T>(
+    fn with_context<T>(
         &mut self,
         view: &View<'_, Groups>,
         now: Now,
@@ -107,12 +107,15 @@ impl Soft for GroupCoordinator {
         if let Verb::Surroundings { now: surroundings, deleted_topics } = verb {
             self.upkeep.metadata_changed(&self.surroundings.image, &surroundings.image);
             self.surroundings = surroundings;
-            return Decision::write(offsets::delete::of_topics(view.hard, &deleted_topics), Reply::Done);
+            return Decision::write(
+                offsets::delete::deleted_topic_tombstones(view.hard, &deleted_topics),
+                Reply::Done,
+            );
         }
         if let Verb::EndTransaction(marker) = verb {
             return Decision { in_transaction: InTransaction::End(marker), ..Decision::reply(Reply::Done) };
         }
-        self.with(&view, now, &client, |classic, upkeep, context| match verb {
+        self.with_context(&view, now, &client, |classic, upkeep, context| match verb {
             Verb::JoinGroup(request)
                 if context
                     .groups
@@ -156,14 +159,14 @@ impl Soft for GroupCoordinator {
             }
             Verb::OffsetDelete(request) => offsets::delete::delete(classic, context, request),
             Verb::DeleteGroups(ids) => offsets::delete::delete_groups(classic, context, ids),
-            Verb::EndTransaction(_) | Verb::Surroundings { .. } => unreachable!("taken above"),
+            Verb::EndTransaction(_) | Verb::Surroundings { .. } => unreachable!("handled above"),
         })
     }
 
     fn elected(&mut self, view: View<'_, Groups>, now: Now) -> Decision {
         let next = self.next_expiry(now);
         self.upkeep = Upkeep::new(&self.surroundings.image);
-        self.with(&view, now, &Client::default(), |classic, _, context| {
+        self.with_context(&view, now, &Client::default(), |classic, _, context| {
             let mut decision = classic.load(context);
             decision.timers.extend(member_timers(context));
             decision.timers.push(next);
@@ -172,12 +175,12 @@ impl Soft for GroupCoordinator {
     }
 
     fn resigned(&mut self) -> Vec<Ticket> {
-        self.classic.forget()
+        self.classic.unload()
     }
 
     fn restored(&mut self, view: View<'_, Groups>, now: Now) -> Decision {
         self.upkeep.attempts.clear();
-        self.with(&view, now, &Client::default(), |classic, _, context| {
+        self.with_context(&view, now, &Client::default(), |classic, _, context| {
             let mut decision = classic.restore(context);
             decision.timers.extend(member_timers(context));
             decision
@@ -186,7 +189,7 @@ impl Soft for GroupCoordinator {
 
     fn timer(&mut self, view: View<'_, Groups>, now: Now, timer: Timer) -> Decision {
         let next = self.next_expiry(now);
-        self.with(&view, now, &Client::default(), |classic, upkeep, context| match timer {
+        self.with_context(&view, now, &Client::default(), |classic, upkeep, context| match timer {
             Timer::Expiry => {
                 classic.expire_removed(now.mono);
                 let records = offsets::expire(classic, context);

@@ -3,7 +3,7 @@
 use protocol::messages::list_groups_request::ListGroupsRequest;
 use protocol::messages::list_groups_response::ListedGroup;
 
-use crate::assign::java_order::in_timeline;
+use crate::assign::java_order::timeline_position;
 use crate::coordinator::GroupCoordinator;
 use crate::state::Groups;
 
@@ -105,15 +105,15 @@ pub fn list(
             group_type: group_type.name().to_owned(),
         })
         .collect();
-    listed.sort_by_cached_key(|group| in_timeline(&group.group_id));
+    listed.sort_by_cached_key(|group| timeline_position(&group.group_id));
     listed
 }
 
 /// Returns the number of members of a group.
 pub fn member_count(coordinator: &GroupCoordinator, groups: &Groups, id: &str) -> usize {
     let consumer = groups.consumer_group(id).map(|group| group.member_count());
-    let share = || groups.share.get(id).map(|group| group.roster.members.len());
-    let streams = || groups.streams.get(id).map(|group| group.roster.members.len());
+    let share = || groups.share.get(id).map(|group| group.membership.members.len());
+    let streams = || groups.streams.get(id).map(|group| group.membership.members.len());
     let classic = || coordinator.classic.get(id).map_or(0, |group| group.members().len());
     consumer.or_else(share).or_else(streams).unwrap_or_else(classic)
 }

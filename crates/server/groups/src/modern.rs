@@ -1,4 +1,5 @@
-//! What share groups and streams groups have in common: epochs, members, a target assignment, and changes by records.
+//! What share groups and streams groups have in common: epochs, members, a target assignment, and changes by
+//! records.
 
 use std::sync::Arc;
 
@@ -17,7 +18,7 @@ pub(crate) const LEAVE_EPOCH: i32 = -1;
 
 /// The members of a group and their target assignment. Cloning is O(1).
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Roster<M, T> {
+pub(crate) struct Membership<M, T> {
     pub(crate) epoch: i32,
     /// See [`crate::topic_hash`].
     pub(crate) metadata_hash: i64,
@@ -29,7 +30,7 @@ pub(crate) struct Roster<M, T> {
     pub(crate) targets: OrdMap<MemberId, Arc<T>>,
 }
 
-impl<M, T> Default for Roster<M, T> {
+impl<M, T> Default for Membership<M, T> {
     fn default() -> Self {
         Self {
             epoch: 1,
@@ -42,7 +43,7 @@ impl<M, T> Default for Roster<M, T> {
     }
 }
 
-impl<M: Clone + Default, T: Default> Roster<M, T> {
+impl<M: Clone + Default, T: Default> Membership<M, T> {
     /// Returns a member for replay. Creates it if compaction left its other records before its metadata.
     pub(crate) fn member_mut(&mut self, id: &str) -> &mut M {
         Arc::make_mut(self.members.entry(id.into()).or_default())
@@ -64,7 +65,7 @@ impl<M: Clone + Default, T: Default> Roster<M, T> {
         }
     }
 
-    pub(crate) fn known(&self, group: &str, id: &str) -> Result<&Arc<M>, Refusal> {
+    pub(crate) fn existing_member(&self, group: &str, id: &str) -> Result<&Arc<M>, Refusal> {
         let unknown = || {
             Refusal::new(
                 ErrorCode::UNKNOWN_MEMBER_ID,
@@ -117,9 +118,9 @@ pub(crate) fn is_blank(text: &str) -> bool {
 }
 
 /// A group whose state is defined by replaying its records.
-pub(crate) trait Replayed: Clone + Default {
+pub(crate) trait ReplayedGroup: Clone + Default {
     /// Returns the group id of a record of this group type, and the record's effect on the group.
-    fn subject(record: &GroupRecord) -> Option<(&str, Effect)>;
+    fn record_group(record: &GroupRecord) -> Option<(&str, RecordEffect)>;
 
     /// Applies a record of this group.
     fn apply(&mut self, record: &GroupRecord);
@@ -127,7 +128,7 @@ pub(crate) trait Replayed: Clone + Default {
 
 /// What a record does to its group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Effect {
+pub(crate) enum RecordEffect {
     /// Sets a value, and creates the group if necessary.
     Sets,
     /// Removes a value: a tombstone for part of the group.
@@ -136,23 +137,23 @@ pub(crate) enum Effect {
     Deletes,
 }
 
-impl Effect {
+impl RecordEffect {
     pub(crate) fn of<T>(value: &Option<T>) -> Self {
         if value.is_some() { Self::Sets } else { Self::Clears }
     }
 }
 
 /// Applies a record if it is about a group of this type. Returns the id of a group that it creates.
-pub(crate) fn replay<'a, G: Replayed>(
+pub(crate) fn replay<'a, G: ReplayedGroup>(
     groups: &mut OrdMap<GroupId, Arc<G>>,
     record: &'a GroupRecord,
 ) -> Option<&'a str> {
-    let (id, effect) = G::subject(record)?;
-    if effect == Effect::Deletes {
+    let (id, effect) = G::record_group(record)?;
+    if effect == RecordEffect::Deletes {
         groups.remove(id);
         return None;
     }
-    let is_created = effect == Effect::Sets && !groups.contains_key(id);
+    let is_created = effect == RecordEffect::Sets && !groups.contains_key(id);
     if is_created {
         groups.insert(id.into(), Arc::default());
     }
@@ -160,15 +161,16 @@ pub(crate) fn replay<'a, G: Replayed>(
     is_created.then_some(id)
 }
 
-/// A decision in progress. Its records are applied to a copy of the group, so that each step sees the previous ones.
-pub(crate) struct Draft<'a, G> {
+/// A decision in progress. Its records are applied to a copy of the group, so that each step sees the
+/// previous ones.
+pub(crate) struct GroupDraft<'a, G> {
     pub(crate) context: &'a Context<'a>,
     pub(crate) id: GroupId,
     pub(crate) group: G,
     pub(crate) decision: Decision,
 }
 
-impl<'a, G: Replayed> Draft<'a, G> {
+impl<'a, G: ReplayedGroup> GroupDraft<'a, G> {
     pub(crate) fn new(context: &'a Context<'a>, id: &str, group: G) -> Self {
         Self { context, id: id.into(), group, decision: Decision::nothing() }
     }

@@ -18,16 +18,16 @@ use protocol::records::legacy_offset_commit_key::LegacyOffsetCommitKey;
 use protocol::records::legacy_offset_commit_value::LegacyOffsetCommitValue;
 use protocol::records::offset_commit_value::OffsetCommitValue;
 
-pub(crate) use expire::{Expiry, expire};
+pub(crate) use expire::{OffsetExpiry, expire};
 pub use table::CommittedOffset;
-use table::Table;
+use table::OffsetTable;
 
 /// All offsets of one `__consumer_offsets` partition. Cloning is O(1).
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Offsets {
-    committed: Table,
+    committed: OffsetTable,
     /// The pending offsets of open transactions, by producer id.
-    pending: OrdMap<ProducerId, Table>,
+    pending: OrdMap<ProducerId, OffsetTable>,
 }
 
 impl Offsets {
@@ -68,7 +68,7 @@ impl Offsets {
 
     /// Iterates over the groups that have pending offsets. A group may appear more than once.
     pub(crate) fn pending_groups(&self) -> impl Iterator<Item = &crate::GroupId> {
-        self.pending.values().flat_map(Table::groups)
+        self.pending.values().flat_map(OffsetTable::groups)
     }
 
     /// Iterates over the partitions for which a group has pending offsets. A partition may appear more than
@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn a_transactions_offsets_count_when_it_is_committed() {
+    fn transactional_offsets_take_effect_on_commit() {
         assert_eq!(after(&["commit 5", "producer 1 commits 7"]), Some(5));
         assert_eq!(after(&["commit 5", "producer 1 commits 7", "producer 1 ends well"]), Some(7));
         assert_eq!(after(&["commit 5", "producer 1 commits 7", "producer 1 ends badly"]), Some(5));
@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn the_record_that_stands_last_counts() {
+    fn the_latest_record_wins() {
         assert_eq!(after(&["producer 1 commits 7", "commit 5", "producer 1 ends well"]), Some(5));
         let both =
             ["producer 1 commits 7", "producer 2 commits 8", "producer 2 ends well", "producer 1 ends well"];
@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn a_tombstone_takes_what_is_pending_along() {
+    fn a_tombstone_also_removes_pending_offsets() {
         assert_eq!(after(&["producer 1 commits 7", "forget", "producer 1 ends well"]), None);
         assert_eq!(after(&["commit 5", "forget"]), None);
     }

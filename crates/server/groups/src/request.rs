@@ -66,7 +66,8 @@ pub enum Verb {
     LeaveGroup(LeaveGroupRequest),
     /// ConsumerGroupHeartbeat.
     ConsumerGroupHeartbeat(ConsumerGroupHeartbeatRequest),
-    /// ConsumerGroupHeartbeat of a client that may describe only some topics. Regular expressions match only those.
+    /// ConsumerGroupHeartbeat of a client that may describe only some topics. Regular expressions match only
+    /// those.
     RestrictedHeartbeat(ConsumerGroupHeartbeatRequest, Arc<dyn TopicFilter>),
     /// A request about a share group.
     Share(GroupId, ShareVerb),

@@ -1,7 +1,8 @@
 //! Share groups (KIP-932): members, their assignment, and which partitions have stored state.
 //!
-//! Partitions are shared, so nothing is revoked and a member moves to its target assignment at once. The state of the partitions
-//! is the share coordinator's. The broker calls it between two requests to this coordinator.
+//! Partitions are shared, so nothing is revoked and a member moves to its target assignment at once. The
+//! state of the partitions is the share coordinator's. The broker calls it between two requests to this
+//! coordinator.
 //!
 //! Invariant: a partition is assigned only after its state is initialized. The test
 //! `only_the_latest_initialization_lets_partitions_be_assigned` checks it.
@@ -28,7 +29,7 @@ use protocol::messages::share_group_heartbeat_response::ShareGroupHeartbeatRespo
 
 use crate::consumer::Upkeep;
 use crate::coordinator::{Context, Decision, Timer};
-use crate::modern::Draft;
+use crate::modern::GroupDraft;
 use crate::request::Reply;
 use crate::{GroupId, MemberId};
 pub use describe::{describe, initialized_partitions};
@@ -79,7 +80,8 @@ pub struct Initialization {
     pub state_epoch: i32,
     /// The partitions.
     pub partitions: Partitions,
-    /// Those that were added to a topic that the group already reads. They start at offset 0, so that no record is skipped.
+    /// Those that were added to a topic that the group already reads. They start at offset 0, so that no
+    /// record is skipped.
     pub added: Partitions,
     attempt: u64,
 }
@@ -87,14 +89,14 @@ pub struct Initialization {
 /// The initializations in flight. Each group has at most one, because a later one would reset partitions that
 /// members already consume after an earlier one.
 #[derive(Debug, Default)]
-pub(crate) struct Attempts {
+pub(crate) struct InitializationAttempts {
     last: u64,
     /// Each group's attempt number and state epoch, and its deadline. Numbers restart at an election, so the
     /// number alone does not identify an attempt.
     in_flight: BTreeMap<GroupId, ((u64, i32), MonoTime)>,
 }
 
-impl Attempts {
+impl InitializationAttempts {
     pub(crate) fn clear(&mut self) {
         self.in_flight.clear();
     }
@@ -105,11 +107,15 @@ pub fn is_enabled(image: &Image) -> bool {
     image.feature(SHARE_VERSION) >= 1
 }
 
-fn find<'a>(context: &'a Context<'a>, id: &str, may_create: bool) -> Result<Draft<'a, ShareGroup>, Refusal> {
+fn find<'a>(
+    context: &'a Context<'a>,
+    id: &str,
+    may_create: bool,
+) -> Result<GroupDraft<'a, ShareGroup>, Refusal> {
     match context.groups.share.get(id) {
-        Some(group) => Ok(Draft::new(context, id, group.as_ref().clone())),
+        Some(group) => Ok(GroupDraft::new(context, id, group.as_ref().clone())),
         None if may_create && context.groups.type_of(id).is_none() => {
-            Ok(Draft::new(context, id, ShareGroup::default()))
+            Ok(GroupDraft::new(context, id, ShareGroup::default()))
         }
         None => Err(context.groups.not_found(id, "share")),
     }
@@ -144,7 +150,7 @@ pub(crate) fn load(context: &Context<'_>) -> Vec<TimerChange<Timer>> {
             context.after_ms(heartbeat::session_timeout_ms(context, &context.surroundings.group_config(id)));
         timers.extend(
             group
-                .roster
+                .membership
                 .members
                 .keys()
                 .map(|member| TimerChange::Arm(Timer::ShareSession(id.clone(), member.clone()), at)),
@@ -156,12 +162,12 @@ pub(crate) fn load(context: &Context<'_>) -> Vec<TimerChange<Timer>> {
 /// Removes a member whose session timed out.
 pub(crate) fn expire_session(context: &Context<'_>, id: &str, member: &MemberId) -> Decision {
     let Ok(mut draft) = find(context, id, false) else { return Decision::nothing() };
-    if draft.group.roster.members.contains_key(member) {
+    if draft.group.membership.members.contains_key(member) {
         draft.remove_member(member);
     }
     draft.decision
 }
 
 fn check_empty(group: &ShareGroup) -> Result<(), Refusal> {
-    if group.roster.members.is_empty() { Ok(()) } else { Err(Refusal::of(ErrorCode::NON_EMPTY_GROUP)) }
+    if group.membership.members.is_empty() { Ok(()) } else { Err(Refusal::of(ErrorCode::NON_EMPTY_GROUP)) }
 }

@@ -35,7 +35,7 @@ pub struct Groups {
 impl Groups {
     /// Creates a simple classic group for the first offset of an unknown group. It remains when its offsets
     /// are deleted.
-    fn begin_with_offset(&mut self, group: &str) {
+    fn create_simple_group(&mut self, group: &str) {
         if self.type_of(group).is_none() {
             self.classic.insert(group.into(), Arc::default());
         }
@@ -61,7 +61,8 @@ impl Groups {
         Refusal::new(ErrorCode::GROUP_ID_NOT_FOUND, format!("Group {id} {what}."))
     }
 
-    /// Earlier releases ignored share and streams groups, and may have given their ids to other groups without tombstones.
+    /// Earlier releases ignored share and streams groups, and may have given their ids to other groups
+    /// without tombstones.
     fn forget_shadowed(&mut self, id: &str) {
         self.share.remove(id);
         self.streams.remove(id);
@@ -75,7 +76,7 @@ impl Groups {
             _ => None,
         });
         if self.offsets.replay(first, &key.group, &key.topic, offsets) {
-            self.begin_with_offset(&key.group);
+            self.create_simple_group(&key.group);
         }
     }
 
@@ -91,8 +92,8 @@ impl Groups {
 }
 
 impl Groups {
-    /// Applies or discards the offsets that a producer committed in its transaction. `end` is the producer's id, or the stamp of
-    /// its marker.
+    /// Applies or discards the offsets that a producer committed in its transaction. `end` is the producer's
+    /// id, or the stamp of its marker.
     pub fn end_transaction(&mut self, end: impl Into<base::ids::ProducerId>, committed: bool) {
         self.offsets.end_transaction(end.into(), committed);
     }
@@ -107,7 +108,7 @@ impl Hard for Groups {
             // Key version 0 has the same fields as version 1, and names the same offset.
             GroupRecord::LegacyOffsetCommit(key, Some(value)) => {
                 if self.offsets.replay_legacy(stamp, key, value) {
-                    self.begin_with_offset(&key.group);
+                    self.create_simple_group(&key.group);
                 }
             }
             GroupRecord::LegacyOffsetCommit(key, None) => {

@@ -1,7 +1,8 @@
-//! Streams groups (KIP-1071): the coordinator knows the topology, derives its tasks and internal topics, and assigns the tasks.
+//! Streams groups (KIP-1071): the coordinator knows the topology, derives its tasks and internal topics, and
+//! assigns the tasks.
 //!
 //! ```text
-//!  heartbeat ─► topology and metadata ─► layout ─► group epoch ─► target assignment ─► reconciliation
+//!  heartbeat ─► topology and metadata ─► tasks ─► group epoch ─► target assignment ─► reconciliation
 //! ```
 //! Invariants: a task is active in at most one member; a process has a task in at most one role. The test
 //! `no_task_is_ever_active_twice_and_the_group_converges` checks both.
@@ -31,7 +32,7 @@ use protocol::messages::streams_group_heartbeat_response::StreamsGroupHeartbeatR
 use crate::classic::ClassicGroups;
 use crate::consumer::Upkeep;
 use crate::coordinator::{Context, Decision, Timer};
-use crate::modern::{Draft, LEAVE_EPOCH};
+use crate::modern::{GroupDraft, LEAVE_EPOCH};
 use crate::request::{Reply, Surroundings};
 use crate::{GroupId, MemberId};
 pub use describe::describe;
@@ -65,21 +66,23 @@ pub enum StreamsTimer {
 }
 
 /// The in-memory state of each group with members. It is not persisted.
-pub(crate) type Transients = BTreeMap<GroupId, Transient>;
+pub(crate) type TransientStates = BTreeMap<GroupId, TransientState>;
 
 #[derive(Debug, Default)]
-pub(crate) struct Transient {
+pub(crate) struct TransientState {
     is_delayed: bool,
     /// The member that asked to shut the application down.
     shutdown_by: Option<MemberId>,
     /// Raised when the partitions of a user endpoint change.
     endpoint_epoch: i32,
-    /// The members that last reported other tasks than they are assigned, and when to repeat their assignment.
+    /// The members that last reported other tasks than they are assigned, and when to repeat their
+    /// assignment.
     resend_at: BTreeMap<MemberId, MonoTime>,
 }
 
-impl Transient {
-    /// Whether a member has differed from its assignment for a heartbeat interval, so that it may have missed a response.
+impl TransientState {
+    /// Whether a member has differed from its assignment for a heartbeat interval, so that it may have missed
+    /// a response.
     fn is_assignment_overdue(
         &mut self,
         id: &MemberId,
@@ -165,14 +168,14 @@ fn find<'a>(
     context: &'a Context<'a>,
     id: &str,
     is_joining: bool,
-) -> Result<Draft<'a, StreamsGroup>, Refusal> {
+) -> Result<GroupDraft<'a, StreamsGroup>, Refusal> {
     let groups = context.groups;
     let is_empty_classic = groups.classic.contains_key(id)
         && classic.get(id).is_none_or(|group| group.state() == crate::list::GroupState::Empty);
     match groups.streams.get(id) {
-        Some(group) => Ok(Draft::new(context, id, group.as_ref().clone())),
+        Some(group) => Ok(GroupDraft::new(context, id, group.as_ref().clone())),
         None if is_joining && (is_empty_classic || groups.type_of(id).is_none()) => {
-            Ok(Draft::new(context, id, StreamsGroup::default()))
+            Ok(GroupDraft::new(context, id, StreamsGroup::default()))
         }
         None => Err(groups.not_found(id, "streams")),
     }
@@ -186,7 +189,7 @@ pub(crate) fn load(context: &Context<'_>) -> Vec<TimerChange<Timer>> {
         let mut arm = |timer, ms: i32| {
             timers.push(TimerChange::Arm(Timer::Streams(id.clone(), timer), context.after_ms(ms)))
         };
-        for (member_id, member) in &group.roster.members {
+        for (member_id, member) in &group.membership.members {
             arm(StreamsTimer::Session(member_id.clone()), session_timeout_ms);
             if member.state == MemberState::Unrevoked {
                 arm(StreamsTimer::Rebalance(member_id.clone()), member.metadata.rebalance_timeout_ms);
@@ -201,8 +204,8 @@ pub(crate) fn timer(upkeep: &mut Upkeep, context: &Context<'_>, id: &str, timer:
         upkeep.streams.remove(id);
         return Decision::nothing();
     };
-    let mut draft = Draft::new(context, id, group.as_ref().clone());
-    let state = |member: &MemberId| group.roster.members.get(member).map(|member| member.state);
+    let mut draft = GroupDraft::new(context, id, group.as_ref().clone());
+    let state = |member: &MemberId| group.membership.members.get(member).map(|member| member.state);
     match timer {
         StreamsTimer::Session(member) if state(&member).is_some() => draft.remove_member(upkeep, &member),
         StreamsTimer::Rebalance(member) if state(&member) == Some(MemberState::Unrevoked) => {

@@ -16,7 +16,7 @@ use crate::request::{Client, Reply, Request, Surroundings, Verb};
 use crate::state::Groups;
 
 /// An elected coordinator, with the records and replies that it has produced.
-pub(crate) struct Play {
+pub(crate) struct Harness {
     pub(crate) shard: Shard<GroupCoordinator>,
     pub(crate) now: Now,
     /// All appended records, committed or not.
@@ -27,7 +27,7 @@ pub(crate) struct Play {
     next: Ticket,
 }
 
-impl Play {
+impl Harness {
     /// Creates an empty coordinator with these broker configs.
     pub(crate) fn new(image: Image, configs: &[(&str, &str)]) -> Self {
         let required =
@@ -40,7 +40,7 @@ impl Play {
             config: Arc::new(layers.broker_config().expect("the test's configs are valid")),
             layers: Arc::new(layers),
         };
-        let mut play = Self {
+        let mut harness = Self {
             shard: Shard::new(Groups::default(), GroupCoordinator::new(surroundings)),
             now: at_mono(MonoTime(0)),
             log: Vec::new(),
@@ -48,12 +48,12 @@ impl Play {
             commits: true,
             next: 0,
         };
-        play.step(|shard, now, out| shard.elected(LeaderEpoch(0), Offset(0), now, out));
-        play
+        harness.step(|shard, now, out| shard.elected(LeaderEpoch(0), Offset(0), now, out));
+        harness
     }
 
     /// Submits a request and returns its ticket.
-    pub(crate) fn ask(&mut self, api_version: i16, verb: Verb) -> Ticket {
+    pub(crate) fn submit(&mut self, api_version: i16, verb: Verb) -> Ticket {
         self.next += 1;
         let ticket = self.next;
         let client = Client {
@@ -70,9 +70,9 @@ impl Play {
     }
 
     /// Takes the reply for a ticket, if it has arrived.
-    pub(crate) fn answer(&mut self, ticket: Ticket) -> Option<Result<Reply, Failure>> {
-        let place = self.replies.iter().position(|(answered, _)| *answered == ticket)?;
-        Some(self.replies.remove(place).1)
+    pub(crate) fn take_reply(&mut self, ticket: Ticket) -> Option<Result<Reply, Failure>> {
+        let index = self.replies.iter().position(|(answered, _)| *answered == ticket)?;
+        Some(self.replies.remove(index).1)
     }
 
     /// Advances the clock, firing each timer at its deadline.

@@ -1,6 +1,7 @@
 //! The metadata hash of a group's subscribed topics: their ids, names, partitions and racks (KIP-1101).
 //!
-//! It is compared with the one in the group's record, which Apache Kafka may have written, so it equals Kafka's bit for bit.
+//! It is compared with the one in the group's record, which Apache Kafka may have written, so it equals
+//! Kafka's bit for bit.
 
 use std::collections::BTreeMap;
 
@@ -9,11 +10,10 @@ use metadata::image::{Image, Topic};
 use twox_hash::XxHash3_64;
 
 /// The hash of those of the named topics that exist; 0 if none does.
-pub(crate) fn hash_of_topics<'a>(names: impl Iterator<Item = &'a str>, image: &Image) -> i64 {
+pub(crate) fn metadata_hash<'a>(names: impl Iterator<Item = &'a str>, image: &Image) -> i64 {
     let topics: BTreeMap<&str, &Topic> =
         names.filter_map(|name| Some((name, image.topic_by_name(name)?))).collect();
-    let hashes: Vec<u8> =
-        topics.values().flat_map(|topic| hash_of_topic(topic, image).to_le_bytes()).collect();
+    let hashes: Vec<u8> = topics.values().flat_map(|topic| topic_hash(topic, image).to_le_bytes()).collect();
     if hashes.is_empty() { 0 } else { XxHash3_64::oneshot(&hashes) as i64 }
 }
 
@@ -21,7 +21,7 @@ pub(crate) fn hash_of_topics<'a>(names: impl Iterator<Item = &'a str>, image: &I
 /// 0 | id: upper half, lower half | name | count | for each partition: index, for each rack, sorted: length, name
 /// ```
 /// Numbers are little-endian. A string is its UTF-16 code units, followed by their count.
-fn hash_of_topic(topic: &Topic, image: &Image) -> u64 {
+fn topic_hash(topic: &Topic, image: &Image) -> u64 {
     let mut bytes = vec![0];
     let id = topic.id.0.as_u128();
     bytes.extend(((id >> 64) as u64).to_le_bytes());

@@ -1,7 +1,7 @@
 //! The share coordinator: the state machine of one partition of `__share_group_state`.
 //!
-//! The topic is not compacted. Each share partition has a snapshot and the updates after it, and the log is pruned up to the
-//! oldest snapshot that is still needed.
+//! The topic is not compacted. Each share partition has a snapshot and the updates after it, and the log is
+//! pruned up to the oldest snapshot that is still needed.
 //!
 //! Invariant: only an initialization moves a start offset back.
 
@@ -23,7 +23,7 @@ use protocol::share_record::ShareRecord;
 use crate::Key;
 use crate::state::{NO_START_OFFSET, State, normalize};
 pub use store::Store;
-use store::Stored;
+use store::StoredPartition;
 
 /// The most bytes of maintenance records in one batch, well below the default `max.message.bytes`.
 const MAINTENANCE_BYTES_MAX: usize = 128 << 10;
@@ -76,12 +76,14 @@ pub enum Timer {
     RemoveDeleted,
 }
 
-/// The share coordinator of one partition, on the node that leads it. Its effect is an offset below which the log may be deleted.
+/// The share coordinator of one partition, on the node that leads it. Its effect is an offset below which the
+/// log may be deleted.
 #[derive(Debug)]
 pub struct ShareCoordinator {
     image: Arc<Image>,
     config: Arc<BrokerConfig>,
-    /// The bound that the last pruning computed. It is applied one interval later, when the snapshots above it are on disk.
+    /// The bound that the last pruning computed. It is applied one interval later, when the snapshots above
+    /// it are on disk.
     prunable: Offset,
     /// A round of cold snapshots did not fit into one batch.
     is_snapshotting: bool,
@@ -113,7 +115,7 @@ impl ShareCoordinator {
                 let is_new_leader = leader_epoch > stored.state.leader_epoch;
                 (is_new_leader.then(|| self.update(key, stored, &update, now)), stored.state.clone())
             }
-            Operation::ReadSummary => (None, stored.map(Stored::summary).unwrap_or_default()),
+            Operation::ReadSummary => (None, stored.map(StoredPartition::summary).unwrap_or_default()),
             Operation::Write(update) => {
                 (Some(self.write(key, initialized("Write")?, update, now)?), State::default())
             }
@@ -128,7 +130,7 @@ impl ShareCoordinator {
     fn initialize(
         &self,
         key: &Key,
-        stored: Option<&Stored>,
+        stored: Option<&StoredPartition>,
         state_epoch: i32,
         start_offset: i64,
         now: Now,
@@ -150,7 +152,13 @@ impl ShareCoordinator {
         Ok(Some(store::snapshot(key, snapshot_epoch, &state, now.wall.0, now.wall.0)))
     }
 
-    fn write(&self, key: &Key, stored: &Stored, mut update: State, now: Now) -> Result<ShareRecord, Refusal> {
+    fn write(
+        &self,
+        key: &Key,
+        stored: &StoredPartition,
+        mut update: State,
+        now: Now,
+    ) -> Result<ShareRecord, Refusal> {
         let current = &stored.state;
         let is_older = |epoch: i32, current: i32| epoch != -1 && epoch < current;
         fence(is_older(update.leader_epoch, current.leader_epoch), ErrorCode::FENCED_LEADER_EPOCH)?;
@@ -166,7 +174,7 @@ impl ShareCoordinator {
 
     /// Returns the record for an update: a ShareUpdate, or a ShareSnapshot once enough updates follow the
     /// last one.
-    fn update(&self, key: &Key, stored: &Stored, update: &State, now: Now) -> ShareRecord {
+    fn update(&self, key: &Key, stored: &StoredPartition, update: &State, now: Now) -> ShareRecord {
         if stored.updates < self.config.share_coordinator_snapshot_update_records_per_snapshot {
             return store::update(key, stored.snapshot_epoch, update);
         }
@@ -186,7 +194,7 @@ impl ShareCoordinator {
     }
 
     /// Writes as many of `records` as fit into one batch, and repeats the timer at once if there are more.
-    fn write_some(
+    fn write_batch(
         &self,
         timer: Timer,
         records: impl Iterator<Item = ShareRecord>,
@@ -216,7 +224,7 @@ impl ShareCoordinator {
         let records = cold.map(|(key, stored)| {
             store::snapshot(key, stored.next_snapshot_epoch(), &stored.state, stored.create_ms, now.wall.0)
         });
-        let (decision, has_more) = self.write_some(Timer::SnapshotCold, records, now);
+        let (decision, has_more) = self.write_batch(Timer::SnapshotCold, records, now);
         self.is_snapshotting = has_more;
         decision
     }
@@ -281,7 +289,7 @@ impl Soft for ShareCoordinator {
             Timer::RemoveDeleted => {
                 let deleted =
                     view.hard.entries().filter(|(key, _)| self.image.topic_by_id(key.topic).is_none());
-                self.write_some(timer, deleted.map(|(key, _)| store::tombstone(key)), now).0
+                self.write_batch(timer, deleted.map(|(key, _)| store::tombstone(key)), now).0
             }
         }
     }

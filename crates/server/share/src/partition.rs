@@ -5,8 +5,9 @@
 //!     ▲           ▲                  ├─► Archiving ─► Archived     rejected, or at the delivery limit
 //!     └───────────┴──────────────────┘                             released, or the lock expired
 //! ```
-//! Locks and delays are not stored. Every other transition is part of the next [`SharePartition::take_update`], and the caller
-//! confirms an acknowledgement only after that update is committed.
+//! Locks and delays are not stored. Every other transition is part of the next
+//! [`SharePartition::take_update`], and the caller confirms an acknowledgement only after that update is
+//! committed.
 //!
 //! Invariant: the start offset never passes a record that is not complete, unless the log no longer has it.
 
@@ -89,7 +90,8 @@ pub struct SharePartition {
 }
 
 impl SharePartition {
-    /// Continues from a stored state. `start_offset` is the stored one, or the result of `share.auto.offset.reset`.
+    /// Continues from a stored state. `start_offset` is the stored one, or the result of
+    /// `share.auto.offset.reset`.
     pub fn load(
         stored: &State,
         start_offset: i64,
@@ -274,13 +276,13 @@ impl SharePartition {
     fn release(&mut self, span: Span, now: MonoTime) {
         if span.deliveries >= self.settings.delivery_limit {
             self.counts.exhausted += span.len();
-            return self.abandon(span);
+            return self.archive_or_dead_letter(span);
         }
         self.store(Span { state: self.after_backoff(span.deliveries, now), ..span });
     }
 
     /// Ends the delivery of records that were not accepted.
-    fn abandon(&mut self, span: Span) {
+    fn archive_or_dead_letter(&mut self, span: Span) {
         let state = match self.settings.dead_letter_topic {
             Some(_) => RecordState::Archiving,
             None => RecordState::Archived,

@@ -35,7 +35,8 @@ impl StateBatch {
         Self { first_offset, last_offset, delivery_state, delivery_count }
     }
 
-    /// Where batches overlap, the higher priority wins. Merging is therefore independent of the order of writes.
+    /// Where batches overlap, the higher priority wins. Merging is therefore independent of the order of
+    /// writes.
     fn priority(&self) -> (i16, i8) {
         (self.delivery_count, self.delivery_state)
     }
@@ -137,7 +138,7 @@ pub fn normalize(batches: &[StateBatch], start_offset: i64) -> Vec<StateBatch> {
 }
 
 /// Drops the leading batches that have no offset from `offset` on.
-fn from(batches: &[StateBatch], offset: i64) -> &[StateBatch] {
+fn skip_below(batches: &[StateBatch], offset: i64) -> &[StateBatch] {
     &batches[batches.iter().take_while(|batch| batch.last_offset < offset.max(batch.first_offset)).count()..]
 }
 
@@ -146,7 +147,7 @@ fn merge(mut left: &[StateBatch], mut right: &[StateBatch], start_offset: i64) -
     let mut merged: Vec<StateBatch> = Vec::with_capacity(left.len() + right.len());
     let mut cursor = start_offset.max(0);
     loop {
-        (left, right) = (from(left, cursor), from(right, cursor));
+        (left, right) = (skip_below(left, cursor), skip_below(right, cursor));
         let heads = || left.first().into_iter().chain(right.first());
         let Some(first) = heads().map(|batch| batch.first_offset.max(cursor)).min() else { return merged };
         let boundary = |batch: &StateBatch| match batch.first_offset > first {

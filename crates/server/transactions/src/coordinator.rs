@@ -17,8 +17,8 @@ use crate::request::{Ending, Reply, Settings, Verb, WriteMarkers};
 use crate::state::{Transaction, Transactions};
 use crate::{Record, TransactionalId};
 
-use add_partitions::Waiting;
-use init_producer_id::Renewed;
+use add_partitions::AddPartitionsRequest;
+use init_producer_id::EpochBump;
 
 /// The outcome of one request or timer: records to append, replies, marker writes and timer changes.
 pub(crate) type Decision = machine::Decision<TransactionCoordinator>;
@@ -29,12 +29,12 @@ pub struct TransactionCoordinator {
     settings: Settings,
     /// The last epoch bump that each producer requested itself, so that a retried InitProducerId gets the
     /// same response. Not persisted.
-    renewed: HashMap<TransactionalId, Renewed>,
+    epoch_bumps: HashMap<TransactionalId, EpochBump>,
     /// Transactions in PrepareCommit or PrepareAbort, with the partitions that still lack a marker. An entry
     /// outlives its last marker, so that the Complete record can be appended again if its append fails.
-    endings: BTreeMap<TransactionalId, Ending>,
+    pending_markers: BTreeMap<TransactionalId, Ending>,
     /// AddPartitionsToTxn requests for the next transaction, parked until the previous one completes.
-    waiting: BTreeMap<TransactionalId, Vec<Waiting>>,
+    parked: BTreeMap<TransactionalId, Vec<AddPartitionsRequest>>,
 }
 
 /// A timer of the transaction coordinator.
@@ -68,8 +68,8 @@ impl<'a> Context<'a> {
 impl TransactionCoordinator {
     /// Creates a coordinator that is not the leader yet.
     pub fn new(settings: Settings) -> Self {
-        let (renewed, endings, waiting) = Default::default();
-        Self { settings, renewed, endings, waiting }
+        let (epoch_bumps, pending_markers, parked) = Default::default();
+        Self { settings, epoch_bumps, pending_markers, parked }
     }
 
     /// Returns the current settings.
@@ -97,18 +97,18 @@ impl Soft for TransactionCoordinator {
         let context = Context::new(&view, now);
         match verb {
             Verb::InitProducerId { id, timeout_ms, had, fresh } => {
-                self.init(context, &id, timeout_ms, had, fresh)
+                self.init_producer_id(context, &id, timeout_ms, had, fresh)
             }
             Verb::AddPartitions { id, producer, partitions, version, may_wait } => {
-                let waiting = Waiting { ticket, producer, partitions, version };
-                self.add_partitions(context, &id, waiting, may_wait)
+                let request = AddPartitionsRequest { ticket, producer, partitions, version };
+                self.add_partitions(context, &id, request, may_wait)
             }
             Verb::VerifyPartitions { id, producer, partitions } => {
                 let code = add_partitions::verify(context.transactions.get(&id), producer, &partitions);
                 Decision::reply(Reply::Verified(code))
             }
             Verb::EndTxn { id, producer, committed, version, fresh } => {
-                self.end(context, &id, producer, committed, version, fresh)
+                self.end_txn(context, &id, producer, committed, version, fresh)
             }
             Verb::MarkersWritten { id, producer, done, fenced } => {
                 let decision = self.markers_written(context, &id, producer, &done, fenced);
@@ -127,40 +127,40 @@ impl Soft for TransactionCoordinator {
         let ending: Vec<_> = context.transactions.ending().cloned().collect();
         for id in ending {
             if let Some(transaction) = context.transactions.get(&id) {
-                self.tell(context, &id, transaction, &mut decision);
+                self.send_markers(context, &id, transaction, &mut decision);
             }
         }
-        decision.timers.extend([self.next_late(now), self.next_expiry(now)]);
+        decision.timers.extend([self.arm_timeout_scan(now), self.arm_expiry_scan(now)]);
         decision
     }
 
     fn resigned(&mut self) -> Vec<Ticket> {
-        self.renewed.clear();
-        self.endings.clear();
-        let waiting = std::mem::take(&mut self.waiting);
-        waiting.into_values().flatten().map(|waiting| waiting.ticket).collect()
+        self.epoch_bumps.clear();
+        self.pending_markers.clear();
+        let parked = std::mem::take(&mut self.parked);
+        parked.into_values().flatten().map(|request| request.ticket).collect()
     }
 
     fn restored(&mut self, view: View<'_, Transactions>, now: Now) -> Decision {
         let context = Context::new(&view, now);
-        self.forget_endings(context);
+        self.prune_pending_markers(context);
         // Where all markers are written, the Complete record may have been rolled back: schedule it again.
-        let told = self.endings.iter().filter(|(_, ending)| ending.untold.is_empty());
-        let timers = told.map(|(id, _)| markers::again(id, now)).collect();
-        let waiting = std::mem::take(&mut self.waiting).into_values().flatten();
-        let answers = waiting.map(|waiting| waiting.refused(ErrorCode::CONCURRENT_TRANSACTIONS)).collect();
+        let all_written = self.pending_markers.iter().filter(|(_, ending)| ending.untold.is_empty());
+        let timers = all_written.map(|(id, _)| markers::arm_retry(id, now)).collect();
+        let parked = std::mem::take(&mut self.parked).into_values().flatten();
+        let answers = parked.map(|request| request.reply_with(ErrorCode::CONCURRENT_TRANSACTIONS)).collect();
         Decision { timers, answers, ..Decision::nothing() }
     }
 
     fn timer(&mut self, view: View<'_, Transactions>, now: Now, timer: Timer) -> Decision {
         let context = Context::new(&view, now);
         match timer {
-            Timer::Late => self.abort_late(context),
+            Timer::Late => self.abort_timed_out(context),
             Timer::Expiry => self.expire(context),
-            Timer::Markers(id) => self.tell_again(context, &id),
+            Timer::Markers(id) => self.retry_markers(context, &id),
             Timer::Patience(id) => {
-                let waiting = self.waiting.remove(&id).unwrap_or_default().into_iter();
-                let refused = waiting.map(|waiting| waiting.refused(ErrorCode::CONCURRENT_TRANSACTIONS));
+                let parked = self.parked.remove(&id).unwrap_or_default().into_iter();
+                let refused = parked.map(|request| request.reply_with(ErrorCode::CONCURRENT_TRANSACTIONS));
                 Decision { answers: refused.collect(), ..Decision::nothing() }
             }
         }

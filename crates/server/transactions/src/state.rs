@@ -21,7 +21,7 @@ use protocol::records::transaction_log_value::{PartitionsSchema, TransactionLogV
 use crate::{EPOCH_A_TRANSACTION, Record, TopicPartition, TransactionalId};
 
 /// At this epoch a producer gets a new producer id: the last epoch is reserved for fencing it.
-const EXHAUSTED: ProducerEpoch = ProducerEpoch(i16::MAX - 1);
+const EXHAUSTED_EPOCH: ProducerEpoch = ProducerEpoch(i16::MAX - 1);
 
 /// The state of a transactional id (Kafka's `TransactionState`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -105,7 +105,7 @@ impl State {
         matches!(self, Self::PrepareCommit | Self::PrepareAbort)
     }
 
-    fn of(number: i8) -> Self {
+    fn from_number(number: i8) -> Self {
         usize::try_from(number).ok().and_then(|number| Self::ALL.get(number).copied()).unwrap_or(Self::Dead)
     }
 }
@@ -142,7 +142,7 @@ impl Hard for Transactions {
     type Error = Infallible;
 
     fn replay(&mut self, _: Stamp, record: &Record) -> Result<(), Infallible> {
-        let transaction = record.value.as_ref().map(Transaction::of);
+        let transaction = record.value.as_ref().map(Transaction::from_record);
         if transaction.as_ref().is_some_and(|transaction| transaction.state.is_ending()) {
             self.ending.insert(record.id.clone());
         } else {
@@ -176,14 +176,14 @@ impl Transaction {
 
     /// Whether the producer epoch is exhausted, so that the next bump needs a new producer id.
     pub(crate) fn is_exhausted(&self) -> bool {
-        self.producer.epoch >= EXHAUSTED
+        self.producer.epoch >= EXHAUSTED_EPOCH
     }
 
     /// Whether `producer` is the exhausted id and epoch that the last transition replaced, as a retry would
     /// name them.
     pub(crate) fn is_retry_of_last_epoch(&self, producer: Producer) -> bool {
         self.previous_id == producer.id
-            && producer.epoch == EXHAUSTED
+            && producer.epoch == EXHAUSTED_EPOCH
             && self.producer.epoch == ProducerEpoch(0)
     }
 
@@ -199,24 +199,24 @@ impl Transaction {
     }
 
     /// Whether the transaction is ongoing and has exceeded its timeout.
-    pub(crate) fn is_late(&self, now: WallTime) -> bool {
+    pub(crate) fn is_timed_out(&self, now: WallTime) -> bool {
         let began = self.began.filter(|_| self.state == State::Ongoing);
         began.is_some_and(|began| began.plus_ms(self.timeout_ms.into()) < now)
     }
 
-    fn changed(&self, now: WallTime) -> Self {
+    fn updated_at(&self, now: WallTime) -> Self {
         Self { previous_id: self.producer.id, changed: now, ..self.clone() }
     }
 
     /// Returns the transition to Empty with a new producer id or epoch, for InitProducerId.
-    pub(crate) fn begin_anew(&self, producer: Producer, timeout_ms: i32, now: WallTime) -> Self {
+    pub(crate) fn with_producer(&self, producer: Producer, timeout_ms: i32, now: WallTime) -> Self {
         let (state, partitions) = Default::default();
-        Self { state, producer, timeout_ms, partitions, began: None, ..self.changed(now) }
+        Self { state, producer, timeout_ms, partitions, began: None, ..self.updated_at(now) }
     }
 
     /// Returns the transition to Ongoing with these partitions added.
     pub(crate) fn with_partitions(&self, added: &[TopicPartition], version: i16, now: WallTime) -> Self {
-        let mut next = Self { state: State::Ongoing, version, ..self.changed(now) };
+        let mut next = Self { state: State::Ongoing, version, ..self.updated_at(now) };
         if self.state != State::Ongoing {
             next.began = Some(now);
         }
@@ -228,8 +228,8 @@ impl Transaction {
 
     /// Returns the transition to PrepareCommit or PrepareAbort. It bumps the epoch with `version` 2, and with
     /// `fenced`, so that later requests of the old epoch are rejected.
-    pub(crate) fn ended(&self, committed: bool, version: i16, fenced: bool, now: WallTime) -> Self {
-        let mut next = Self { version, ..self.changed(now) };
+    pub(crate) fn prepared(&self, committed: bool, version: i16, fenced: bool, now: WallTime) -> Self {
+        let mut next = Self { version, ..self.updated_at(now) };
         next.state = if committed { State::PrepareCommit } else { State::PrepareAbort };
         if fenced || version >= EPOCH_A_TRANSACTION {
             next.producer.epoch = ProducerEpoch(self.producer.epoch.0 + 1);
@@ -242,15 +242,15 @@ impl Transaction {
 
     /// Returns the transition to CompleteCommit or CompleteAbort, for when all markers are written.
     pub(crate) fn completed(&self, now: WallTime) -> Self {
-        let mut next = Self { partitions: BTreeMap::new(), ..self.changed(now) };
+        let mut next = Self { partitions: BTreeMap::new(), ..self.updated_at(now) };
         next.state = if self.is_committed() { State::CompleteCommit } else { State::CompleteAbort };
-        next.producer = self.producer_afterwards();
+        next.producer = self.producer_after_completion();
         next.next_id = ProducerId::NONE;
         next
     }
 
     /// Returns the producer id and epoch that apply once the transaction has completed.
-    pub(crate) fn producer_afterwards(&self) -> Producer {
+    pub(crate) fn producer_after_completion(&self) -> Producer {
         match self.next_id {
             ProducerId::NONE => self.producer,
             id => Producer { id, epoch: ProducerEpoch(0) },
@@ -262,12 +262,12 @@ impl Transaction {
         matches!(self.state, State::PrepareCommit | State::CompleteCommit)
     }
 
-    fn of(value: &TransactionLogValue) -> Self {
+    fn from_record(value: &TransactionLogValue) -> Self {
         let topics = value.transaction_partitions.iter().flatten();
         let topics = topics
             .map(|topic| (Arc::from(topic.topic.as_str()), topic.partition_ids.iter().copied().collect()));
         Self {
-            state: State::of(value.transaction_status),
+            state: State::from_number(value.transaction_status),
             producer: Producer {
                 id: ProducerId(value.producer_id),
                 epoch: ProducerEpoch(value.producer_epoch),

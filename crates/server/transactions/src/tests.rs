@@ -11,7 +11,7 @@ use super::*;
 
 const ID: &str = "orders";
 
-struct Play {
+struct Harness {
     shard: Shard<TransactionCoordinator>,
     now: Now,
     /// Whether appended records are committed immediately.
@@ -19,11 +19,11 @@ struct Play {
     next_id: i64,
     next_ticket: u64,
     /// Marker writes in flight.
-    unwritten: Vec<WriteMarkers>,
-    said: Vec<String>,
+    markers_in_flight: Vec<WriteMarkers>,
+    observed: Vec<String>,
 }
 
-impl Play {
+impl Harness {
     fn new(transaction_version: i16) -> Self {
         let settings = Settings {
             transaction_version,
@@ -34,54 +34,55 @@ impl Play {
         };
         let shard = Shard::new(Transactions::default(), TransactionCoordinator::new(settings));
         let now = Now { wall: WallTime(1_700_000_000_000), mono: MonoTime(0) };
-        let (unwritten, said) = Default::default();
-        let mut play = Self { shard, now, commits: true, next_id: 1000, next_ticket: 0, unwritten, said };
-        play.step(|shard, now, out| shard.elected(LeaderEpoch(1), Offset(0), now, out));
-        play
+        let (markers_in_flight, observed) = Default::default();
+        let mut harness =
+            Self { shard, now, commits: true, next_id: 1000, next_ticket: 0, markers_in_flight, observed };
+        harness.step(|shard, now, out| shard.elected(LeaderEpoch(1), Offset(0), now, out));
+        harness
     }
 
     /// Runs each step and compares the replies and markers that it produces with the expected text.
     fn check(&mut self, steps: &[(&str, &str)]) {
         for (step, expect) in steps {
-            self.said.clear();
-            self.play(step);
-            assert_eq!(self.said.join(", "), *expect, "{step}");
+            self.observed.clear();
+            self.run_step(step);
+            assert_eq!(self.observed.join(", "), *expect, "{step}");
         }
     }
 
-    fn play(&mut self, step: &str) {
+    fn run_step(&mut self, step: &str) {
         let words: Vec<&str> = step.split(' ').collect();
         let id = TransactionalId::from(ID);
         match words[..] {
             ["init", ref had @ ..] => {
                 let had = had.first().map(|had| producer(had));
-                self.ask(Verb::InitProducerId { id, timeout_ms: 60_000, had, fresh: None });
+                self.submit(Verb::InitProducerId { id, timeout_ms: 60_000, had, fresh: None });
             }
-            ["add", who, version, ref partitions @ ..] => self.ask(Verb::AddPartitions {
+            ["add", sender, version, ref partitions @ ..] => self.submit(Verb::AddPartitions {
                 id,
-                producer: producer(who),
+                producer: producer(sender),
                 partitions: partitions.iter().map(|index| (TOPIC.into(), index.parse().unwrap())).collect(),
                 version: version.parse().unwrap(),
                 may_wait: true,
             }),
-            ["end", who, version, how] => self.ask(Verb::EndTxn {
+            ["end", sender, version, result] => self.submit(Verb::EndTxn {
                 id,
-                producer: producer(who),
-                committed: how == "commit",
+                producer: producer(sender),
+                committed: result == "commit",
                 version: version.parse().unwrap(),
                 fresh: None,
             }),
             ["markers", "written"] => {
-                for WriteMarkers { id, ending } in std::mem::take(&mut self.unwritten) {
+                for WriteMarkers { id, ending } in std::mem::take(&mut self.markers_in_flight) {
                     let done = ending.untold.into_iter().collect();
-                    self.ask(Verb::MarkersWritten { id, producer: ending.producer, done, fenced: false });
+                    self.submit(Verb::MarkersWritten { id, producer: ending.producer, done, fenced: false });
                 }
             }
             ["markers", "lost"] => {
-                for WriteMarkers { id, ending } in std::mem::take(&mut self.unwritten) {
+                for WriteMarkers { id, ending } in std::mem::take(&mut self.markers_in_flight) {
                     let verb =
                         Verb::MarkersWritten { id, producer: ending.producer, done: vec![], fenced: false };
-                    self.ask(verb);
+                    self.submit(verb);
                 }
             }
             ["wait", ms] => {
@@ -99,32 +100,32 @@ impl Play {
                 self.step(|shard, now, out| shard.append_failed(epoch, base, now, out));
             }
             ["another", "leads"] => {
-                self.unwritten.clear();
+                self.markers_in_flight.clear();
                 let epoch = LeaderEpoch(self.shard.leading().unwrap().0 + 1);
                 self.step(|shard, _, out| shard.resigned(out));
                 self.step(|shard, now, out| shard.elected(epoch, shard.next_offset(), now, out));
             }
             ["state"] => {
                 let transaction = self.shard.hard().get(ID);
-                self.said.push(transaction.map_or_else(
+                self.observed.push(transaction.map_or_else(
                     || "none".to_owned(),
-                    |known| format!("{} {}", known.state.name(), show(known.producer)),
+                    |transaction| format!("{} {}", transaction.state.name(), show(transaction.producer)),
                 ));
             }
             _ => panic!("{step}"),
         }
     }
 
-    fn ask(&mut self, verb: Verb) {
+    fn submit(&mut self, verb: Verb) {
         let ticket = self.next_ticket;
         self.next_ticket += 1;
-        let again = verb.clone();
+        let retry = verb.clone();
         let mut wants_id = false;
         self.act(|shard, now, out| shard.submit(ticket, verb, now, out), &mut wants_id);
         if wants_id {
             let given = Some(ProducerId(self.next_id));
             self.next_id += 1;
-            self.ask(match again {
+            self.submit(match retry {
                 Verb::InitProducerId { id, timeout_ms, had, .. } => {
                     Verb::InitProducerId { id, timeout_ms, had, fresh: given }
                 }
@@ -157,17 +158,17 @@ impl Play {
                 Output::Append { .. } => {}
                 Output::Effect(markers) => {
                     let Ending { producer, committed, untold, .. } = &markers.ending;
-                    let how = if *committed { "commit" } else { "abort" };
-                    self.said.push(format!("> {how} {} in {}", show(*producer), untold.len()));
-                    self.unwritten.push(markers);
+                    let result = if *committed { "commit" } else { "abort" };
+                    self.observed.push(format!("> {result} {} in {}", show(*producer), untold.len()));
+                    self.markers_in_flight.push(markers);
                 }
                 Output::Reply(_, Ok(Reply::WantsProducerId)) => *wants_id = true,
-                Output::Reply(_, Ok(Reply::Producer(Ok(producer)))) => self.said.push(show(producer)),
+                Output::Reply(_, Ok(Reply::Producer(Ok(producer)))) => self.observed.push(show(producer)),
                 Output::Reply(_, Ok(Reply::Producer(Err(code)) | Reply::Added(code))) => {
-                    self.said.push(code.name().unwrap_or("ok").to_owned());
+                    self.observed.push(code.name().unwrap_or("ok").to_owned());
                 }
                 Output::Reply(_, Ok(Reply::Done | Reply::Verified(_))) => {}
-                Output::Reply(_, Err(failure)) => self.said.push(format!("{failure:?}")),
+                Output::Reply(_, Err(failure)) => self.observed.push(format!("{failure:?}")),
             }
         }
     }
@@ -188,8 +189,8 @@ fn show(Producer { id, epoch }: Producer) -> String {
 }
 
 #[test]
-fn the_next_transaction_waits_until_everybody_knows_how_the_last_one_ended() {
-    Play::new(2).check(&[
+fn the_next_transaction_waits_until_the_previous_one_completes() {
+    Harness::new(2).check(&[
         ("init", "1000/0"),
         ("add 1000/0 2 0 1", "NONE"),
         ("end 1000/0 2 commit", "> commit 1000/1 in 2, 1000/1"),
@@ -205,8 +206,8 @@ fn the_next_transaction_waits_until_everybody_knows_how_the_last_one_ended() {
 }
 
 #[test]
-fn who_could_not_be_told_is_told_again() {
-    Play::new(2).check(&[
+fn unwritten_markers_are_retried_also_after_a_failover() {
+    Harness::new(2).check(&[
         ("init", "1000/0"),
         ("add 1000/0 2 0", "NONE"),
         ("end 1000/0 2 commit", "> commit 1000/1 in 1, 1000/1"),
@@ -220,8 +221,8 @@ fn who_could_not_be_told_is_told_again() {
 }
 
 #[test]
-fn nobody_is_told_of_an_end_that_is_not_committed() {
-    Play::new(2).check(&[
+fn no_marker_is_sent_before_the_prepare_record_is_committed() {
+    Harness::new(2).check(&[
         ("init", "1000/0"),
         ("add 1000/0 2 0", "NONE"),
         ("nothing is committed", ""),
@@ -241,13 +242,13 @@ fn nobody_is_told_of_an_end_that_is_not_committed() {
 }
 
 #[test]
-fn epochs_that_are_used_up_bring_another_id() {
-    let mut play = Play::new(2);
-    play.check(&[("init", "1000/0")]);
+fn an_exhausted_epoch_gets_a_new_producer_id() {
+    let mut harness = Harness::new(2);
+    harness.check(&[("init", "1000/0")]);
     for epoch in 0..i16::MAX - 1 {
-        play.play(&format!("end 1000/{epoch} 2 abort"));
+        harness.run_step(&format!("end 1000/{epoch} 2 abort"));
     }
-    play.check(&[
+    harness.check(&[
         ("state", "CompleteAbort 1000/32766"),
         ("add 1000/32766 2 0", "NONE"),
         ("end 1000/32766 2 commit", "> commit 1000/32767 in 1, 1001/0"),
@@ -260,13 +261,13 @@ fn epochs_that_are_used_up_bring_another_id() {
 }
 
 #[test]
-fn the_answer_to_a_last_epoch_can_be_asked_for_again() {
-    let mut play = Play::new(2);
-    play.check(&[("init", "1000/0")]);
+fn a_request_with_the_exhausted_epoch_can_be_retried() {
+    let mut harness = Harness::new(2);
+    harness.check(&[("init", "1000/0")]);
     for epoch in 0..i16::MAX - 1 {
-        play.play(&format!("end 1000/{epoch} 2 abort"));
+        harness.run_step(&format!("end 1000/{epoch} 2 abort"));
     }
-    play.check(&[
+    harness.check(&[
         ("end 1000/32766 2 abort", "1001/0"),
         ("end 1000/32766 2 abort", "1001/0"),
         ("init 1000/32766", "1001/0"),
@@ -275,16 +276,16 @@ fn the_answer_to_a_last_epoch_can_be_asked_for_again() {
 }
 
 #[test]
-fn whoever_takes_too_long_is_fenced() {
-    let check = |version, again: &str| {
-        Play::new(version).check(&[
+fn a_timed_out_transaction_fences_its_producer() {
+    let check = |version, retry: &str| {
+        Harness::new(version).check(&[
             ("init", "1000/0"),
             ("add 1000/0 0 0", "NONE"),
             ("wait 50000", ""),
             ("wait 20000", "> abort 1000/1 in 1"),
             ("markers written", ""),
             ("end 1000/0 0 commit", "PRODUCER_FENCED"),
-            ("init 1000/0", again),
+            ("init 1000/0", retry),
         ]);
     };
     // Only with transaction version 2 can the coordinator tell a timed-out producer from a replaced one.
@@ -294,8 +295,8 @@ fn whoever_takes_too_long_is_fenced() {
 }
 
 #[test]
-fn ids_that_nobody_uses_are_forgotten() {
-    Play::new(2).check(&[
+fn unused_transactional_ids_expire() {
+    Harness::new(2).check(&[
         ("init", "1000/0"),
         ("wait 604700000", ""),
         ("state", "Empty 1000/0"),
@@ -307,13 +308,13 @@ fn ids_that_nobody_uses_are_forgotten() {
 }
 
 #[test]
-fn a_record_comes_back_as_it_was() {
+fn a_record_survives_encoding_and_replay() {
     let check = |version: i16| {
         let partitions = [(Arc::from("t"), 3), (Arc::from("u"), 1), (Arc::from("t"), 0)];
-        let known = Transaction::new(ProducerId(7), 500, WallTime(1))
+        let transaction = Transaction::new(ProducerId(7), 500, WallTime(1))
             .with_partitions(&partitions, 2, WallTime(2))
-            .ended(true, 2, false, WallTime(3));
-        let record = known.record(&ID.into(), version);
+            .prepared(true, 2, false, WallTime(3));
+        let record = transaction.record(&ID.into(), version);
         let mut out = wire::output::Output::new();
         let begin = record.encode(&mut out).unwrap().unwrap();
         let bytes = out.to_bytes().unwrap();
@@ -321,7 +322,7 @@ fn a_record_comes_back_as_it_was() {
         assert_eq!(read, record);
         let mut state = Transactions::default();
         machine::Hard::replay(&mut state, machine::Stamp::new(Offset(0), LeaderEpoch(0)), &read).unwrap();
-        assert_eq!(state.get(ID).is_some_and(|read| *read == known), version > 0);
+        assert_eq!(state.get(ID).is_some_and(|read| *read == transaction), version > 0);
         assert_eq!(state.ending().count(), 1);
     };
     check(0);

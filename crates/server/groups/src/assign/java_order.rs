@@ -10,7 +10,7 @@ use crate::java_hash;
 const BUCKETS_MIN: usize = 16;
 
 /// 2⁶⁴ divided by the golden ratio, as a signed number.
-const GOLDEN: i64 = 0x9e37_79b9_7f4a_7c15_u64 as i64;
+const GOLDEN_RATIO: i64 = 0x9e37_79b9_7f4a_7c15_u64 as i64;
 
 /// Sorts members in the order of a `HashMap` keyed by member id. Those for which `is_new` holds were inserted
 /// last.
@@ -20,14 +20,14 @@ pub(crate) fn sort_members<T>(members: &mut [T], id: impl Fn(&T) -> &str, is_new
         let id = id(member);
         // A bucket iterates in insertion order, and existing members were inserted in `TimelineHashMap`
         // order.
-        (bucket(id, buckets), is_new(member), in_timeline(id))
+        (bucket(id, buckets), is_new(member), timeline_position(id))
     });
 }
 
 /// Returns a key's sort position in a `TimelineHashMap` of any size, where Apache Kafka keeps groups and
 /// members.
-pub(crate) fn in_timeline(key: &str) -> u64 {
-    i64::from(java_hash(key)).wrapping_mul(GOLDEN) as u64
+pub(crate) fn timeline_position(key: &str) -> u64 {
+    i64::from(java_hash(key)).wrapping_mul(GOLDEN_RATIO) as u64
 }
 
 /// Sorts one topic's partitions in the order of a `HashSet` constructed from a collection.
@@ -38,17 +38,17 @@ pub(crate) fn sort_partitions(partitions: &mut [i32]) {
 
 /// Sorts an assignment by topic, and within a topic in the order of a `HashSet` that was copied from the
 /// previous assignment and then grown.
-pub(super) fn sort_share(share: &mut [Partition], had: &[Partition]) {
-    share.sort_by_key(|(topic, _)| *topic);
-    for of_topic in share.chunk_by_mut(|(a, _), (b, _)| a == b) {
-        let had = had.iter().filter(|(topic, _)| *topic == of_topic[0].0).count();
-        let buckets = buckets_at_once(had).max(buckets_one_by_one(of_topic.len()));
+pub(super) fn sort_assignment(assignment: &mut [Partition], previous: &[Partition]) {
+    assignment.sort_by_key(|(topic, _)| *topic);
+    for of_topic in assignment.chunk_by_mut(|(a, _), (b, _)| a == b) {
+        let previous = previous.iter().filter(|(topic, _)| *topic == of_topic[0].0).count();
+        let buckets = buckets_at_once(previous).max(buckets_one_by_one(of_topic.len()));
         of_topic.sort_by_key(|(_, partition)| *partition as usize & (buckets - 1));
     }
 }
 
 /// Reorders sorted strings into the order of a `HashSet` constructed from a collection.
-pub(crate) fn sort_texts(texts: &mut [String]) {
+pub(crate) fn sort_strings(texts: &mut [String]) {
     let buckets = buckets_at_once(texts.len());
     texts.sort_by_cached_key(|text| bucket(text, buckets));
 }

@@ -3,29 +3,32 @@
 
 use super::{Group, Partition};
 
-pub(super) fn share_out(group: &Group<'_>) -> Vec<Vec<Partition>> {
+pub(super) fn assign(group: &Group<'_>) -> Vec<Vec<Partition>> {
     let mut order: Vec<usize> = (0..group.subscribers.len()).collect();
     // Static members come first, sorted by instance id, so that they keep their ranges after a restart.
     order.sort_by_key(|index| {
         let subscriber = &group.subscribers[*index];
         (subscriber.instance_id.is_none(), subscriber.instance_id.unwrap_or(subscriber.id))
     });
-    let mut readers = vec![0; group.topics.len()];
+    let mut subscribers_left = vec![0; group.topics.len()];
     for topic in group.subscribers.iter().flat_map(|subscriber| subscriber.reads) {
-        readers[*topic] += 1;
+        subscribers_left[*topic] += 1;
     }
-    // For each topic: the first unassigned partition. `readers` counts the subscribers still to be served.
-    let mut cut = vec![0; group.topics.len()];
-    let mut shares = vec![Vec::new(); group.subscribers.len()];
+    // For each topic: the first unassigned partition. `subscribers_left` counts the subscribers still to be
+    // served.
+    let mut next_partition = vec![0; group.topics.len()];
+    let mut assignments = vec![Vec::new(); group.subscribers.len()];
     for index in order {
         for topic in group.subscribers[index].reads {
-            let rest = group.topics[*topic] - cut[*topic];
-            let end = cut[*topic] + (rest + readers[*topic] - 1) / readers[*topic];
-            shares[index]
-                .extend((cut[*topic]..end).map(|partition: i32| -> Partition { (*topic, partition) }));
-            cut[*topic] = end;
-            readers[*topic] -= 1;
+            let rest = group.topics[*topic] - next_partition[*topic];
+            let end =
+                next_partition[*topic] + (rest + subscribers_left[*topic] - 1) / subscribers_left[*topic];
+            assignments[index].extend(
+                (next_partition[*topic]..end).map(|partition: i32| -> Partition { (*topic, partition) }),
+            );
+            next_partition[*topic] = end;
+            subscribers_left[*topic] -= 1;
         }
     }
-    shares
+    assignments
 }

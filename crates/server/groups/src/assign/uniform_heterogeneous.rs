@@ -14,60 +14,60 @@ use super::{Group, Partition};
 const ROUNDS_MAX: usize = 16;
 
 /// The assignment under construction. Members are identified by their index in [`Group::subscribers`].
-struct Sharing<'a> {
+struct AssignmentBuilder<'a> {
     group: &'a Group<'a>,
     /// The subscribers of each topic.
-    readers: Vec<Vec<usize>>,
+    subscribers: Vec<Vec<usize>>,
     /// The owner of each partition of each topic.
     owners: Vec<Vec<Option<usize>>>,
     /// The number of partitions assigned to each member.
     loads: Vec<usize>,
 }
 
-pub(super) fn share_out(group: &Group<'_>) -> Vec<Vec<Partition>> {
-    let mut sharing = Sharing::new(group);
+pub(super) fn assign(group: &Group<'_>) -> Vec<Vec<Partition>> {
+    let mut builder = AssignmentBuilder::new(group);
     let mut topics: Vec<usize> = (0..group.topics.len()).collect();
-    topics.retain(|topic| !sharing.readers[*topic].is_empty());
-    topics.sort_by(|a, b| sharing.with_least_choice_first(*a, *b));
-    topics.iter().for_each(|topic| sharing.hand_out(*topic));
-    topics.retain(|topic| sharing.readers[*topic].len() > 1);
-    let mut at_rest = 0;
+    topics.retain(|topic| !builder.subscribers[*topic].is_empty());
+    topics.sort_by(|a, b| builder.compare_topics(*a, *b));
+    topics.iter().for_each(|topic| builder.assign_unassigned(*topic));
+    topics.retain(|topic| builder.subscribers[*topic].len() > 1);
+    let mut balanced_topics = 0;
     for topic in topics.iter().cycle().take(topics.len() * ROUNDS_MAX) {
-        at_rest = if sharing.level_out(*topic) { 0 } else { at_rest + 1 };
-        if at_rest == topics.len() {
+        balanced_topics = if builder.balance_topic(*topic) { 0 } else { balanced_topics + 1 };
+        if balanced_topics == topics.len() {
             break;
         }
     }
-    sharing.shares()
+    builder.into_assignments()
 }
 
-impl<'a> Sharing<'a> {
+impl<'a> AssignmentBuilder<'a> {
     fn new(group: &'a Group<'a>) -> Self {
         let owners = group.topics.iter().map(|count| vec![None; (*count).max(0) as usize]).collect();
-        let mut sharing = Self {
+        let mut builder = Self {
             group,
-            readers: vec![Vec::new(); group.topics.len()],
+            subscribers: vec![Vec::new(); group.topics.len()],
             owners,
             loads: vec![0; group.subscribers.len()],
         };
         for (index, subscriber) in group.subscribers.iter().enumerate() {
-            subscriber.reads.iter().for_each(|topic| sharing.readers[*topic].push(index));
+            subscriber.reads.iter().for_each(|topic| builder.subscribers[*topic].push(index));
             for (topic, partition) in &subscriber.had {
-                sharing.give(*topic, *partition as usize, index);
+                builder.assign_partition(*topic, *partition as usize, index);
             }
         }
-        sharing
+        builder
     }
 
     /// Orders topics by descending partitions per subscriber, then by ascending subscriber count.
-    fn with_least_choice_first(&self, a: usize, b: usize) -> Ordering {
-        let (a_readers, b_readers) = (self.readers[a].len(), self.readers[b].len());
+    fn compare_topics(&self, a: usize, b: usize) -> Ordering {
+        let (a_subscribers, b_subscribers) = (self.subscribers[a].len(), self.subscribers[b].len());
         let (a_partitions, b_partitions) = (self.owners[a].len(), self.owners[b].len());
-        let by_fraction = (b_partitions * a_readers).cmp(&(a_partitions * b_readers));
-        by_fraction.then(a_readers.cmp(&b_readers)).then(a.cmp(&b))
+        let by_fraction = (b_partitions * a_subscribers).cmp(&(a_partitions * b_subscribers));
+        by_fraction.then(a_subscribers.cmp(&b_subscribers)).then(a.cmp(&b))
     }
 
-    fn give(&mut self, topic: usize, partition: usize, to: usize) {
+    fn assign_partition(&mut self, topic: usize, partition: usize, to: usize) {
         if let Some(from) = self.owners[topic][partition].replace(to) {
             self.loads[from] -= 1;
         }
@@ -76,93 +76,96 @@ impl<'a> Sharing<'a> {
 
     /// Returns a topic's subscribers, least loaded first.
     fn by_load(&self, topic: usize) -> Vec<usize> {
-        let mut readers = self.readers[topic].clone();
-        readers.sort_by_key(|reader| (self.loads[*reader], *reader));
-        readers
+        let mut subscribers = self.subscribers[topic].clone();
+        subscribers.sort_by_key(|member| (self.loads[*member], *member));
+        subscribers
     }
 
     /// Assigns each unassigned partition of a topic to the least loaded subscriber.
-    fn hand_out(&mut self, topic: usize) {
-        let mut takers = Queue::new(self.by_load(topic));
+    fn assign_unassigned(&mut self, topic: usize) {
+        let mut receivers = LoadQueue::new(self.by_load(topic));
         for partition in 0..self.owners[topic].len() {
             if self.owners[topic][partition].is_none() {
-                let taker = takers.least(&self.loads);
-                self.give(topic, partition, taker);
+                let receiver = receivers.least_loaded(&self.loads);
+                self.assign_partition(topic, partition, receiver);
             }
         }
     }
 
     /// Moves a topic's partitions from the most loaded to the least loaded subscribers. Returns whether any
     /// moved.
-    fn level_out(&mut self, topic: usize) -> bool {
-        let readers = self.by_load(topic);
-        let load = |place: usize| self.loads[readers[place]];
-        if load(readers.len() - 1) - load(0) <= 1 {
+    fn balance_topic(&mut self, topic: usize) -> bool {
+        let subscribers = self.by_load(topic);
+        let load = |position: usize| self.loads[subscribers[position]];
+        if load(subscribers.len() - 1) - load(0) <= 1 {
             return false;
         }
-        let mut to_give = vec![Vec::new(); self.group.subscribers.len()];
+        let mut owned = vec![Vec::new(); self.group.subscribers.len()];
         for (partition, owner) in self.owners[topic].iter().enumerate() {
             if let Some(owner) = owner {
-                to_give[*owner].push(partition);
+                owned[*owner].push(partition);
             }
         }
-        let mut givers: BinaryHeap<(usize, usize)> =
-            readers.iter().enumerate().map(|(place, reader)| (self.loads[*reader], place)).collect();
-        let mut takers = Queue::new(readers.clone());
+        let mut donors: BinaryHeap<(usize, usize)> = subscribers
+            .iter()
+            .enumerate()
+            .map(|(position, member)| (self.loads[*member], position))
+            .collect();
+        let mut receivers = LoadQueue::new(subscribers.clone());
         let mut has_moved = false;
-        while let Some((most, place)) = givers.pop() {
-            let giver = readers[place];
+        while let Some((max_load, position)) = donors.pop() {
+            let donor = subscribers[position];
             // A member with no partition of this topic left drops out.
-            let Some(partition) = to_give[giver].pop() else { continue };
-            let taker = takers.least(&self.loads);
-            if most <= self.loads[taker] + 1 {
+            let Some(partition) = owned[donor].pop() else { continue };
+            let receiver = receivers.least_loaded(&self.loads);
+            if max_load <= self.loads[receiver] + 1 {
                 break;
             }
-            self.give(topic, partition, taker);
-            givers.push((self.loads[giver], place));
+            self.assign_partition(topic, partition, receiver);
+            donors.push((self.loads[donor], position));
             has_moved = true;
         }
         has_moved
     }
 
-    fn shares(self) -> Vec<Vec<Partition>> {
-        let mut shares = vec![Vec::new(); self.group.subscribers.len()];
+    fn into_assignments(self) -> Vec<Vec<Partition>> {
+        let mut assignments = vec![Vec::new(); self.group.subscribers.len()];
         for (topic, owners) in self.owners.iter().enumerate() {
             for (partition, owner) in owners.iter().enumerate() {
                 if let Some(owner) = owner {
-                    shares[*owner].push((topic, partition as i32));
+                    assignments[*owner].push((topic, partition as i32));
                 }
             }
         }
-        shares
+        assignments
     }
 }
 
 /// A min-heap of a topic's subscribers by load. Ties go to the subscriber that came first initially.
-struct Queue {
-    readers: Vec<usize>,
+struct LoadQueue {
+    subscribers: Vec<usize>,
     /// Each subscriber's load when it was last looked at, and its index in the list above.
     heap: BinaryHeap<Reverse<(usize, usize)>>,
 }
 
-impl Queue {
+impl LoadQueue {
     /// The subscribers must be sorted by load.
-    fn new(readers: Vec<usize>) -> Self {
-        let heap = (0..readers.len()).map(|place| Reverse((0, place))).collect();
-        Self { readers, heap }
+    fn new(subscribers: Vec<usize>) -> Self {
+        let heap = (0..subscribers.len()).map(|position| Reverse((0, position))).collect();
+        Self { subscribers, heap }
     }
 
     /// Returns the least loaded subscriber, without removing it.
-    fn least(&mut self, loads: &[usize]) -> usize {
+    fn least_loaded(&mut self, loads: &[usize]) -> usize {
         loop {
-            let mut first = self.heap.peek_mut().expect("a topic that is shared out has a reader");
-            let Reverse((load, place)) = *first;
-            let reader = self.readers[place];
-            if load == loads[reader] {
-                return reader;
+            let mut first = self.heap.peek_mut().expect("an assigned topic has a subscriber");
+            let Reverse((load, position)) = *first;
+            let member = self.subscribers[position];
+            if load == loads[member] {
+                return member;
             }
             // The entry is stale: refresh it and look again.
-            *first = Reverse((loads[reader], place));
+            *first = Reverse((loads[member], position));
         }
     }
 }

@@ -3,43 +3,46 @@
 
 use super::{Group, Partition};
 
-pub(super) fn share_out(group: &Group<'_>) -> Vec<Vec<Partition>> {
+pub(super) fn assign(group: &Group<'_>) -> Vec<Vec<Partition>> {
     let topics = group.subscribers[0].reads;
     let count = group.subscribers.len();
     let total: usize = topics.iter().map(|topic| group.topics[*topic].max(0) as usize).sum();
-    let (least, mut with_one_more) = (total / count, total % count);
+    let (min_quota, mut extra_partitions) = (total / count, total % count);
 
-    let mut is_free: Vec<_> = group.topics.iter().map(|count| vec![true; (*count).max(0) as usize]).collect();
-    let mut take =
-        |(topic, partition): &Partition| std::mem::replace(&mut is_free[*topic][*partition as usize], false);
-    let had: Vec<Vec<Partition>> = group
+    let mut is_unassigned: Vec<_> =
+        group.topics.iter().map(|count| vec![true; (*count).max(0) as usize]).collect();
+    let mut take = |(topic, partition): &Partition| {
+        std::mem::replace(&mut is_unassigned[*topic][*partition as usize], false)
+    };
+    let previous: Vec<Vec<Partition>> = group
         .subscribers
         .iter()
         .map(|subscriber| subscriber.had.iter().filter(|partition| take(partition)).copied().collect())
         .collect();
     let all =
         topics.iter().flat_map(|topic| (0..group.topics[*topic]).map(move |partition| (*topic, partition)));
-    let mut free: Vec<_> = all.filter(|(topic, partition)| is_free[*topic][*partition as usize]).collect();
+    let mut unassigned: Vec<_> =
+        all.filter(|(topic, partition)| is_unassigned[*topic][*partition as usize]).collect();
 
-    let mut shares = Vec::with_capacity(count);
-    for (index, mut share) in had.into_iter().enumerate() {
-        let mut gets_one_more = with_one_more > 0;
-        let mut size = least + usize::from(gets_one_more);
+    let mut assignments = Vec::with_capacity(count);
+    for (index, mut assignment) in previous.into_iter().enumerate() {
+        let mut gets_extra = extra_partitions > 0;
+        let mut quota = min_quota + usize::from(gets_extra);
         // Leave the extra partition to a later member, which may already own one, while enough members
         // remain.
-        if gets_one_more && share.len() < size && count - index > with_one_more {
-            gets_one_more = false;
-            size -= 1;
+        if gets_extra && assignment.len() < quota && count - index > extra_partitions {
+            gets_extra = false;
+            quota -= 1;
         }
-        with_one_more -= usize::from(gets_one_more);
-        free.extend(share.drain(size.min(share.len())..));
-        shares.push((size, share));
+        extra_partitions -= usize::from(gets_extra);
+        unassigned.extend(assignment.drain(quota.min(assignment.len())..));
+        assignments.push((quota, assignment));
     }
-    let mut free = free.into_iter();
-    let fill = |(size, mut share): (usize, Vec<Partition>)| {
-        let missing = size - share.len();
-        share.extend(free.by_ref().take(missing));
-        share
+    let mut unassigned = unassigned.into_iter();
+    let fill = |(quota, mut assignment): (usize, Vec<Partition>)| {
+        let missing = quota - assignment.len();
+        assignment.extend(unassigned.by_ref().take(missing));
+        assignment
     };
-    shares.into_iter().map(fill).collect()
+    assignments.into_iter().map(fill).collect()
 }

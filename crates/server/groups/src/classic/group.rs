@@ -38,7 +38,7 @@ pub(crate) struct ClassicGroup {
     pub(super) id: GroupId,
     pub(super) state: State,
     /// The time of the last state change; `None` if it was loaded from a record version without a timestamp.
-    pub(super) since: Option<WallTime>,
+    pub(super) state_changed_at: Option<WallTime>,
     pub(super) generation: i32,
     /// The protocol type, such as `consumer` or `connect`; `None` before the first member joins.
     pub(super) protocol_type: Option<String>,
@@ -49,7 +49,7 @@ pub(crate) struct ClassicGroup {
     pub(super) leader: Option<MemberId>,
     pub(super) members: Members,
     /// Pending members: ids returned with MEMBER_ID_REQUIRED that have not rejoined yet (KIP-394).
-    pub(super) expected: BTreeSet<MemberId>,
+    pub(super) pending_members: BTreeSet<MemberId>,
 }
 
 /// The state of a classic group.
@@ -60,30 +60,30 @@ pub(super) enum State {
     /// PreparingRebalance: waits for every member's JoinGroup.
     Preparing {
         /// The initial rebalance delay, if the group was Empty before.
-        first: Option<FirstDelay>,
+        initial_delay: Option<InitialDelay>,
     },
     /// CompletingRebalance: waits for the leader's assignment.
     Completing {
         /// The members that have not sent SyncGroup yet.
-        unsynced: BTreeSet<MemberId>,
+        pending_sync: BTreeSet<MemberId>,
     },
     /// The leader has provided the assignment.
     Stable {
         /// The members that have not sent SyncGroup yet.
-        unsynced: BTreeSet<MemberId>,
+        pending_sync: BTreeSet<MemberId>,
     },
 }
 
 /// The progress of `group.initial.rebalance.delay.ms`, during which a formerly empty group waits for more
 /// members.
 #[derive(Debug)]
-pub(super) struct FirstDelay {
+pub(super) struct InitialDelay {
     /// The length of the current delay.
     pub(super) delay_ms: i32,
     /// How much longer the delay may be extended.
     pub(super) remaining_ms: i32,
     /// Whether a member joined during the current delay.
-    pub(super) has_grown: bool,
+    pub(super) has_new_member: bool,
 }
 
 impl ClassicGroup {
@@ -92,52 +92,58 @@ impl ClassicGroup {
         Self {
             id,
             state: State::Empty,
-            since: Some(now),
+            state_changed_at: Some(now),
             generation: 0,
             protocol_type: None,
             protocol: None,
             topics: None,
             leader: None,
             members: Members::default(),
-            expected: BTreeSet::new(),
+            pending_members: BTreeSet::new(),
         }
     }
 
     /// Loads a group from its GroupMetadata record.
-    pub(super) fn recorded(id: GroupId, record: &GroupMetadataValue) -> Self {
+    pub(super) fn from_record(id: GroupId, record: &GroupMetadataValue) -> Self {
         let mut members = Members::default();
         for member in &record.members {
-            members.insert(Member::recorded(member, record.protocol.as_deref().unwrap_or_default()));
+            members.insert(Member::from_record(member, record.protocol.as_deref().unwrap_or_default()));
         }
         let state =
-            if members.is_empty() { State::Empty } else { State::Stable { unsynced: BTreeSet::new() } };
+            if members.is_empty() { State::Empty } else { State::Stable { pending_sync: BTreeSet::new() } };
         let mut group = Self {
             id,
             state,
-            since: (record.current_state_timestamp >= 0).then_some(WallTime(record.current_state_timestamp)),
+            state_changed_at: (record.current_state_timestamp >= 0)
+                .then_some(WallTime(record.current_state_timestamp)),
             generation: record.generation,
             protocol_type: Some(record.protocol_type.clone()).filter(|name| !name.is_empty()),
             protocol: record.protocol.clone(),
             topics: None,
             leader: record.leader.as_deref().map(MemberId::from),
             members,
-            expected: BTreeSet::new(),
+            pending_members: BTreeSet::new(),
         };
         group.topics = group.subscribed_topics();
         group
     }
 
     /// Creates the Stable group that a consumer group is downgraded to. The caller sets the assignments.
-    pub(crate) fn of_consumers(id: GroupId, generation: i32, members: Vec<Member>, now: WallTime) -> Self {
+    pub(crate) fn from_consumer_group(
+        id: GroupId,
+        generation: i32,
+        members: Vec<Member>,
+        now: WallTime,
+    ) -> Self {
         let mut group = Self::new(id, now);
         for mut member in members {
             member.is_new = false;
             group.members.insert(member);
         }
-        group.state = State::Stable { unsynced: BTreeSet::new() };
+        group.state = State::Stable { pending_sync: BTreeSet::new() };
         group.generation = generation;
         group.protocol_type = Some(CONSUMER.to_owned());
-        group.protocol = group.members.vote().map(str::to_owned);
+        group.protocol = group.members.select_protocol().map(str::to_owned);
         group.topics = group.subscribed_topics();
         group.leader = group.members.iter().next().map(|member| member.id.clone());
         group
@@ -208,7 +214,7 @@ impl ClassicGroup {
             generation: self.generation,
             protocol: self.protocol.clone(),
             leader: self.leader.as_deref().map(str::to_owned),
-            current_state_timestamp: self.since.map_or(-1, |since| since.0),
+            current_state_timestamp: self.state_changed_at.map_or(-1, |at| at.0),
             members: members.collect(),
             ..GroupMetadataValue::default()
         };
@@ -221,7 +227,7 @@ impl ClassicGroup {
 
     /// Whether every member has sent JoinGroup and no member is pending.
     pub(super) fn has_all_joined(&self) -> bool {
-        self.members.joining() == self.members.len() && self.expected.is_empty()
+        self.members.joining() == self.members.len() && self.pending_members.is_empty()
     }
 
     /// Looks up the member that sent a request.
@@ -243,16 +249,16 @@ impl ClassicGroup {
             State::Empty => !protocol_type.is_empty() && !protocols.is_empty(),
             _ => {
                 self.protocol_type.as_deref() == Some(protocol_type)
-                    && protocols.iter().any(|protocol| self.members.have_all(&protocol.name))
+                    && protocols.iter().any(|protocol| self.members.all_support(&protocol.name))
             }
         }
     }
 
     /// Removes a member or a pending member. If it was the leader, the oldest member becomes the leader.
     pub(super) fn remove(&mut self, id: &str) -> Option<Member> {
-        self.expected.remove(id);
-        if let State::Completing { unsynced } | State::Stable { unsynced } = &mut self.state {
-            unsynced.remove(id);
+        self.pending_members.remove(id);
+        if let State::Completing { pending_sync } | State::Stable { pending_sync } = &mut self.state {
+            pending_sync.remove(id);
         }
         let member = self.members.remove(id);
         if self.is_leader(id) {
@@ -265,18 +271,18 @@ impl ClassicGroup {
     pub(super) fn is_subscribed(&self, topic: &str) -> bool {
         match &self.topics {
             Some(topics) => topics.contains(topic),
-            None => self.has_consumers(),
+            None => self.uses_consumer_protocol(),
         }
     }
 
-    pub(super) fn has_consumers(&self) -> bool {
+    pub(super) fn uses_consumer_protocol(&self) -> bool {
         self.protocol_type.as_deref() == Some(CONSUMER)
     }
 
     /// Returns the union of all subscriptions; `None` if the members are not consumers or one cannot be
     /// decoded.
     pub(super) fn subscribed_topics(&self) -> Option<BTreeSet<String>> {
-        if !self.has_consumers() {
+        if !self.uses_consumer_protocol() {
             return None;
         }
         let protocol = self.protocol.as_deref().unwrap_or_default();
@@ -289,7 +295,7 @@ impl ClassicGroup {
 
     /// Whether a partition of a subscribed topic is unassigned. False if subscriptions or assignments cannot
     /// be decoded.
-    pub(super) fn leaves_partitions_out(&self, image: &Image) -> bool {
+    pub(super) fn has_unassigned_partitions(&self, image: &Image) -> bool {
         let assigned = self.members.iter().map(|member| embedded_protocol::assignment(&member.assignment));
         let (Some(topics), Some(assigned)) = (&self.topics, assigned.collect::<Option<Vec<_>>>()) else {
             return false;

@@ -8,9 +8,9 @@ use protocol::messages::join_group_response::JoinGroupResponse;
 
 use super::ClassicTimer;
 use super::group::State;
-use super::members::{Member, Waiting};
-use super::requests::join_refusal;
-use super::update::Turn;
+use super::members::{Member, PendingRequest};
+use super::requests::join_error;
+use super::update::GroupUpdate;
 use crate::MemberId;
 use crate::request::{Client, Reply};
 
@@ -18,11 +18,11 @@ use crate::request::{Client, Reply};
 /// so without this timeout a client that has gone would stay in the group.
 const NEW_MEMBER_TIMEOUT_MS: i32 = 5 * 60 * 1000;
 /// The first JoinGroup version whose clients retry after MEMBER_ID_REQUIRED (KIP-394).
-const ID_REQUIRED_FROM: i16 = 4;
+const MEMBER_ID_REQUIRED_FROM: i16 = 4;
 /// The first JoinGroup version with `SkipAssignment` (KIP-814).
 const SKIP_ASSIGNMENT_FROM: i16 = 9;
 
-impl Turn<'_> {
+impl GroupUpdate<'_> {
     /// Handles a JoinGroup. Returns `None` if the response is deferred to the end of the join phase.
     pub(super) fn join(&mut self, ticket: Ticket, request: &JoinGroupRequest) -> Option<Reply> {
         let id = request.member_id.as_str();
@@ -34,17 +34,17 @@ impl Turn<'_> {
             return self.refuse_join(id, ErrorCode::INCONSISTENT_GROUP_PROTOCOL);
         }
         let instance = request.group_instance_id.as_deref();
-        let is_expected = self.group.expected.contains(id);
+        let is_pending = self.group.pending_members.contains(id);
         match instance {
-            _ if id.is_empty() => self.join_anew(ticket, request),
+            _ if id.is_empty() => self.join_new_member(ticket, request),
             // Static members are never pending. Apache Kafka treats this case as an internal error.
-            Some(_) if is_expected => self.refuse_join("", ErrorCode::UNKNOWN_SERVER_ERROR),
-            None if is_expected => {
+            Some(_) if is_pending => self.refuse_join("", ErrorCode::UNKNOWN_SERVER_ERROR),
+            None if is_pending => {
                 self.add(id.into(), ticket, request);
                 None
             }
             _ => match self.group.member(id, instance).map(|member| member.id.clone()) {
-                Ok(id) => self.join_again(&id, ticket, request),
+                Ok(id) => self.rejoin(&id, ticket, request),
                 Err(code) => self.refuse_join(id, code),
             },
         }
@@ -53,28 +53,30 @@ impl Turn<'_> {
     /// Whether `group.max.size` admits this member. `id` is empty for a new member.
     fn has_room_for(&self, id: &str) -> bool {
         let group = &*self.group;
-        let most = usize::try_from(self.context.surroundings.config.group_max_size).unwrap_or(0);
+        let max_size = usize::try_from(self.context.surroundings.config.group_max_size).unwrap_or(0);
         let member = group.members.get(id);
         match group.state {
             State::Empty => true,
             // The limit may have been lowered since the members joined: those that rejoin last are removed.
             State::Preparing { .. } => {
-                member.is_some_and(Member::is_joining) || group.members.joining() < most
+                member.is_some_and(Member::is_joining) || group.members.joining() < max_size
             }
-            State::Completing { .. } | State::Stable { .. } => member.is_some() || group.members.len() < most,
+            State::Completing { .. } | State::Stable { .. } => {
+                member.is_some() || group.members.len() < max_size
+            }
         }
     }
 
-    fn join_anew(&mut self, ticket: Ticket, request: &JoinGroupRequest) -> Option<Reply> {
+    fn join_new_member(&mut self, ticket: Ticket, request: &JoinGroupRequest) -> Option<Reply> {
         let client = self.context.client;
         let instance = request.group_instance_id.as_deref();
         let id: MemberId = member_id(client, instance).into();
-        let known = instance.and_then(|instance| self.group.members.by_instance(instance));
-        if let Some(old) = known.map(|member| member.id.clone()) {
-            return self.start_anew(&old, id, ticket, request);
+        let existing = instance.and_then(|instance| self.group.members.by_instance(instance));
+        if let Some(old) = existing.map(|member| member.id.clone()) {
+            return self.replace_static_member(&old, id, ticket, request);
         }
-        if instance.is_none() && client.api_version >= ID_REQUIRED_FROM {
-            self.group.expected.insert(id.clone());
+        if instance.is_none() && client.api_version >= MEMBER_ID_REQUIRED_FROM {
+            self.group.pending_members.insert(id.clone());
             self.out.arm(ClassicTimer::Session(id.clone()), request.session_timeout_ms);
             return self.refuse_join(&id, ErrorCode::MEMBER_ID_REQUIRED);
         }
@@ -86,23 +88,23 @@ impl Turn<'_> {
         let reason = request.reason.as_deref().unwrap_or("not provided");
         tracing::info!(group = %self.group.id, member = %id, reason, "a new member joins a classic group");
         let group = &mut *self.group;
-        if let State::Preparing { first: Some(first) } = &mut group.state {
-            first.has_grown = true;
+        if let State::Preparing { initial_delay: Some(delay) } = &mut group.state {
+            delay.has_new_member = true;
         }
         if group.members.is_empty() {
             group.protocol_type = Some(request.protocol_type.clone());
         }
-        group.expected.remove(&id);
+        group.pending_members.remove(&id);
         group.leader.get_or_insert_with(|| id.clone());
         group.members.insert(Member::new(id.clone(), self.context.client, request));
-        self.wait(&id, ticket);
+        self.park(&id, ticket);
         self.out.arm(ClassicTimer::Session(id), NEW_MEMBER_TIMEOUT_MS);
         self.rebalance();
     }
 
     /// Handles the JoinGroup of an existing member, which rejoins for a rebalance, has changed its metadata,
     /// or missed the response.
-    fn join_again(&mut self, id: &MemberId, ticket: Ticket, request: &JoinGroupRequest) -> Option<Reply> {
+    fn rejoin(&mut self, id: &MemberId, ticket: Ticket, request: &JoinGroupRequest) -> Option<Reply> {
         let group = &*self.group;
         let is_same = group.members.get(id).is_some_and(|member| member.protocols() == request.protocols);
         let is_leader = group.is_leader(id);
@@ -113,26 +115,26 @@ impl Turn<'_> {
             State::Stable { .. } => is_same && !is_leader,
         };
         if keeps_generation {
-            let members = if is_leader { group.for_leader() } else { Vec::new() };
-            return Some(Reply::JoinGroup(JoinGroupResponse { members, ..group.joined(id) }));
+            let members = if is_leader { group.member_list() } else { Vec::new() };
+            return Some(Reply::JoinGroup(JoinGroupResponse { members, ..group.join_response(id) }));
         }
         let reason = request.reason.as_deref().unwrap_or("not provided");
-        tracing::info!(group = %group.id, member = %id, reason, "a member joins a classic group again");
+        tracing::info!(group = %group.id, member = %id, reason, "a member rejoins a classic group");
         self.group.members.update(id, request);
-        self.wait(id, ticket);
+        self.park(id, ticket);
         self.rebalance();
         None
     }
 
     /// Handles a restarted static member: it gets a new member id, and the old one is fenced.
-    fn start_anew(
+    fn replace_static_member(
         &mut self,
         old_id: &MemberId,
         id: MemberId,
         ticket: Ticket,
         request: &JoinGroupRequest,
     ) -> Option<Reply> {
-        tracing::info!(group = %self.group.id, member = %id, old = %old_id, "a static member of a classic group was started anew");
+        tracing::info!(group = %self.group.id, member = %id, old = %old_id, "a static member of a classic group restarted");
         let group = &mut *self.group;
         let old_leader = group.leader.clone();
         let mut new = Member::new(id.clone(), self.context.client, request);
@@ -145,32 +147,32 @@ impl Turn<'_> {
         if group.is_leader(old_id) {
             group.leader = Some(id.clone());
         }
-        let keeps_generation =
-            matches!(group.state, State::Stable { .. }) && group.members.vote() == group.protocol.as_deref();
+        let keeps_generation = matches!(group.state, State::Stable { .. })
+            && group.members.select_protocol() == group.protocol.as_deref();
         if !keeps_generation {
-            self.wait(&id, ticket);
+            self.park(&id, ticket);
             self.rebalance();
             return None;
         }
         self.out.decision.records.push(group.record());
-        let mut told = group.joined(&id);
+        let mut response = group.join_response(&id);
         if self.context.client.api_version >= SKIP_ASSIGNMENT_FROM {
-            told.skip_assignment = group.is_leader(&id);
-            told.members = if told.skip_assignment { group.for_leader() } else { Vec::new() };
+            response.skip_assignment = group.is_leader(&id);
+            response.members = if response.skip_assignment { group.member_list() } else { Vec::new() };
         } else {
             // Return the old leader id, so that a restarted leader does not compute an assignment.
-            told.leader = old_leader.as_deref().unwrap_or_default().to_owned();
+            response.leader = old_leader.as_deref().unwrap_or_default().to_owned();
         }
-        Some(Reply::JoinGroup(told))
+        Some(Reply::JoinGroup(response))
     }
 
-    fn wait(&mut self, id: &str, ticket: Ticket) {
+    fn park(&mut self, id: &str, ticket: Ticket) {
         let api_version = self.context.client.api_version;
-        self.group.members.wait(id, Waiting::Join { ticket, api_version });
+        self.group.members.park(id, PendingRequest::Join { ticket, api_version });
     }
 
     fn refuse_join(&self, member_id: &str, code: ErrorCode) -> Option<Reply> {
-        Some(join_refusal(self.context.client.api_version, member_id, code))
+        Some(join_error(self.context.client.api_version, member_id, code))
     }
 }
 

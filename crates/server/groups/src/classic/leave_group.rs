@@ -5,9 +5,9 @@ use protocol::messages::leave_group_request::MemberIdentity;
 use protocol::messages::leave_group_response::MemberResponse;
 
 use super::group::State;
-use super::update::Turn;
+use super::update::GroupUpdate;
 
-impl Turn<'_> {
+impl GroupUpdate<'_> {
     /// Removes the listed members, and rebalances if any was found. Returns a result for each.
     pub(super) fn leave(&mut self, members: Vec<MemberIdentity>) -> Vec<MemberResponse> {
         let answers: Vec<_> = members.into_iter().map(|member| self.leave_one(member)).collect();
@@ -28,7 +28,7 @@ impl Turn<'_> {
                 .by_instance(instance)
                 .map(|member| member.id.clone())
                 .ok_or(ErrorCode::UNKNOWN_MEMBER_ID),
-            _ if group.expected.contains(id) => Ok(id.into()),
+            _ if group.pending_members.contains(id) => Ok(id.into()),
             _ => group.member(id, instance).map(|member| member.id.clone()),
         };
         let error_code = match found {
@@ -49,7 +49,7 @@ impl Turn<'_> {
 }
 
 /// Returns UNKNOWN_MEMBER_ID for each member, for a group that is empty or does not exist.
-pub(super) fn unknown(members: Vec<MemberIdentity>) -> Vec<MemberResponse> {
+pub(super) fn unknown_members(members: Vec<MemberIdentity>) -> Vec<MemberResponse> {
     let answers = members.into_iter().map(|leaving| MemberResponse {
         member_id: leaving.member_id,
         group_instance_id: leaving.group_instance_id,

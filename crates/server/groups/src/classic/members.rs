@@ -31,13 +31,13 @@ pub(crate) struct Member {
     /// Whether the member has yet to complete its first join phase. Until then it cannot heartbeat.
     pub(super) is_new: bool,
     protocols: Vec<JoinGroupRequestProtocol>,
-    waiting: Option<Waiting>,
-    superseded: Vec<Waiting>,
+    pending: Option<PendingRequest>,
+    superseded: Vec<PendingRequest>,
 }
 
 /// A request whose response is deferred.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) enum Waiting {
+pub(crate) enum PendingRequest {
     /// A JoinGroup that waits for the end of the join phase.
     Join { ticket: Ticket, api_version: i16 },
     /// A SyncGroup that waits for the leader's assignment.
@@ -48,7 +48,7 @@ pub(crate) enum Waiting {
 #[derive(Debug, Default)]
 pub(crate) struct Members {
     in_order: BTreeMap<u64, Member>,
-    places: BTreeMap<MemberId, u64>,
+    positions: BTreeMap<MemberId, u64>,
     instances: BTreeMap<Arc<str>, u64>,
     /// The number of members that support each protocol.
     protocols: BTreeMap<String, usize>,
@@ -68,14 +68,14 @@ impl Member {
             rebalance_timeout_ms: request.rebalance_timeout_ms,
             assignment: Bytes::new(),
             is_new: true,
-            protocols: owned(&request.protocols),
-            waiting: None,
+            protocols: copy_protocols(&request.protocols),
+            pending: None,
             superseded: Vec::new(),
         }
     }
 
     /// Loads a member from the group's record, which stores only the selected protocol.
-    pub(super) fn recorded(member: &MemberMetadata, protocol: &str) -> Self {
+    pub(super) fn from_record(member: &MemberMetadata, protocol: &str) -> Self {
         let subscription = member.subscription.clone();
         let session_timeout_ms = member.session_timeout;
         Self {
@@ -92,7 +92,7 @@ impl Member {
             assignment: member.assignment.clone(),
             is_new: false,
             protocols: vec![JoinGroupRequestProtocol { name: protocol.to_owned(), metadata: subscription }],
-            waiting: None,
+            pending: None,
             superseded: Vec::new(),
         }
     }
@@ -104,23 +104,23 @@ impl Member {
 
     /// Returns the member's metadata for a protocol, or empty bytes if it does not support it.
     pub(crate) fn metadata(&self, protocol: &str) -> Bytes {
-        let found = self.protocols.iter().find(|known| known.name == protocol);
+        let found = self.protocols.iter().find(|candidate| candidate.name == protocol);
         found.map(|found| found.metadata.clone()).unwrap_or_default()
     }
 
     /// Whether the member has a pending JoinGroup.
     pub(crate) fn is_joining(&self) -> bool {
-        matches!(self.waiting, Some(Waiting::Join { .. }))
+        matches!(self.pending, Some(PendingRequest::Join { .. }))
     }
 
     /// Whether a pending JoinGroup or SyncGroup keeps the session alive. That does not apply to a new member.
-    pub(super) fn needs_no_heartbeat(&self) -> bool {
-        !self.is_new && self.waiting.is_some()
+    pub(super) fn is_kept_alive(&self) -> bool {
+        !self.is_new && self.pending.is_some()
     }
 
     /// Removes and returns all of the member's pending requests, superseded ones included.
-    pub(super) fn take_requests(&mut self) -> impl Iterator<Item = Waiting> + use<> {
-        std::mem::take(&mut self.superseded).into_iter().chain(self.waiting.take())
+    pub(super) fn take_requests(&mut self) -> impl Iterator<Item = PendingRequest> + use<> {
+        std::mem::take(&mut self.superseded).into_iter().chain(self.pending.take())
     }
 }
 
@@ -139,7 +139,7 @@ impl Members {
     }
 
     pub(crate) fn get(&self, id: &str) -> Option<&Member> {
-        self.in_order.get(self.places.get(id)?)
+        self.in_order.get(self.positions.get(id)?)
     }
 
     /// Returns the static member with this instance id.
@@ -157,23 +157,23 @@ impl Members {
 
     /// Appends a member to the join order.
     pub(super) fn insert(&mut self, member: Member) {
-        let place = self.in_order.last_key_value().map_or(0, |(last, _)| last + 1);
-        self.insert_at(place, member);
+        let position = self.in_order.last_key_value().map_or(0, |(last, _)| last + 1);
+        self.insert_at(position, member);
     }
 
-    fn insert_at(&mut self, place: u64, member: Member) {
-        self.places.insert(member.id.clone(), place);
+    fn insert_at(&mut self, position: u64, member: Member) {
+        self.positions.insert(member.id.clone(), position);
         if let Some(instance_id) = &member.instance_id {
-            self.instances.insert(instance_id.clone(), place);
+            self.instances.insert(instance_id.clone(), position);
         }
         self.count_protocols(&member.protocols, 1);
         self.joining += usize::from(member.is_joining());
-        self.in_order.insert(place, member);
+        self.in_order.insert(position, member);
     }
 
     pub(super) fn remove(&mut self, id: &str) -> Option<Member> {
-        let place = self.places.remove(id)?;
-        let member = self.in_order.remove(&place).expect("whoever has a place is there");
+        let position = self.positions.remove(id)?;
+        let member = self.in_order.remove(&position).expect("every indexed position has a member");
         if let Some(instance_id) = &member.instance_id {
             self.instances.remove(instance_id);
         }
@@ -185,21 +185,23 @@ impl Members {
     /// Replaces a static member and returns the old one. The new member inherits its position in the join
     /// order, its assignment, and its client id and host.
     pub(super) fn replace(&mut self, id: &str, mut new: Member) -> Option<Member> {
-        let place = *self.places.get(id)?;
+        let position = *self.positions.get(id)?;
         let old = self.remove(id)?;
         new.client_id.clone_from(&old.client_id);
         new.client_host.clone_from(&old.client_host);
         new.assignment = old.assignment.clone();
-        self.insert_at(place, new);
+        self.insert_at(position, new);
         Some(old)
     }
 
     /// Updates a member's protocols and timeouts from a JoinGroup.
     pub(super) fn update(&mut self, id: &str, request: &JoinGroupRequest) {
-        let Some(member) = self.places.get(id).and_then(|place| self.in_order.get_mut(place)) else { return };
+        let Some(member) = self.positions.get(id).and_then(|position| self.in_order.get_mut(position)) else {
+            return;
+        };
         member.session_timeout_ms = request.session_timeout_ms;
         member.rebalance_timeout_ms = request.rebalance_timeout_ms;
-        let old = std::mem::replace(&mut member.protocols, owned(&request.protocols));
+        let old = std::mem::replace(&mut member.protocols, copy_protocols(&request.protocols));
         let new = member.protocols.clone();
         self.count_protocols(&old, -1);
         self.count_protocols(&new, 1);
@@ -207,32 +209,34 @@ impl Members {
 
     /// Parks a member's request. As in Apache Kafka, an earlier pending request gets no response while the
     /// member stays in the group: the client has retried on another connection.
-    pub(super) fn wait(&mut self, id: &str, request: Waiting) {
-        let Some(member) = self.places.get(id).and_then(|place| self.in_order.get_mut(place)) else { return };
+    pub(super) fn park(&mut self, id: &str, request: PendingRequest) {
+        let Some(member) = self.positions.get(id).and_then(|position| self.in_order.get_mut(position)) else {
+            return;
+        };
         self.joining -= usize::from(member.is_joining());
-        member.superseded.extend(member.waiting.replace(request));
+        member.superseded.extend(member.pending.replace(request));
         self.joining += usize::from(member.is_joining());
     }
 
     /// Ends the join phase: yields every member, and takes its pending JoinGroup if it has one.
-    pub(super) fn take_joins(&mut self) -> impl Iterator<Item = (&mut Member, Option<Waiting>)> {
+    pub(super) fn take_joins(&mut self) -> impl Iterator<Item = (&mut Member, Option<PendingRequest>)> {
         self.joining = 0;
         self.in_order.values_mut().map(|member| {
-            let join = member.waiting.take_if(|waiting| matches!(waiting, Waiting::Join { .. }));
+            let join = member.pending.take_if(|pending| matches!(pending, PendingRequest::Join { .. }));
             (member, join)
         })
     }
 
     /// Takes the pending SyncGroup requests, each with its member.
-    pub(super) fn take_syncs(&mut self) -> impl Iterator<Item = (&mut Member, Waiting)> {
+    pub(super) fn take_syncs(&mut self) -> impl Iterator<Item = (&mut Member, PendingRequest)> {
         self.in_order.values_mut().filter_map(|member| {
-            let sync = member.waiting.take_if(|waiting| matches!(waiting, Waiting::Sync { .. }))?;
+            let sync = member.pending.take_if(|pending| matches!(pending, PendingRequest::Sync { .. }))?;
             Some((member, sync))
         })
     }
 
     /// Takes all pending requests, each with its member id.
-    pub(super) fn take_requests(&mut self) -> Vec<(MemberId, Waiting)> {
+    pub(super) fn take_requests(&mut self) -> Vec<(MemberId, PendingRequest)> {
         self.joining = 0;
         let members = self.in_order.values_mut();
         let requests = members.flat_map(|member| {
@@ -248,21 +252,21 @@ impl Members {
     }
 
     /// Whether all members support the protocol.
-    pub(super) fn have_all(&self, protocol: &str) -> bool {
+    pub(super) fn all_support(&self, protocol: &str) -> bool {
         self.protocols.get(protocol).copied().unwrap_or(0) == self.len()
     }
 
     /// Selects the protocol: each member votes for its preferred one among those that all support. `None`
     /// without members.
-    pub(crate) fn vote(&self) -> Option<&str> {
+    pub(crate) fn select_protocol(&self) -> Option<&str> {
         let mut votes: BTreeMap<&str, usize> = BTreeMap::new();
         for member in self.iter() {
-            if let Some(best) = member.protocols.iter().find(|protocol| self.have_all(&protocol.name)) {
+            if let Some(best) = member.protocols.iter().find(|protocol| self.all_support(&protocol.name)) {
                 *votes.entry(&best.name).or_default() += 1;
             }
         }
-        let most = votes.iter().min_by_key(|(name, count)| (Reverse(**count), bucket(name)));
-        most.map(|(name, _)| *name)
+        let winner = votes.iter().min_by_key(|(name, count)| (Reverse(**count), bucket(name)));
+        winner.map(|(name, _)| *name)
     }
 
     fn count_protocols(&mut self, protocols: &[JoinGroupRequestProtocol], by: isize) {
@@ -283,9 +287,10 @@ impl Members {
 }
 
 /// Copies the protocols, so that they do not keep the request's read buffer alive, and drops duplicate names.
-fn owned(protocols: &[JoinGroupRequestProtocol]) -> Vec<JoinGroupRequestProtocol> {
-    let is_first = |place: usize, name: &str| protocols[..place].iter().all(|before| before.name != name);
-    let all = protocols.iter().enumerate().filter(|(place, protocol)| is_first(*place, &protocol.name));
+fn copy_protocols(protocols: &[JoinGroupRequestProtocol]) -> Vec<JoinGroupRequestProtocol> {
+    let is_first =
+        |position: usize, name: &str| protocols[..position].iter().all(|before| before.name != name);
+    let all = protocols.iter().enumerate().filter(|(position, protocol)| is_first(*position, &protocol.name));
     all.map(|(_, protocol)| JoinGroupRequestProtocol {
         name: protocol.name.clone(),
         metadata: Bytes::copy_from_slice(&protocol.metadata),
@@ -312,28 +317,31 @@ mod tests {
         Member::new(id.into(), &Client::default(), &request)
     }
 
-    fn vote(all: &[&str]) -> String {
+    fn select_protocol(all: &[&str]) -> String {
         let mut members = Members::default();
-        for (place, protocols) in all.iter().enumerate() {
-            members.insert(member(&place.to_string(), protocols));
+        for (position, protocols) in all.iter().enumerate() {
+            members.insert(member(&position.to_string(), protocols));
         }
-        members.vote().unwrap_or_default().to_owned()
+        members.select_protocol().unwrap_or_default().to_owned()
     }
 
     #[test]
     fn the_protocol_with_most_votes_among_those_of_all_members_wins() {
-        assert_eq!(vote(&[]), "");
-        assert_eq!(vote(&["range roundrobin"]), "range");
-        assert_eq!(vote(&["sticky range", "range roundrobin"]), "range");
-        assert_eq!(vote(&["range roundrobin", "roundrobin range", "roundrobin range"]), "roundrobin");
+        assert_eq!(select_protocol(&[]), "");
+        assert_eq!(select_protocol(&["range roundrobin"]), "range");
+        assert_eq!(select_protocol(&["sticky range", "range roundrobin"]), "range");
+        assert_eq!(
+            select_protocol(&["range roundrobin", "roundrobin range", "roundrobin range"]),
+            "roundrobin"
+        );
     }
 
     #[test]
     fn a_tie_ends_as_in_apache_kafka() {
         // Apache Kafka's choices for two members that list two protocols in opposite orders.
         let check = |wins: &str, loses: &str| {
-            assert_eq!(vote(&[&format!("{wins} {loses}"), &format!("{loses} {wins}")]), wins);
-            assert_eq!(vote(&[&format!("{loses} {wins}"), &format!("{wins} {loses}")]), wins);
+            assert_eq!(select_protocol(&[&format!("{wins} {loses}"), &format!("{loses} {wins}")]), wins);
+            assert_eq!(select_protocol(&[&format!("{loses} {wins}"), &format!("{wins} {loses}")]), wins);
         };
         check("range", "roundrobin");
         check("range", "cooperative-sticky");
@@ -344,19 +352,19 @@ mod tests {
     }
 
     #[test]
-    fn what_is_counted_follows_every_change() {
+    fn the_counters_follow_every_change() {
         let mut members = Members::default();
         members.insert(member("a", "x y"));
         members.insert(member("b", "x x"));
-        assert!(members.have_all("x") && !members.have_all("y"));
-        members.wait("a", Waiting::Join { ticket: 1, api_version: 9 });
-        members.wait("a", Waiting::Join { ticket: 2, api_version: 9 });
+        assert!(members.all_support("x") && !members.all_support("y"));
+        members.park("a", PendingRequest::Join { ticket: 1, api_version: 9 });
+        members.park("a", PendingRequest::Join { ticket: 2, api_version: 9 });
         assert_eq!(members.joining(), 1);
         members.replace("a", member("c", "y"));
         assert_eq!(members.joining(), 0);
-        assert!(!members.have_all("x"));
+        assert!(!members.all_support("x"));
         assert_eq!(members.iter().map(|member| &*member.id).collect::<Vec<_>>(), ["c", "b"]);
         members.remove("b");
-        assert!(members.have_all("y") && members.get("b").is_none());
+        assert!(members.all_support("y") && members.get("b").is_none());
     }
 }

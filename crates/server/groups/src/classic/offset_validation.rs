@@ -7,15 +7,15 @@ use protocol::messages::offset_commit_request::OffsetCommitRequest;
 
 use super::ClassicGroups;
 use super::group::State;
-use super::update::Turn;
+use super::update::GroupUpdate;
 use crate::coordinator::{Context, Decision, Timer};
-use crate::offsets::Expiry;
+use crate::offsets::OffsetExpiry;
 use crate::state::Groups;
 
 impl ClassicGroups {
     /// Checks that an OffsetCommit comes from a member of the current generation, or from a non-member of an
     /// empty group. A member's commit resets its session timeout, unless the commit is transactional.
-    pub(crate) fn admit_commit(
+    pub(crate) fn validate_commit(
         &mut self,
         context: &Context<'_>,
         request: &OffsetCommitRequest,
@@ -28,19 +28,19 @@ impl ClassicGroups {
             return if is_member { Err(ErrorCode::UNKNOWN_MEMBER_ID) } else { Ok(()) };
         };
         let mut decision = Decision::nothing();
-        Turn::new(context, group, &mut decision).admit_commit(request, is_transactional)?;
+        GroupUpdate::new(context, group, &mut decision).validate_commit(request, is_transactional)?;
         timers.extend(decision.timers);
         Ok(())
     }
 
     /// Checks that the group allows OffsetDelete. [`ClassicGroups::is_subscribed`] then decides for each
     /// topic.
-    pub(crate) fn admit_offset_delete(&self, groups: &Groups, id: &str) -> Result<(), ErrorCode> {
+    pub(crate) fn validate_offset_delete(&self, groups: &Groups, id: &str) -> Result<(), ErrorCode> {
         if !groups.classic.contains_key(id) {
             return Err(ErrorCode::GROUP_ID_NOT_FOUND);
         }
         match self.groups.get(id) {
-            Some(group) if !matches!(group.state, State::Empty) && !group.has_consumers() => {
+            Some(group) if !matches!(group.state, State::Empty) && !group.uses_consumer_protocol() => {
                 Err(ErrorCode::NON_EMPTY_GROUP)
             }
             _ => Ok(()),
@@ -53,25 +53,27 @@ impl ClassicGroups {
     }
 
     /// Returns when the retention period of the group's offsets starts. The caller exempts subscribed topics.
-    pub(crate) fn expiry(&self, groups: &Groups, id: &str) -> Expiry {
-        let from = |since: Option<WallTime>| since.map_or(Expiry::FromCommit, Expiry::From);
+    pub(crate) fn expiry(&self, groups: &Groups, id: &str) -> OffsetExpiry {
+        let from = |state_changed_at: Option<WallTime>| {
+            state_changed_at.map_or(OffsetExpiry::FromCommit, OffsetExpiry::From)
+        };
         match (self.groups.get(id), groups.classic.get(id)) {
-            (Some(group), _) if group.protocol_type.is_none() => Expiry::FromCommit,
+            (Some(group), _) if group.protocol_type.is_none() => OffsetExpiry::FromCommit,
             (Some(group), _) => match group.state {
-                State::Empty => from(group.since),
-                State::Stable { .. } if group.topics.is_some() => Expiry::FromCommit,
-                _ => Expiry::Never,
+                State::Empty => from(group.state_changed_at),
+                State::Stable { .. } if group.topics.is_some() => OffsetExpiry::FromCommit,
+                _ => OffsetExpiry::Never,
             },
             (None, Some(record)) if !record.protocol_type.is_empty() => {
-                from(Some(WallTime(record.current_state_timestamp)).filter(|since| since.0 >= 0))
+                from(Some(WallTime(record.current_state_timestamp)).filter(|at| at.0 >= 0))
             }
-            (None, _) => Expiry::FromCommit,
+            (None, _) => OffsetExpiry::FromCommit,
         }
     }
 }
 
-impl Turn<'_> {
-    fn admit_commit(
+impl GroupUpdate<'_> {
+    fn validate_commit(
         &mut self,
         request: &OffsetCommitRequest,
         is_transactional: bool,
@@ -91,7 +93,7 @@ impl Turn<'_> {
         if matches!(self.group.state, State::Completing { .. }) {
             return Err(ErrorCode::REBALANCE_IN_PROGRESS);
         }
-        self.out.expect_heartbeat(member);
+        self.out.reset_session_timeout(member);
         Ok(())
     }
 }

@@ -7,8 +7,8 @@ use machine::Ticket;
 use protocol::records::group_metadata_value::GroupMetadataValue;
 
 use super::group::{ClassicGroup, State};
-use super::members::{Member, Waiting};
-use super::update::Turn;
+use super::members::{Member, PendingRequest};
+use super::update::GroupUpdate;
 use super::{ClassicGroups, ClassicTimer};
 use crate::GroupId;
 use crate::coordinator::{Context, Decision};
@@ -35,7 +35,7 @@ impl ClassicGroups {
         if record.members.is_empty() && issued.is_none() {
             return;
         }
-        let mut group = ClassicGroup::recorded(id.clone(), record);
+        let mut group = ClassicGroup::from_record(id.clone(), record);
         if let Some(issued) = issued {
             group.generation = issued;
             return self.adopt(context, group, !record.members.is_empty(), decision);
@@ -45,7 +45,7 @@ impl ClassicGroups {
         // A rebalance in progress is not persisted. Normally it restarts when the departed member's session
         // expires. The record of a downgraded consumer group omits that member, so look for its unassigned
         // partitions.
-        let rebalance = is_too_large || group.leaves_partitions_out(&context.surroundings.image);
+        let rebalance = is_too_large || group.has_unassigned_partitions(&context.surroundings.image);
         self.adopt(context, group, rebalance, decision);
     }
 
@@ -58,12 +58,12 @@ impl ClassicGroups {
         rebalance: bool,
         decision: &mut Decision,
     ) {
-        let mut turn = Turn::new(context, &mut group, decision);
-        for member in turn.group.members.iter() {
-            turn.out.expect_heartbeat(member);
+        let mut update = GroupUpdate::new(context, &mut group, decision);
+        for member in update.group.members.iter() {
+            update.out.reset_session_timeout(member);
         }
         if rebalance {
-            turn.prepare_rebalance();
+            update.prepare_rebalance();
         }
         self.groups.insert(group.id.clone(), group);
     }
@@ -78,10 +78,10 @@ impl ClassicGroups {
         decision: &mut Decision,
     ) -> Option<ClassicGroup> {
         let mut group = self.remove(id)?;
-        let Turn { group: released, mut out, .. } = Turn::new(context, &mut group, decision);
+        let GroupUpdate { group: released, mut out, .. } = GroupUpdate::new(context, &mut group, decision);
         out.cancel(ClassicTimer::Join);
         out.cancel(ClassicTimer::Sync);
-        let ids = released.members.iter().map(|member| &member.id).chain(&released.expected);
+        let ids = released.members.iter().map(|member| &member.id).chain(&released.pending_members);
         for id in ids {
             out.cancel(ClassicTimer::Session(id.clone()));
         }
@@ -95,14 +95,14 @@ impl ClassicGroups {
     /// waited for the lost records have already failed.
     pub(crate) fn restore(&mut self, context: &Context<'_>) -> Decision {
         let mut decision = Decision::nothing();
-        let known = &context.groups.classic;
-        let unknown: Vec<_> = self.groups.keys().filter(|id| !known.contains_key(*id)).cloned().collect();
+        let records = &context.groups.classic;
+        let unknown: Vec<_> = self.groups.keys().filter(|id| !records.contains_key(*id)).cloned().collect();
         for id in unknown {
             self.release(context, &id, ErrorCode::COORDINATOR_NOT_AVAILABLE, &mut decision);
         }
-        for (id, record) in known {
+        for (id, record) in records {
             match self.groups.get_mut(id) {
-                Some(group) => Turn::new(context, group, &mut decision).restore(record),
+                Some(group) => GroupUpdate::new(context, group, &mut decision).restore(record),
                 None => self.load_one(context, id, record, &mut decision),
             }
         }
@@ -111,15 +111,15 @@ impl ClassicGroups {
 
     /// Drops all groups, after this node resigns. Returns the tickets of pending JoinGroup and SyncGroup
     /// requests.
-    pub(crate) fn forget(&mut self) -> Vec<Ticket> {
+    pub(crate) fn unload(&mut self) -> Vec<Ticket> {
         self.removed.clear();
         let groups = std::mem::take(&mut self.groups).into_values();
         let requests = groups.flat_map(|mut group| group.members.take_requests());
-        requests.map(|(_, request)| Waiting::ticket(request)).collect()
+        requests.map(|(_, request)| PendingRequest::ticket(request)).collect()
     }
 }
 
-impl Turn<'_> {
+impl GroupUpdate<'_> {
     /// Rebalances a Stable group whose assignment was not persisted, and undoes unpersisted static member
     /// replacements.
     fn restore(&mut self, record: &GroupMetadataValue) {
@@ -132,19 +132,22 @@ impl Turn<'_> {
         }
         for member in &record.members {
             if self.group.members.get(&member.member_id).is_none() {
-                self.take_back(Member::recorded(member, record.protocol.as_deref().unwrap_or_default()));
+                self.undo_static_replacement(Member::from_record(
+                    member,
+                    record.protocol.as_deref().unwrap_or_default(),
+                ));
             }
         }
     }
 
     /// Undoes a static member's replacement whose record was lost: the old member id is valid again, and the
     /// new process must rejoin.
-    fn take_back(&mut self, old: Member) {
+    fn undo_static_replacement(&mut self, old: Member) {
         let instance = old.instance_id.as_deref();
         let new = instance.and_then(|instance| self.group.members.by_instance(instance));
         let Some(new_id) = new.map(|member| member.id.clone()) else { return };
         self.out.cancel(ClassicTimer::Session(new_id.clone()));
-        self.out.expect_heartbeat(&old);
+        self.out.reset_session_timeout(&old);
         if self.group.is_leader(&new_id) {
             self.group.leader = Some(old.id.clone());
         }
@@ -162,7 +165,7 @@ mod tests {
     use super::*;
     use crate::coordinator::Timer;
     use crate::request::{Client, Reply};
-    use crate::testing::Play;
+    use crate::testing::Harness;
 
     fn join() -> JoinGroupRequest {
         JoinGroupRequest {
@@ -176,38 +179,44 @@ mod tests {
     }
 
     #[test]
-    fn a_group_that_becomes_another_one_sends_everybody_back() {
-        let play = Play::new(Image::empty("cluster"), &[]);
+    fn releasing_a_group_fails_its_pending_requests() {
+        let harness = Harness::new(Image::empty("cluster"), &[]);
         let client = Client { id: "one".to_owned(), ..Client::default() };
-        let surroundings = play.shard.soft().surroundings();
+        let surroundings = harness.shard.soft().surroundings();
         let context =
-            Context { groups: play.shard.hard(), surroundings, client: &client, now: Now::default() };
+            Context { groups: harness.shard.hard(), surroundings, client: &client, now: Now::default() };
         let mut classic = ClassicGroups::default();
         assert!(classic.join(&context, 7, join()).reply.is_none(), "the group waits for more members");
 
         let mut decision = Decision::nothing();
         let code = ErrorCode::REBALANCE_IN_PROGRESS;
         let group = classic.release(&context, "g", code, &mut decision).expect("it lives");
-        let [(7, Reply::JoinGroup(told))] = &decision.answers[..] else { panic!("{:?}", decision.answers) };
-        assert_eq!((told.error_code, &*told.member_id), (code, &*group.members().iter().next().unwrap().id));
+        let [(7, Reply::JoinGroup(response))] = &decision.answers[..] else {
+            panic!("{:?}", decision.answers)
+        };
+        assert_eq!(
+            (response.error_code, &*response.member_id),
+            (code, &*group.members().iter().next().unwrap().id)
+        );
         let cancelled = |timer| {
             decision.timers.contains(&machine::TimerChange::Cancel(Timer::Classic("g".into(), timer)))
         };
         assert!(
-            cancelled(ClassicTimer::Join) && cancelled(ClassicTimer::Session(told.member_id.as_str().into()))
+            cancelled(ClassicTimer::Join)
+                && cancelled(ClassicTimer::Session(response.member_id.as_str().into()))
         );
         assert!(classic.get("g").is_none());
     }
 
     #[test]
     fn a_consumer_group_becomes_a_classic_one_with_its_assignment() {
-        let play = Play::new(Image::empty("cluster"), &[]);
+        let harness = Harness::new(Image::empty("cluster"), &[]);
         let client = Client::default();
-        let surroundings = play.shard.soft().surroundings();
+        let surroundings = harness.shard.soft().surroundings();
         let context =
-            Context { groups: play.shard.hard(), surroundings, client: &client, now: Now::default() };
+            Context { groups: harness.shard.hard(), surroundings, client: &client, now: Now::default() };
         let members = ["a", "b"].map(|id| Member::new(id.into(), &client, &join()));
-        let mut group = ClassicGroup::of_consumers("g".into(), 5, members.into(), context.now.wall);
+        let mut group = ClassicGroup::from_consumer_group("g".into(), 5, members.into(), context.now.wall);
         group.assign(|member| Bytes::copy_from_slice(member.id.as_bytes()));
         let GroupRecord::GroupMetadata(_, Some(record)) = group.record() else {
             panic!("{:?}", group.record())

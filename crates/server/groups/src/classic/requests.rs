@@ -11,11 +11,11 @@ use protocol::messages::leave_group_response::{LeaveGroupResponse, MemberRespons
 use protocol::messages::sync_group_request::SyncGroupRequest;
 use protocol::messages::sync_group_response::SyncGroupResponse;
 
-use super::members::Waiting;
+use super::members::PendingRequest;
 use crate::request::{Client, Reply, Verb};
 
 /// The first LeaveGroup version with a list of members.
-const SEVERAL_LEAVE_FROM: i16 = 3;
+const BATCHED_LEAVE_FROM: i16 = 3;
 
 /// Runs the checks that need no group state, and converts old request versions to the newest form.
 ///
@@ -28,15 +28,15 @@ pub fn check(client: &Client, config: &BrokerConfig, verb: Verb) -> Result<Verb,
     match verb {
         Verb::JoinGroup(request) => no_group(&request.group_id)
             .and_then(|()| check_session(&request, config))
-            .map_err(|code| join_refusal(client.api_version, &request.member_id, code).into())
+            .map_err(|code| join_error(client.api_version, &request.member_id, code).into())
             .map(|()| Verb::JoinGroup(with_rebalance_timeout(request, client.api_version))),
         Verb::SyncGroup(request) => check_protocol(&request, client.api_version)
             .and_then(|()| no_group(&request.group_id))
-            .map_err(|code| sync_refusal(code).into())
+            .map_err(|code| sync_error(code).into())
             .map(|()| Verb::SyncGroup(request)),
         Verb::Heartbeat(request) => {
             let checked = no_group(&request.group_id);
-            checked.map_err(|code| heartbeat_answer(code).into()).map(|()| Verb::Heartbeat(request))
+            checked.map_err(|code| heartbeat_response(code).into()).map(|()| Verb::Heartbeat(request))
         }
         Verb::LeaveGroup(request) => no_group(&request.group_id)
             .map_err(|error_code| {
@@ -58,8 +58,8 @@ fn check_session(request: &JoinGroupRequest, config: &BrokerConfig) -> Result<()
 
 /// From version 5, a SyncGroup must name the protocol type and the protocol.
 fn check_protocol(request: &SyncGroupRequest, api_version: i16) -> Result<(), ErrorCode> {
-    let says_all = request.protocol_type.is_some() && request.protocol_name.is_some();
-    if api_version < 5 || says_all { Ok(()) } else { Err(ErrorCode::INCONSISTENT_GROUP_PROTOCOL) }
+    let has_protocol = request.protocol_type.is_some() && request.protocol_name.is_some();
+    if api_version < 5 || has_protocol { Ok(()) } else { Err(ErrorCode::INCONSISTENT_GROUP_PROTOCOL) }
 }
 
 /// JoinGroup version 0 has no rebalance timeout, and uses the session timeout instead.
@@ -71,7 +71,7 @@ fn with_rebalance_timeout(mut request: JoinGroupRequest, api_version: i16) -> Jo
 }
 
 fn with_members(mut request: LeaveGroupRequest, api_version: i16) -> LeaveGroupRequest {
-    if api_version < SEVERAL_LEAVE_FROM {
+    if api_version < BATCHED_LEAVE_FROM {
         let member_id = std::mem::take(&mut request.member_id);
         request.members = vec![MemberIdentity { member_id, ..MemberIdentity::default() }];
     }
@@ -79,9 +79,9 @@ fn with_members(mut request: LeaveGroupRequest, api_version: i16) -> LeaveGroupR
 }
 
 /// Builds a LeaveGroup response. Before version 3 the single member's error is the top-level error.
-pub(crate) fn leave_answer(api_version: i16, members: Vec<MemberResponse>) -> Reply {
+pub(crate) fn leave_response(api_version: i16, members: Vec<MemberResponse>) -> Reply {
     let response = match &members[..] {
-        [only] if api_version < SEVERAL_LEAVE_FROM => {
+        [only] if api_version < BATCHED_LEAVE_FROM => {
             LeaveGroupResponse { error_code: only.error_code, ..LeaveGroupResponse::default() }
         }
         _ => LeaveGroupResponse { members, ..LeaveGroupResponse::default() },
@@ -90,12 +90,12 @@ pub(crate) fn leave_answer(api_version: i16, members: Vec<MemberResponse>) -> Re
 }
 
 /// Builds a Heartbeat response.
-pub(crate) fn heartbeat_answer(error_code: ErrorCode) -> Reply {
+pub(crate) fn heartbeat_response(error_code: ErrorCode) -> Reply {
     Reply::Heartbeat(HeartbeatResponse { error_code, ..HeartbeatResponse::default() })
 }
 
 /// Builds a JoinGroup error response.
-pub(crate) fn join_refusal(api_version: i16, member_id: &str, error_code: ErrorCode) -> Reply {
+pub(crate) fn join_error(api_version: i16, member_id: &str, error_code: ErrorCode) -> Reply {
     Reply::JoinGroup(JoinGroupResponse {
         error_code,
         // The protocol name is nullable only from version 7.
@@ -106,16 +106,16 @@ pub(crate) fn join_refusal(api_version: i16, member_id: &str, error_code: ErrorC
 }
 
 /// Builds a SyncGroup error response.
-pub(crate) fn sync_refusal(error_code: ErrorCode) -> Reply {
+pub(crate) fn sync_error(error_code: ErrorCode) -> Reply {
     Reply::SyncGroup(SyncGroupResponse { error_code, ..SyncGroupResponse::default() })
 }
 
-impl Waiting {
+impl PendingRequest {
     /// Returns the error response for this pending request. A JoinGroup response carries `member_id`.
     pub(super) fn refuse(self, member_id: &str, code: ErrorCode) -> (Ticket, Reply) {
         match self {
-            Self::Join { ticket, api_version } => (ticket, join_refusal(api_version, member_id, code)),
-            Self::Sync { ticket } => (ticket, sync_refusal(code)),
+            Self::Join { ticket, api_version } => (ticket, join_error(api_version, member_id, code)),
+            Self::Sync { ticket } => (ticket, sync_error(code)),
         }
     }
 

@@ -11,11 +11,11 @@ use protocol::messages::sync_group_response::SyncGroupResponse;
 
 use super::ClassicTimer;
 use super::group::{ClassicGroup, State};
-use super::members::Waiting;
-use super::update::Turn;
+use super::members::PendingRequest;
+use super::update::GroupUpdate;
 use crate::request::Reply;
 
-impl Turn<'_> {
+impl GroupUpdate<'_> {
     /// Handles a SyncGroup. Returns `None` if the response is deferred until the leader provides the
     /// assignment.
     pub(super) fn sync(
@@ -33,18 +33,18 @@ impl Turn<'_> {
         {
             return Err(ErrorCode::INCONSISTENT_GROUP_PROTOCOL);
         }
-        let (State::Completing { unsynced } | State::Stable { unsynced }) = &mut group.state else {
+        let (State::Completing { pending_sync } | State::Stable { pending_sync }) = &mut group.state else {
             return Err(ErrorCode::REBALANCE_IN_PROGRESS);
         };
-        unsynced.remove(&id);
-        if unsynced.is_empty() {
+        pending_sync.remove(&id);
+        if pending_sync.is_empty() {
             self.out.cancel(ClassicTimer::Sync);
         }
         if matches!(group.state, State::Stable { .. }) {
             let assignment = group.members.get(&id).map(|member| member.assignment.clone());
-            return Ok(Some(group.assigned(assignment.unwrap_or_default())));
+            return Ok(Some(group.sync_response(assignment.unwrap_or_default())));
         }
-        group.members.wait(&id, Waiting::Sync { ticket });
+        group.members.park(&id, PendingRequest::Sync { ticket });
         if group.is_leader(&id) {
             self.assign(&request.assignments);
         }
@@ -62,18 +62,18 @@ impl Turn<'_> {
             given.get(&*member.id).map(|given| Bytes::copy_from_slice(given)).unwrap_or_default()
         });
         self.out.decision.records.push(group.record());
-        if let State::Completing { unsynced } = &mut group.state {
-            group.state = State::Stable { unsynced: std::mem::take(unsynced) };
+        if let State::Completing { pending_sync } = &mut group.state {
+            group.state = State::Stable { pending_sync: std::mem::take(pending_sync) };
         }
-        group.since = Some(self.context.now.wall);
-        let told = group.assigned(Bytes::new());
+        group.state_changed_at = Some(self.context.now.wall);
+        let response = group.sync_response(Bytes::new());
         for (member, sync) in group.members.take_syncs() {
-            self.out.expect_heartbeat(member);
-            let mut told = told.clone();
-            if let Reply::SyncGroup(told) = &mut told {
-                told.assignment = member.assignment.clone();
+            self.out.reset_session_timeout(member);
+            let mut response = response.clone();
+            if let Reply::SyncGroup(response) = &mut response {
+                response.assignment = member.assignment.clone();
             }
-            self.out.answer(sync.ticket(), told);
+            self.out.respond(sync.ticket(), response);
         }
     }
 
@@ -84,7 +84,7 @@ impl Turn<'_> {
         if request.generation_id != self.group.generation {
             return Err(ErrorCode::ILLEGAL_GENERATION);
         }
-        self.out.expect_heartbeat(member);
+        self.out.reset_session_timeout(member);
         match self.group.state {
             State::Preparing { .. } => Err(ErrorCode::REBALANCE_IN_PROGRESS),
             _ => Ok(()),
@@ -94,7 +94,7 @@ impl Turn<'_> {
 
 impl ClassicGroup {
     /// Builds a successful SyncGroup response.
-    fn assigned(&self, assignment: Bytes) -> Reply {
+    fn sync_response(&self, assignment: Bytes) -> Reply {
         Reply::SyncGroup(SyncGroupResponse {
             protocol_type: self.protocol_type.clone(),
             protocol_name: self.protocol.clone(),
@@ -105,6 +105,6 @@ impl ClassicGroup {
 }
 
 /// Whether both values are present and differ.
-fn differ(said: &Option<String>, known: &Option<String>) -> bool {
-    matches!((said, known), (Some(said), Some(known)) if said != known)
+fn differ(requested: &Option<String>, current: &Option<String>) -> bool {
+    matches!((requested, current), (Some(requested), Some(current)) if requested != current)
 }

@@ -6,32 +6,32 @@ use protocol::messages::join_group_response::{JoinGroupResponse, JoinGroupRespon
 
 use super::ClassicTimer;
 use super::group::ClassicGroup;
-use super::members::{Member, Waiting};
+use super::members::{Member, PendingRequest};
 use crate::GroupId;
 use crate::coordinator::{Context, Decision, Timer};
 use crate::request::Reply;
 
 /// One classic group, borrowed for the handling of one request or timer.
-pub(super) struct Turn<'a> {
+pub(super) struct GroupUpdate<'a> {
     pub(super) context: &'a Context<'a>,
     pub(super) group: &'a mut ClassicGroup,
-    pub(super) out: Out<'a>,
+    pub(super) out: GroupOutput<'a>,
 }
 
 /// Collects one group's timer changes and deferred responses in a decision.
-pub(super) struct Out<'a> {
+pub(super) struct GroupOutput<'a> {
     context: &'a Context<'a>,
     id: GroupId,
     pub(super) decision: &'a mut Decision,
 }
 
-impl<'a> Turn<'a> {
+impl<'a> GroupUpdate<'a> {
     pub(super) fn new(
         context: &'a Context<'a>,
         group: &'a mut ClassicGroup,
         decision: &'a mut Decision,
     ) -> Self {
-        let out = Out { context, id: group.id.clone(), decision };
+        let out = GroupOutput { context, id: group.id.clone(), decision };
         Self { context, group, out }
     }
 
@@ -44,7 +44,7 @@ impl<'a> Turn<'a> {
     }
 }
 
-impl Out<'_> {
+impl GroupOutput<'_> {
     /// Schedules the timer in `ms` milliseconds, replacing its previous deadline.
     pub(super) fn arm(&mut self, timer: ClassicTimer, ms: i32) {
         let timer = Timer::Classic(self.id.clone(), timer);
@@ -56,11 +56,11 @@ impl Out<'_> {
     }
 
     /// Restarts the member's session timeout.
-    pub(super) fn expect_heartbeat(&mut self, member: &Member) {
+    pub(super) fn reset_session_timeout(&mut self, member: &Member) {
         self.arm(ClassicTimer::Session(member.id.clone()), member.session_timeout_ms);
     }
 
-    pub(super) fn answer(&mut self, ticket: Ticket, reply: Reply) {
+    pub(super) fn respond(&mut self, ticket: Ticket, reply: Reply) {
         self.decision.answers.push((ticket, reply));
     }
 
@@ -71,14 +71,14 @@ impl Out<'_> {
     }
 
     /// Fails one pending request.
-    pub(super) fn refuse(&mut self, request: Waiting, member_id: &str, code: ErrorCode) {
+    pub(super) fn refuse(&mut self, request: PendingRequest, member_id: &str, code: ErrorCode) {
         self.decision.answers.push(request.refuse(member_id, code));
     }
 }
 
 impl ClassicGroup {
     /// Builds a member's successful JoinGroup response, without the member list.
-    pub(super) fn joined(&self, id: &str) -> JoinGroupResponse {
+    pub(super) fn join_response(&self, id: &str) -> JoinGroupResponse {
         JoinGroupResponse {
             generation_id: self.generation,
             protocol_type: self.protocol_type.clone(),
@@ -90,7 +90,7 @@ impl ClassicGroup {
     }
 
     /// Returns the member list for the leader's JoinGroup response.
-    pub(super) fn for_leader(&self) -> Vec<JoinGroupResponseMember> {
+    pub(super) fn member_list(&self) -> Vec<JoinGroupResponseMember> {
         let protocol = self.protocol.as_deref().unwrap_or_default();
         let members = self.members.iter().map(|member| JoinGroupResponseMember {
             member_id: member.id.to_string(),

@@ -18,21 +18,21 @@ use protocol::messages::leave_group_response::MemberResponse;
 use protocol::messages::sync_group_request::SyncGroupRequest;
 use protocol::messages::sync_group_response::SyncGroupResponse;
 
-use super::member::{Member, MemberState, Profile, find};
+use super::member::{Member, MemberMetadata, MemberState, find};
 use super::partitions::sorted;
-use super::regex_subscription::Expression;
+use super::regex_subscription::RegexChange;
 use super::transient_state::Upkeep;
-use super::update::Change;
+use super::update::GroupUpdate;
 use super::{ConsumerTimer, embedded_protocol, migration};
 use crate::MemberId;
-use crate::classic::{ClassicGroups, heartbeat_answer, join_refusal, leave_answer, sync_refusal};
+use crate::classic::{ClassicGroups, heartbeat_response, join_error, leave_response, sync_error};
 use crate::coordinator::{Context, Decision};
 use crate::request::Reply;
 
 /// The only protocol type that a consumer group accepts.
 const CONSUMER: &str = "consumer";
 /// The first JoinGroup version whose clients retry after MEMBER_ID_REQUIRED (KIP-394).
-const ID_REQUIRED_FROM: i16 = 4;
+const MEMBER_ID_REQUIRED_FROM: i16 = 4;
 
 /// Handles a JoinGroup for a group that is not classic.
 pub(crate) fn join(
@@ -42,15 +42,15 @@ pub(crate) fn join(
     ticket: Ticket,
     request: JoinGroupRequest,
 ) -> Decision {
-    let Some(mut change) =
-        Change::find(context, upkeep, &request.group_id).filter(|change| !change.group.members.is_empty())
+    let Some(mut update) = GroupUpdate::find(context, upkeep, &request.group_id)
+        .filter(|update| !update.group.members.is_empty())
     else {
         return join_empty(classic, context, ticket, request);
     };
-    match change.join(classic, &request) {
-        Ok(response) => change.decide(Some(Reply::JoinGroup(response))),
+    match update.join(classic, &request) {
+        Ok(response) => update.finish(Some(Reply::JoinGroup(response))),
         Err(JoinRefusal { code, member_id }) => {
-            Decision::reply(join_refusal(context.client.api_version, &member_id, code))
+            Decision::reply(join_error(context.client.api_version, &member_id, code))
         }
     }
 }
@@ -66,7 +66,7 @@ fn join_empty(
     let consumer = groups.consumer.remove(id).map(|group| group.delete(id));
     let Some(Ok(tombstones)) = consumer.or_else(|| groups.streams.remove(id).map(|group| group.delete(id)))
     else {
-        return Decision::reply(join_refusal(
+        return Decision::reply(join_error(
             context.client.api_version,
             "",
             ErrorCode::INCONSISTENT_GROUP_PROTOCOL,
@@ -82,27 +82,27 @@ fn join_empty(
 
 /// Handles a SyncGroup.
 pub(crate) fn sync(upkeep: &mut Upkeep, context: &Context<'_>, request: SyncGroupRequest) -> Decision {
-    let Some(mut change) = Change::find(context, upkeep, &request.group_id) else {
-        return Decision::reply(sync_refusal(ErrorCode::UNKNOWN_MEMBER_ID));
+    let Some(mut update) = GroupUpdate::find(context, upkeep, &request.group_id) else {
+        return Decision::reply(sync_error(ErrorCode::UNKNOWN_MEMBER_ID));
     };
-    match change.sync(&request) {
-        Ok(assignment) => change.decide(Some(Reply::SyncGroup(SyncGroupResponse {
+    match update.sync(&request) {
+        Ok(assignment) => update.finish(Some(Reply::SyncGroup(SyncGroupResponse {
             protocol_type: request.protocol_type,
             protocol_name: request.protocol_name,
             assignment,
             ..SyncGroupResponse::default()
         }))),
-        Err(code) => change.decide(Some(sync_refusal(code))),
+        Err(code) => update.finish(Some(sync_error(code))),
     }
 }
 
 /// Handles a Heartbeat.
 pub(crate) fn heartbeat(upkeep: &mut Upkeep, context: &Context<'_>, request: HeartbeatRequest) -> Decision {
-    let Some(mut change) = Change::find(context, upkeep, &request.group_id) else {
-        return Decision::reply(heartbeat_answer(ErrorCode::UNKNOWN_MEMBER_ID));
+    let Some(mut update) = GroupUpdate::find(context, upkeep, &request.group_id) else {
+        return Decision::reply(heartbeat_response(ErrorCode::UNKNOWN_MEMBER_ID));
     };
-    let code = change.beat(&request).err().unwrap_or(ErrorCode::NONE);
-    change.decide(Some(heartbeat_answer(code)))
+    let code = update.classic_heartbeat(&request).err().unwrap_or(ErrorCode::NONE);
+    update.finish(Some(heartbeat_response(code)))
 }
 
 /// Handles a LeaveGroup.
@@ -112,19 +112,19 @@ pub(crate) fn leave(
     context: &Context<'_>,
     request: LeaveGroupRequest,
 ) -> Decision {
-    let Some(mut change) = Change::find(context, upkeep, &request.group_id) else {
+    let Some(mut update) = GroupUpdate::find(context, upkeep, &request.group_id) else {
         return classic.leave(context, request);
     };
     let mut leaving = Vec::new();
     let mut answer = |MemberIdentity { member_id, group_instance_id, .. }: MemberIdentity| {
-        let found = change.leaving(&member_id, group_instance_id.as_deref());
+        let found = update.resolve_leaving(&member_id, group_instance_id.as_deref());
         let error_code = found.as_ref().err().copied().unwrap_or(ErrorCode::NONE);
         leaving.extend(found.ok().filter(|id| !leaving.contains(id)));
         MemberResponse { member_id, group_instance_id, error_code }
     };
     let answers = request.members.into_iter().map(&mut answer).collect();
-    change.leave(classic, &leaving);
-    change.decide(Some(leave_answer(context.client.api_version, answers)))
+    update.leave(classic, &leaving);
+    update.finish(Some(leave_response(context.client.api_version, answers)))
 }
 
 struct JoinRefusal {
@@ -138,7 +138,7 @@ impl From<ErrorCode> for JoinRefusal {
     }
 }
 
-impl Change<'_> {
+impl GroupUpdate<'_> {
     fn join(
         &mut self,
         classic: &mut ClassicGroups,
@@ -155,15 +155,15 @@ impl Change<'_> {
             return Err(ErrorCode::INCONSISTENT_GROUP_PROTOCOL.into());
         }
         let instance_id = request.group_instance_id.as_deref();
-        if is_unknown && instance_id.is_none() && client.api_version >= ID_REQUIRED_FROM {
+        if is_unknown && instance_id.is_none() && client.api_version >= MEMBER_ID_REQUIRED_FROM {
             return Err(JoinRefusal { code: ErrorCode::MEMBER_ID_REQUIRED, member_id: id.to_string() });
         }
         let replaced = instance_id.and_then(|instance_id| self.group.static_member(instance_id));
         let replaced = replaced.map(|(id, member)| (id.clone(), member.clone()));
         match &replaced {
-            Some((old_id, old)) if is_unknown => self.replace(old_id, old, &id),
+            Some((old_id, old)) if is_unknown => self.replace_static_member(old_id, old, &id),
             _ if !is_unknown && instance_id.is_some() => {
-                self.known(&id, instance_id).map_err(|refusal| refusal.code)?;
+                self.existing_member(&id, instance_id).map_err(|refusal| refusal.code)?;
             }
             _ => {}
         }
@@ -177,35 +177,40 @@ impl Change<'_> {
         });
 
         let before = self.member(&id);
-        let metadata = &request.protocols[0].metadata;
-        let said = embedded_protocol::subscription(metadata).ok_or(ErrorCode::UNKNOWN_SERVER_ERROR)?;
-        let owned = said.owned_partitions.iter().map(|of| (of.topic.as_str(), &of.partitions[..]));
-        let owned = migration::owned(embedded_protocol::places(owned, &self.context.surroundings.image));
-        let profile = Profile {
-            instance_id: request.group_instance_id.clone().or_else(|| before.profile.instance_id.clone()),
-            rack_id: said.rack_id.filter(|rack| !rack.is_empty()).or_else(|| before.profile.rack_id.clone()),
+        let embedded = &request.protocols[0].metadata;
+        let subscription =
+            embedded_protocol::subscription(embedded).ok_or(ErrorCode::UNKNOWN_SERVER_ERROR)?;
+        let owned = subscription.owned_partitions.iter().map(|of| (of.topic.as_str(), &of.partitions[..]));
+        let owned =
+            migration::owned(embedded_protocol::partition_ids(owned, &self.context.surroundings.image));
+        let metadata = MemberMetadata {
+            instance_id: request.group_instance_id.clone().or_else(|| before.metadata.instance_id.clone()),
+            rack_id: subscription
+                .rack_id
+                .filter(|rack| !rack.is_empty())
+                .or_else(|| before.metadata.rack_id.clone()),
             client_id: client.id.clone(),
             client_host: client.host.to_string(),
-            subscribed_topic_names: said.topics,
+            subscribed_topic_names: subscription.topics,
             subscribed_topic_regex: Some(String::new()),
             rebalance_timeout_ms: match request.rebalance_timeout_ms {
-                -1 => before.profile.rebalance_timeout_ms,
+                -1 => before.metadata.rebalance_timeout_ms,
                 ms => ms,
             },
-            server_assignor: before.profile.server_assignor.clone(),
-            classic_member_metadata: Some(migration::of_classic(
+            server_assignor: before.metadata.server_assignor.clone(),
+            classic_member_metadata: Some(migration::classic_metadata(
                 request.session_timeout_ms,
                 &request.protocols,
             )),
-            ..Profile::default()
+            ..MemberMetadata::default()
         };
-        let has_new_names = self.describe_member(&id, &before, profile);
-        let expression = self.renew_expression(&id, &before).map_err(|refusal| refusal.code)?;
-        let has_new_subscription = has_new_names || expression != Expression::Same;
-        self.renew_epoch(has_new_subscription);
+        let has_new_names = self.update_member(&id, &before, metadata);
+        let expression = self.update_regex(&id, &before).map_err(|refusal| refusal.code)?;
+        let has_new_subscription = has_new_names || expression != RegexChange::Unchanged;
+        self.maybe_bump_epoch(has_new_subscription);
         let must_rebalance = self.group.assignment_epoch < self.group.epoch;
         if !downgrades {
-            self.renew_assignment(&id);
+            self.maybe_update_target_assignment(&id);
         }
         if !downgrades || !must_rebalance {
             let reconciled = self.reconcile(&id, has_new_subscription, Some(&owned));
@@ -215,7 +220,7 @@ impl Change<'_> {
         if downgrades {
             self.downgrade(classic, &[], must_rebalance);
         } else {
-            self.has_joined(&id);
+            self.mark_rejoined(&id);
             self.arm(ConsumerTimer::Session(id.clone()), request.session_timeout_ms);
             self.arm(ConsumerTimer::Sync(id.clone()), request.rebalance_timeout_ms);
         }
@@ -230,12 +235,13 @@ impl Change<'_> {
 
     /// Whether the request is a consumer's, and all classic members support one of its protocols.
     fn supports(&self, request: &JoinGroupRequest) -> bool {
-        let have_all = |name: &str| {
+        let all_support = |name: &str| {
             let members = self.group.members.values();
-            let mut classic = members.filter_map(|member| member.profile.classic_member_metadata.as_ref());
+            let mut classic = members.filter_map(|member| member.metadata.classic_member_metadata.as_ref());
             classic.all(|member| member.supported_protocols.iter().any(|protocol| protocol.name == name))
         };
-        request.protocol_type == CONSUMER && request.protocols.iter().any(|protocol| have_all(&protocol.name))
+        request.protocol_type == CONSUMER
+            && request.protocols.iter().any(|protocol| all_support(&protocol.name))
     }
 
     /// Looks up a classic member, and checks the request's generation against its member epoch.
@@ -245,8 +251,8 @@ impl Change<'_> {
         instance_id: Option<&str>,
         generation: i32,
     ) -> Result<(MemberId, std::sync::Arc<Member>), ErrorCode> {
-        let (id, member) = self.known(id, instance_id).map_err(|refusal| refusal.code)?;
-        match &member.profile.classic_member_metadata {
+        let (id, member) = self.existing_member(id, instance_id).map_err(|refusal| refusal.code)?;
+        match &member.metadata.classic_member_metadata {
             None => Err(ErrorCode::UNKNOWN_MEMBER_ID),
             Some(_) if member.epoch != generation => Err(ErrorCode::ILLEGAL_GENERATION),
             Some(_) => Ok((id, member)),
@@ -256,8 +262,9 @@ impl Change<'_> {
     fn sync(&mut self, request: &SyncGroupRequest) -> Result<Bytes, ErrorCode> {
         let instance_id = request.group_instance_id.as_deref();
         let (id, member) = self.classic_member(&request.member_id, instance_id, request.generation_id)?;
-        let known = member.profile.classic_member_metadata.as_ref().ok_or(ErrorCode::UNKNOWN_MEMBER_ID)?;
-        let first = known.supported_protocols.first().ok_or(ErrorCode::UNKNOWN_SERVER_ERROR)?;
+        let classic_metadata =
+            member.metadata.classic_member_metadata.as_ref().ok_or(ErrorCode::UNKNOWN_MEMBER_ID)?;
+        let first = classic_metadata.supported_protocols.first().ok_or(ErrorCode::UNKNOWN_SERVER_ERROR)?;
         let is_other =
             |named: &Option<String>, expect: &str| named.as_deref().is_some_and(|named| named != expect);
         if is_other(&request.protocol_type, CONSUMER) || is_other(&request.protocol_name, &first.name) {
@@ -265,58 +272,65 @@ impl Change<'_> {
         }
         // A member that is revoking partitions has already rejoined for the new assignment.
         if self.group.assignment_epoch > member.epoch && member.state != MemberState::Unrevoked {
-            self.send_back(&id, &member);
+            self.require_rejoin(&id, &member);
             return Err(ErrorCode::REBALANCE_IN_PROGRESS);
         }
         self.cancel(ConsumerTimer::Sync(id.clone()));
-        self.arm(ConsumerTimer::Session(id), known.session_timeout_ms);
-        let places = member.assigned.iter().map(|held| held.place);
-        Ok(embedded_protocol::put_assignment(places, &first.metadata, &self.context.surroundings.image))
+        self.arm(ConsumerTimer::Session(id), classic_metadata.session_timeout_ms);
+        let partition_ids = member.assigned.iter().map(|entry| entry.partition_id);
+        Ok(embedded_protocol::encode_assignment(
+            partition_ids,
+            &first.metadata,
+            &self.context.surroundings.image,
+        ))
     }
 
-    fn beat(&mut self, request: &HeartbeatRequest) -> Result<(), ErrorCode> {
+    fn classic_heartbeat(&mut self, request: &HeartbeatRequest) -> Result<(), ErrorCode> {
         let instance_id = request.group_instance_id.as_deref();
         let (id, member) = self.classic_member(&request.member_id, instance_id, request.generation_id)?;
-        let known = member.profile.classic_member_metadata.as_ref().ok_or(ErrorCode::UNKNOWN_MEMBER_ID)?;
-        self.arm(ConsumerTimer::Session(id.clone()), known.session_timeout_ms);
-        let has_news = match member.state {
+        let classic_metadata =
+            member.metadata.classic_member_metadata.as_ref().ok_or(ErrorCode::UNKNOWN_MEMBER_ID)?;
+        self.arm(ConsumerTimer::Session(id.clone()), classic_metadata.session_timeout_ms);
+        let must_rejoin = match member.state {
             _ if member.epoch < self.group.assignment_epoch => true,
             MemberState::Unrevoked => true,
-            MemberState::Unreleased => !self.waits_for_others(&id, &member),
+            MemberState::Unreleased => !self.has_unreleased_partitions(&id, &member),
             _ => false,
         };
-        if !has_news {
+        if !must_rejoin {
             return Ok(());
         }
-        self.send_back(&id, &member);
+        self.require_rejoin(&id, &member);
         Err(ErrorCode::REBALANCE_IN_PROGRESS)
     }
 
     /// Whether another member still owns a partition of this member's target assignment.
-    fn waits_for_others(&self, id: &MemberId, member: &Member) -> bool {
+    fn has_unreleased_partitions(&self, id: &MemberId, member: &Member) -> bool {
         let target = self.group.targets.get(id).map(|target| sorted(target)).unwrap_or_default();
-        self.taken(id, &target).iter().any(|place| find(&member.assigned, *place).is_none())
+        self.owned_by_others(id, &target)
+            .iter()
+            .any(|partition_id| find(&member.assigned, *partition_id).is_none())
     }
 
     /// Starts the join timeout of a member that must rejoin. Repeated calls do not extend it.
-    fn send_back(&mut self, id: &MemberId, member: &Member) {
-        if self.upkeep.send_back(&self.id, id) {
-            self.arm(ConsumerTimer::Join(id.clone()), member.profile.rebalance_timeout_ms);
+    fn require_rejoin(&mut self, id: &MemberId, member: &Member) {
+        if self.upkeep.require_rejoin(&self.id, id) {
+            self.arm(ConsumerTimer::Join(id.clone()), member.metadata.rebalance_timeout_ms);
         }
     }
 
     /// Cancels the join timeout of a member that has rejoined.
-    fn has_joined(&mut self, id: &MemberId) {
-        self.upkeep.has_joined(&self.id, id);
+    fn mark_rejoined(&mut self, id: &MemberId) {
+        self.upkeep.mark_rejoined(&self.id, id);
         self.cancel(ConsumerTimer::Join(id.clone()));
     }
 
     /// Resolves an entry of a LeaveGroup to a member id. The admin client may give only an instance id.
-    fn leaving(&self, id: &str, instance_id: Option<&str>) -> Result<MemberId, ErrorCode> {
+    fn resolve_leaving(&self, id: &str, instance_id: Option<&str>) -> Result<MemberId, ErrorCode> {
         if let (Some(instance_id), "") = (instance_id, id) {
             let found = self.group.static_member(instance_id);
             return found.map(|(id, _)| id.clone()).ok_or(ErrorCode::UNKNOWN_MEMBER_ID);
         }
-        self.known(id, instance_id).map(|(id, _)| id).map_err(|refusal| refusal.code)
+        self.existing_member(id, instance_id).map(|(id, _)| id).map_err(|refusal| refusal.code)
     }
 }

@@ -8,7 +8,7 @@ use protocol::messages::consumer_group_describe_response::{
 };
 
 use super::group::ConsumerGroup;
-use super::partitions::{Place, by_topic, sorted};
+use super::partitions::{PartitionId, by_topic, sorted};
 use super::settings::default_assignor;
 use super::{is_enabled, member};
 use crate::assign::java_order;
@@ -45,32 +45,32 @@ pub fn describe(coordinator: &GroupCoordinator, groups: &Groups, id: &str) -> De
 }
 
 fn describe_member(group: &ConsumerGroup, image: &Image, id: &str, member: &member::Member) -> Member {
-    let profile = &member.profile;
-    let held: Vec<Place> = member.held().map(|held| held.place).collect();
+    let metadata = &member.metadata;
+    let owned: Vec<PartitionId> = member.owned_partitions().map(|owned| owned.partition_id).collect();
     let target = group.targets.get(id).map(|target| sorted(target)).unwrap_or_default();
-    let mut subscribed_topic_names = profile.subscribed_topic_names.clone();
-    java_order::sort_texts(&mut subscribed_topic_names);
+    let mut subscribed_topic_names = metadata.subscribed_topic_names.clone();
+    java_order::sort_strings(&mut subscribed_topic_names);
     Member {
         member_id: id.to_owned(),
-        instance_id: profile.instance_id.clone(),
-        rack_id: profile.rack_id.clone(),
+        instance_id: metadata.instance_id.clone(),
+        rack_id: metadata.rack_id.clone(),
         member_epoch: member.epoch,
-        client_id: profile.client_id.clone(),
-        client_host: profile.client_host.clone(),
+        client_id: metadata.client_id.clone(),
+        client_host: metadata.client_host.clone(),
         subscribed_topic_names,
-        subscribed_topic_regex: profile.subscribed_topic_regex.clone(),
-        assignment: assignment(image, &sorted(&held)),
+        subscribed_topic_regex: metadata.subscribed_topic_regex.clone(),
+        assignment: assignment(image, &sorted(&owned)),
         target_assignment: assignment(image, &target),
         member_type: i8::from(!member.is_classic()),
     }
 }
 
 /// Converts partitions to the response's form. Deleted topics have no name and are omitted.
-fn assignment(image: &Image, places: &[Place]) -> Assignment {
+fn assignment(image: &Image, partition_ids: &[PartitionId]) -> Assignment {
     let topic = |(topic_id, partitions)| {
         let topic_name = image.topic_by_id(TopicId(topic_id))?.name.to_string();
         Some(TopicPartitions { topic_id, topic_name, partitions })
     };
-    let topic_partitions = by_topic(places.iter().copied()).filter_map(topic).collect();
+    let topic_partitions = by_topic(partition_ids.iter().copied()).filter_map(topic).collect();
     Assignment { topic_partitions }
 }

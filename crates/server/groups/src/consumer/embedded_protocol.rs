@@ -13,7 +13,7 @@ use protocol::messages::consumer_protocol_subscription::ConsumerProtocolSubscrip
 use wire::output::Output;
 use wire::reader::Reader;
 
-use super::partitions::{Place, by_topic};
+use super::partitions::{PartitionId, by_topic};
 
 /// The latest known version.
 const VERSION_MAX: i16 = 3;
@@ -35,20 +35,23 @@ fn read<M: Message>(bytes: &Bytes) -> Option<M> {
 }
 
 /// Converts topic names to topic ids, omitting unknown topics. The result is sorted and has no duplicates.
-pub(super) fn places<'a>(topics: impl Iterator<Item = (&'a str, &'a [i32])>, image: &Image) -> Vec<Place> {
+pub(super) fn partition_ids<'a>(
+    topics: impl Iterator<Item = (&'a str, &'a [i32])>,
+    image: &Image,
+) -> Vec<PartitionId> {
     let of_topic = |(name, partitions): (&str, &'a [i32])| {
         let id = image.topic_by_name(name).map(|topic| topic.id.0);
         id.into_iter().flat_map(|id| partitions.iter().map(move |partition| (id, *partition)))
     };
-    let mut places: Vec<_> = topics.flat_map(of_topic).collect();
-    places.sort_unstable();
-    places.dedup();
-    places
+    let mut partition_ids: Vec<_> = topics.flat_map(of_topic).collect();
+    partition_ids.sort_unstable();
+    partition_ids.dedup();
+    partition_ids
 }
 
 /// Encodes an assignment in the version of the member's subscription.
-pub(super) fn put_assignment(
-    places: impl Iterator<Item = Place>,
+pub(super) fn encode_assignment(
+    partition_ids: impl Iterator<Item = PartitionId>,
     subscription: &Bytes,
     image: &Image,
 ) -> Bytes {
@@ -56,7 +59,7 @@ pub(super) fn put_assignment(
         let topic = image.topic_by_id(TopicId(id))?.name.to_string();
         Some(TopicPartition { topic, partitions })
     };
-    let assigned_partitions = by_topic(places).filter_map(topic).collect();
+    let assigned_partitions = by_topic(partition_ids).filter_map(topic).collect();
     let assignment = ConsumerProtocolAssignment { assigned_partitions, user_data: None };
     let version = subscription.clone().try_get_i16().unwrap_or_default().clamp(0, VERSION_MAX);
     let mut out = Output::new();

@@ -15,13 +15,13 @@ use imbl::OrdMap;
 use protocol::group_record::GroupRecord;
 use protocol::records::consumer_group_regular_expression_value::ConsumerGroupRegularExpressionValue;
 
-use super::member::{LEFT, Member, Profile};
-use super::partitions::{Target, target};
+use super::member::{LEAVE_EPOCH, Member, MemberMetadata};
+use super::partitions::{TargetAssignment, target};
 use crate::list::GroupState;
 use crate::{GroupId, MemberId};
 
 /// The initial group epoch and assignment epoch.
-const FIRST: i32 = 1;
+const INITIAL_EPOCH: i32 = 1;
 
 /// A consumer group. Cloning is O(1).
 #[derive(Clone, Debug, PartialEq)]
@@ -37,7 +37,7 @@ pub struct ConsumerGroup {
     pub(super) has_partition_metadata: bool,
     pub(super) members: OrdMap<MemberId, Arc<Member>>,
     /// The target assignment of each member.
-    pub(super) targets: OrdMap<MemberId, Target>,
+    pub(super) targets: OrdMap<MemberId, TargetAssignment>,
     /// The resolved topics of each regular expression.
     pub(super) expressions: OrdMap<Arc<str>, Arc<ConsumerGroupRegularExpressionValue>>,
 }
@@ -45,9 +45,9 @@ pub struct ConsumerGroup {
 impl Default for ConsumerGroup {
     fn default() -> Self {
         Self {
-            epoch: FIRST,
+            epoch: INITIAL_EPOCH,
             metadata_hash: 0,
-            assignment_epoch: FIRST,
+            assignment_epoch: INITIAL_EPOCH,
             assignment_time_ms: 0,
             has_partition_metadata: false,
             members: OrdMap::new(),
@@ -74,7 +74,7 @@ impl ConsumerGroup {
 
     /// Returns the static member with this instance id.
     pub(super) fn static_member(&self, instance_id: &str) -> Option<(&MemberId, &Arc<Member>)> {
-        let is_it = |member: &Member| member.profile.instance_id.as_deref() == Some(instance_id);
+        let is_it = |member: &Member| member.metadata.instance_id.as_deref() == Some(instance_id);
         self.members.iter().find(|(_, member)| is_it(member))
     }
 
@@ -83,7 +83,7 @@ impl ConsumerGroup {
         groups: &mut OrdMap<GroupId, Arc<Self>>,
         record: &'a GroupRecord,
     ) -> Option<&'a str> {
-        let (id, is_value) = subject(record)?;
+        let (id, is_value) = record_group(record)?;
         if let GroupRecord::ConsumerGroupMetadata(_, None) = record {
             groups.remove(id);
             return None;
@@ -107,7 +107,7 @@ impl ConsumerGroup {
                 self.has_partition_metadata = value.is_some();
             }
             GroupRecord::ConsumerGroupMemberMetadata(key, Some(value)) => {
-                self.member_mut(&key.member_id).profile = Arc::new(normal(value.as_ref().clone()));
+                self.member_mut(&key.member_id).metadata = Arc::new(normalize(value.as_ref().clone()));
             }
             GroupRecord::ConsumerGroupMemberMetadata(key, None) => {
                 self.members.remove(key.member_id.as_str());
@@ -127,8 +127,13 @@ impl ConsumerGroup {
             }
             GroupRecord::ConsumerGroupCurrentMemberAssignment(key, None) => {
                 if let Some(member) = self.members.get_mut(key.member_id.as_str()) {
-                    let profile = member.profile.clone();
-                    let gone = Member { profile, epoch: LEFT, previous_epoch: LEFT, ..Member::default() };
+                    let metadata = member.metadata.clone();
+                    let gone = Member {
+                        metadata,
+                        epoch: LEAVE_EPOCH,
+                        previous_epoch: LEAVE_EPOCH,
+                        ..Member::default()
+                    };
                     *member = Arc::new(gone);
                 }
             }
@@ -147,12 +152,12 @@ impl ConsumerGroup {
         if !self.members.contains_key(id) {
             self.members.insert(id.into(), Arc::default());
         }
-        Arc::make_mut(self.members.get_mut(id).expect("it is there now"))
+        Arc::make_mut(self.members.get_mut(id).expect("it was just inserted"))
     }
 }
 
 /// Returns a consumer group record's group id and whether it has a value. `None` for other record types.
-fn subject(record: &GroupRecord) -> Option<(&str, bool)> {
+fn record_group(record: &GroupRecord) -> Option<(&str, bool)> {
     Some(match record {
         GroupRecord::ConsumerGroupMetadata(key, value) => (&key.group_id, value.is_some()),
         GroupRecord::ConsumerGroupPartitionMetadata(key, value) => (&key.group_id, value.is_some()),
@@ -166,10 +171,10 @@ fn subject(record: &GroupRecord) -> Option<(&str, bool)> {
 }
 
 /// Sorts and deduplicates the subscribed topic names.
-pub(super) fn normal(mut profile: Profile) -> Profile {
-    profile.subscribed_topic_names.sort_unstable();
-    profile.subscribed_topic_names.dedup();
-    profile
+pub(super) fn normalize(mut metadata: MemberMetadata) -> MemberMetadata {
+    metadata.subscribed_topic_names.sort_unstable();
+    metadata.subscribed_topic_names.dedup();
+    metadata
 }
 
 impl ConsumerGroup {

@@ -7,11 +7,11 @@ use protocol::messages::consumer_group_heartbeat_request::{ConsumerGroupHeartbea
 use protocol::messages::consumer_group_heartbeat_response::{Assignment, ConsumerGroupHeartbeatResponse};
 
 use super::group::ConsumerGroup;
-use super::member::{AWAY, LEFT, Member, Profile, find};
-use super::regex_subscription::Expression;
+use super::member::{LEAVE_EPOCH, Member, MemberMetadata, STATIC_LEAVE_EPOCH, find};
+use super::regex_subscription::RegexChange;
 use super::settings::Settings;
 use super::transient_state::Upkeep;
-use super::update::Change;
+use super::update::GroupUpdate;
 use super::{ConsumerTimer, Refusal, is_enabled, migration, partitions, records};
 use crate::MemberId;
 use crate::assign::Assignor;
@@ -21,7 +21,7 @@ use crate::modern::is_blank;
 use crate::request::{Client, Reply, Surroundings};
 
 /// The first version in which the client generates its member id (KIP-1082).
-const OWN_ID_FROM: i16 = 1;
+const CLIENT_MEMBER_ID_FROM: i16 = 1;
 
 /// Handles a ConsumerGroupHeartbeat.
 pub(crate) fn heartbeat(
@@ -31,8 +31,8 @@ pub(crate) fn heartbeat(
     request: ConsumerGroupHeartbeatRequest,
 ) -> Decision {
     let decided = match request.member_epoch {
-        LEFT | AWAY => leave(classic, upkeep, context, &request),
-        _ => stay(classic, upkeep, context, &request),
+        LEAVE_EPOCH | STATIC_LEAVE_EPOCH => leave(classic, upkeep, context, &request),
+        _ => join_or_heartbeat(classic, upkeep, context, &request),
     };
     decided.unwrap_or_else(|refusal| Decision::reply(refused(refusal)))
 }
@@ -59,7 +59,7 @@ pub(crate) fn check(
         if is_met { Ok(()) } else { Err(Refusal::new(ErrorCode::INVALID_REQUEST, message)) }
     };
     let epoch = request.member_epoch;
-    let needs_id = client.api_version >= OWN_ID_FROM || epoch > 0 || epoch == LEFT;
+    let needs_id = client.api_version >= CLIENT_MEMBER_ID_FROM || epoch > 0 || epoch == LEAVE_EPOCH;
     require(!needs_id || !is_blank(&request.member_id), "MemberId can't be empty.")?;
     require(!is_blank(&request.group_id), "GroupId can't be empty.")?;
     require(!request.instance_id.as_deref().is_some_and(is_blank), "InstanceId can't be empty.")?;
@@ -73,8 +73,8 @@ pub(crate) fn check(
             "Either SubscribedTopicNames or SubscribedTopicRegex must be non-null when (re-)joining.",
         )?;
     }
-    require(epoch != AWAY || request.instance_id.is_some(), "InstanceId can't be null.")?;
-    require(epoch >= AWAY, "MemberEpoch is invalid.")?;
+    require(epoch != STATIC_LEAVE_EPOCH || request.instance_id.is_some(), "InstanceId can't be null.")?;
+    require(epoch >= STATIC_LEAVE_EPOCH, "MemberEpoch is invalid.")?;
     let assignors = &surroundings.config.group_consumer_assignors;
     match &request.server_assignor {
         Some(name) if !assignors.iter().filter_map(|one| Assignor::of(one)).any(|one| one.name() == name) => {
@@ -99,26 +99,26 @@ fn leave(
     request: &ConsumerGroupHeartbeatRequest,
 ) -> Result<Decision, Refusal> {
     let id = request.group_id.as_str();
-    let Some(mut change) = Change::find(context, upkeep, id) else {
+    let Some(mut update) = GroupUpdate::find(context, upkeep, id) else {
         let what = if context.groups.type_of(id).is_some() { "is not a consumer group" } else { "not found" };
         return Err(not_found(format!("Group {id} {what}.")));
     };
-    let (member_id, _) = change.known(&request.member_id, request.instance_id.as_deref())?;
-    if request.member_epoch == AWAY {
-        change.go_away(&member_id);
+    let (member_id, _) = update.existing_member(&request.member_id, request.instance_id.as_deref())?;
+    if request.member_epoch == STATIC_LEAVE_EPOCH {
+        update.leave_temporarily(&member_id);
     } else {
-        change.leave(classic, &[member_id]);
+        update.leave(classic, &[member_id]);
     }
     let response = ConsumerGroupHeartbeatResponse {
         member_id: Some(request.member_id.clone()),
         member_epoch: request.member_epoch,
         ..ConsumerGroupHeartbeatResponse::default()
     };
-    Ok(change.decide(Some(Reply::ConsumerGroupHeartbeat(response))))
+    Ok(update.finish(Some(Reply::ConsumerGroupHeartbeat(response))))
 }
 
 /// Handles a joining or regular heartbeat. A joining one may create the group, or upgrade a classic group.
-fn stay(
+fn join_or_heartbeat(
     classic: &mut ClassicGroups,
     upkeep: &mut Upkeep,
     context: &Context<'_>,
@@ -126,44 +126,45 @@ fn stay(
 ) -> Result<Decision, Refusal> {
     let joins = request.member_epoch == 0;
     let name = request.group_id.as_str();
-    if let Some(mut change) = Change::find(context, upkeep, name) {
-        let response = change.heartbeat(request)?;
-        return Ok(change.decide(Some(Reply::ConsumerGroupHeartbeat(response))));
+    if let Some(mut update) = GroupUpdate::find(context, upkeep, name) {
+        let response = update.heartbeat(request)?;
+        return Ok(update.finish(Some(Reply::ConsumerGroupHeartbeat(response))));
     }
     let is_classic = context.groups.classic.contains_key(name);
     let (group, records) = match is_classic {
-        true if joins => migration::upgraded(classic, context, name)?,
+        true if joins => migration::upgrade(classic, context, name)?,
         _ if context.groups.type_of(name).is_some() => {
             return Err(not_found(format!("Group {name} is not a consumer group.")));
         }
         _ if joins => (ConsumerGroup::default(), Vec::new()),
         _ => return Err(not_found(format!("Consumer group {name} not found."))),
     };
-    let mut change = Change::new(context, upkeep, name.into(), group);
-    change.decision.records = records;
-    let response = change.heartbeat(request)?;
+    let mut update = GroupUpdate::new(context, upkeep, name.into(), group);
+    update.decision.records = records;
+    let response = update.heartbeat(request)?;
     if is_classic {
-        classic.release(context, name, ErrorCode::REBALANCE_IN_PROGRESS, &mut change.decision);
-        change.expect_classic();
+        classic.release(context, name, ErrorCode::REBALANCE_IN_PROGRESS, &mut update.decision);
+        update.start_classic_session_timers();
     }
-    Ok(change.decide(Some(Reply::ConsumerGroupHeartbeat(response))))
+    Ok(update.finish(Some(Reply::ConsumerGroupHeartbeat(response))))
 }
 
-impl Change<'_> {
+impl GroupUpdate<'_> {
     fn heartbeat(
         &mut self,
         request: &ConsumerGroupHeartbeatRequest,
     ) -> Result<ConsumerGroupHeartbeatResponse, Refusal> {
         self.check_size(&request.member_id)?;
-        let id = self.take_seat(request)?;
+        let id = self.resolve_member(request)?;
         let before = self.member(&id);
-        let has_new_names = self.describe_member(&id, &before, profile(&before, request, self.context));
-        let expression = self.renew_expression(&id, &before)?;
+        let has_new_names =
+            self.update_member(&id, &before, updated_metadata(&before, request, self.context));
+        let expression = self.update_regex(&id, &before)?;
         // An unresolved expression does not bump the group epoch: its resolution does.
-        self.renew_epoch(has_new_names || expression == Expression::Resolved);
-        self.renew_assignment(&id);
+        self.maybe_bump_epoch(has_new_names || expression == RegexChange::Resolved);
+        self.maybe_update_target_assignment(&id);
         let owned = request.topic_partitions.as_deref();
-        self.reconcile(&id, has_new_names || expression != Expression::Same, owned)?;
+        self.reconcile(&id, has_new_names || expression != RegexChange::Unchanged, owned)?;
         let settings = Settings::of(self.context, &self.id);
         self.arm(ConsumerTimer::Session(id.clone()), settings.session_timeout_ms);
 
@@ -171,35 +172,35 @@ impl Change<'_> {
         let is_full = request.rebalance_timeout_ms != -1
             && (request.subscribed_topic_names.is_some() || request.subscribed_topic_regex.is_some())
             && owned.is_some();
-        let is_told = request.member_epoch == 0 || is_full || member.assigned != before.assigned;
-        let assignment = || Assignment { topic_partitions: partitions::answer(&member.assigned) };
+        let sends_assignment = request.member_epoch == 0 || is_full || member.assigned != before.assigned;
+        let assignment = || Assignment { topic_partitions: partitions::to_response(&member.assigned) };
         Ok(ConsumerGroupHeartbeatResponse {
             member_id: Some(id.to_string()),
             member_epoch: member.epoch,
             heartbeat_interval_ms: settings.heartbeat_interval_ms,
-            assignment: is_told.then(assignment),
+            assignment: sends_assignment.then(assignment),
             ..ConsumerGroupHeartbeatResponse::default()
         })
     }
 
     /// Rejects a new member if the group has reached `group.consumer.max.size`.
     pub(super) fn check_size(&self, member_id: &str) -> Result<(), Refusal> {
-        let most = self.context.surroundings.config.group_consumer_max_size;
-        if self.group.members.len() < usize::try_from(most).unwrap_or(0)
+        let max = self.context.surroundings.config.group_consumer_max_size;
+        if self.group.members.len() < usize::try_from(max).unwrap_or(0)
             || self.group.members.contains_key(member_id)
         {
             return Ok(());
         }
-        let message = format!("The consumer group has reached its maximum capacity of {most} members.");
+        let message = format!("The consumer group has reached its maximum capacity of {max} members.");
         Err(Refusal::new(ErrorCode::GROUP_MAX_SIZE_REACHED, message))
     }
 
     /// Validates the sender and returns its member id. It is a new member, an existing one, or a restarted
     /// static member, which replaces its predecessor.
-    fn take_seat(&mut self, request: &ConsumerGroupHeartbeatRequest) -> Result<MemberId, Refusal> {
+    fn resolve_member(&mut self, request: &ConsumerGroupHeartbeatRequest) -> Result<MemberId, Refusal> {
         let instance_id = request.instance_id.as_deref();
         if request.member_epoch != 0 {
-            let (id, member) = self.known(&request.member_id, instance_id)?;
+            let (id, member) = self.existing_member(&request.member_id, instance_id)?;
             check_epoch(&member, request.member_epoch, request.topic_partitions.as_deref())?;
             return Ok(id);
         }
@@ -210,19 +211,19 @@ impl Change<'_> {
         let Some(instance_id) = instance_id else { return Ok(id) };
         let Some((old_id, old)) = self.group.static_member(instance_id) else { return Ok(id) };
         let (old_id, old) = (old_id.clone(), old.clone());
-        if !old.is_classic() && old.epoch != AWAY {
+        if !old.is_classic() && old.epoch != STATIC_LEAVE_EPOCH {
             let message = format!(
                 "Static member {id} with instance id {instance_id} cannot join the group because the instance id is owned \
                  by {old_id} member."
             );
             return Err(Refusal::new(ErrorCode::UNRELEASED_INSTANCE_ID, message));
         }
-        self.replace(&old_id, &old, &id);
+        self.replace_static_member(&old_id, &old, &id);
         Ok(id)
     }
 
     /// Looks up a member by id or, if given, by instance id. The instance must then belong to that member id.
-    pub(super) fn known(
+    pub(super) fn existing_member(
         &self,
         id: &str,
         instance_id: Option<&str>,
@@ -251,12 +252,12 @@ impl Change<'_> {
     }
 
     /// Replaces a static member with its new member id, which inherits its metadata and both assignments.
-    pub(super) fn replace(&mut self, old_id: &MemberId, old: &Member, id: &MemberId) {
+    pub(super) fn replace_static_member(&mut self, old_id: &MemberId, old: &Member, id: &MemberId) {
         let target = self.group.targets.get(old_id).cloned().unwrap_or_default();
-        records::gone(&self.id, old_id).into_iter().for_each(|record| self.write(record));
+        records::member_tombstones(&self.id, old_id).into_iter().for_each(|record| self.write(record));
         self.cancel_all(old_id);
         let member = Member { epoch: 0, previous_epoch: 0, ..old.clone() };
-        self.write(records::profile(&self.id, id, Some(&member.profile)));
+        self.write(records::member_metadata(&self.id, id, Some(&member.metadata)));
         self.write(records::target(&self.id, id, Some(&target)));
         self.write(records::current(&self.id, id, Some(&member)));
     }
@@ -266,8 +267,8 @@ impl Change<'_> {
 /// owns only partitions that are still assigned to it.
 fn check_epoch(member: &Member, epoch: i32, owned: Option<&[TopicPartitions]>) -> Result<(), Refusal> {
     let is_assigned = |topic: &TopicPartitions| {
-        let mut places = topic.partitions.iter().map(|partition| (topic.topic_id, *partition));
-        places.all(|place| find(&member.assigned, place).is_some())
+        let mut partition_ids = topic.partitions.iter().map(|partition| (topic.topic_id, *partition));
+        partition_ids.all(|partition_id| find(&member.assigned, partition_id).is_some())
     };
     let how = match epoch.cmp(&member.epoch) {
         std::cmp::Ordering::Equal => return Ok(()),
@@ -288,10 +289,14 @@ fn check_epoch(member: &Member, epoch: i32, owned: Option<&[TopicPartitions]>) -
 }
 
 /// Returns the member's metadata after a heartbeat. Fields that the heartbeat omits are unchanged.
-fn profile(before: &Member, request: &ConsumerGroupHeartbeatRequest, context: &Context<'_>) -> Profile {
-    let before = before.profile.as_ref();
+fn updated_metadata(
+    before: &Member,
+    request: &ConsumerGroupHeartbeatRequest,
+    context: &Context<'_>,
+) -> MemberMetadata {
+    let before = before.metadata.as_ref();
     let request = request.clone();
-    Profile {
+    MemberMetadata {
         instance_id: request.instance_id.or_else(|| before.instance_id.clone()),
         rack_id: request.rack_id.or_else(|| before.rack_id.clone()),
         client_id: context.client.id.clone(),
@@ -308,7 +313,7 @@ fn profile(before: &Member, request: &ConsumerGroupHeartbeatRequest, context: &C
         },
         server_assignor: request.server_assignor.or_else(|| before.server_assignor.clone()),
         classic_member_metadata: None,
-        ..Profile::default()
+        ..MemberMetadata::default()
     }
 }
 
@@ -316,13 +321,13 @@ fn profile(before: &Member, request: &ConsumerGroupHeartbeatRequest, context: &C
 mod tests {
     use base::uuid::Uuid;
 
-    use super::super::partitions::Held;
+    use super::super::partitions::OwnedPartition;
     use super::*;
 
     #[test]
     fn a_member_names_its_epoch_or_the_one_before() {
-        let held = Held { place: (Uuid::ZERO, 0), since: 4 };
-        let member = Member { epoch: 5, previous_epoch: 4, assigned: [held].into(), ..Member::default() };
+        let entry = OwnedPartition { partition_id: (Uuid::ZERO, 0), assignment_epoch: 4 };
+        let member = Member { epoch: 5, previous_epoch: 4, assigned: [entry].into(), ..Member::default() };
         let check = |epoch: i32, owned: Option<&[i32]>, expect: bool| {
             let owned = owned.map(|partitions| {
                 [TopicPartitions { topic_id: Uuid::ZERO, partitions: partitions.to_vec() }]

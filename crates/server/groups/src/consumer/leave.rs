@@ -3,14 +3,14 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::member::{AWAY, Member};
-use super::partitions::Held;
+use super::member::{Member, STATIC_LEAVE_EPOCH};
+use super::partitions::OwnedPartition;
 use super::records;
-use super::update::Change;
+use super::update::GroupUpdate;
 use crate::MemberId;
 use crate::classic::ClassicGroups;
 
-impl Change<'_> {
+impl GroupUpdate<'_> {
     /// Removes those of these members that exist and bumps the group epoch, or downgrades the group if only
     /// classic members remain.
     pub(super) fn leave(&mut self, classic: &mut ClassicGroups, ids: &[MemberId]) {
@@ -20,34 +20,34 @@ impl Change<'_> {
             return;
         }
         let names: Vec<&str> = leaving.iter().map(|(id, _)| id.as_ref()).collect();
-        if self.is_left_to_classic(&names) {
+        if self.should_downgrade(&names) {
             return self.downgrade(classic, &names, true);
         }
         for (id, _) in &leaving {
-            records::gone(&self.id, id).into_iter().for_each(|record| self.write(record));
+            records::member_tombstones(&self.id, id).into_iter().for_each(|record| self.write(record));
             self.cancel_all(id);
         }
         let expressions: BTreeSet<_> = leaving.iter().filter_map(|(_, member)| member.expression()).collect();
         for expression in expressions {
-            if self.readers_by(expression) == 0 {
+            if self.regex_subscriber_count(expression) == 0 {
                 self.write(records::expression(&self.id, expression, None));
             }
         }
-        let hash = self.group.hash_of_topics(&self.context.surroundings.image);
+        let hash = self.group.metadata_hash(&self.context.surroundings.image);
         self.write(records::epoch(&self.id, self.group.epoch + 1, hash));
         if self.group.members.is_empty() {
-            self.upkeep.forget(&self.id);
+            self.upkeep.request_refresh(&self.id);
         }
     }
 
     /// Marks a static member as temporarily left. It keeps its partitions until it rejoins or its session
     /// expires.
-    pub(super) fn go_away(&mut self, id: &MemberId) {
+    pub(super) fn leave_temporarily(&mut self, id: &MemberId) {
         let member = self.member(id);
         // Its successor starts at member epoch 0, so reset the partitions' assignment epochs (KIP-1251).
-        let assigned = member.assigned.iter().map(|held| Held { since: 0, ..*held });
+        let assigned = member.assigned.iter().map(|entry| OwnedPartition { assignment_epoch: 0, ..*entry });
         let away = Member {
-            epoch: AWAY,
+            epoch: STATIC_LEAVE_EPOCH,
             assigned: assigned.collect(),
             revoking: Arc::default(),
             ..member.as_ref().clone()

@@ -5,29 +5,29 @@ use std::sync::Arc;
 use protocol::records::consumer_group_current_member_assignment_value::ConsumerGroupCurrentMemberAssignmentValue;
 use protocol::records::consumer_group_member_metadata_value::ConsumerGroupMemberMetadataValue;
 
-use super::partitions::{Held, Place, held, record_held};
+use super::partitions::{OwnedPartition, PartitionId, owned_partitions, owned_to_record};
 
 /// The member epoch with which a member leaves. A member also has it while its tombstones are replayed.
-pub(super) const LEFT: i32 = -1;
+pub(super) const LEAVE_EPOCH: i32 = -1;
 /// The member epoch with which a static member leaves temporarily.
-pub(super) const AWAY: i32 = -2;
+pub(super) const STATIC_LEAVE_EPOCH: i32 = -2;
 
 /// A member's metadata: its client, subscription and timeouts. Topic names are sorted and unique.
-pub(super) type Profile = ConsumerGroupMemberMetadataValue;
+pub(super) type MemberMetadata = ConsumerGroupMemberMetadataValue;
 
 /// A member's metadata and current assignment.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Member {
-    pub(super) profile: Arc<Profile>,
+    pub(super) metadata: Arc<MemberMetadata>,
     /// The member epoch; 0 before the first reconciliation.
     pub(super) epoch: i32,
     /// The previous member epoch, which a heartbeat may carry after a lost response.
     pub(super) previous_epoch: i32,
     pub(super) state: MemberState,
     /// The assigned partitions.
-    pub(super) assigned: Arc<[Held]>,
+    pub(super) assigned: Arc<[OwnedPartition]>,
     /// The partitions pending revocation.
-    pub(super) revoking: Arc<[Held]>,
+    pub(super) revoking: Arc<[OwnedPartition]>,
 }
 
 /// A member's reconciliation state.
@@ -65,15 +65,15 @@ impl MemberState {
 
 impl Default for Member {
     fn default() -> Self {
-        let profile = Profile {
+        let metadata = MemberMetadata {
             instance_id: None,
             rack_id: None,
             server_assignor: None,
             classic_member_metadata: None,
-            ..Profile::default()
+            ..MemberMetadata::default()
         };
         Self {
-            profile: Arc::new(profile),
+            metadata: Arc::new(metadata),
             epoch: 0,
             previous_epoch: -1,
             state: MemberState::Stable,
@@ -86,12 +86,12 @@ impl Default for Member {
 impl Member {
     /// Whether the member uses the classic protocol.
     pub(super) fn is_classic(&self) -> bool {
-        self.profile.classic_member_metadata.is_some()
+        self.metadata.classic_member_metadata.is_some()
     }
 
     /// Returns the subscribed regular expression, unless it is absent or empty.
     pub(super) fn expression(&self) -> Option<&str> {
-        self.profile.subscribed_topic_regex.as_deref().filter(|expression| !expression.is_empty())
+        self.metadata.subscribed_topic_regex.as_deref().filter(|expression| !expression.is_empty())
     }
 
     /// Whether the member is Stable at this assignment epoch.
@@ -100,7 +100,7 @@ impl Member {
     }
 
     /// Iterates over the partitions that the member owns: assigned, or pending revocation.
-    pub(super) fn held(&self) -> impl Iterator<Item = &Held> {
+    pub(super) fn owned_partitions(&self) -> impl Iterator<Item = &OwnedPartition> {
         self.assigned.iter().chain(self.revoking.iter())
     }
 
@@ -109,8 +109,8 @@ impl Member {
         self.epoch = value.member_epoch;
         self.previous_epoch = value.previous_member_epoch;
         self.state = MemberState::of(value.state);
-        self.assigned = held(&value.assigned_partitions, value.member_epoch);
-        self.revoking = held(&value.partitions_pending_revocation, value.member_epoch);
+        self.assigned = owned_partitions(&value.assigned_partitions, value.member_epoch);
+        self.revoking = owned_partitions(&value.partitions_pending_revocation, value.member_epoch);
     }
 
     /// Returns the value of the member's ConsumerGroupCurrentMemberAssignment record.
@@ -119,14 +119,14 @@ impl Member {
             member_epoch: self.epoch,
             previous_member_epoch: self.previous_epoch,
             state: self.state.number(),
-            assigned_partitions: record_held(&self.assigned),
-            partitions_pending_revocation: record_held(&self.revoking),
+            assigned_partitions: owned_to_record(&self.assigned),
+            partitions_pending_revocation: owned_to_record(&self.revoking),
             ..ConsumerGroupCurrentMemberAssignmentValue::default()
         }
     }
 }
 
 /// Finds a partition and its assignment epoch in a sorted list.
-pub(super) fn find(held: &[Held], place: Place) -> Option<Held> {
-    held.binary_search_by_key(&place, |held| held.place).ok().map(|at| held[at])
+pub(super) fn find(owned: &[OwnedPartition], partition_id: PartitionId) -> Option<OwnedPartition> {
+    owned.binary_search_by_key(&partition_id, |entry| entry.partition_id).ok().map(|at| owned[at])
 }

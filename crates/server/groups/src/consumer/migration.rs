@@ -12,9 +12,9 @@ use protocol::records::consumer_group_member_metadata_value::{ClassicMemberMetad
 use protocol::records::group_metadata_key::GroupMetadataKey;
 
 use super::group::ConsumerGroup;
-use super::member::{Member, MemberState, Profile};
-use super::partitions::{Held, Place, by_topic};
-use super::update::Change;
+use super::member::{Member, MemberMetadata, MemberState};
+use super::partitions::{OwnedPartition, PartitionId, by_topic};
+use super::update::GroupUpdate;
 use super::{ConsumerTimer, Refusal, embedded_protocol, records};
 use crate::classic::{self, ClassicGroup, ClassicGroups};
 use crate::coordinator::Context;
@@ -29,16 +29,16 @@ fn allows(context: &Context<'_>, direction: &str) -> bool {
 
 /// Converts a classic group. Returns the consumer group and the records of the conversion. For an empty group
 /// that is only the classic group's tombstone.
-pub(super) fn upgraded(
+pub(super) fn upgrade(
     classic: &ClassicGroups,
     context: &Context<'_>,
     id: &str,
 ) -> Result<(ConsumerGroup, Vec<GroupRecord>), Refusal> {
     let mut group = ConsumerGroup::default();
     let mut records = vec![GroupRecord::GroupMetadata(GroupMetadataKey { group: id.to_owned() }, None)];
-    let living = classic.get(id).filter(|group| group.state() != GroupState::Empty);
-    if let Some(living) = living {
-        let converted = convert(context, id, living).map_err(|why| {
+    let active = classic.get(id).filter(|group| group.state() != GroupState::Empty);
+    if let Some(active) = active {
+        let converted = convert(context, id, active).map_err(|why| {
             let message = format!("Cannot upgrade classic group {id} to consumer group because {why}.");
             Refusal::new(ErrorCode::GROUP_ID_NOT_FOUND, message)
         })?;
@@ -48,10 +48,10 @@ pub(super) fn upgraded(
         }
         // The metadata hash needs all subscriptions, so it is computed last. Its record still precedes the
         // assignments.
-        let hash = group.hash_of_topics(&context.surroundings.image);
-        let epoch = records::epoch(id, living.generation(), hash);
+        let hash = group.metadata_hash(&context.surroundings.image);
+        let epoch = records::epoch(id, active.generation(), hash);
         group.apply(&epoch);
-        records.insert(1 + living.members().len(), epoch);
+        records.insert(1 + active.members().len(), epoch);
     }
     Ok((group, records))
 }
@@ -70,12 +70,12 @@ fn convert(context: &Context<'_>, id: &str, group: &ClassicGroup) -> Result<Vec<
     if group.members().len() as i64 > i64::from(config.group_consumer_max_size) {
         return Err("the group size exceeds the consumer group maximum size");
     }
-    let protocol = group.protocol().or_else(|| group.members().vote()).unwrap_or_default();
+    let protocol = group.protocol().or_else(|| group.members().select_protocol()).unwrap_or_default();
     let epoch = group.generation();
-    let (mut profiles, mut targets, mut currents) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut metadata_records, mut targets, mut currents) = (Vec::new(), Vec::new(), Vec::new());
     for member in group.members().iter() {
         let subscription = embedded_protocol::subscription(&member.metadata(protocol)).ok_or(MALFORMED)?;
-        let places = if member.assignment.is_empty() {
+        let partition_ids = if member.assignment.is_empty() {
             Vec::new()
         } else {
             let assignment = embedded_protocol::assignment(&member.assignment).ok_or(MALFORMED)?;
@@ -86,12 +86,12 @@ fn convert(context: &Context<'_>, id: &str, group: &ClassicGroup) -> Result<Vec<
                 );
             }
             let topics = assignment.assigned_partitions.iter();
-            embedded_protocol::places(
+            embedded_protocol::partition_ids(
                 topics.map(|of| (of.topic.as_str(), &of.partitions[..])),
                 &context.surroundings.image,
             )
         };
-        let profile = Profile {
+        let metadata = MemberMetadata {
             instance_id: member.instance_id.as_deref().map(str::to_owned),
             rack_id: subscription.rack_id.filter(|rack| !rack.is_empty()),
             client_id: member.client_id.clone(),
@@ -99,23 +99,30 @@ fn convert(context: &Context<'_>, id: &str, group: &ClassicGroup) -> Result<Vec<
             subscribed_topic_names: subscription.topics,
             rebalance_timeout_ms: member.rebalance_timeout_ms,
             server_assignor: None,
-            classic_member_metadata: Some(of_classic(member.session_timeout_ms, member.protocols())),
-            ..Profile::default()
+            classic_member_metadata: Some(classic_metadata(member.session_timeout_ms, member.protocols())),
+            ..MemberMetadata::default()
         };
-        let assigned = places.iter().map(|place| Held { place: *place, since: epoch }).collect();
+        let assigned = partition_ids
+            .iter()
+            .map(|partition_id| OwnedPartition { partition_id: *partition_id, assignment_epoch: epoch })
+            .collect();
         let state = MemberState::Stable;
         let current = Member { epoch, previous_epoch: epoch, state, assigned, ..Member::default() };
-        profiles.push(records::profile(id, &member.id, Some(&super::group::normal(profile))));
-        targets.push(records::target(id, &member.id, Some(&places)));
+        metadata_records.push(records::member_metadata(
+            id,
+            &member.id,
+            Some(&super::group::normalize(metadata)),
+        ));
+        targets.push(records::target(id, &member.id, Some(&partition_ids)));
         currents.push(records::current(id, &member.id, Some(&current)));
     }
     // A timestamp of 0 means unknown, so the assignment interval does not delay the next assignment.
     targets.push(records::assignment(id, Some((epoch, 0))));
-    Ok([profiles, targets, currents].concat())
+    Ok([metadata_records, targets, currents].concat())
 }
 
 /// Returns the classic protocol metadata that is stored with a member.
-pub(super) fn of_classic(
+pub(super) fn classic_metadata(
     session_timeout_ms: i32,
     protocols: &[JoinGroupRequestProtocol],
 ) -> ClassicMemberMetadata {
@@ -131,19 +138,19 @@ pub(super) fn of_classic(
     }
 }
 
-impl Change<'_> {
+impl GroupUpdate<'_> {
     /// Starts the session timers of the classic members, after an upgrade.
-    pub(super) fn expect_classic(&mut self) {
+    pub(super) fn start_classic_session_timers(&mut self) {
         for (id, member) in &self.group.members.clone() {
-            if let Some(known) = &member.profile.classic_member_metadata {
-                self.arm(ConsumerTimer::Session(id.clone()), known.session_timeout_ms);
+            if let Some(classic_metadata) = &member.metadata.classic_member_metadata {
+                self.arm(ConsumerTimer::Session(id.clone()), classic_metadata.session_timeout_ms);
             }
         }
     }
 
     /// Whether the group is to be downgraded once these members leave: only classic members remain, and the
     /// configs allow it.
-    pub(super) fn is_left_to_classic(&self, leaving: &[&str]) -> bool {
+    pub(super) fn should_downgrade(&self, leaving: &[&str]) -> bool {
         let mut staying = self.group.members.iter().filter(|(id, _)| !leaving.contains(&id.as_ref()));
         let count = self.group.members.len() - leaving.len();
         count > 0 && staying.all(|(_, member)| member.is_classic()) && self.may_downgrade(count)
@@ -151,8 +158,8 @@ impl Change<'_> {
 
     /// Whether the migration policy and `group.max.size` allow a group of `count` members to be downgraded.
     pub(super) fn may_downgrade(&self, count: usize) -> bool {
-        let most = self.context.surroundings.config.group_max_size;
-        allows(self.context, "downgrade") && count as i64 <= i64::from(most)
+        let max = self.context.surroundings.config.group_max_size;
+        allows(self.context, "downgrade") && count as i64 <= i64::from(max)
     }
 
     /// Converts the group to a classic group without the `leaving` members. Each other member gets its target
@@ -162,46 +169,46 @@ impl Change<'_> {
         let staying = self.group.members.iter().filter(|(id, _)| !leaving.contains(&id.as_ref()));
         let members = staying.map(|(id, member)| to_classic(id, member)).collect();
         let now = self.context.now.wall;
-        let mut group = ClassicGroup::of_consumers(self.id.clone(), self.before.epoch, members, now);
+        let mut group = ClassicGroup::from_consumer_group(self.id.clone(), self.before.epoch, members, now);
         let protocol = group.protocol().unwrap_or_default().to_owned();
         group.assign(|member| {
             let target = self.group.targets.get(&*member.id).map_or(&[][..], |target| target);
-            let places = target.iter().copied();
-            embedded_protocol::put_assignment(places, &member.metadata(&protocol), image)
+            let partition_ids = target.iter().copied();
+            embedded_protocol::encode_assignment(partition_ids, &member.metadata(&protocol), image)
         });
-        self.decision.records.extend(records::all_gone(&self.id, &self.group));
+        self.decision.records.extend(records::group_tombstones(&self.id, &self.group));
         self.decision.records.push(group.record());
         for member in self.group.members.keys().cloned().collect::<Vec<_>>() {
             self.cancel_all(&member);
         }
-        self.upkeep.forget(&self.id);
+        self.upkeep.request_refresh(&self.id);
         classic.adopt(self.context, group, rebalance, &mut self.decision);
     }
 }
 
 fn to_classic(id: &crate::MemberId, member: &Member) -> classic::Member {
-    let profile = &member.profile;
-    let known = profile.classic_member_metadata.clone().unwrap_or_default();
-    let protocols = known.supported_protocols.into_iter();
+    let metadata = &member.metadata;
+    let classic_metadata = metadata.classic_member_metadata.clone().unwrap_or_default();
+    let protocols = classic_metadata.supported_protocols.into_iter();
     let request = JoinGroupRequest {
-        group_instance_id: profile.instance_id.clone(),
-        session_timeout_ms: known.session_timeout_ms,
-        rebalance_timeout_ms: profile.rebalance_timeout_ms,
+        group_instance_id: metadata.instance_id.clone(),
+        session_timeout_ms: classic_metadata.session_timeout_ms,
+        rebalance_timeout_ms: metadata.rebalance_timeout_ms,
         protocols: protocols
             .map(|protocol| JoinGroupRequestProtocol { name: protocol.name, metadata: protocol.metadata })
             .collect(),
         ..JoinGroupRequest::default()
     };
     let client = Client {
-        id: profile.client_id.clone(),
-        host: profile.client_host.as_str().into(),
+        id: metadata.client_id.clone(),
+        host: metadata.client_host.as_str().into(),
         ..Client::default()
     };
     classic::Member::new(id.clone(), &client, &request)
 }
 
 /// Converts partitions to the owned partitions of a ConsumerGroupHeartbeat.
-pub(super) fn owned(places: Vec<Place>) -> Vec<TopicPartitions> {
+pub(super) fn owned(partition_ids: Vec<PartitionId>) -> Vec<TopicPartitions> {
     let topic = |(topic_id, partitions)| TopicPartitions { topic_id, partitions };
-    by_topic(places.into_iter()).map(topic).collect()
+    by_topic(partition_ids.into_iter()).map(topic).collect()
 }

@@ -14,12 +14,12 @@ use base::uuid::Uuid;
 use protocol::messages::consumer_group_heartbeat_request::TopicPartitions;
 
 use super::member::{Member, MemberState, find};
-use super::partitions::{Held, Place};
+use super::partitions::{OwnedPartition, PartitionId};
 
 /// The inputs of one reconciliation step, other than the member.
-pub(super) struct Step<'a> {
+pub(super) struct Reconciliation<'a> {
     /// The member's target assignment, sorted.
-    pub(super) target: &'a [Place],
+    pub(super) target: &'a [PartitionId],
     /// The assignment epoch.
     pub(super) epoch: i32,
     /// The partitions that the request reports as owned; `None` if it omits them.
@@ -28,35 +28,35 @@ pub(super) struct Step<'a> {
     pub(super) has_new_subscription: bool,
 }
 
-impl Step<'_> {
-    /// Returns the member's next state. `reads` tells whether the member subscribes to a topic, and
-    /// `is_taken` whether another member owns a partition.
+impl Reconciliation<'_> {
+    /// Returns the member's next state. `is_subscribed` tells whether the member subscribes to a topic, and
+    /// `is_owned_by_other` whether another member owns a partition.
     ///
     /// Returns `None` for a member in an unknown state, unless it reports no owned partitions. The caller
     /// fences it.
-    pub(super) fn take(
+    pub(super) fn next_state(
         &self,
         member: &Member,
-        reads: impl Fn(Uuid) -> bool,
-        is_taken: impl Fn(Place) -> bool,
+        is_subscribed: impl Fn(Uuid) -> bool,
+        is_owned_by_other: impl Fn(PartitionId) -> bool,
     ) -> Option<Member> {
         let waits = match member.state {
             MemberState::Stable => member.epoch == self.epoch,
-            MemberState::Unrevoked => self.still_has(&member.revoking),
+            MemberState::Unrevoked => self.still_owns(&member.revoking),
             MemberState::Unreleased => false,
             MemberState::Unknown if self.owned.is_some_and(<[_]>::is_empty) => false,
             MemberState::Unknown => return None,
         };
         Some(match waits {
-            false => self.towards_target(member, reads, is_taken),
-            true if self.has_new_subscription => self.without_unread(member, reads),
+            false => self.towards_target(member, is_subscribed, is_owned_by_other),
+            true if self.has_new_subscription => self.revoke_unsubscribed(member, is_subscribed),
             true => member.clone(),
         })
     }
 
     /// Whether the member still owns one of these partitions. True if the request does not report its
     /// partitions.
-    fn still_has(&self, partitions: &[Held]) -> bool {
+    fn still_owns(&self, partitions: &[OwnedPartition]) -> bool {
         let Some(owned) = self.owned else { return true };
         let is_there = |topic: &TopicPartitions| {
             topic.partitions.iter().any(|partition| find(partitions, (topic.topic_id, *partition)).is_some())
@@ -67,29 +67,32 @@ impl Step<'_> {
     fn towards_target(
         &self,
         member: &Member,
-        reads: impl Fn(Uuid) -> bool,
-        is_taken: impl Fn(Place) -> bool,
+        is_subscribed: impl Fn(Uuid) -> bool,
+        is_owned_by_other: impl Fn(PartitionId) -> bool,
     ) -> Member {
-        let is_wanted = |place: Place| self.target.binary_search(&place).is_ok() && reads(place.0);
-        let (mut kept, to_give_up): (Vec<Held>, Vec<Held>) =
-            member.assigned.iter().partition(|held| is_wanted(held.place));
-        if !to_give_up.is_empty() && self.still_has(&to_give_up) {
+        let is_wanted = |partition_id: PartitionId| {
+            self.target.binary_search(&partition_id).is_ok() && is_subscribed(partition_id.0)
+        };
+        let (mut kept, to_revoke): (Vec<OwnedPartition>, Vec<OwnedPartition>) =
+            member.assigned.iter().partition(|entry| is_wanted(entry.partition_id));
+        if !to_revoke.is_empty() && self.still_owns(&to_revoke) {
             return Member {
                 state: MemberState::Unrevoked,
                 previous_epoch: member.epoch,
                 assigned: kept.into(),
-                revoking: to_give_up.into(),
+                revoking: to_revoke.into(),
                 ..member.clone()
             };
         }
         let mut state = MemberState::Stable;
-        let missing =
-            self.target.iter().filter(|place| reads(place.0) && find(&member.assigned, **place).is_none());
-        for place in missing {
-            if is_taken(*place) {
+        let missing = self.target.iter().filter(|partition_id| {
+            is_subscribed(partition_id.0) && find(&member.assigned, **partition_id).is_none()
+        });
+        for partition_id in missing {
+            if is_owned_by_other(*partition_id) {
                 state = MemberState::Unreleased;
             } else {
-                kept.push(Held { place: *place, since: self.epoch });
+                kept.push(OwnedPartition { partition_id: *partition_id, assignment_epoch: self.epoch });
             }
         }
         kept.sort_unstable();
@@ -105,20 +108,20 @@ impl Step<'_> {
 
     /// Revokes the partitions of topics that the member no longer subscribes to, without waiting for a new
     /// target.
-    fn without_unread(&self, member: &Member, reads: impl Fn(Uuid) -> bool) -> Member {
-        let (kept, mut unread): (Vec<Held>, Vec<Held>) =
-            member.assigned.iter().partition(|held| reads(held.place.0));
-        if unread.is_empty() {
+    fn revoke_unsubscribed(&self, member: &Member, is_subscribed: impl Fn(Uuid) -> bool) -> Member {
+        let (kept, mut unsubscribed): (Vec<OwnedPartition>, Vec<OwnedPartition>) =
+            member.assigned.iter().partition(|entry| is_subscribed(entry.partition_id.0));
+        if unsubscribed.is_empty() {
             return member.clone();
         }
-        unread.extend(member.revoking.iter());
-        unread.sort_unstable();
-        let is_left = !self.still_has(&unread);
+        unsubscribed.extend(member.revoking.iter());
+        unsubscribed.sort_unstable();
+        let is_revoked = !self.still_owns(&unsubscribed);
         Member {
-            state: if is_left { member.state } else { MemberState::Unrevoked },
+            state: if is_revoked { member.state } else { MemberState::Unrevoked },
             previous_epoch: member.epoch,
             assigned: kept.into(),
-            revoking: if is_left { member.revoking.clone() } else { unread.into() },
+            revoking: if is_revoked { member.revoking.clone() } else { unsubscribed.into() },
             ..member.clone()
         }
     }

@@ -14,8 +14,8 @@ use protocol::records::consumer_group_target_assignment_metadata_key::ConsumerGr
 use protocol::records::consumer_group_target_assignment_metadata_value::ConsumerGroupTargetAssignmentMetadataValue;
 
 use super::group::ConsumerGroup;
-use super::member::{Member, Profile};
-use super::partitions::{Place, record_target};
+use super::member::{Member, MemberMetadata};
+use super::partitions::{PartitionId, target_to_record};
 
 /// Returns the record of the group epoch and metadata hash.
 pub(super) fn epoch(group: &str, epoch: i32, metadata_hash: i64) -> GroupRecord {
@@ -27,23 +27,23 @@ pub(super) fn epoch(group: &str, epoch: i32, metadata_hash: i64) -> GroupRecord 
 }
 
 /// Returns the tombstone of the partition metadata record that older Kafka versions wrote.
-pub(super) fn no_partition_metadata(group: &str) -> GroupRecord {
+pub(super) fn partition_metadata_tombstone(group: &str) -> GroupRecord {
     let key = ConsumerGroupPartitionMetadataKey { group_id: group.to_owned() };
     GroupRecord::ConsumerGroupPartitionMetadata(key, None)
 }
 
 /// Returns a member's metadata record, or its tombstone for `None`.
-pub(super) fn profile(group: &str, member: &str, profile: Option<&Profile>) -> GroupRecord {
+pub(super) fn member_metadata(group: &str, member: &str, metadata: Option<&MemberMetadata>) -> GroupRecord {
     let key = ConsumerGroupMemberMetadataKey { group_id: group.to_owned(), member_id: member.to_owned() };
-    GroupRecord::ConsumerGroupMemberMetadata(key, profile.cloned().map(Box::new))
+    GroupRecord::ConsumerGroupMemberMetadata(key, metadata.cloned().map(Box::new))
 }
 
 /// Returns a member's target assignment record, or its tombstone for `None`.
-pub(super) fn target(group: &str, member: &str, target: Option<&[Place]>) -> GroupRecord {
+pub(super) fn target(group: &str, member: &str, target: Option<&[PartitionId]>) -> GroupRecord {
     let key =
         ConsumerGroupTargetAssignmentMemberKey { group_id: group.to_owned(), member_id: member.to_owned() };
     let value = |target| ConsumerGroupTargetAssignmentMemberValue {
-        topic_partitions: record_target(target),
+        topic_partitions: target_to_record(target),
         ..ConsumerGroupTargetAssignmentMemberValue::default()
     };
     GroupRecord::ConsumerGroupTargetAssignmentMember(key, target.map(|target| Box::new(value(target))))
@@ -84,18 +84,18 @@ pub(super) fn expression(
 }
 
 /// Returns the tombstones that remove a member.
-pub(super) fn gone(group: &str, member: &str) -> [GroupRecord; 3] {
-    [current(group, member, None), target(group, member, None), profile(group, member, None)]
+pub(super) fn member_tombstones(group: &str, member: &str) -> [GroupRecord; 3] {
+    [current(group, member, None), target(group, member, None), member_metadata(group, member, None)]
 }
 
 /// Returns the tombstones that delete a group and all its members.
-pub(super) fn all_gone(id: &str, group: &ConsumerGroup) -> Vec<GroupRecord> {
+pub(super) fn group_tombstones(id: &str, group: &ConsumerGroup) -> Vec<GroupRecord> {
     let mut records: Vec<_> = group.members.keys().map(|member| current(id, member, None)).collect();
     records.extend(group.members.keys().map(|member| target(id, member, None)));
     records.push(assignment(id, None));
-    records.extend(group.members.keys().map(|member| profile(id, member, None)));
+    records.extend(group.members.keys().map(|member| member_metadata(id, member, None)));
     records.extend(group.expressions.keys().map(|text| expression(id, text, None)));
-    records.push(no_partition_metadata(id));
+    records.push(partition_metadata_tombstone(id));
     let key = ConsumerGroupMetadataKey { group_id: id.to_owned() };
     records.push(GroupRecord::ConsumerGroupMetadata(key, None));
     records

@@ -9,7 +9,7 @@ use base::error_code::ErrorCode;
 use protocol::records::consumer_group_regular_expression_value::ConsumerGroupRegularExpressionValue;
 
 use super::member::Member;
-use super::update::Change;
+use super::update::GroupUpdate;
 use super::{ConsumerTimer, Refusal, records};
 use crate::MemberId;
 
@@ -18,9 +18,9 @@ const INTERVAL_MIN_MS: i64 = 10_000;
 
 /// How a request changed a member's regular expression.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Expression {
+pub(super) enum RegexChange {
     /// The expression is unchanged.
-    Same,
+    Unchanged,
     /// The expression changed, but the group epoch is not bumped yet: the new one is unresolved, or there is
     /// none before or after.
     Unresolved,
@@ -28,26 +28,26 @@ pub(super) enum Expression {
     Resolved,
 }
 
-impl Change<'_> {
+impl GroupUpdate<'_> {
     /// Handles a change of a member's expression, and schedules a resolution if one is due. `before` is the
     /// member before the request.
-    pub(super) fn renew_expression(&mut self, id: &MemberId, before: &Member) -> Result<Expression, Refusal> {
+    pub(super) fn update_regex(&mut self, id: &MemberId, before: &Member) -> Result<RegexChange, Refusal> {
         let member = self.member(id);
-        let mut changed = Expression::Same;
+        let mut changed = RegexChange::Unchanged;
         let mut is_first = false;
-        if member.profile.subscribed_topic_regex != before.profile.subscribed_topic_regex {
-            if let Some(old) = before.expression().filter(|old| self.readers_by(old) == 0) {
+        if member.metadata.subscribed_topic_regex != before.metadata.subscribed_topic_regex {
+            if let Some(old) = before.expression().filter(|old| self.regex_subscriber_count(old) == 0) {
                 self.write(records::expression(&self.id, old, None));
             }
             changed = match member.expression() {
-                Some(new) if self.readers_by(new) == 1 => {
+                Some(new) if self.regex_subscriber_count(new) == 1 => {
                     check(new)?;
                     is_first = true;
-                    Expression::Unresolved
+                    RegexChange::Unresolved
                 }
-                Some(new) if !self.group.expressions.contains_key(new) => Expression::Unresolved,
-                None if before.expression().is_none() => Expression::Unresolved,
-                _ => Expression::Resolved,
+                Some(new) if !self.group.expressions.contains_key(new) => RegexChange::Unresolved,
+                None if before.expression().is_none() => RegexChange::Unresolved,
+                _ => RegexChange::Resolved,
             };
         }
         if self.must_resolve(is_first) {
@@ -57,27 +57,27 @@ impl Change<'_> {
     }
 
     /// Returns the number of members that subscribe with this expression.
-    pub(super) fn readers_by(&self, expression: &str) -> usize {
+    pub(super) fn regex_subscriber_count(&self, expression: &str) -> usize {
         self.group.members.values().filter(|member| member.expression() == Some(expression)).count()
     }
 
     /// Whether the resolved topics may be stale, and the minimum interval since the last resolution has
     /// passed.
-    fn must_resolve(&self, has_new_one: bool) -> bool {
+    fn must_resolve(&self, has_new_regex: bool) -> bool {
         let mut used: Vec<&str> =
             self.group.members.values().filter_map(|member| member.expression()).collect();
         used.sort_unstable();
         used.dedup();
-        let known = &self.before.expressions;
-        let Some(last) = known.values().next() else { return !used.is_empty() };
+        let resolved = &self.before.expressions;
+        let Some(last) = resolved.values().next() else { return !used.is_empty() };
         let now_ms = self.context.now.wall.0;
         if used.is_empty() || now_ms <= last.timestamp.saturating_add(INTERVAL_MIN_MS) {
             return false;
         }
         let interval_ms =
             i64::from(self.context.surroundings.config.group_consumer_regex_refresh_interval_ms);
-        has_new_one
-            || used.len() != known.len()
+        has_new_regex
+            || used.len() != resolved.len()
             || last.version < self.upkeep.new_topics_at.0
             || now_ms > last.timestamp.saturating_add(interval_ms)
     }
@@ -110,7 +110,7 @@ impl Change<'_> {
             };
             self.write(records::expression(&self.id, &text, Some(value)));
         }
-        self.compare_topics(has_changed);
+        self.refresh_metadata(has_changed);
     }
 }
 

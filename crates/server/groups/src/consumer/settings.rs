@@ -23,9 +23,9 @@ impl Settings {
             heartbeat_interval_ms: broker.group_consumer_heartbeat_interval_ms,
             assignment_interval_ms: broker.group_consumer_assignment_interval_ms,
         };
-        let Some(own) = own(context, group) else { return common };
+        let Some(own) = group_overrides(context, group) else { return common };
         // The broker's bounds may have changed since the group's configs were validated.
-        let within = |value: i32, least: i32, most: i32| value.max(least).min(most);
+        let within = |value: i32, min: i32, max: i32| value.max(min).min(max);
         Self {
             session_timeout_ms: within(
                 own.consumer_session_timeout_ms,
@@ -47,7 +47,7 @@ impl Settings {
 }
 
 /// Returns the group's configs, or `None` if it has no overrides.
-fn own(context: &Context<'_>, group: &str) -> Option<GroupConfig> {
+fn group_overrides(context: &Context<'_>, group: &str) -> Option<GroupConfig> {
     let resource = Resource { kind: ResourceType::Group, name: group.into() };
     let overrides = context.surroundings.image.config(&resource);
     if overrides.is_empty() {

@@ -12,18 +12,18 @@ pub(super) type Subscription<'a> = (&'a [String], Option<&'a str>);
 
 impl Member {
     pub(super) fn subscription(&self) -> Subscription<'_> {
-        (&self.profile.subscribed_topic_names, self.expression())
+        (&self.metadata.subscribed_topic_names, self.expression())
     }
 }
 
 impl ConsumerGroup {
     /// Whether any member subscribes to the topic.
     pub(crate) fn is_subscribed_to(&self, topic: &str) -> bool {
-        self.members.values().any(|member| self.reads(member, topic))
+        self.members.values().any(|member| self.subscribes_to(member, topic))
     }
 
     /// Whether this member subscribes to the topic. An unresolved regular expression matches nothing.
-    pub(super) fn reads(&self, member: &Member, topic: &str) -> bool {
+    pub(super) fn subscribes_to(&self, member: &Member, topic: &str) -> bool {
         let (names, expression) = member.subscription();
         let is_named = names.binary_search_by(|name| name.as_str().cmp(topic)).is_ok();
         is_named || self.matched(expression).any(|matched| matched == topic)
@@ -62,15 +62,15 @@ impl ConsumerGroup {
     }
 
     /// Returns the metadata hash of the subscribed topics.
-    pub(super) fn hash_of_topics(&self, image: &Image) -> i64 {
-        crate::topic_hash::hash_of_topics(self.topics(image).into_keys(), image)
+    pub(super) fn metadata_hash(&self, image: &Image) -> i64 {
+        crate::topic_hash::metadata_hash(self.topics(image).into_keys(), image)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::consumer::tests::{cluster, reader};
+    use crate::consumer::tests::{cluster, subscriber_record};
 
     #[test]
     fn topics_have_the_hash_that_apache_kafka_writes() {
@@ -82,8 +82,8 @@ mod tests {
         ]);
         let check = |topics: &[&str], expect: i64| {
             let mut group = ConsumerGroup::default();
-            group.apply(&reader("m", topics));
-            assert_eq!(group.hash_of_topics(&image), expect, "{topics:?}");
+            group.apply(&subscriber_record("m", topics));
+            assert_eq!(group.metadata_hash(&image), expect, "{topics:?}");
         };
         check(&[], 0);
         check(&["nothing"], 0);

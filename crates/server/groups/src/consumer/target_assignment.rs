@@ -7,29 +7,29 @@ use base::ids::TopicId;
 use metadata::image::{Image, Topic};
 
 use super::group::ConsumerGroup;
-use super::partitions::{Place, by_topic};
+use super::partitions::{PartitionId, by_topic};
 use crate::MemberId;
 use crate::assign::{Assignor, Group, Partition, Subscriber, java_order};
 
 /// The subscribed topics, sorted by name so that ties are broken deterministically.
-struct Topics<'a> {
+struct TopicIndex<'a> {
     topics: Vec<&'a Topic>,
     /// The index of each topic.
-    places: BTreeMap<TopicId, usize>,
+    indexes: BTreeMap<TopicId, usize>,
     /// The partition count of each topic.
     counts: Vec<i32>,
 }
 
 impl ConsumerGroup {
     /// Returns the assignor that most members prefer, or `None` if none names one. In a tie, an assignor that
-    /// only the member `asking` names wins; otherwise the first in [`Assignor::ALL`].
-    pub(super) fn assignor(&self, asking: Option<&str>) -> Option<Assignor> {
-        let asked_for = asking.and_then(|id| self.members.get(id)?.profile.server_assignor.as_deref());
+    /// only the member `requester` names wins; otherwise the first in [`Assignor::ALL`].
+    pub(super) fn assignor(&self, requester: Option<&str>) -> Option<Assignor> {
+        let preferred = requester.and_then(|id| self.members.get(id)?.metadata.server_assignor.as_deref());
         let votes = |assignor: &Assignor| {
             let name = Some(assignor.name());
-            let votes = self.members.values().map(|member| member.profile.server_assignor.as_deref());
+            let votes = self.members.values().map(|member| member.metadata.server_assignor.as_deref());
             let votes = votes.filter(|named| *named == name).count();
-            (votes, votes == 1 && asked_for == name)
+            (votes, votes == 1 && preferred == name)
         };
         let named = Assignor::ALL.into_iter().filter(|assignor| votes(assignor).0 > 0);
         // `max_by_key` returns the last maximum, so iterate in reverse to get the first.
@@ -37,13 +37,13 @@ impl ConsumerGroup {
     }
 
     /// Returns each member's new target assignment. `is_new` selects the members that this request added.
-    pub(super) fn share_out(
+    pub(super) fn compute_target_assignment(
         &self,
         image: &Image,
         assignor: Assignor,
         is_new: impl Fn(&str) -> bool,
-    ) -> Vec<(MemberId, Vec<Place>)> {
-        let topics = Topics::new(self.topics(image).into_values().collect());
+    ) -> Vec<(MemberId, Vec<PartitionId>)> {
+        let topics = TopicIndex::new(self.topics(image).into_values().collect());
         let subscriptions = self.subscriptions();
         let mut reads = vec![Vec::new(); subscriptions.len()];
         for (subscription, number) in &subscriptions {
@@ -54,8 +54,8 @@ impl ConsumerGroup {
         let subscribers = members.iter().map(|(id, member)| {
             let reads = &reads[subscriptions[&member.subscription()]];
             let target = self.targets.get(*id).map_or(&[][..], |target| target);
-            let instance_id = member.profile.instance_id.as_deref();
-            Subscriber { id, instance_id, reads, had: topics.had(target, reads) }
+            let instance_id = member.metadata.instance_id.as_deref();
+            Subscriber { id, instance_id, reads, had: topics.previous_assignment(target, reads) }
         });
         let subscribers: Vec<_> = subscribers.collect();
         // A subscription with both names and an expression may cover a topic twice, and counts as
@@ -63,56 +63,56 @@ impl ConsumerGroup {
         let is_one_kind =
             |(names, expression): &(&[String], Option<&str>)| names.is_empty() || expression.is_none();
         let is_alike = subscriptions.len() == 1 && subscriptions.keys().all(is_one_kind);
-        let shares =
+        let assignments =
             assignor.share_out(&Group { topics: &topics.counts, subscribers: &subscribers, is_alike });
-        let targets = shares.into_iter().map(|share| topics.places(share));
+        let targets = assignments.into_iter().map(|assignment| topics.to_partition_ids(assignment));
         members.into_iter().map(|(id, _)| id.clone()).zip(targets).collect()
     }
 }
 
-impl<'a> Topics<'a> {
+impl<'a> TopicIndex<'a> {
     fn new(topics: Vec<&'a Topic>) -> Self {
-        let places = topics.iter().enumerate().map(|(at, topic)| (topic.id, at)).collect();
+        let indexes = topics.iter().enumerate().map(|(at, topic)| (topic.id, at)).collect();
         let counts = topics.iter().map(|topic| topic.partitions.len() as i32).collect();
-        Self { topics, places, counts }
+        Self { topics, indexes, counts }
     }
 
     fn find<'b>(&self, topics: impl Iterator<Item = &'b Topic>) -> Vec<usize> {
-        let mut places: Vec<_> = topics.map(|topic| self.places[&topic.id]).collect();
-        places.sort_unstable();
-        places.dedup();
-        places
+        let mut indexes: Vec<_> = topics.map(|topic| self.indexes[&topic.id]).collect();
+        indexes.sort_unstable();
+        indexes.dedup();
+        indexes
     }
 
     /// Returns the partitions of a member's previous target that still exist and that it still subscribes to.
-    fn had(&self, target: &[Place], reads: &[usize]) -> Vec<Partition> {
-        let mut had = Vec::new();
+    fn previous_assignment(&self, target: &[PartitionId], reads: &[usize]) -> Vec<Partition> {
+        let mut previous = Vec::new();
         for (id, mut partitions) in by_topic(target.iter().copied()) {
-            let place = self.places.get(&TopicId(id)).copied();
-            if let Some(at) = place.filter(|at| reads.binary_search(at).is_ok()) {
+            let index = self.indexes.get(&TopicId(id)).copied();
+            if let Some(at) = index.filter(|at| reads.binary_search(at).is_ok()) {
                 partitions.retain(|partition| (0..self.counts[at]).contains(partition));
                 java_order::sort_partitions(&mut partitions);
-                had.push((at, partitions));
+                previous.push((at, partitions));
             }
         }
-        had.sort_unstable_by_key(|(at, _)| *at);
+        previous.sort_unstable_by_key(|(at, _)| *at);
         let of_topic = |(at, partitions): (usize, Vec<i32>)| {
             partitions.into_iter().map(move |partition| (at, partition))
         };
-        had.into_iter().flat_map(of_topic).collect()
+        previous.into_iter().flat_map(of_topic).collect()
     }
 
-    fn places(&self, share: Vec<Partition>) -> Vec<Place> {
-        share.into_iter().map(|(at, partition)| (self.topics[at].id.0, partition)).collect()
+    fn to_partition_ids(&self, assignment: Vec<Partition>) -> Vec<PartitionId> {
+        assignment.into_iter().map(|(at, partition)| (self.topics[at].id.0, partition)).collect()
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::consumer::member::Profile;
+    use crate::consumer::member::MemberMetadata;
     use crate::consumer::records;
-    use crate::consumer::tests::{cluster, reader};
+    use crate::consumer::tests::{cluster, subscriber_record};
 
     #[test]
     fn members_get_the_partitions_that_apache_kafka_gives_them() {
@@ -125,14 +125,16 @@ mod tests {
         for step in steps.split(' ') {
             let id = &step[1..];
             match &step[..1] {
-                "+" => group.apply(&reader(id, &["forty"])),
+                "+" => group.apply(&subscriber_record(id, &["forty"])),
                 "-" => {
-                    records::gone("g", id).iter().for_each(|record| group.apply(record));
+                    records::member_tombstones("g", id).iter().for_each(|record| group.apply(record));
                     continue;
                 }
                 _ => {}
             }
-            for (member, target) in group.share_out(&image, Assignor::Uniform, |member| member == id) {
+            for (member, target) in
+                group.compute_target_assignment(&image, Assignor::Uniform, |member| member == id)
+            {
                 group.apply(&records::target("g", &member, Some(&target)));
             }
         }
@@ -153,16 +155,16 @@ mod tests {
     fn most_members_choose_the_assignor() {
         // Each member with its preferred assignor, and the requesting member. The results are Apache Kafka
         // 4.3.0's.
-        let check = |members: &[&str], asking: Option<&str>, expect: &str| {
+        let check = |members: &[&str], requester: Option<&str>, expect: &str| {
             let mut group = ConsumerGroup::default();
             for member in members {
                 let (id, assignor) = member.split_once(' ').unwrap();
                 let server_assignor = Some(assignor.to_owned()).filter(|name| !name.is_empty());
-                let profile = Profile { server_assignor, ..Profile::default() };
-                group.apply(&records::profile("g", id, Some(&profile)));
+                let metadata = MemberMetadata { server_assignor, ..MemberMetadata::default() };
+                group.apply(&records::member_metadata("g", id, Some(&metadata)));
             }
-            let name = group.assignor(asking).map_or("", Assignor::name);
-            assert_eq!(name, expect, "{members:?} {asking:?}");
+            let name = group.assignor(requester).map_or("", Assignor::name);
+            assert_eq!(name, expect, "{members:?} {requester:?}");
         };
         check(&["a ", "b "], Some("a"), "");
         check(&["a range", "b "], Some("b"), "range");

@@ -19,12 +19,12 @@ use protocol::records::partition_record::PartitionRecord;
 use protocol::records::register_broker_record::RegisterBrokerRecord;
 use protocol::records::topic_record::TopicRecord;
 
-use super::member::Profile;
-use super::partitions::{Place, by_topic};
+use super::member::MemberMetadata;
+use super::partitions::{PartitionId, by_topic};
 use super::*;
 use crate::list::GroupState;
 use crate::request::{Reply, Verb};
-use crate::testing::Play;
+use crate::testing::Harness;
 
 fn replay(image: &mut Image, record: MetadataRecord) {
     let stamp = Stamp::new(image.offset().next(), LeaderEpoch(0));
@@ -52,11 +52,14 @@ pub(crate) fn cluster(topics: &[(&str, &str, i32)]) -> Image {
     image
 }
 
-pub(super) fn reader(id: &str, topics: &[&str]) -> GroupRecord {
+pub(super) fn subscriber_record(id: &str, topics: &[&str]) -> GroupRecord {
     let names = topics.iter().map(|topic| (*topic).to_owned()).collect();
-    let profile =
-        Profile { subscribed_topic_names: names, classic_member_metadata: None, ..Profile::default() };
-    records::profile("g", id, Some(&profile))
+    let metadata = MemberMetadata {
+        subscribed_topic_names: names,
+        classic_member_metadata: None,
+        ..MemberMetadata::default()
+    };
+    records::member_metadata("g", id, Some(&metadata))
 }
 
 const SESSION_TIMEOUT_MS: i64 = 45_000;
@@ -65,16 +68,16 @@ const SESSION_TIMEOUT_MS: i64 = 45_000;
 #[derive(Debug, Default)]
 struct Consumer {
     epoch: i32,
-    works_on: BTreeSet<Place>,
-    asked: Option<Ticket>,
+    owned: BTreeSet<PartitionId>,
+    in_flight: Option<Ticket>,
     /// The send time of the last heartbeat that succeeded.
-    heard: MonoTime,
+    acknowledged_at: MonoTime,
     sent: MonoTime,
     leaves: bool,
 }
 
 struct Consumers {
-    play: Play,
+    harness: Harness,
     consumers: BTreeMap<String, Consumer>,
     /// The last committed group epoch.
     epoch: i32,
@@ -87,27 +90,27 @@ fn image() -> Image {
 impl Consumers {
     fn new() -> Self {
         let configs = [("group.consumer.assignment.interval.ms", "0")];
-        Self { play: Play::new(image(), &configs), consumers: BTreeMap::new(), epoch: 0 }
+        Self { harness: Harness::new(image(), &configs), consumers: BTreeMap::new(), epoch: 0 }
     }
 
-    fn ask(&mut self, name: &str, request: ConsumerGroupHeartbeatRequest) {
+    fn submit(&mut self, name: &str, request: ConsumerGroupHeartbeatRequest) {
         let request =
             ConsumerGroupHeartbeatRequest { group_id: "g".to_owned(), member_id: name.to_owned(), ..request };
-        let sent = self.play.now.mono;
-        let ticket = self.play.ask(1, Verb::ConsumerGroupHeartbeat(request));
+        let sent = self.harness.now.mono;
+        let ticket = self.harness.submit(1, Verb::ConsumerGroupHeartbeat(request));
         let consumer = self.consumers.get_mut(name).expect("it asks");
-        (consumer.asked, consumer.sent) = (Some(ticket), sent);
+        (consumer.in_flight, consumer.sent) = (Some(ticket), sent);
     }
 
     /// Sends a heartbeat. `topics` changes the subscription.
     fn heartbeat(&mut self, name: &str, topics: Option<&[&str]>) {
         let consumer = self.consumers.entry(name.to_owned()).or_default();
-        if consumer.asked.is_some() {
+        if consumer.in_flight.is_some() {
             return;
         }
         let joins = consumer.epoch == 0;
         let topics = topics.or(joins.then_some(&["t"]));
-        let owned = by_topic(consumer.works_on.iter().copied())
+        let owned = by_topic(consumer.owned.iter().copied())
             .map(|(topic_id, partitions)| TopicPartitions { topic_id, partitions });
         let request = ConsumerGroupHeartbeatRequest {
             member_epoch: consumer.epoch,
@@ -117,59 +120,60 @@ impl Consumers {
             topic_partitions: Some(owned.collect()),
             ..ConsumerGroupHeartbeatRequest::default()
         };
-        self.ask(name, request);
-        self.listen();
+        self.submit(name, request);
+        self.poll();
     }
 
     fn leave(&mut self, name: &str) {
         let Some(consumer) = self.consumers.get_mut(name) else { return };
-        if consumer.asked.is_some() || consumer.epoch == 0 {
+        if consumer.in_flight.is_some() || consumer.epoch == 0 {
             return;
         }
-        consumer.works_on.clear();
+        consumer.owned.clear();
         consumer.leaves = true;
-        self.ask(name, ConsumerGroupHeartbeatRequest { member_epoch: -1, ..Default::default() });
-        self.listen();
+        self.submit(name, ConsumerGroupHeartbeatRequest { member_epoch: -1, ..Default::default() });
+        self.poll();
     }
 
     /// Delivers the responses to the consumers, and checks the invariants.
-    fn listen(&mut self) {
-        let now = self.play.now.mono;
+    fn poll(&mut self) {
+        let now = self.harness.now.mono;
         for (name, consumer) in &mut self.consumers {
-            if let Some(answer) = consumer.asked.and_then(|ticket| self.play.answer(ticket)) {
-                consumer.asked = None;
-                if let Ok(Reply::ConsumerGroupHeartbeat(answer)) = answer {
-                    consumer.hear(name, answer);
+            if let Some(response) = consumer.in_flight.and_then(|ticket| self.harness.take_reply(ticket)) {
+                consumer.in_flight = None;
+                if let Ok(Reply::ConsumerGroupHeartbeat(response)) = response {
+                    consumer.on_response(name, response);
                 }
             }
             // Its session may have expired, so the consumer drops its partitions and rejoins.
-            if consumer.asked.is_none() && now.since(consumer.heard).as_millis() as i64 >= SESSION_TIMEOUT_MS
+            if consumer.in_flight.is_none()
+                && now.since(consumer.acknowledged_at).as_millis() as i64 >= SESSION_TIMEOUT_MS
             {
                 *consumer = Consumer::default();
             }
         }
         let mut taken = BTreeSet::new();
-        for place in self.consumers.values().flat_map(|consumer| &consumer.works_on) {
-            assert!(taken.insert(*place), "{place:?} belongs to one member");
+        for partition_id in self.consumers.values().flat_map(|consumer| &consumer.owned) {
+            assert!(taken.insert(*partition_id), "{partition_id:?} belongs to one member");
         }
-        let epoch = self.play.shard.committed().consumer_group("g").map_or(0, |group| group.epoch);
+        let epoch = self.harness.shard.committed().consumer_group("g").map_or(0, |group| group.epoch);
         assert!(epoch >= self.epoch, "the group's epoch never falls");
         self.epoch = epoch;
     }
 
     fn wait_ms(&mut self, ms: i64) {
-        self.play.wait_ms(ms);
-        self.listen();
+        self.harness.wait_ms(ms);
+        self.poll();
     }
 }
 
 impl Consumer {
-    fn hear(&mut self, name: &str, answer: ConsumerGroupHeartbeatResponse) {
-        if !answer.error_code.is_none() {
+    fn on_response(&mut self, name: &str, response: ConsumerGroupHeartbeatResponse) {
+        if !response.error_code.is_none() {
             assert!(
                 [ErrorCode::FENCED_MEMBER_EPOCH, ErrorCode::UNKNOWN_MEMBER_ID, ErrorCode::GROUP_ID_NOT_FOUND]
-                    .contains(&answer.error_code),
-                "{name}: {answer:?}"
+                    .contains(&response.error_code),
+                "{name}: {response:?}"
             );
             *self = Self::default();
             return;
@@ -178,14 +182,14 @@ impl Consumer {
             *self = Self::default();
             return;
         }
-        assert!(answer.member_epoch >= self.epoch, "the epoch of {name} never falls");
-        self.epoch = answer.member_epoch;
-        self.heard = self.sent;
-        if let Some(assignment) = answer.assignment {
+        assert!(response.member_epoch >= self.epoch, "the epoch of {name} never falls");
+        self.epoch = response.member_epoch;
+        self.acknowledged_at = self.sent;
+        if let Some(assignment) = response.assignment {
             let topics = assignment.topic_partitions.iter();
-            let places = topics
+            let partition_ids = topics
                 .flat_map(|topic| topic.partitions.iter().map(|partition| (topic.topic_id, *partition)));
-            self.works_on = places.collect();
+            self.owned = partition_ids.collect();
         }
     }
 }
@@ -206,7 +210,7 @@ enum Step {
 fn step() -> impl Strategy<Value = Step> {
     prop_oneof![
         20 => (0..4usize).prop_map(Step::Heartbeat),
-        3 => (0..4usize, 0..4usize).prop_map(|(who, what)| Step::Subscribe(who, what)),
+        3 => (0..4usize, 0..4usize).prop_map(|(member, topics)| Step::Subscribe(member, topics)),
         1 => (0..4usize).prop_map(Step::Leave),
         2 => (0..30_000i64).prop_map(Step::Wait),
         2 => Just(Step::Lag),
@@ -226,47 +230,47 @@ proptest! {
         let mut consumers = Consumers::new();
         for step in steps {
             match step {
-                Step::Heartbeat(who) => consumers.heartbeat(NAMES[who], None),
-                Step::Subscribe(who, what) => consumers.heartbeat(NAMES[who], Some(TOPICS[what])),
-                Step::Leave(who) => consumers.leave(NAMES[who]),
+                Step::Heartbeat(member) => consumers.heartbeat(NAMES[member], None),
+                Step::Subscribe(member, topics) => consumers.heartbeat(NAMES[member], Some(TOPICS[topics])),
+                Step::Leave(member) => consumers.leave(NAMES[member]),
                 Step::Wait(ms) => consumers.wait_ms(ms),
-                Step::Lag => consumers.play.commits = false,
+                Step::Lag => consumers.harness.commits = false,
                 Step::Commit => {
-                    consumers.play.commits = true;
-                    consumers.play.commit();
+                    consumers.harness.commits = true;
+                    consumers.harness.commit();
                 }
                 Step::FailAppends => {
-                    let first = consumers.play.shard.high_watermark();
-                    consumers.play.fail(first);
+                    let first = consumers.harness.shard.high_watermark();
+                    consumers.harness.fail(first);
                 }
-                Step::FailOver => consumers.play.fail_over(),
+                Step::FailOver => consumers.harness.fail_over(),
             }
-            consumers.listen();
+            consumers.poll();
         }
         // Without further faults, every member converges to its target assignment.
-        consumers.play.commits = true;
-        consumers.play.commit();
-        consumers.listen();
+        consumers.harness.commits = true;
+        consumers.harness.commit();
+        consumers.poll();
         for _ in 0..20 {
             for name in NAMES {
                 consumers.heartbeat(name, None);
             }
         }
-        let group = consumers.play.shard.hard().consumer_group("g").expect("they are in it");
+        let group = consumers.harness.shard.hard().consumer_group("g").expect("they are in it");
         prop_assert_eq!(group.state(), GroupState::Stable);
         for name in NAMES {
-            let told: BTreeSet<Place> = group.targets.get(name).into_iter().flat_map(|target| target.iter().copied()).collect();
-            prop_assert_eq!(&consumers.consumers[name].works_on, &told);
+            let target: BTreeSet<PartitionId> = group.targets.get(name).into_iter().flat_map(|target| target.iter().copied()).collect();
+            prop_assert_eq!(&consumers.consumers[name].owned, &target);
         }
     }
 }
 
 #[test]
-fn partitions_are_shared_out_once_per_interval() {
+fn the_target_is_computed_once_per_interval() {
     let mut consumers = Consumers::new();
-    consumers.play = Play::new(image(), &[("group.consumer.assignment.interval.ms", "1000")]);
+    consumers.harness = Harness::new(image(), &[("group.consumer.assignment.interval.ms", "1000")]);
     let epochs = |consumers: &Consumers| {
-        let group = consumers.play.shard.hard().consumer_group("g").unwrap();
+        let group = consumers.harness.shard.hard().consumer_group("g").unwrap();
         (group.epoch, group.assignment_epoch)
     };
     consumers.heartbeat("one", None);
@@ -283,11 +287,11 @@ fn partitions_are_shared_out_once_per_interval() {
 }
 
 #[test]
-fn another_leader_goes_on_in_every_state_of_a_member() {
+fn every_member_state_survives_a_failover() {
     let mut consumers = Consumers::new();
     let state = |consumers: &mut Consumers, name: &str, expect: MemberState| {
-        consumers.play.fail_over();
-        let group = consumers.play.shard.hard().consumer_group("g").unwrap();
+        consumers.harness.fail_over();
+        let group = consumers.harness.shard.hard().consumer_group("g").unwrap();
         assert_eq!(group.members[name].state, expect, "{name}");
     };
     consumers.heartbeat("one", None);
@@ -301,10 +305,10 @@ fn another_leader_goes_on_in_every_state_of_a_member() {
     state(&mut consumers, "one", MemberState::Stable);
     state(&mut consumers, "two", MemberState::Stable);
     consumers.wait_ms(SESSION_TIMEOUT_MS - 1);
-    assert_eq!(consumers.play.shard.hard().consumer_group("g").unwrap().members.len(), 2);
+    assert_eq!(consumers.harness.shard.hard().consumer_group("g").unwrap().members.len(), 2);
     consumers.wait_ms(1);
     assert!(
-        consumers.play.shard.hard().consumer_group("g").unwrap().members.is_empty(),
+        consumers.harness.shard.hard().consumer_group("g").unwrap().members.is_empty(),
         "sessions end after it, too"
     );
 }
@@ -326,34 +330,36 @@ fn classic_join(session_timeout_ms: i32) -> JoinGroupRequest {
 }
 
 #[test]
-fn a_group_that_went_back_shares_all_out_under_another_leader() {
+fn a_downgraded_group_rebalances_after_a_failover() {
     let mut consumers = Consumers::new();
     consumers.heartbeat("one", None);
-    let joined = consumers.play.ask(1, Verb::JoinGroup(classic_join(60_000)));
-    let Some(Ok(Reply::JoinGroup(joined))) = consumers.play.answer(joined) else { panic!("it joins") };
-    consumers.ask("one", ConsumerGroupHeartbeatRequest { member_epoch: -1, ..Default::default() });
-    assert!(consumers.play.shard.hard().consumer_group("g").is_none(), "a classic member alone is left");
-    consumers.play.fail_over();
+    let joined = consumers.harness.submit(1, Verb::JoinGroup(classic_join(60_000)));
+    let Some(Ok(Reply::JoinGroup(joined))) = consumers.harness.take_reply(joined) else { panic!("it joins") };
+    consumers.submit("one", ConsumerGroupHeartbeatRequest { member_epoch: -1, ..Default::default() });
+    assert!(consumers.harness.shard.hard().consumer_group("g").is_none(), "a classic member alone is left");
+    consumers.harness.fail_over();
     let heartbeat = HeartbeatRequest {
         group_id: "g".to_owned(),
         generation_id: joined.generation_id,
         member_id: joined.member_id,
         ..HeartbeatRequest::default()
     };
-    let heard = consumers.play.ask(1, Verb::Heartbeat(heartbeat));
-    let Some(Ok(Reply::Heartbeat(heard))) = consumers.play.answer(heard) else { panic!("it is heard") };
-    assert_eq!(heard.error_code, ErrorCode::REBALANCE_IN_PROGRESS);
+    let response = consumers.harness.submit(1, Verb::Heartbeat(heartbeat));
+    let Some(Ok(Reply::Heartbeat(response))) = consumers.harness.take_reply(response) else {
+        panic!("it is heard")
+    };
+    assert_eq!(response.error_code, ErrorCode::REBALANCE_IN_PROGRESS);
 }
 
 #[test]
-fn a_classic_member_keeps_its_own_session_under_another_leader() {
+fn a_classic_member_keeps_its_session_timeout_after_a_failover() {
     let mut consumers = Consumers::new();
     consumers.heartbeat("one", None);
     let session_timeout_ms = 60_000;
-    consumers.play.ask(1, Verb::JoinGroup(classic_join(session_timeout_ms)));
-    consumers.play.fail_over();
+    consumers.harness.submit(1, Verb::JoinGroup(classic_join(session_timeout_ms)));
+    consumers.harness.fail_over();
     let members =
-        |consumers: &Consumers| consumers.play.shard.hard().consumer_group("g").unwrap().members.len();
+        |consumers: &Consumers| consumers.harness.shard.hard().consumer_group("g").unwrap().members.len();
     let half = i64::from(session_timeout_ms) / 2;
     consumers.wait_ms(half);
     consumers.heartbeat("one", None);

@@ -14,25 +14,25 @@ use crate::{GroupId, MemberId};
 pub struct Upkeep {
     /// The groups that were checked against the current metadata image, each with its group epoch after the
     /// check.
-    checked: BTreeMap<GroupId, i32>,
+    refreshed: BTreeMap<GroupId, i32>,
     /// The offset of the last metadata image that added topics.
     pub(super) new_topics_at: Offset,
     /// Classic members that got REBALANCE_IN_PROGRESS and have not rejoined yet.
-    sent_back: BTreeSet<(GroupId, MemberId)>,
+    must_rejoin: BTreeSet<(GroupId, MemberId)>,
     /// For a pending resolution of regular expressions: the topics visible to the member that triggered it.
     pub(crate) topic_filters: BTreeMap<GroupId, std::sync::Arc<dyn crate::request::TopicFilter>>,
     /// The initializations of share partitions that are in flight.
-    pub(crate) attempts: crate::share::Attempts,
-    pub(crate) streams: crate::streams::Transients,
+    pub(crate) attempts: crate::share::InitializationAttempts,
+    pub(crate) streams: crate::streams::TransientStates,
 }
 
 impl Upkeep {
     /// Creates the state in which every group needs a metadata refresh, and every topic counts as new.
     pub(crate) fn new(image: &Image) -> Self {
         Self {
-            checked: BTreeMap::new(),
+            refreshed: BTreeMap::new(),
             new_topics_at: image.offset(),
-            sent_back: BTreeSet::new(),
+            must_rejoin: BTreeSet::new(),
             topic_filters: BTreeMap::new(),
             attempts: Default::default(),
             streams: Default::default(),
@@ -41,7 +41,7 @@ impl Upkeep {
 
     /// Marks every group for a metadata refresh, after the metadata image has changed.
     pub(crate) fn metadata_changed(&mut self, before: &Image, now: &Image) {
-        self.checked.clear();
+        self.refreshed.clear();
         if now.has_new_topics(before) {
             self.new_topics_at = now.offset();
         }
@@ -49,27 +49,27 @@ impl Upkeep {
 
     /// Whether a group needs a metadata refresh: it was not checked, or a failed append rolled its epoch
     /// back.
-    pub(crate) fn is_due(&self, group: &str, epoch: i32) -> bool {
-        self.checked.get(group).is_none_or(|checked| epoch < *checked)
+    pub(crate) fn needs_refresh(&self, group: &str, epoch: i32) -> bool {
+        self.refreshed.get(group).is_none_or(|refreshed| epoch < *refreshed)
     }
 
     /// Records that the group, at this epoch, reflects the current metadata.
-    pub(crate) fn check(&mut self, group: &GroupId, epoch: i32) {
-        self.checked.insert(group.clone(), epoch);
+    pub(crate) fn mark_refreshed(&mut self, group: &GroupId, epoch: i32) {
+        self.refreshed.insert(group.clone(), epoch);
     }
 
     /// Records that a classic member must rejoin. Returns false if that was already recorded.
-    pub(super) fn send_back(&mut self, group: &GroupId, member: &MemberId) -> bool {
-        self.sent_back.insert((group.clone(), member.clone()))
+    pub(super) fn require_rejoin(&mut self, group: &GroupId, member: &MemberId) -> bool {
+        self.must_rejoin.insert((group.clone(), member.clone()))
     }
 
     /// Records that a classic member has rejoined or was removed.
-    pub(super) fn has_joined(&mut self, group: &GroupId, member: &MemberId) {
-        self.sent_back.remove(&(group.clone(), member.clone()));
+    pub(super) fn mark_rejoined(&mut self, group: &GroupId, member: &MemberId) {
+        self.must_rejoin.remove(&(group.clone(), member.clone()));
     }
 
     /// Marks the group for a metadata refresh.
-    pub(crate) fn forget(&mut self, group: &str) {
-        self.checked.remove(group);
+    pub(crate) fn request_refresh(&mut self, group: &str) {
+        self.refreshed.remove(group);
     }
 }

@@ -14,10 +14,10 @@ use machine::TimerChange;
 use protocol::group_record::GroupRecord;
 use protocol::messages::consumer_group_heartbeat_request::TopicPartitions;
 
-use super::group::{ConsumerGroup, normal};
-use super::member::{Member, MemberState, Profile};
-use super::partitions::{Place, sorted};
-use super::reconcile::Step;
+use super::group::{ConsumerGroup, normalize};
+use super::member::{Member, MemberMetadata, MemberState};
+use super::partitions::{PartitionId, sorted};
+use super::reconcile::Reconciliation;
 use super::settings::{Settings, default_assignor};
 use super::transient_state::Upkeep;
 use super::{ConsumerTimer, Refusal, records};
@@ -26,7 +26,7 @@ use crate::request::Reply;
 use crate::{GroupId, MemberId};
 
 /// The update that one request or timer makes to a consumer group.
-pub(super) struct Change<'a> {
+pub(super) struct GroupUpdate<'a> {
     pub(super) context: &'a Context<'a>,
     pub(super) upkeep: &'a mut Upkeep,
     pub(super) id: GroupId,
@@ -38,7 +38,7 @@ pub(super) struct Change<'a> {
     pub(super) decision: Decision,
 }
 
-impl<'a> Change<'a> {
+impl<'a> GroupUpdate<'a> {
     /// Starts an update of this group.
     pub(super) fn new(
         context: &'a Context<'a>,
@@ -62,7 +62,7 @@ impl<'a> Change<'a> {
     }
 
     /// Finishes the update and returns its decision.
-    pub(super) fn decide(self, reply: Option<Reply>) -> Decision {
+    pub(super) fn finish(self, reply: Option<Reply>) -> Decision {
         Decision { reply, ..self.decision }
     }
 
@@ -80,7 +80,7 @@ impl<'a> Change<'a> {
         let timers =
             [ConsumerTimer::Session, ConsumerTimer::Rebalance, ConsumerTimer::Join, ConsumerTimer::Sync];
         timers.into_iter().for_each(|timer| self.cancel(timer(id.clone())));
-        self.upkeep.has_joined(&self.id, id);
+        self.upkeep.mark_rejoined(&self.id, id);
     }
 
     /// Returns a member's current state, or the default state if it is new.
@@ -89,46 +89,46 @@ impl<'a> Change<'a> {
     }
 
     /// Writes a member's metadata if it changed. Returns whether its subscribed topic names changed.
-    pub(super) fn describe_member(&mut self, id: &MemberId, before: &Member, profile: Profile) -> bool {
-        let profile = normal(profile);
-        if profile == *before.profile {
+    pub(super) fn update_member(&mut self, id: &MemberId, before: &Member, metadata: MemberMetadata) -> bool {
+        let metadata = normalize(metadata);
+        if metadata == *before.metadata {
             return false;
         }
-        self.write(records::profile(&self.id, id, Some(&profile)));
-        profile.subscribed_topic_names != before.profile.subscribed_topic_names
+        self.write(records::member_metadata(&self.id, id, Some(&metadata)));
+        metadata.subscribed_topic_names != before.metadata.subscribed_topic_names
     }
 
-    /// Bumps the group epoch if `must` is set, or if a metadata refresh is due and the subscribed topics
+    /// Bumps the group epoch if `force` is set, or if a metadata refresh is due and the subscribed topics
     /// changed.
-    pub(super) fn renew_epoch(&mut self, must: bool) {
-        if must || self.upkeep.is_due(&self.id, self.group.epoch) {
-            self.compare_topics(must);
+    pub(super) fn maybe_bump_epoch(&mut self, force: bool) {
+        if force || self.upkeep.needs_refresh(&self.id, self.group.epoch) {
+            self.refresh_metadata(force);
             if self.group.has_partition_metadata {
-                self.write(records::no_partition_metadata(&self.id));
+                self.write(records::partition_metadata_tombstone(&self.id));
             }
         }
     }
 
-    /// Recomputes the metadata hash, and bumps the group epoch if it changed or `must` is set.
-    pub(super) fn compare_topics(&mut self, must: bool) {
-        let hash = self.group.hash_of_topics(&self.context.surroundings.image);
-        if must || hash != self.group.metadata_hash {
+    /// Recomputes the metadata hash, and bumps the group epoch if it changed or `force` is set.
+    pub(super) fn refresh_metadata(&mut self, force: bool) {
+        let hash = self.group.metadata_hash(&self.context.surroundings.image);
+        if force || hash != self.group.metadata_hash {
             self.write(records::epoch(&self.id, self.group.epoch + 1, hash));
         }
-        self.upkeep.check(&self.id, self.group.epoch);
+        self.upkeep.mark_refreshed(&self.id, self.group.epoch);
     }
 
     /// Computes a new target assignment if the group epoch is ahead of the assignment epoch and the
-    /// assignment interval has passed. `asking` is the member whose request triggered it.
-    pub(super) fn renew_assignment(&mut self, asking: &MemberId) {
+    /// assignment interval has passed. `requester` is the member whose request triggered it.
+    pub(super) fn maybe_update_target_assignment(&mut self, requester: &MemberId) {
         if self.group.assignment_epoch >= self.group.epoch || !self.may_assign() {
             return;
         }
         let surroundings = self.context.surroundings;
         let default = || default_assignor(&surroundings.config.group_consumer_assignors);
-        let assignor = self.group.assignor(Some(asking)).unwrap_or_else(default);
+        let assignor = self.group.assignor(Some(requester)).unwrap_or_else(default);
         let is_new = |id: &str| !self.before.members.contains_key(id);
-        for (member, target) in self.group.share_out(&surroundings.image, assignor, is_new) {
+        for (member, target) in self.group.compute_target_assignment(&surroundings.image, assignor, is_new) {
             // Compare with the group before the update, so that a replaced static member's target is written
             // again.
             if self.before.targets.get(&member).is_none_or(|before| sorted(before) != sorted(&target)) {
@@ -158,39 +158,44 @@ impl<'a> Change<'a> {
         }
         let target = self.group.targets.get(id).map(|target| sorted(target)).unwrap_or_default();
         let image = &self.context.surroundings.image;
-        let reads = |topic| {
-            image.topic_by_id(TopicId(topic)).is_some_and(|topic| self.group.reads(&member, &topic.name))
+        let is_subscribed = |topic| {
+            image
+                .topic_by_id(TopicId(topic))
+                .is_some_and(|topic| self.group.subscribes_to(&member, &topic.name))
         };
-        let taken = self.taken(id, &target);
-        let step = Step { target: &target, epoch, owned, has_new_subscription };
-        let Some(next) = step.take(&member, reads, |place| taken.binary_search(&place).is_ok()) else {
+        let taken = self.owned_by_others(id, &target);
+        let step = Reconciliation { target: &target, epoch, owned, has_new_subscription };
+        let Some(next) = step
+            .next_state(&member, is_subscribed, |partition_id| taken.binary_search(&partition_id).is_ok())
+        else {
             let message = "The consumer group member is in a unknown state. The member must abandon all its partitions \
                 and rejoin.";
             return Err(Refusal::new(ErrorCode::FENCED_MEMBER_EPOCH, message));
         };
         if next != *member {
             self.write(records::current(&self.id, id, Some(&next)));
-            self.limit_revocation(id, &next);
+            self.update_rebalance_timeout(id, &next);
         }
         Ok(())
     }
 
     /// Returns the partitions of `target` that other members own or are still revoking, sorted.
-    pub(super) fn taken(&self, id: &MemberId, target: &[Place]) -> Vec<Place> {
+    pub(super) fn owned_by_others(&self, id: &MemberId, target: &[PartitionId]) -> Vec<PartitionId> {
         let others = self.group.members.iter().filter(|(other, _)| *other != id);
-        let held = others.flat_map(|(_, member)| member.held()).map(|held| held.place);
-        let mut taken: Vec<_> = held.filter(|place| target.binary_search(place).is_ok()).collect();
+        let entry = others.flat_map(|(_, member)| member.owned_partitions()).map(|entry| entry.partition_id);
+        let mut taken: Vec<_> =
+            entry.filter(|partition_id| target.binary_search(partition_id).is_ok()).collect();
         taken.sort_unstable();
         taken
     }
 
     /// Starts the rebalance timeout if the member must revoke partitions, and otherwise cancels it. Classic
     /// members use the join and sync timers instead.
-    fn limit_revocation(&mut self, id: &MemberId, member: &Member) {
+    fn update_rebalance_timeout(&mut self, id: &MemberId, member: &Member) {
         let timer = ConsumerTimer::Rebalance(id.clone());
         match member.state {
             _ if member.is_classic() => {}
-            MemberState::Unrevoked => self.arm(timer, member.profile.rebalance_timeout_ms),
+            MemberState::Unrevoked => self.arm(timer, member.metadata.rebalance_timeout_ms),
             _ => self.cancel(timer),
         }
     }

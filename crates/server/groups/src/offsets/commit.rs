@@ -1,7 +1,7 @@
 //! OffsetCommit and TxnOffsetCommit.
 //!
-//! Validation depends on the group type: see [`ClassicGroups::admit_commit`] and
-//! [`crate::consumer::ConsumerGroup::admit_commit`].
+//! Validation depends on the group type: see [`ClassicGroups::validate_commit`] and
+//! [`crate::consumer::ConsumerGroup::validate_commit`].
 
 use std::sync::Arc;
 
@@ -38,19 +38,19 @@ pub(crate) fn commit(
         ErrorCode::STALE_MEMBER_EPOCH if producer.is_some() => ErrorCode::ILLEGAL_GENERATION,
         code => code,
     };
-    let admission = match group {
+    let validator = match group {
         _ if context.groups.share.contains_key(request.group_id.as_str()) => {
             Err(ErrorCode::GROUP_ID_NOT_FOUND)
         }
         // A TxnOffsetCommit need not identify a member.
-        _ if producer.is_some() && says_no_member(request) => Ok(None),
-        Some(group) => group.admit_commit(context, request, producer.is_some()).map(Some).map_err(stale),
+        _ if producer.is_some() && has_no_member(request) => Ok(None),
+        Some(group) => group.validate_commit(context, request, producer.is_some()).map(Some).map_err(stale),
         None if let Some(group) = context.groups.streams.get(request.group_id.as_str()) => group
-            .admit_commit(request, context.client.api_version, producer.is_some())
+            .validate_commit(request, context.client.api_version, producer.is_some())
             .map(|()| None)
             .map_err(stale),
         None if context.groups.classic.contains_key(request.group_id.as_str()) => {
-            classic.admit_commit(context, request, producer.is_some(), &mut timers).map(|()| None)
+            classic.validate_commit(context, request, producer.is_some(), &mut timers).map(|()| None)
         }
         // The admin client, or a consumer with manually assigned partitions. The first offset creates the
         // group.
@@ -58,21 +58,21 @@ pub(crate) fn commit(
         None if context.client.api_version >= GROUP_ID_NOT_FOUND_FROM => Err(ErrorCode::GROUP_ID_NOT_FOUND),
         None => Err(ErrorCode::ILLEGAL_GENERATION),
     };
-    let admission = match admission {
-        Ok(admission) => admission,
+    let validator = match validator {
+        Ok(validator) => validator,
         Err(code) => return Decision::reply(Reply::OffsetCommit(refusal(request, code))),
     };
     let mut records = Vec::with_capacity(request.topics.iter().map(|topic| topic.partitions.len()).sum());
     let mut refused = None;
     // The records share one allocation for the group id, and one for each topic name.
     let (group, mut name) = (Arc::from(&*request.group_id), Arc::<str>::default());
-    let response = answer(request, |topic, partition| {
+    let response = build_response(request, |topic, partition| {
         if is_too_long(partition.committed_metadata.as_deref(), context) {
             return ErrorCode::OFFSET_METADATA_TOO_LARGE;
         }
-        if let Some(Err(code)) = admission
+        if let Some(Err(code)) = validator
             .as_ref()
-            .map(|admission| admission.check(context, topic.topic_id, &topic.name, partition.partition_index))
+            .map(|validator| validator.check(context, topic.topic_id, &topic.name, partition.partition_index))
         {
             refused.get_or_insert(code);
             return code;
@@ -97,18 +97,18 @@ pub(crate) fn commit(
     Decision { timers, in_transaction, ..Decision::write(records, Reply::OffsetCommit(response)) }
 }
 
-fn says_no_member(request: &OffsetCommitRequest) -> bool {
+fn has_no_member(request: &OffsetCommitRequest) -> bool {
     let OffsetCommitRequest { generation_id_or_member_epoch, member_id, group_instance_id, .. } = request;
     *generation_id_or_member_epoch < 0 && member_id.is_empty() && group_instance_id.is_none()
 }
 
 /// Builds a response with the same error for every partition.
 pub fn refusal(request: &OffsetCommitRequest, code: ErrorCode) -> OffsetCommitResponse {
-    answer(request, |_, _| code)
+    build_response(request, |_, _| code)
 }
 
 /// Builds a response with the error code that `one` returns for each partition, in request order.
-fn answer(
+fn build_response(
     request: &OffsetCommitRequest,
     mut one: impl FnMut(
         &protocol::messages::offset_commit_request::OffsetCommitRequestTopic,
@@ -132,8 +132,8 @@ fn answer(
 
 /// Whether the metadata exceeds `offset.metadata.max.bytes`, which Apache Kafka applies to UTF-16 code units.
 fn is_too_long(metadata: Option<&str>, context: &Context<'_>) -> bool {
-    let most = usize::try_from(context.surroundings.config.offset_metadata_max_bytes).unwrap_or(0);
-    metadata.is_some_and(|text| text.len() > most && text.encode_utf16().count() > most)
+    let max_len = usize::try_from(context.surroundings.config.offset_metadata_max_bytes).unwrap_or(0);
+    metadata.is_some_and(|text| text.len() > max_len && text.encode_utf16().count() > max_len)
 }
 
 fn value(

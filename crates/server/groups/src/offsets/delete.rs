@@ -26,7 +26,7 @@ pub(crate) fn delete(
     let refused = match groups.consumer_group(id) {
         Some(_) => None,
         None if groups.streams.contains_key(id) => None,
-        None => classic.admit_offset_delete(groups, id).err(),
+        None => classic.validate_offset_delete(groups, id).err(),
     };
     if let Some(error_code) = refused {
         let response = OffsetDeleteResponse { error_code, ..OffsetDeleteResponse::default() };
@@ -47,7 +47,7 @@ pub(crate) fn delete(
         };
         let partitions = topic.partitions.iter().map(|partition| {
             let index = partition.partition_index;
-            if error_code.is_none() && is_known(groups, id, &topic.name, index) {
+            if error_code.is_none() && has_offset(groups, id, &topic.name, index) {
                 records.push(tombstone(id, &topic.name, index));
             }
             OffsetDeleteResponsePartition { partition_index: index, error_code }
@@ -66,7 +66,7 @@ pub(crate) fn delete_groups(
 ) -> Decision {
     let mut records = Vec::new();
     let results = ids.into_iter().map(|group_id| {
-        let gone = match context.groups.consumer_group(&group_id) {
+        let deleted = match context.groups.consumer_group(&group_id) {
             Some(group) => group.delete(&group_id),
             None if let Some(group) = context.groups.share.get(group_id.as_str()) => group.delete(&group_id),
             None if let Some(group) = context.groups.streams.get(group_id.as_str()) => {
@@ -74,9 +74,9 @@ pub(crate) fn delete_groups(
             }
             None => classic.delete(context.groups, &group_id).map(|tombstone| vec![tombstone]),
         };
-        let error_code = match gone {
+        let error_code = match deleted {
             Ok(tombstones) => {
-                records.extend(all(context.groups, &group_id));
+                records.extend(offset_tombstones(context.groups, &group_id));
                 records.extend(tombstones);
                 ErrorCode::NONE
             }
@@ -89,31 +89,34 @@ pub(crate) fn delete_groups(
 }
 
 /// Returns tombstones for every group's offsets of these deleted topics.
-pub(crate) fn of_topics(groups: &Groups, topics: &[String]) -> Vec<GroupRecord> {
+pub(crate) fn deleted_topic_tombstones(groups: &Groups, topics: &[String]) -> Vec<GroupRecord> {
     if topics.is_empty() {
         return Vec::new();
     }
-    let is_gone = |topic: &str| topics.iter().any(|gone| gone == topic);
+    let is_deleted = |topic: &str| topics.iter().any(|deleted| deleted == topic);
     let ids = groups.offsets.groups().chain(groups.offsets.pending_groups()).collect::<BTreeSet<_>>();
-    let of_group = |id| places(groups, id).into_iter().map(move |place| (id, place));
-    let places = ids.into_iter().flat_map(|id| of_group(id.as_ref()));
-    places
-        .filter(|(_, (topic, _))| is_gone(topic))
+    let of_group = |id| partitions_with_offsets(groups, id).into_iter().map(move |partition| (id, partition));
+    let partitions = ids.into_iter().flat_map(|id| of_group(id.as_ref()));
+    partitions
+        .filter(|(_, (topic, _))| is_deleted(topic))
         .map(|(id, (topic, partition))| tombstone(id, topic, partition))
         .collect()
 }
 
 /// Returns tombstones for all offsets of a group, pending transactional ones included.
-fn all(groups: &Groups, id: &str) -> Vec<GroupRecord> {
-    places(groups, id).into_iter().map(|(topic, partition)| tombstone(id, topic, partition)).collect()
+fn offset_tombstones(groups: &Groups, id: &str) -> Vec<GroupRecord> {
+    partitions_with_offsets(groups, id)
+        .into_iter()
+        .map(|(topic, partition)| tombstone(id, topic, partition))
+        .collect()
 }
 
-fn places<'a>(groups: &'a Groups, id: &str) -> BTreeSet<(&'a str, i32)> {
+fn partitions_with_offsets<'a>(groups: &'a Groups, id: &str) -> BTreeSet<(&'a str, i32)> {
     let committed = groups.offsets.of_group(id).map(|(topic, partition, _)| (topic, partition));
     committed.chain(groups.offsets.pending_of(id)).collect()
 }
 
-fn is_known(groups: &Groups, id: &str, topic: &str, partition: i32) -> bool {
+fn has_offset(groups: &Groups, id: &str, topic: &str, partition: i32) -> bool {
     groups.offsets.get(id, topic, partition).is_some() || groups.offsets.is_pending(id, topic, partition)
 }
 

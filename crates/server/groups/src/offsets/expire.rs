@@ -10,7 +10,7 @@ use crate::coordinator::Context;
 
 /// When the retention period of a group's offsets starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Expiry {
+pub(crate) enum OffsetExpiry {
     /// Never: the offsets do not expire.
     Never,
     /// At each offset's commit timestamp.
@@ -19,8 +19,8 @@ pub(crate) enum Expiry {
     From(WallTime),
 }
 
-impl Expiry {
-    fn is_over(self, offset: &CommittedOffset, now: WallTime, retention_ms: i64) -> bool {
+impl OffsetExpiry {
+    fn is_expired(self, offset: &CommittedOffset, now: WallTime, retention_ms: i64) -> bool {
         let from = match self {
             Self::Never => return false,
             Self::FromCommit => offset.commit_time,
@@ -45,7 +45,7 @@ pub(crate) fn expire(classic: &mut ClassicGroups, context: &Context<'_>) -> Vec<
     }
     for (id, group) in &context.groups.consumer {
         let is_subscribed = |topic: &str| group.is_subscribed_to(topic);
-        if expire_offsets(context, id, Expiry::FromCommit, is_subscribed, &mut records) {
+        if expire_offsets(context, id, OffsetExpiry::FromCommit, is_subscribed, &mut records) {
             records.extend(group.delete(id).unwrap_or_default());
         }
     }
@@ -53,7 +53,7 @@ pub(crate) fn expire(classic: &mut ClassicGroups, context: &Context<'_>) -> Vec<
         if expire_offsets(
             context,
             id,
-            Expiry::FromCommit,
+            OffsetExpiry::FromCommit,
             |topic| group.is_subscribed_to(topic),
             &mut records,
         ) {
@@ -68,20 +68,20 @@ pub(crate) fn expire(classic: &mut ClassicGroups, context: &Context<'_>) -> Vec<
 fn expire_offsets(
     context: &Context<'_>,
     id: &str,
-    expiry: Expiry,
+    expiry: OffsetExpiry,
     is_subscribed: impl Fn(&str) -> bool,
     records: &mut Vec<GroupRecord>,
 ) -> bool {
     let offsets = &context.groups.offsets;
     let retention_ms = i64::from(context.surroundings.config.offsets_retention_minutes) * 60_000;
-    let mut nothing_left = true;
+    let mut is_all_expired = true;
     for (topic, partition, offset) in offsets.of_group(id) {
-        let is_over = expiry.is_over(offset, context.now.wall, retention_ms);
-        if is_over && !is_subscribed(topic) && !offsets.is_pending(id, topic, partition) {
+        let is_expired = expiry.is_expired(offset, context.now.wall, retention_ms);
+        if is_expired && !is_subscribed(topic) && !offsets.is_pending(id, topic, partition) {
             records.push(tombstone(id, topic, partition));
         } else {
-            nothing_left = false;
+            is_all_expired = false;
         }
     }
-    nothing_left && !offsets.has_pending(id)
+    is_all_expired && !offsets.has_pending(id)
 }

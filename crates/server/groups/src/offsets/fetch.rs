@@ -23,8 +23,10 @@ pub fn fetch(
         ..OffsetFetchResponseGroup::default()
     };
     let (id, member_id) = (request.group_id.as_str(), request.member_id.as_deref());
-    let consumer = groups.consumer_group(id).map(|group| group.admit_fetch(member_id, request.member_epoch));
-    let streams = || groups.streams.get(id).map(|group| group.admit_fetch(member_id, request.member_epoch));
+    let consumer =
+        groups.consumer_group(id).map(|group| group.validate_fetch(member_id, request.member_epoch));
+    let streams =
+        || groups.streams.get(id).map(|group| group.validate_fetch(member_id, request.member_epoch));
     if let Some(Err(code)) = consumer.or_else(streams) {
         response.error_code = code;
         return response;
@@ -39,7 +41,7 @@ pub fn fetch(
             .map(|topic| {
                 let partitions = topic.partition_indexes.iter().map(|index| {
                     let found = offsets.get(group, &topic.name, *index);
-                    let found = found.filter(|found| found.is_of(topic.topic_id));
+                    let found = found.filter(|found| found.matches_topic_id(topic.topic_id));
                     partition(*index, found, unstable(&topic.name, *index))
                 });
                 OffsetFetchResponseTopics {
@@ -57,7 +59,7 @@ pub fn fetch(
                     topics.push(OffsetFetchResponseTopics { name, ..OffsetFetchResponseTopics::default() });
                 }
                 let answer = partition(index, Some(found), unstable(topic, index));
-                topics.last_mut().expect("there is one now").partitions.push(answer);
+                topics.last_mut().expect("an entry was just pushed").partitions.push(answer);
             }
             topics
         }

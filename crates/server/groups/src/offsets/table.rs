@@ -38,7 +38,7 @@ pub struct CommittedOffset {
 impl CommittedOffset {
     /// Whether the offset applies to the topic with this id. A recreated topic does not inherit it; a zero id
     /// matches any.
-    pub(super) fn is_of(&self, topic_id: Uuid) -> bool {
+    pub(super) fn matches_topic_id(&self, topic_id: Uuid) -> bool {
         let unknown = Uuid::default();
         topic_id == unknown || self.topic_id == unknown || self.topic_id == topic_id
     }
@@ -49,20 +49,20 @@ type Topics = BTreeMap<Arc<str>, Arc<Partitions>>;
 
 /// The committed offsets, or the pending offsets of one transaction.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(super) struct Table {
+pub(super) struct OffsetTable {
     groups: OrdMap<GroupId, Arc<Topics>>,
     len: usize,
 }
 
-impl Table {
+impl OffsetTable {
     pub(super) fn len(&self) -> usize {
         self.len
     }
 
     pub(super) fn get(&self, group: &str, topic: &str, partition: i32) -> Option<&CommittedOffset> {
         let partitions = self.groups.get(group)?.get(topic)?;
-        let place = partitions.binary_search_by_key(&partition, |(index, _)| *index).ok()?;
-        Some(&partitions[place].1)
+        let position = partitions.binary_search_by_key(&partition, |(index, _)| *index).ok()?;
+        Some(&partitions[position].1)
     }
 
     pub(super) fn groups(&self) -> impl Iterator<Item = &GroupId> {
@@ -88,13 +88,13 @@ impl Table {
         offsets: impl Iterator<Item = (i32, CommittedOffset)>,
     ) -> bool {
         let Some(topics) = self.groups.get_mut(group).map(Arc::make_mut) else {
-            let partitions = first(offsets);
+            let partitions = new_partitions(offsets);
             self.len += partitions.len();
             self.groups.insert(group.into(), Arc::new(BTreeMap::from([(topic.into(), partitions)])));
             return true;
         };
         let Some(partitions) = topics.get_mut(topic).map(Arc::make_mut) else {
-            let partitions = first(offsets);
+            let partitions = new_partitions(offsets);
             self.len += partitions.len();
             topics.insert(topic.into(), partitions);
             return false;
@@ -121,7 +121,7 @@ impl Table {
 }
 
 /// Creates a topic's entry without spare capacity, because many groups consume a single partition.
-fn first(offsets: impl Iterator<Item = (i32, CommittedOffset)>) -> Arc<Partitions> {
+fn new_partitions(offsets: impl Iterator<Item = (i32, CommittedOffset)>) -> Arc<Partitions> {
     let mut partitions = Vec::new();
     put(&mut partitions, offsets);
     partitions.shrink_to_fit();
@@ -134,15 +134,15 @@ fn put(partitions: &mut Partitions, offsets: impl Iterator<Item = (i32, Committe
     // Fast path: when partitions are committed in order, each follows the previous one.
     let mut next = 0;
     for (partition, offset) in offsets {
-        let place = match partitions.get(next) {
+        let position = match partitions.get(next) {
             Some((index, _)) if *index == partition => Ok(next),
             _ => partitions.binary_search_by_key(&partition, |(index, _)| *index),
         };
-        match place {
-            Ok(place) => partitions[place].1 = offset,
-            Err(place) => partitions.insert(place, (partition, offset)),
+        match position {
+            Ok(position) => partitions[position].1 = offset,
+            Err(position) => partitions.insert(position, (partition, offset)),
         }
-        next = place.unwrap_or_else(|place| place) + 1;
+        next = position.unwrap_or_else(|position| position) + 1;
     }
     partitions.len() - before
 }
@@ -168,7 +168,7 @@ mod tests {
     proptest! {
         #[test]
         fn it_holds_what_a_plain_map_holds(steps in prop::collection::vec((0..3u8, 0..3u8, 0..4i32, prop::option::of(0..100i64)), 0..60)) {
-            let mut table = Table::default();
+            let mut table = OffsetTable::default();
             let mut plain = BTreeMap::new();
             for (group, topic, partition, value) in steps {
                 let (group, topic) = (format!("g{group}"), format!("t{topic}"));

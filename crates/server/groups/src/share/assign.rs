@@ -1,7 +1,8 @@
 //! The `simple` assignor of share groups.
 //!
-//! Partitions with the same subscribers are assigned together. Each goes to as many members as are needed to give every member one.
-//! Members' loads differ by at most one, and they keep their previous partitions where that allows it.
+//! Partitions with the same subscribers are assigned together. Each goes to as many members as are needed to
+//! give every member one. Members' loads differ by at most one, and they keep their previous partitions where
+//! that allows it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -25,7 +25,7 @@ pub fn describe(coordinator: &GroupCoordinator, groups: &Groups, id: &str) -> De
             partitions,
         })
     };
-    let members = group.roster.members.iter().map(|(id, member)| Member {
+    let members = group.membership.members.iter().map(|(id, member)| Member {
         member_id: id.to_string(),
         rack_id: member.metadata.rack_id.clone(),
         member_epoch: member.epoch,
@@ -36,8 +36,8 @@ pub fn describe(coordinator: &GroupCoordinator, groups: &Groups, id: &str) -> De
     });
     DescribedGroup {
         group_state: group.state().name().to_owned(),
-        group_epoch: group.roster.epoch,
-        assignment_epoch: group.roster.assignment_epoch,
+        group_epoch: group.membership.epoch,
+        assignment_epoch: group.membership.assignment_epoch,
         assignor_name: "simple".to_owned(),
         members: members.collect(),
         ..described

@@ -29,11 +29,11 @@ use protocol::records::share_group_target_assignment_metadata_value::ShareGroupT
 
 use super::Partitions;
 use crate::list::GroupState;
-use crate::modern::{Effect, Replayed, Roster};
+use crate::modern::{Membership, RecordEffect, ReplayedGroup};
 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct ShareGroup {
-    pub(crate) roster: Roster<Member, Partitions>,
+    pub(crate) membership: Membership<Member, Partitions>,
     pub(super) states: Arc<PartitionStates>,
 }
 
@@ -55,11 +55,11 @@ pub(super) struct PartitionStates {
 
 impl ShareGroup {
     pub(crate) fn state(&self) -> GroupState {
-        if self.roster.members.is_empty() { GroupState::Empty } else { GroupState::Stable }
+        if self.membership.members.is_empty() { GroupState::Empty } else { GroupState::Stable }
     }
 
     pub(super) fn subscribed_topics(&self) -> impl Iterator<Item = &str> {
-        self.roster
+        self.membership
             .members
             .values()
             .flat_map(|member| &member.metadata.subscribed_topic_names)
@@ -68,7 +68,7 @@ impl ShareGroup {
 
     /// The tombstones of a group without members and without stored state.
     pub(crate) fn delete(&self, id: &str) -> Result<Vec<GroupRecord>, ErrorCode> {
-        if !(self.roster.members.is_empty()
+        if !(self.membership.members.is_empty()
             && self.states.initialized.is_empty()
             && self.states.initializing.is_empty())
         {
@@ -83,46 +83,54 @@ impl ShareGroup {
     }
 }
 
-impl Replayed for ShareGroup {
-    fn subject(record: &GroupRecord) -> Option<(&str, Effect)> {
+impl ReplayedGroup for ShareGroup {
+    fn record_group(record: &GroupRecord) -> Option<(&str, RecordEffect)> {
         Some(match record {
-            GroupRecord::ShareGroupMetadata(key, None) => (&key.group_id, Effect::Deletes),
-            GroupRecord::ShareGroupMetadata(key, Some(_)) => (&key.group_id, Effect::Sets),
-            GroupRecord::ShareGroupMemberMetadata(key, value) => (&key.group_id, Effect::of(value)),
-            GroupRecord::ShareGroupTargetAssignmentMetadata(key, value) => (&key.group_id, Effect::of(value)),
-            GroupRecord::ShareGroupTargetAssignmentMember(key, value) => (&key.group_id, Effect::of(value)),
-            GroupRecord::ShareGroupCurrentMemberAssignment(key, value) => (&key.group_id, Effect::of(value)),
-            GroupRecord::ShareGroupStatePartitionMetadata(key, value) => (&key.group_id, Effect::of(value)),
+            GroupRecord::ShareGroupMetadata(key, None) => (&key.group_id, RecordEffect::Deletes),
+            GroupRecord::ShareGroupMetadata(key, Some(_)) => (&key.group_id, RecordEffect::Sets),
+            GroupRecord::ShareGroupMemberMetadata(key, value) => (&key.group_id, RecordEffect::of(value)),
+            GroupRecord::ShareGroupTargetAssignmentMetadata(key, value) => {
+                (&key.group_id, RecordEffect::of(value))
+            }
+            GroupRecord::ShareGroupTargetAssignmentMember(key, value) => {
+                (&key.group_id, RecordEffect::of(value))
+            }
+            GroupRecord::ShareGroupCurrentMemberAssignment(key, value) => {
+                (&key.group_id, RecordEffect::of(value))
+            }
+            GroupRecord::ShareGroupStatePartitionMetadata(key, value) => {
+                (&key.group_id, RecordEffect::of(value))
+            }
             _ => return None,
         })
     }
 
     fn apply(&mut self, record: &GroupRecord) {
-        let roster = &mut self.roster;
+        let membership = &mut self.membership;
         match record {
             GroupRecord::ShareGroupMetadata(_, Some(value)) => {
-                (roster.epoch, roster.metadata_hash) = (value.epoch, value.metadata_hash)
+                (membership.epoch, membership.metadata_hash) = (value.epoch, value.metadata_hash)
             }
             GroupRecord::ShareGroupMemberMetadata(key, Some(value)) => {
-                let metadata = &mut roster.member_mut(&key.member_id).metadata;
+                let metadata = &mut membership.member_mut(&key.member_id).metadata;
                 *metadata = value.as_ref().clone();
                 metadata.subscribed_topic_names.sort_unstable();
             }
             GroupRecord::ShareGroupMemberMetadata(key, None) => {
-                drop(roster.members.remove(key.member_id.as_str()))
+                drop(membership.members.remove(key.member_id.as_str()))
             }
             GroupRecord::ShareGroupTargetAssignmentMetadata(_, value) => {
                 let value = value.as_ref().map(|value| (value.assignment_epoch, value.assignment_timestamp));
-                (roster.assignment_epoch, roster.assignment_time_ms) = value.unwrap_or((-1, 0));
+                (membership.assignment_epoch, membership.assignment_time_ms) = value.unwrap_or((-1, 0));
             }
             GroupRecord::ShareGroupTargetAssignmentMember(key, value) => {
                 let target = value
                     .as_ref()
                     .map(|value| flatten(value.topic_partitions.iter().map(|t| (t.topic_id, &t.partitions))));
-                roster.set_target(&key.member_id, target);
+                membership.set_target(&key.member_id, target);
             }
             GroupRecord::ShareGroupCurrentMemberAssignment(key, Some(value)) => {
-                let member = roster.member_mut(&key.member_id);
+                let member = membership.member_mut(&key.member_id);
                 (member.epoch, member.previous_epoch) = (value.member_epoch, value.previous_member_epoch);
                 member.assigned =
                     flatten(value.assigned_partitions.iter().map(|t| (t.topic_id, &t.partitions)));

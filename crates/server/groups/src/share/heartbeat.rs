@@ -12,10 +12,11 @@ use super::{Partitions, ShareReply, assign};
 use crate::MemberId;
 use crate::consumer::Upkeep;
 use crate::coordinator::{Context, Timer};
-use crate::modern::{Draft, LEAVE_EPOCH, check_epoch, is_blank, may_assign, require};
-use crate::topic_hash::hash_of_topics;
+use crate::modern::{GroupDraft, LEAVE_EPOCH, check_epoch, is_blank, may_assign, require};
+use crate::topic_hash::metadata_hash;
 
-/// The heartbeat interval while an assignment is about to follow, so that a new member does not wait a whole interval for it.
+/// The heartbeat interval while an assignment is about to follow, so that a new member does not wait a whole
+/// interval for it.
 const PENDING_INTERVAL_MS: i32 = 500;
 
 /// Runs the checks that need no group state.
@@ -39,7 +40,7 @@ pub(super) fn session_timeout_ms(context: &Context<'_>, config: &GroupConfig) ->
         .min(broker.group_share_max_session_timeout_ms)
 }
 
-impl Draft<'_, ShareGroup> {
+impl GroupDraft<'_, ShareGroup> {
     pub(super) fn heartbeat(
         &mut self,
         upkeep: &mut Upkeep,
@@ -52,15 +53,15 @@ impl Draft<'_, ShareGroup> {
             ..Default::default()
         };
         if request.member_epoch == LEAVE_EPOCH {
-            self.group.roster.known(&self.id, &id)?;
+            self.group.membership.existing_member(&self.id, &id)?;
             self.remove_member(&id);
             return Ok(ShareReply { response, ..ShareReply::default() });
         }
         let (broker, config) =
             (&self.context.surroundings.config, self.context.surroundings.group_config(&self.id));
-        self.group.roster.check_size("share", &id, broker.group_share_max_size)?;
+        self.group.membership.check_size("share", &id, broker.group_share_max_size)?;
         if request.member_epoch != 0 {
-            let member = self.group.roster.known(&self.id, &id)?;
+            let member = self.group.membership.existing_member(&self.id, &id)?;
             check_epoch(
                 "share",
                 request.member_epoch,
@@ -68,35 +69,38 @@ impl Draft<'_, ShareGroup> {
                 request.member_epoch == member.previous_epoch,
             )?;
         }
-        let before = self.group.roster.member(&id);
+        let before = self.group.membership.member(&id);
         let has_new_topics = self.update_member(&id, &before, request);
-        if has_new_topics || upkeep.is_due(&self.id, self.group.roster.epoch) {
-            let hash = self.hash_of_topics();
-            if has_new_topics || hash != self.group.roster.metadata_hash || self.has_unassigned_partitions() {
-                self.write(group::epoch_record(&self.id, self.group.roster.epoch + 1, hash));
+        if has_new_topics || upkeep.needs_refresh(&self.id, self.group.membership.epoch) {
+            let hash = self.metadata_hash();
+            if has_new_topics
+                || hash != self.group.membership.metadata_hash
+                || self.has_unassigned_partitions()
+            {
+                self.write(group::epoch_record(&self.id, self.group.membership.epoch + 1, hash));
             }
-            upkeep.check(&self.id, self.group.roster.epoch);
+            upkeep.mark_refreshed(&self.id, self.group.membership.epoch);
         }
         let interval_ms = config
             .share_assignment_interval_ms
             .max(broker.group_share_min_assignment_interval_ms)
             .min(broker.group_share_max_assignment_interval_ms);
-        if self.group.roster.needs_assignment()
-            && may_assign(self.context, self.group.roster.assignment_time_ms, interval_ms)
+        if self.group.membership.needs_assignment()
+            && may_assign(self.context, self.group.membership.assignment_time_ms, interval_ms)
         {
             self.assign();
         }
         self.reconcile(&id, has_new_topics);
         self.arm(Timer::ShareSession(self.id.clone(), id.clone()), session_timeout_ms(self.context, &config));
 
-        let member = self.group.roster.member(&id);
+        let member = self.group.membership.member(&id);
         let uninitialized = self.uninitialized_partitions(&member);
         response.member_epoch = member.epoch;
         response.heartbeat_interval_ms = config
             .share_heartbeat_interval_ms
             .max(broker.group_share_min_heartbeat_interval_ms)
             .min(broker.group_share_max_heartbeat_interval_ms);
-        if !uninitialized.is_empty() || self.group.roster.needs_assignment() {
+        if !uninitialized.is_empty() || self.group.membership.needs_assignment() {
             response.heartbeat_interval_ms = response.heartbeat_interval_ms.min(PENDING_INTERVAL_MS);
         }
         // A member that names its previous epoch has missed a response.
@@ -124,11 +128,11 @@ impl Draft<'_, ShareGroup> {
     }
 
     pub(super) fn bump_epoch(&mut self) {
-        self.write(group::epoch_record(&self.id, self.group.roster.epoch + 1, self.hash_of_topics()));
+        self.write(group::epoch_record(&self.id, self.group.membership.epoch + 1, self.metadata_hash()));
     }
 
-    fn hash_of_topics(&self) -> i64 {
-        hash_of_topics(self.group.subscribed_topics(), &self.context.surroundings.image)
+    fn metadata_hash(&self) -> i64 {
+        metadata_hash(self.group.subscribed_topics(), &self.context.surroundings.image)
     }
 
     /// Returns whether the subscription changed.
@@ -174,37 +178,37 @@ impl Draft<'_, ShareGroup> {
                 .filter(|partition| self.group.states.initialized.contains(partition))
                 .collect()
         };
-        self.group.roster.members.iter().map(|(id, member)| (id.clone(), ready(member))).collect()
+        self.group.membership.members.iter().map(|(id, member)| (id.clone(), ready(member))).collect()
     }
 
     /// Whether partitions were initialized after the current assignment was computed.
     fn has_unassigned_partitions(&self) -> bool {
         let assigned: Partitions =
-            self.group.roster.targets.values().flat_map(|target| target.iter().copied()).collect();
-        !self.group.roster.needs_assignment()
+            self.group.membership.targets.values().flat_map(|target| target.iter().copied()).collect();
+        !self.group.membership.needs_assignment()
             && self.subscriptions().iter().any(|(_, partitions)| !partitions.is_subset(&assigned))
     }
 
     fn assign(&mut self) {
-        for (id, target) in assign::assign(&self.subscriptions(), |id| self.group.roster.target(id)) {
-            if self.group.roster.targets.get(&id).is_none_or(|before| **before != target) {
+        for (id, target) in assign::assign(&self.subscriptions(), |id| self.group.membership.target(id)) {
+            if self.group.membership.targets.get(&id).is_none_or(|before| **before != target) {
                 self.write(group::target_record(&self.id, &id, Some(&target)));
             }
         }
         self.write(group::assignment_record(
             &self.id,
-            Some((self.group.roster.epoch, self.context.now.wall.0)),
+            Some((self.group.membership.epoch, self.context.now.wall.0)),
         ));
     }
 
     /// Moves a member to its target, without the topics that it no longer subscribes to.
     fn reconcile(&mut self, id: &str, has_new_topics: bool) {
-        let (member, epoch) = (self.group.roster.member(id), self.group.roster.assignment_epoch);
+        let (member, epoch) = (self.group.membership.member(id), self.group.membership.assignment_epoch);
         // A deleted topic leaves the assignment at once, also while the next target assignment is delayed.
-        if member.epoch == epoch && !has_new_topics && !self.group.roster.needs_assignment() {
+        if member.epoch == epoch && !has_new_topics && !self.group.membership.needs_assignment() {
             return;
         }
-        let target = self.group.roster.target(id);
+        let target = self.group.membership.target(id);
         let assigned = self.partitions_of(&member).filter(|partition| target.contains(partition)).collect();
         let previous_epoch = if member.epoch == epoch { member.previous_epoch } else { member.epoch };
         let next = Member { epoch, previous_epoch, assigned, metadata: member.metadata.clone() };

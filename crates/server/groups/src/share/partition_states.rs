@@ -1,4 +1,5 @@
-//! Tracks which partitions of a group have state at the share coordinator, through initialization, reset and deletion.
+//! Tracks which partitions of a group have state at the share coordinator, through initialization, reset and
+//! deletion.
 
 use base::error_code::ErrorCode;
 use base::ids::{PartitionIndex, TopicId};
@@ -7,9 +8,9 @@ use base::refusal::Refusal;
 use super::group::{PartitionStates, ShareGroup, states_record};
 use super::{Initialization, Partitions, check_empty};
 use crate::consumer::Upkeep;
-use crate::modern::Draft;
+use crate::modern::GroupDraft;
 
-impl Draft<'_, ShareGroup> {
+impl GroupDraft<'_, ShareGroup> {
     /// Starts to initialize these partitions, unless another initialization is in flight.
     pub(super) fn begin_initialization(
         &mut self,
@@ -46,7 +47,7 @@ impl Draft<'_, ShareGroup> {
         attempts.last += 1;
         let until =
             self.context.after_ms(self.context.surroundings.config.group_share_initialize_retry_interval_ms);
-        attempts.in_flight.insert(self.id.clone(), ((attempts.last, self.group.roster.epoch), until));
+        attempts.in_flight.insert(self.id.clone(), ((attempts.last, self.group.membership.epoch), until));
         let initialized = &self.group.states.initialized;
         let is_added = |(topic, index): &(TopicId, PartitionIndex)| {
             let last = initialized
@@ -55,7 +56,7 @@ impl Draft<'_, ShareGroup> {
             last.is_some_and(|(_, last)| last < index)
         };
         let added = partitions.iter().copied().filter(is_added).collect();
-        Initialization { state_epoch: self.group.roster.epoch, partitions, added, attempt: attempts.last }
+        Initialization { state_epoch: self.group.membership.epoch, partitions, added, attempt: attempts.last }
     }
 
     pub(super) fn initialized(
@@ -73,7 +74,8 @@ impl Draft<'_, ShareGroup> {
             return Err(Refusal::of(ErrorCode::COORDINATOR_NOT_AVAILABLE));
         }
         upkeep.attempts.in_flight.remove(&self.id);
-        // A deleted group of the same name left state behind. Each retry has a higher epoch, until it passes that state's.
+        // A deleted group of the same name left state behind. Each retry has a higher epoch, until it passes
+        // that state's.
         if is_fenced {
             self.bump_epoch();
         }
@@ -81,7 +83,7 @@ impl Draft<'_, ShareGroup> {
             states.initializing.retain(|partition| !done.partitions.contains(partition));
             states.initialized.extend(&done.partitions);
         });
-        upkeep.forget(&self.id);
+        upkeep.request_refresh(&self.id);
         Ok(())
     }
 
@@ -93,7 +95,7 @@ impl Draft<'_, ShareGroup> {
     ) -> Result<Partitions, Refusal> {
         check_empty(&self.group)?;
         upkeep.attempts.in_flight.remove(&self.id);
-        upkeep.forget(&self.id);
+        upkeep.request_refresh(&self.id);
         let states = self.group.states.clone();
         let stored = states
             .initialized

@@ -5,21 +5,24 @@ use base::uuid::Uuid;
 use super::*;
 use crate::consumer::tests::cluster;
 use crate::request::Verb;
-use crate::testing::Play;
+use crate::testing::Harness;
 
-fn play() -> Play {
-    Play::new(cluster(&[("t", "ebtOc_zhTrqza7yG7t2fCg", 2)]), &[("group.share.assignment.interval.ms", "0")])
+fn harness() -> Harness {
+    Harness::new(
+        cluster(&[("t", "ebtOc_zhTrqza7yG7t2fCg", 2)]),
+        &[("group.share.assignment.interval.ms", "0")],
+    )
 }
 
-fn send(play: &mut Play, verb: ShareVerb) -> Result<ShareReply, ErrorCode> {
-    let ticket = play.ask(1, Verb::Share("g".into(), verb));
-    match play.answer(ticket) {
+fn send(harness: &mut Harness, verb: ShareVerb) -> Result<ShareReply, ErrorCode> {
+    let ticket = harness.submit(1, Verb::Share("g".into(), verb));
+    match harness.take_reply(ticket) {
         Some(Ok(Reply::Share(reply))) => reply.map_err(|refusal| refusal.code),
         other => panic!("{other:?}"),
     }
 }
 
-fn heartbeat(play: &mut Play, member: &str, member_epoch: i32) -> Result<ShareReply, ErrorCode> {
+fn heartbeat(harness: &mut Harness, member: &str, member_epoch: i32) -> Result<ShareReply, ErrorCode> {
     let subscribed_topic_names = Some(vec!["t".to_owned()]);
     let request = ShareGroupHeartbeatRequest {
         group_id: "g".to_owned(),
@@ -28,7 +31,7 @@ fn heartbeat(play: &mut Play, member: &str, member_epoch: i32) -> Result<ShareRe
         rack_id: None,
         subscribed_topic_names,
     };
-    send(play, ShareVerb::Heartbeat(request))
+    send(harness, ShareVerb::Heartbeat(request))
 }
 
 fn assigned(reply: &ShareReply) -> Vec<i32> {
@@ -43,32 +46,32 @@ fn assigned(reply: &ShareReply) -> Vec<i32> {
 
 #[test]
 fn only_the_latest_initialization_lets_partitions_be_assigned() {
-    let mut play = play();
-    let first = heartbeat(&mut play, "a", 0).unwrap();
+    let mut harness = harness();
+    let first = heartbeat(&mut harness, "a", 0).unwrap();
     let epoch = first.response.member_epoch;
-    assert_eq!((assigned(&first), heartbeat(&mut play, "a", epoch).unwrap().initialize), (vec![], None));
-    play.wait_ms(30_000);
-    let second = heartbeat(&mut play, "a", epoch).unwrap().initialize.unwrap();
+    assert_eq!((assigned(&first), heartbeat(&mut harness, "a", epoch).unwrap().initialize), (vec![], None));
+    harness.wait_ms(30_000);
+    let second = heartbeat(&mut harness, "a", epoch).unwrap().initialize.unwrap();
     let late = ShareVerb::Initialized { done: first.initialize.unwrap(), is_fenced: false };
-    assert_eq!(send(&mut play, late), Err(ErrorCode::COORDINATOR_NOT_AVAILABLE));
-    assert_eq!(assigned(&heartbeat(&mut play, "a", epoch).unwrap()), [0; 0]);
-    send(&mut play, ShareVerb::Initialized { done: second, is_fenced: false }).unwrap();
-    play.fail_over();
-    assert_eq!(assigned(&heartbeat(&mut play, "a", epoch).unwrap()), [0, 1]);
+    assert_eq!(send(&mut harness, late), Err(ErrorCode::COORDINATOR_NOT_AVAILABLE));
+    assert_eq!(assigned(&heartbeat(&mut harness, "a", epoch).unwrap()), [0; 0]);
+    send(&mut harness, ShareVerb::Initialized { done: second, is_fenced: false }).unwrap();
+    harness.fail_over();
+    assert_eq!(assigned(&heartbeat(&mut harness, "a", epoch).unwrap()), [0, 1]);
 }
 
 #[test]
 fn a_silent_member_is_removed_and_only_then_may_offsets_change() {
-    let mut play = play();
-    let epoch = heartbeat(&mut play, "a", 0).unwrap().response.member_epoch;
-    assert_eq!(heartbeat(&mut play, "a", epoch + 1), Err(ErrorCode::FENCED_MEMBER_EPOCH));
-    assert_eq!(send(&mut play, ShareVerb::BeginDelete(None)), Err(ErrorCode::NON_EMPTY_GROUP));
-    play.fail_over();
-    play.wait_ms(45_000);
-    assert_eq!(heartbeat(&mut play, "a", epoch), Err(ErrorCode::UNKNOWN_MEMBER_ID));
-    assert_eq!(send(&mut play, ShareVerb::BeginDelete(None)).unwrap().delete.len(), 2);
-    play.ask(2, Verb::DeleteGroups(vec!["g".to_owned()]));
-    assert_eq!(play.shard.hard().type_of("g"), None);
+    let mut harness = harness();
+    let epoch = heartbeat(&mut harness, "a", 0).unwrap().response.member_epoch;
+    assert_eq!(heartbeat(&mut harness, "a", epoch + 1), Err(ErrorCode::FENCED_MEMBER_EPOCH));
+    assert_eq!(send(&mut harness, ShareVerb::BeginDelete(None)), Err(ErrorCode::NON_EMPTY_GROUP));
+    harness.fail_over();
+    harness.wait_ms(45_000);
+    assert_eq!(heartbeat(&mut harness, "a", epoch), Err(ErrorCode::UNKNOWN_MEMBER_ID));
+    assert_eq!(send(&mut harness, ShareVerb::BeginDelete(None)).unwrap().delete.len(), 2);
+    harness.submit(2, Verb::DeleteGroups(vec!["g".to_owned()]));
+    assert_eq!(harness.shard.hard().type_of("g"), None);
 }
 
 #[test]
@@ -97,11 +100,11 @@ fn the_assignor_covers_all_partitions_and_members_evenly_and_is_stable() {
 
 #[test]
 fn an_initialization_from_before_a_failover_does_not_complete_a_later_one() {
-    let mut play = play();
-    let old = heartbeat(&mut play, "a", 0).unwrap().initialize.unwrap();
-    play.fail_over();
-    let new = heartbeat(&mut play, "b", 0).unwrap().initialize.unwrap();
+    let mut harness = harness();
+    let old = heartbeat(&mut harness, "a", 0).unwrap().initialize.unwrap();
+    harness.fail_over();
+    let new = heartbeat(&mut harness, "b", 0).unwrap().initialize.unwrap();
     assert!(new.state_epoch > old.state_epoch);
     let late = ShareVerb::Initialized { done: old, is_fenced: false };
-    assert_eq!(send(&mut play, late), Err(ErrorCode::COORDINATOR_NOT_AVAILABLE));
+    assert_eq!(send(&mut harness, late), Err(ErrorCode::COORDINATOR_NOT_AVAILABLE));
 }

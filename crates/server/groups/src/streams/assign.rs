@@ -1,7 +1,8 @@
 //! The `sticky` assignor of streams groups.
 //!
-//! Members' active tasks differ in number by at most one. A task stays with its member if that allows it, and otherwise prefers a
-//! member that has a standby of it. The standbys of a stateful task go to other processes.
+//! Members' active tasks differ in number by at most one. A task stays with its member if that allows it, and
+//! otherwise prefers a member that has a standby of it. The standbys of a stateful task go to other
+//! processes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -17,7 +17,7 @@ const INCORRECTLY_PARTITIONED_TOPICS: i8 = 2;
 
 /// A topology configured against the cluster's metadata (Kafka's `ConfiguredTopology`).
 #[derive(Debug, Default)]
-pub(super) struct Layout<'a> {
+pub(super) struct ConfiguredTopology<'a> {
     /// The number of tasks of each subtopology.
     pub(super) tasks: BTreeMap<&'a str, i32>,
     /// The required partition count of each source and internal topic.
@@ -49,21 +49,21 @@ pub(super) fn required_topics(topology: &Topology) -> impl Iterator<Item = &str>
     })
 }
 
-impl<'a> Layout<'a> {
+impl<'a> ConfiguredTopology<'a> {
     /// # Errors
     /// STREAMS_INVALID_TOPOLOGY.
     pub(super) fn new(topology: &'a Topology, image: &Image) -> Result<Self, Refusal> {
-        let mut layout = Self::default();
-        match layout.derive(&topology.subtopologies, image) {
+        let mut configured = Self::default();
+        match configured.derive(&topology.subtopologies, image) {
             Ok(()) => {}
             Err(Problem::Topics(status_code, status_detail)) => {
-                layout.problem = Some(Status { status_code, status_detail })
+                configured.problem = Some(Status { status_code, status_detail })
             }
             Err(Problem::Invalid(message)) => {
                 return Err(Refusal::new(ErrorCode::STREAMS_INVALID_TOPOLOGY, message));
             }
         }
-        Ok(layout)
+        Ok(configured)
     }
 
     fn derive(&mut self, subtopologies: &'a [Subtopology], image: &Image) -> Result<(), Problem> {

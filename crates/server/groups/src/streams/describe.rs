@@ -6,7 +6,7 @@ use protocol::messages::streams_group_describe_response::{
 };
 use protocol::records::streams_group_topology_value as stored;
 
-use super::configured_topology::Layout;
+use super::configured_topology::ConfiguredTopology;
 use super::group::{self, Tasks, by_subtopology};
 use crate::coordinator::GroupCoordinator;
 use crate::state::Groups;
@@ -18,13 +18,13 @@ pub fn describe(coordinator: &GroupCoordinator, groups: &Groups, id: &str) -> De
         let refusal = groups.not_found(id, "streams");
         return DescribedGroup { error_code: refusal.code, error_message: refusal.message, ..described };
     };
-    let roster = &group.roster;
+    let membership = &group.membership;
     DescribedGroup {
         group_state: group.state().name().to_owned(),
-        group_epoch: roster.epoch,
-        assignment_epoch: roster.assignment_epoch,
+        group_epoch: membership.epoch,
+        assignment_epoch: membership.assignment_epoch,
         topology: group.topology.as_deref().map(|one| topology(one, &coordinator.surroundings().image)),
-        members: roster.members.iter().map(|(id, one)| member(id, one, &roster.target(id))).collect(),
+        members: membership.members.iter().map(|(id, one)| member(id, one, &membership.target(id))).collect(),
         ..described
     }
 }
@@ -69,14 +69,20 @@ fn member(id: &str, member: &group::Member, target: &Tasks) -> Member {
 
 /// The topology, with the derived partition counts if its topics are ready.
 fn topology(topology: &group::Topology, image: &Image) -> Topology {
-    let layout =
-        Layout::new(topology, image).ok().filter(|layout| layout.problem.is_none()).unwrap_or_default();
+    let configured = ConfiguredTopology::new(topology, image)
+        .ok()
+        .filter(|configured| configured.problem.is_none())
+        .unwrap_or_default();
     let topics = |topics: &[stored::TopicInfo]| {
         let mut topics: Vec<TopicInfo> = topics
             .iter()
             .map(|topic| TopicInfo {
                 name: topic.name.clone(),
-                partitions: layout.partitions.get(topic.name.as_str()).copied().unwrap_or(topic.partitions),
+                partitions: configured
+                    .partitions
+                    .get(topic.name.as_str())
+                    .copied()
+                    .unwrap_or(topic.partitions),
                 replication_factor: topic.replication_factor,
                 topic_configs: topic
                     .topic_configs

@@ -23,7 +23,7 @@ use protocol::records::streams_group_topology_key::StreamsGroupTopologyKey;
 use protocol::records::streams_group_topology_value::StreamsGroupTopologyValue;
 
 use crate::list::GroupState;
-use crate::modern::{Effect, Replayed, Roster};
+use crate::modern::{Membership, RecordEffect, ReplayedGroup};
 
 const STANDBY_REPLICAS: &str = "num.standby.replicas";
 
@@ -33,7 +33,7 @@ pub(super) type Topology = StreamsGroupTopologyValue;
 
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct StreamsGroup {
-    pub(crate) roster: Roster<Member, Tasks>,
+    pub(crate) membership: Membership<Member, Tasks>,
     pub(super) topology: Option<Arc<Topology>>,
     /// The epoch of the topology if all its topics were usable at this group epoch, else -1.
     pub(super) validated_topology_epoch: i32,
@@ -73,7 +73,7 @@ pub(crate) struct Member {
 impl Default for StreamsGroup {
     fn default() -> Self {
         Self {
-            roster: Roster::default(),
+            membership: Membership::default(),
             topology: None,
             validated_topology_epoch: -1,
             standby_replicas: None,
@@ -83,11 +83,11 @@ impl Default for StreamsGroup {
 
 impl StreamsGroup {
     pub(crate) fn state(&self) -> GroupState {
-        let roster = &self.roster;
+        let membership = &self.membership;
         let is_reconciled = |member: &Arc<Member>| {
-            member.state == MemberState::Stable && member.epoch == roster.assignment_epoch
+            member.state == MemberState::Stable && member.epoch == membership.assignment_epoch
         };
-        if roster.members.is_empty() {
+        if membership.members.is_empty() {
             GroupState::Empty
         } else if self
             .topology
@@ -95,9 +95,9 @@ impl StreamsGroup {
             .is_none_or(|topology| topology.epoch != self.validated_topology_epoch)
         {
             GroupState::NotReady
-        } else if roster.needs_assignment() {
+        } else if membership.needs_assignment() {
             GroupState::Assigning
-        } else if roster.members.values().all(is_reconciled) {
+        } else if membership.members.values().all(is_reconciled) {
             GroupState::Stable
         } else {
             GroupState::Reconciling
@@ -106,7 +106,7 @@ impl StreamsGroup {
 
     /// The tombstones of a group without members.
     pub(crate) fn delete(&self, id: &str) -> Result<Vec<GroupRecord>, ErrorCode> {
-        if !self.roster.members.is_empty() {
+        if !self.membership.members.is_empty() {
             return Err(ErrorCode::NON_EMPTY_GROUP);
         }
         let key = StreamsGroupMetadataKey { group_id: id.to_owned() };
@@ -137,29 +137,31 @@ pub(super) fn by_subtopology(tasks: &BTreeSet<Task>) -> impl Iterator<Item = (St
     lists.into_iter().map(|(id, partitions)| (id.to_owned(), partitions))
 }
 
-impl Replayed for StreamsGroup {
-    fn subject(record: &GroupRecord) -> Option<(&str, Effect)> {
+impl ReplayedGroup for StreamsGroup {
+    fn record_group(record: &GroupRecord) -> Option<(&str, RecordEffect)> {
         Some(match record {
-            GroupRecord::StreamsGroupMetadata(key, None) => (&key.group_id, Effect::Deletes),
-            GroupRecord::StreamsGroupMetadata(key, Some(_)) => (&key.group_id, Effect::Sets),
-            GroupRecord::StreamsGroupTopology(key, value) => (&key.group_id, Effect::of(value)),
-            GroupRecord::StreamsGroupMemberMetadata(key, value) => (&key.group_id, Effect::of(value)),
+            GroupRecord::StreamsGroupMetadata(key, None) => (&key.group_id, RecordEffect::Deletes),
+            GroupRecord::StreamsGroupMetadata(key, Some(_)) => (&key.group_id, RecordEffect::Sets),
+            GroupRecord::StreamsGroupTopology(key, value) => (&key.group_id, RecordEffect::of(value)),
+            GroupRecord::StreamsGroupMemberMetadata(key, value) => (&key.group_id, RecordEffect::of(value)),
             GroupRecord::StreamsGroupTargetAssignmentMetadata(key, value) => {
-                (&key.group_id, Effect::of(value))
+                (&key.group_id, RecordEffect::of(value))
             }
-            GroupRecord::StreamsGroupTargetAssignmentMember(key, value) => (&key.group_id, Effect::of(value)),
+            GroupRecord::StreamsGroupTargetAssignmentMember(key, value) => {
+                (&key.group_id, RecordEffect::of(value))
+            }
             GroupRecord::StreamsGroupCurrentMemberAssignment(key, value) => {
-                (&key.group_id, Effect::of(value))
+                (&key.group_id, RecordEffect::of(value))
             }
             _ => return None,
         })
     }
 
     fn apply(&mut self, record: &GroupRecord) {
-        let roster = &mut self.roster;
+        let membership = &mut self.membership;
         match record {
             GroupRecord::StreamsGroupMetadata(_, Some(value)) => {
-                (roster.epoch, roster.metadata_hash) = (value.epoch, value.metadata_hash);
+                (membership.epoch, membership.metadata_hash) = (value.epoch, value.metadata_hash);
                 self.validated_topology_epoch = value.validated_topology_epoch;
                 let standby = value
                     .last_assignment_configs
@@ -172,24 +174,24 @@ impl Replayed for StreamsGroup {
                 self.topology = value.as_deref().cloned().map(sorted).map(Arc::new)
             }
             GroupRecord::StreamsGroupMemberMetadata(key, Some(value)) => {
-                roster.member_mut(&key.member_id).metadata = value.as_ref().clone()
+                membership.member_mut(&key.member_id).metadata = value.as_ref().clone()
             }
             GroupRecord::StreamsGroupMemberMetadata(key, None) => {
-                drop(roster.members.remove(key.member_id.as_str()))
+                drop(membership.members.remove(key.member_id.as_str()))
             }
             GroupRecord::StreamsGroupTargetAssignmentMetadata(_, value) => {
                 let value = value.as_ref().map(|value| (value.assignment_epoch, value.assignment_timestamp));
-                (roster.assignment_epoch, roster.assignment_time_ms) = value.unwrap_or((-1, 0));
+                (membership.assignment_epoch, membership.assignment_time_ms) = value.unwrap_or((-1, 0));
             }
             GroupRecord::StreamsGroupTargetAssignmentMember(key, value) => {
                 let tasks = value.as_ref().map(|value| Tasks {
                     active: task_set!(&value.active_tasks),
                     standby: task_set!(&value.standby_tasks),
                 });
-                roster.set_target(&key.member_id, tasks);
+                membership.set_target(&key.member_id, tasks);
             }
             GroupRecord::StreamsGroupCurrentMemberAssignment(key, Some(value)) => {
-                roster.member_mut(&key.member_id).replay(value)
+                membership.member_mut(&key.member_id).replay(value)
             }
             // The tombstone of a member's assignment is followed by that of the member.
             _ => {}

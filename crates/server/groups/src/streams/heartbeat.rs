@@ -11,14 +11,14 @@ use protocol::messages::streams_group_heartbeat_response::{
 };
 
 use super::assign::{Candidate, assign};
-use super::configured_topology::{Layout, required_topics, sources};
+use super::configured_topology::{ConfiguredTopology, required_topics, sources};
 use super::group::{self, MemberState, StreamsGroup, Task, Tasks, Topology, by_subtopology};
 use super::{Settings, StreamsReply, StreamsTimer, request};
 use crate::MemberId;
 use crate::consumer::Upkeep;
 use crate::coordinator::Timer;
-use crate::modern::{Draft, check_epoch, may_assign, require};
-use crate::topic_hash::hash_of_topics;
+use crate::modern::{GroupDraft, check_epoch, may_assign, require};
+use crate::topic_hash::metadata_hash;
 
 const STALE_TOPOLOGY: i8 = 0;
 const SHUTDOWN_APPLICATION: i8 = 4;
@@ -28,14 +28,14 @@ fn status(status_code: i8, detail: impl Into<String>) -> Status {
     Status { status_code, status_detail: detail.into() }
 }
 
-impl Draft<'_, StreamsGroup> {
+impl GroupDraft<'_, StreamsGroup> {
     pub(super) fn leave(
         &mut self,
         upkeep: &mut Upkeep,
         request: &StreamsGroupHeartbeatRequest,
     ) -> Result<StreamsReply, Refusal> {
         let id = MemberId::from(request.member_id.as_str());
-        self.group.roster.known(&self.id, &id)?;
+        self.group.membership.existing_member(&self.id, &id)?;
         if request.shutdown_application {
             upkeep.streams.entry(self.id.clone()).or_default().shutdown_by.get_or_insert(id.clone());
         }
@@ -57,28 +57,29 @@ impl Draft<'_, StreamsGroup> {
         let (id, owned) = (MemberId::from(request.member_id.as_str()), request::owned(request));
         let (surroundings, settings) = (self.context.surroundings, Settings::of(self.context, &self.id));
         self.check_member(&id, request.member_epoch, owned.as_ref())?;
-        let (before, was_empty) = (self.group.roster.member(&id), self.group.roster.members.is_empty());
+        let (before, was_empty) =
+            (self.group.membership.member(&id), self.group.membership.members.is_empty());
         let metadata = request::metadata(&before.metadata, request, self.context.client);
         let is_changed = metadata != before.metadata;
         if is_changed {
             self.write(group::member_record(&self.id, &id, Some(metadata)));
         }
         let topology = self.accept_topology(request)?;
-        let layout = Layout::new(&topology, &surroundings.image)?;
+        let configured = ConfiguredTopology::new(&topology, &surroundings.image)?;
         check_tasks(
-            &layout,
-            owned.as_ref().filter(|_| layout.problem.is_none()),
+            &configured,
+            owned.as_ref().filter(|_| configured.problem.is_none()),
             &before.assigned,
             &before.revoking,
         )?;
-        self.update_epoch(upkeep, &topology, &layout, &settings, is_changed);
+        self.update_epoch(upkeep, &topology, &configured, &settings, is_changed);
 
         let transient = upkeep.streams.entry(self.id.clone()).or_default();
         if was_empty && settings.initial_delay_ms > 0 && !std::mem::replace(&mut transient.is_delayed, true) {
             self.arm(Timer::Streams(self.id.clone(), StreamsTimer::InitialDelay), settings.initial_delay_ms);
         }
         let mut statuses = Vec::new();
-        let topology_epoch = self.group.roster.member(&id).metadata.topology_epoch;
+        let topology_epoch = self.group.membership.member(&id).metadata.topology_epoch;
         if topology_epoch < topology.epoch {
             statuses.push(status(
                 STALE_TOPOLOGY,
@@ -93,26 +94,26 @@ impl Draft<'_, StreamsGroup> {
                 ASSIGNMENT_DELAYED,
                 "Assignment delayed due to the configured initial rebalance delay.",
             ));
-        } else if self.group.roster.needs_assignment() {
+        } else if self.group.membership.needs_assignment() {
             match may_assign(
                 self.context,
-                self.group.roster.assignment_time_ms,
+                self.group.membership.assignment_time_ms,
                 settings.assignment_interval_ms,
             ) {
-                true => self.assign(&topology, &layout),
+                true => self.assign(&topology, &configured),
                 false => statuses.push(status(
                     ASSIGNMENT_DELAYED,
                     "Assignment delayed due to the configured assignment interval.",
                 )),
             }
         }
-        self.step(&id, owned.as_ref());
+        self.reconcile_member(&id, owned.as_ref());
         self.arm(
             Timer::Streams(self.id.clone(), StreamsTimer::Session(id.clone())),
             settings.session_timeout_ms,
         );
 
-        let member = self.group.roster.member(&id);
+        let member = self.group.membership.member(&id);
         let mut response = StreamsGroupHeartbeatResponse {
             member_id: id.to_string(),
             member_epoch: member.epoch,
@@ -141,10 +142,10 @@ impl Draft<'_, StreamsGroup> {
             .endpoint_epoch
             .wrapping_add(i32::from(is_reassigned && member.metadata.user_endpoint.is_some()));
         if transient.endpoint_epoch != request.endpoint_information_epoch {
-            response.partitions_by_user_endpoint = Some(self.endpoints(&topology, &layout));
+            response.partitions_by_user_endpoint = Some(self.endpoints(&topology, &configured));
         }
         response.endpoint_information_epoch = transient.endpoint_epoch;
-        statuses.extend(layout.problem);
+        statuses.extend(configured.problem);
         if request.shutdown_application {
             transient.shutdown_by.get_or_insert(id);
         }
@@ -152,28 +153,28 @@ impl Draft<'_, StreamsGroup> {
             status(SHUTDOWN_APPLICATION, format!("Streams group member {by} encountered a fatal error and requested a shutdown for the entire application."))
         }));
         response.status = Some(statuses);
-        Ok(StreamsReply { response, missing_topics: layout.missing_topics })
+        Ok(StreamsReply { response, missing_topics: configured.missing_topics })
     }
 
     pub(super) fn remove_member(&mut self, upkeep: &mut Upkeep, id: &MemberId) {
-        let had_endpoint = self.group.roster.member(id).metadata.user_endpoint.is_some();
+        let had_endpoint = self.group.membership.member(id).metadata.user_endpoint.is_some();
         self.write(group::current_record(&self.id, id, None));
         self.write(group::target_record(&self.id, id, None));
         self.write(group::member_record(&self.id, id, None));
         let group = &self.group;
         self.write(group::epoch_record(
             &self.id,
-            group.roster.epoch + 1,
-            group.roster.metadata_hash,
+            group.membership.epoch + 1,
+            group.membership.metadata_hash,
             group.validated_topology_epoch,
             group.standby_replicas,
         ));
         for timer in [StreamsTimer::Session, StreamsTimer::Rebalance] {
             self.cancel(Timer::Streams(self.id.clone(), timer(id.clone())));
         }
-        if self.group.roster.members.is_empty() {
+        if self.group.membership.members.is_empty() {
             upkeep.streams.remove(&self.id);
-            upkeep.forget(&self.id);
+            upkeep.request_refresh(&self.id);
         } else if let Some(transient) = upkeep.streams.get_mut(&self.id) {
             transient.resend_at.remove(id);
             transient.endpoint_epoch = transient.endpoint_epoch.wrapping_add(had_endpoint.into());
@@ -185,24 +186,24 @@ impl Draft<'_, StreamsGroup> {
         let Some(topology) = self.group.topology.clone() else { return };
         // If the topics changed, the next heartbeat raises the epoch and assigns.
         let image = &self.context.surroundings.image;
-        if let Ok(layout) = Layout::new(&topology, image)
-            && !self.group.roster.members.is_empty()
-            && self.group.roster.needs_assignment()
-            && hash_of_topics(required_topics(&topology), image) == self.group.roster.metadata_hash
+        if let Ok(configured) = ConfiguredTopology::new(&topology, image)
+            && !self.group.membership.members.is_empty()
+            && self.group.membership.needs_assignment()
+            && metadata_hash(required_topics(&topology), image) == self.group.membership.metadata_hash
         {
-            self.assign(&topology, &layout);
+            self.assign(&topology, &configured);
         }
     }
 
     fn check_member(&self, id: &str, epoch: i32, owned: Option<&Tasks>) -> Result<(), Refusal> {
         if epoch == 0 {
-            return self.group.roster.check_size(
+            return self.group.membership.check_size(
                 "streams",
                 id,
                 self.context.surroundings.config.group_streams_max_size,
             );
         }
-        let member = self.group.roster.known(&self.id, id)?;
+        let member = self.group.membership.existing_member(&self.id, id)?;
         let is_previous =
             epoch == member.previous_epoch && owned.is_some_and(|owned| owned.is_subset(&member.assigned));
         check_epoch("streams", epoch, member.epoch, is_previous)
@@ -227,59 +228,64 @@ impl Draft<'_, StreamsGroup> {
         &mut self,
         upkeep: &mut Upkeep,
         topology: &Topology,
-        layout: &Layout<'_>,
+        configured: &ConfiguredTopology<'_>,
         settings: &Settings,
         is_changed: bool,
     ) {
         let group = &self.group;
-        let hash = match is_changed || upkeep.is_due(&self.id, group.roster.epoch) {
-            true => hash_of_topics(required_topics(topology), &self.context.surroundings.image),
-            false => group.roster.metadata_hash,
+        let hash = match is_changed || upkeep.needs_refresh(&self.id, group.membership.epoch) {
+            true => metadata_hash(required_topics(topology), &self.context.surroundings.image),
+            false => group.membership.metadata_hash,
         };
         let next = (
             hash,
-            if layout.problem.is_none() { topology.epoch } else { -1 },
+            if configured.problem.is_none() { topology.epoch } else { -1 },
             Some(settings.standby_replicas),
         );
         if is_changed
-            || next != (group.roster.metadata_hash, group.validated_topology_epoch, group.standby_replicas)
+            || next
+                != (group.membership.metadata_hash, group.validated_topology_epoch, group.standby_replicas)
         {
-            self.write(group::epoch_record(&self.id, group.roster.epoch + 1, next.0, next.1, next.2));
+            self.write(group::epoch_record(&self.id, group.membership.epoch + 1, next.0, next.1, next.2));
         }
-        upkeep.check(&self.id, self.group.roster.epoch);
+        upkeep.mark_refreshed(&self.id, self.group.membership.epoch);
     }
 
     /// Computes the target assignment. It is empty while the topics do not fit the topology.
-    fn assign(&mut self, topology: &Topology, layout: &Layout<'_>) {
-        let subtopologies = topology.subtopologies.iter().filter(|_| layout.problem.is_none());
+    fn assign(&mut self, topology: &Topology, configured: &ConfiguredTopology<'_>) {
+        let subtopologies = topology.subtopologies.iter().filter(|_| configured.problem.is_none());
         let tasks = subtopologies.flat_map(|one| {
             let (id, is_stateful) =
                 (Arc::<str>::from(one.subtopology_id.as_str()), !one.state_changelog_topics.is_empty());
-            (0..layout.tasks[&*id]).map(move |partition| ((id.clone(), partition), is_stateful))
+            (0..configured.tasks[&*id]).map(move |partition| ((id.clone(), partition), is_stateful))
         });
-        let roster = self.group.roster.clone();
-        let candidates: Vec<_> = roster
+        let membership = self.group.membership.clone();
+        let candidates: Vec<_> = membership
             .members
             .iter()
             .map(|(id, member)| Candidate {
                 process: &member.metadata.process_id,
-                previous: roster.target(id),
+                previous: membership.target(id),
             })
             .collect();
         let standby_replicas = usize::try_from(self.group.standby_replicas.unwrap_or(0)).unwrap_or(0);
-        for (id, target) in roster.members.keys().zip(assign(&tasks.collect(), &candidates, standby_replicas))
+        for (id, target) in
+            membership.members.keys().zip(assign(&tasks.collect(), &candidates, standby_replicas))
         {
-            if roster.targets.get(id).is_none_or(|before| **before != target) {
+            if membership.targets.get(id).is_none_or(|before| **before != target) {
                 self.write(group::target_record(&self.id, id, Some(&target)));
             }
         }
-        self.write(group::assignment_record(&self.id, Some((roster.epoch, self.context.now.wall.0))));
+        self.write(group::assignment_record(&self.id, Some((membership.epoch, self.context.now.wall.0))));
     }
 
-    fn step(&mut self, id: &MemberId, owned: Option<&Tasks>) {
-        let Some(next) =
-            self.group.reconcile(id, &self.group.roster.member(id), &self.group.roster.target(id), owned)
-        else {
+    fn reconcile_member(&mut self, id: &MemberId, owned: Option<&Tasks>) {
+        let Some(next) = self.group.reconcile(
+            id,
+            &self.group.membership.member(id),
+            &self.group.membership.target(id),
+            owned,
+        ) else {
             return;
         };
         self.write(group::current_record(&self.id, id, Some(&next)));
@@ -291,14 +297,18 @@ impl Draft<'_, StreamsGroup> {
     }
 
     /// The partitions behind each user endpoint, for interactive queries.
-    fn endpoints(&self, topology: &Topology, layout: &Layout<'_>) -> Vec<EndpointToPartitions> {
+    fn endpoints(
+        &self,
+        topology: &Topology,
+        configured: &ConfiguredTopology<'_>,
+    ) -> Vec<EndpointToPartitions> {
         let partitions = |tasks: &BTreeSet<Task>| {
             let mut topics = Vec::new();
             for (id, partitions) in by_subtopology(tasks) {
                 for topic in
                     topology.subtopologies.iter().filter(|one| one.subtopology_id == id).flat_map(sources)
                 {
-                    let count = layout.partitions.get(topic).copied().unwrap_or(0);
+                    let count = configured.partitions.get(topic).copied().unwrap_or(0);
                     topics.push(TopicPartition {
                         topic: topic.to_owned(),
                         partitions: partitions.iter().copied().filter(|index| *index < count).collect(),
@@ -307,7 +317,7 @@ impl Draft<'_, StreamsGroup> {
             }
             topics
         };
-        let members = self.group.roster.members.values();
+        let members = self.group.membership.members.values();
         let endpoints = members.filter_map(|member| {
             let endpoint = member.metadata.user_endpoint.as_ref()?;
             Some(EndpointToPartitions {
@@ -322,7 +332,7 @@ impl Draft<'_, StreamsGroup> {
 
 /// A member may only own tasks of the topology, or tasks that it was assigned before the topics shrank.
 fn check_tasks(
-    layout: &Layout<'_>,
+    configured: &ConfiguredTopology<'_>,
     owned: Option<&Tasks>,
     assigned: &Tasks,
     revoking: &Tasks,
@@ -335,7 +345,7 @@ fn check_tasks(
         .flat_map(|owned| owned.active.iter().chain(&owned.standby))
         .filter(|task| !was_assigned(task))
     {
-        let count = layout.tasks.get(&**id).ok_or_else(|| {
+        let count = configured.tasks.get(&**id).ok_or_else(|| {
             Refusal::invalid_request(format!("Subtopology {id} does not exist in the topology."))
         })?;
         if !(0..*count).contains(partition) {

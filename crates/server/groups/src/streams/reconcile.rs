@@ -1,4 +1,5 @@
-//! Moves a member one step towards its target: it revokes first, and gets a task only when no other member holds it.
+//! Moves a member one step towards its target: it revokes first, and gets a task only when no other member
+//! holds it.
 
 use std::collections::BTreeSet;
 
@@ -31,7 +32,7 @@ impl StreamsGroup {
         target: &Tasks,
         owned: Option<&Tasks>,
     ) -> Option<Member> {
-        let target_epoch = self.roster.assignment_epoch;
+        let target_epoch = self.membership.assignment_epoch;
         let may_own = |tasks: &Tasks| !tasks.is_empty() && owned.is_none_or(|owned| owned.intersects(tasks));
         let revoking_epoch = match member.state {
             MemberState::Stable if member.epoch == target_epoch => return None,
@@ -63,7 +64,7 @@ impl StreamsGroup {
     /// The tasks that a member cannot get in each role, because of what the other members hold.
     fn blocked(&self, id: &str, process: &str) -> Tasks {
         let (mut active, mut in_process) = (BTreeSet::<Task>::new(), BTreeSet::<Task>::new());
-        for (_, other) in self.roster.members.iter().filter(|(other, _)| ***other != *id) {
+        for (_, other) in self.membership.members.iter().filter(|(other, _)| ***other != *id) {
             for held in [&other.assigned, &other.revoking] {
                 active.extend(held.active.iter().cloned());
                 if other.metadata.process_id == process {

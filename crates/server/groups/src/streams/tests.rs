@@ -13,9 +13,9 @@ use super::group::{Task, Tasks, by_subtopology, task_set};
 use super::*;
 use crate::consumer::tests::cluster;
 use crate::request::Verb;
-use crate::testing::Play;
+use crate::testing::Harness;
 
-fn play(standby_replicas: &str) -> Play {
+fn harness(standby_replicas: &str) -> Harness {
     let image = cluster(&[
         ("in", "ebtOc_zhTrqza7yG7t2fCg", 5),
         ("store", "cE16gLPyTzaqG5Wpx-M2EA", 5),
@@ -26,7 +26,7 @@ fn play(standby_replicas: &str) -> Play {
         ("group.streams.initial.rebalance.delay.ms", "0"),
         ("group.streams.num.standby.replicas", standby_replicas),
     ];
-    Play::new(image, &configs)
+    Harness::new(image, &configs)
 }
 
 fn subtopology(
@@ -72,7 +72,7 @@ impl Client {
 
     fn heartbeat(
         &mut self,
-        play: &mut Play,
+        harness: &mut Harness,
         subtopologies: &[Subtopology],
     ) -> Result<StreamsReply, ErrorCode> {
         let lists = |tasks| {
@@ -95,8 +95,8 @@ impl Client {
             ..Default::default()
         };
         validate(&request).unwrap();
-        let ticket = play.ask(0, Verb::StreamsGroupHeartbeat(Box::new(request)));
-        let Some(Ok(Reply::Streams(reply))) = play.answer(ticket) else { panic!("no reply") };
+        let ticket = harness.submit(0, Verb::StreamsGroupHeartbeat(Box::new(request)));
+        let Some(Ok(Reply::Streams(reply))) = harness.take_reply(ticket) else { panic!("no reply") };
         let reply = reply.map_err(|refusal| refusal.code)?;
         self.epoch = reply.response.member_epoch;
         if let (Some(active), Some(standby)) = (&reply.response.active_tasks, &reply.response.standby_tasks) {
@@ -109,7 +109,7 @@ impl Client {
 #[test]
 fn internal_topics_follow_the_sources_and_the_joins() {
     let join = |subtopologies: &[Subtopology]| {
-        let reply = Client::new("a", "p").heartbeat(&mut play("0"), subtopologies)?;
+        let reply = Client::new("a", "p").heartbeat(&mut harness("0"), subtopologies)?;
         let missing =
             reply.missing_topics.iter().map(|topic| format!("{}:{}", topic.name, topic.num_partitions));
         Ok((reply.response.status.unwrap()[0].status_code, missing.collect::<Vec<_>>().join(" ")))
@@ -137,7 +137,7 @@ fn no_task_is_ever_active_twice_and_the_group_converges() {
     let topology =
         [subtopology("0", &["in"], &[], &[], &["store"]), subtopology("1", &["nine"], &[], &[], &[])];
     for seed in 1..30u64 {
-        let (mut play, mut clients, mut state) = (play("1"), Vec::<Client>::new(), seed);
+        let (mut harness, mut clients, mut state) = (harness("1"), Vec::<Client>::new(), seed);
         let mut below = |bound: usize| {
             state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
             (state >> 33) as usize % bound
@@ -151,10 +151,10 @@ fn no_task_is_ever_active_twice_and_the_group_converges() {
                     clients.push(Client::new(step, below(3)));
                 }
                 2 if !is_settling && clients.len() > 1 => clients[index].epoch = LEAVE_EPOCH,
-                3 => play.fail_over(),
+                3 => harness.fail_over(),
                 _ => {}
             }
-            clients[index].heartbeat(&mut play, &topology).unwrap();
+            clients[index].heartbeat(&mut harness, &topology).unwrap();
             clients.retain(|client| client.epoch != LEAVE_EPOCH);
             let (mut active, mut in_process) = (BTreeSet::new(), BTreeSet::new());
             for client in &clients {
@@ -184,19 +184,19 @@ fn no_task_is_ever_active_twice_and_the_group_converges() {
             clients.iter().map(|client| client.owned.standby.len()).sum::<usize>(),
             if processes.len() > 1 { 5 } else { 0 }
         );
-        assert_eq!(play.shard.hard().streams["g"].state(), crate::list::GroupState::Stable, "seed {seed}");
+        assert_eq!(harness.shard.hard().streams["g"].state(), crate::list::GroupState::Stable, "seed {seed}");
     }
 }
 
 #[test]
 fn a_lost_assignment_is_sent_again() {
-    let (mut play, topology) = (play("0"), [subtopology("0", &["in"], &[], &[], &[])]);
+    let (mut harness, topology) = (harness("0"), [subtopology("0", &["in"], &[], &[], &[])]);
     let mut client = Client::new("a", "p");
-    client.heartbeat(&mut play, &topology).unwrap();
+    client.heartbeat(&mut harness, &topology).unwrap();
     client.owned = Tasks::default();
-    client.heartbeat(&mut play, &topology).unwrap();
-    play.wait_ms(5_000);
-    client.heartbeat(&mut play, &topology).unwrap();
+    client.heartbeat(&mut harness, &topology).unwrap();
+    harness.wait_ms(5_000);
+    client.heartbeat(&mut harness, &topology).unwrap();
     assert_eq!(client.owned.active.len(), 5);
 }
 
@@ -216,12 +216,12 @@ fn a_standby_takes_over_and_other_tasks_stay() {
 
 #[test]
 fn an_old_epoch_commits_only_tasks_that_the_member_has_had_since() {
-    let (mut play, topology) = (play("0"), [subtopology("0", &["in"], &[], &[], &[])]);
+    let (mut harness, topology) = (harness("0"), [subtopology("0", &["in"], &[], &[], &[])]);
     let (mut a, mut b) = (Client::new("a", "p"), Client::new("b", "q"));
-    a.heartbeat(&mut play, &topology).unwrap();
+    a.heartbeat(&mut harness, &topology).unwrap();
     let old_epoch = a.epoch;
-    b.heartbeat(&mut play, &topology).unwrap();
-    (0..2).for_each(|_| drop(a.heartbeat(&mut play, &topology).unwrap()));
+    b.heartbeat(&mut harness, &topology).unwrap();
+    (0..2).for_each(|_| drop(a.heartbeat(&mut harness, &topology).unwrap()));
     assert!(a.epoch > old_epoch);
     for partition_index in 0..5 {
         let partitions = vec![OffsetCommitRequestPartition { partition_index, ..Default::default() }];
@@ -238,6 +238,6 @@ fn an_old_epoch_commits_only_tasks_that_the_member_has_had_since() {
         } else {
             Err(ErrorCode::STALE_MEMBER_EPOCH)
         };
-        assert_eq!(play.shard.hard().streams["g"].admit_commit(&request, 9, true), expected);
+        assert_eq!(harness.shard.hard().streams["g"].validate_commit(&request, 9, true), expected);
     }
 }

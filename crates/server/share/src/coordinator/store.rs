@@ -18,10 +18,10 @@ use crate::{Key, from_wire_batches, to_wire_batches};
 
 /// The state of all share partitions of one coordinator. Cloning is O(1).
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Store(OrdMap<Key, Arc<Stored>>);
+pub struct Store(OrdMap<Key, Arc<StoredPartition>>);
 
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(super) struct Stored {
+pub(super) struct StoredPartition {
     pub(super) state: State,
     pub(super) snapshot_epoch: i32,
     /// The log is needed from this offset on.
@@ -32,7 +32,7 @@ pub(super) struct Stored {
     pub(super) write_ms: i64,
 }
 
-impl Stored {
+impl StoredPartition {
     pub(super) fn summary(&self) -> State {
         State { batches: Vec::new(), ..self.state }
     }
@@ -53,11 +53,11 @@ impl Store {
         self.entries().map(|(key, stored)| (key, &stored.state))
     }
 
-    pub(super) fn get(&self, key: &Key) -> Option<&Stored> {
+    pub(super) fn get(&self, key: &Key) -> Option<&StoredPartition> {
         self.0.get(key).map(Arc::as_ref)
     }
 
-    pub(super) fn entries(&self) -> impl Iterator<Item = (&Key, &Stored)> {
+    pub(super) fn entries(&self) -> impl Iterator<Item = (&Key, &StoredPartition)> {
         self.0.iter().map(|(key, stored)| (key, stored.as_ref()))
     }
 }
@@ -73,7 +73,8 @@ impl Hard for Store {
         match record {
             ShareRecord::ShareSnapshot(k, Some(value)) => {
                 let key = key(&k.group_id, k.topic_id, k.partition);
-                // Apache Kafka resets the leader epoch when it initializes a share partition again, but keeps fencing by it.
+                // Apache Kafka resets the leader epoch when it initializes a share partition again, but keeps
+                // fencing by it.
                 let fenced_below =
                     self.get(&key).map_or(value.leader_epoch, |stored| stored.state.leader_epoch);
                 let state = State {
@@ -83,7 +84,7 @@ impl Hard for Store {
                     complete_count: value.delivery_complete_count,
                     batches: normalize(&from_wire_batches!(value.state_batches), value.start_offset),
                 };
-                let stored = Stored {
+                let stored = StoredPartition {
                     state,
                     snapshot_epoch: value.snapshot_epoch,
                     snapshot_offset: stamp.offset,
@@ -98,7 +99,9 @@ impl Hard for Store {
             }
             ShareRecord::ShareUpdate(k, Some(value)) => {
                 // After pruning, a log may begin with updates that a later snapshot replaces.
-                let first = || Arc::new(Stored { snapshot_offset: stamp.offset, ..Stored::default() });
+                let first = || {
+                    Arc::new(StoredPartition { snapshot_offset: stamp.offset, ..StoredPartition::default() })
+                };
                 let stored = Arc::make_mut(
                     self.0.entry(key(&k.group_id, k.topic_id, k.partition)).or_insert_with(first),
                 );

@@ -14,7 +14,7 @@ const TOPIC: Uuid = Uuid::from_u128(77);
 const INTERVAL_MS: i64 = 300_000;
 
 /// A coordinator whose writes are committed at once.
-struct Rig {
+struct Harness {
     shard: Shard<ShareCoordinator>,
     log: Vec<ShareRecord>,
     pruned: Offset,
@@ -49,7 +49,7 @@ fn write(state_epoch: i32, leader_epoch: i32, start_offset: i64) -> Operation {
     ))
 }
 
-impl Rig {
+impl Harness {
     fn new() -> Self {
         let mut metadata = metadata::state::State::new(Image::empty("cluster"));
         let topic = MetadataRecord::Topic(TopicRecord {
@@ -66,9 +66,9 @@ impl Rig {
         metadata.replay_all(Stamp::new(Offset(0), LeaderEpoch(0)), &[topic, partition]).unwrap();
         let shard =
             Shard::new(Store::default(), ShareCoordinator::new(Arc::new(metadata.image().clone()), config()));
-        let mut rig = Self { shard, log: Vec::new(), pruned: Offset::ZERO, now: Now::default() };
-        rig.step(|shard, now, out| shard.elected(LeaderEpoch(0), Offset::ZERO, now, out));
-        rig
+        let mut harness = Self { shard, log: Vec::new(), pruned: Offset::ZERO, now: Now::default() };
+        harness.step(|shard, now, out| shard.elected(LeaderEpoch(0), Offset::ZERO, now, out));
+        harness
     }
 
     fn step(
@@ -104,63 +104,63 @@ impl Rig {
 
 #[test]
 fn stale_leaders_and_stale_resets_are_fenced() {
-    let mut rig = Rig::new();
-    assert_eq!(rig.run("g", Operation::Read(0)), Err(ErrorCode::INVALID_REQUEST));
-    rig.run("g", Operation::Initialize { state_epoch: 2, start_offset: -1 }).unwrap();
-    assert_eq!(rig.run("g", Operation::Read(5)), Ok(-1));
-    assert_eq!(rig.run("g", Operation::Read(4)), Err(ErrorCode::FENCED_LEADER_EPOCH));
-    assert_eq!(rig.run("g", write(2, 4, 9)), Err(ErrorCode::FENCED_LEADER_EPOCH));
-    rig.run("g", Operation::Initialize { state_epoch: 3, start_offset: 7 }).unwrap();
-    assert_eq!(rig.run("g", write(2, 5, 9)), Err(ErrorCode::FENCED_STATE_EPOCH));
+    let mut harness = Harness::new();
+    assert_eq!(harness.run("g", Operation::Read(0)), Err(ErrorCode::INVALID_REQUEST));
+    harness.run("g", Operation::Initialize { state_epoch: 2, start_offset: -1 }).unwrap();
+    assert_eq!(harness.run("g", Operation::Read(5)), Ok(-1));
+    assert_eq!(harness.run("g", Operation::Read(4)), Err(ErrorCode::FENCED_LEADER_EPOCH));
+    assert_eq!(harness.run("g", write(2, 4, 9)), Err(ErrorCode::FENCED_LEADER_EPOCH));
+    harness.run("g", Operation::Initialize { state_epoch: 3, start_offset: 7 }).unwrap();
+    assert_eq!(harness.run("g", write(2, 5, 9)), Err(ErrorCode::FENCED_STATE_EPOCH));
     assert_eq!(
-        rig.run("g", Operation::Initialize { state_epoch: 2, start_offset: 0 }),
+        harness.run("g", Operation::Initialize { state_epoch: 2, start_offset: 0 }),
         Err(ErrorCode::FENCED_STATE_EPOCH)
     );
-    assert_eq!(rig.run("g", Operation::ReadSummary), Ok(7));
+    assert_eq!(harness.run("g", Operation::ReadSummary), Ok(7));
 }
 
 #[test]
 fn late_duplicates_do_not_undo_progress() {
-    let mut rig = Rig::new();
+    let mut harness = Harness::new();
     for operation in [
         Operation::Initialize { state_epoch: 2, start_offset: -1 },
         write(2, 0, 5),
         write(2, 0, 9),
         write(2, 0, 5),
     ] {
-        rig.run("g", operation).unwrap();
+        harness.run("g", operation).unwrap();
     }
-    rig.run("g", Operation::Initialize { state_epoch: 2, start_offset: -1 }).unwrap();
-    assert_eq!(rig.run("g", Operation::Read(0)), Ok(9));
+    harness.run("g", Operation::Initialize { state_epoch: 2, start_offset: -1 }).unwrap();
+    assert_eq!(harness.run("g", Operation::Read(0)), Ok(9));
 }
 
 #[test]
 fn the_pruned_log_replays_to_the_same_state() {
-    let mut rig = Rig::new();
+    let mut harness = Harness::new();
     for group in ["idle", "busy"] {
-        rig.run(group, Operation::Initialize { state_epoch: 1, start_offset: 3 }).unwrap();
+        harness.run(group, Operation::Initialize { state_epoch: 1, start_offset: 3 }).unwrap();
     }
     for start in 4..40 {
-        rig.run("busy", write(1, 0, start)).unwrap();
+        harness.run("busy", write(1, 0, start)).unwrap();
         if start % 6 == 0 {
-            rig.wait();
+            harness.wait();
         }
         let mut replayed = Store::default();
         replayed
-            .replay_all(Stamp::new(rig.pruned, LeaderEpoch(0)), &rig.log[rig.pruned.0 as usize..])
+            .replay_all(Stamp::new(harness.pruned, LeaderEpoch(0)), &harness.log[harness.pruned.0 as usize..])
             .unwrap();
-        assert!(replayed.states().eq(rig.shard.committed().states()), "at {start}");
+        assert!(replayed.states().eq(harness.shard.committed().states()), "at {start}");
     }
-    assert!(rig.pruned > Offset(10), "an idle group does not prevent pruning: {}", rig.pruned);
+    assert!(harness.pruned > Offset(10), "an idle group does not prevent pruning: {}", harness.pruned);
 }
 
 #[test]
 fn the_state_of_a_deleted_topic_is_removed() {
-    let mut rig = Rig::new();
-    rig.run("g", Operation::Initialize { state_epoch: 1, start_offset: 3 }).unwrap();
-    rig.step(|shard, now, out| {
+    let mut harness = Harness::new();
+    harness.run("g", Operation::Initialize { state_epoch: 1, start_offset: 3 }).unwrap();
+    harness.step(|shard, now, out| {
         shard.submit(0, Verb::Configure(Arc::new(Image::empty("cluster")), config()), now, out)
     });
-    rig.step(|shard, now, out| shard.tick(now, out));
-    assert_eq!(rig.shard.committed().states().count(), 0);
+    harness.step(|shard, now, out| shard.tick(now, out));
+    assert_eq!(harness.shard.committed().states().count(), 0);
 }

@@ -66,8 +66,8 @@ fn invalid_state(message: &str) -> Refusal {
 }
 
 impl SharePartition {
-    /// Applies all of a member's acknowledgements, or none. They must have passed [`validate`]. Offsets below the start offset are
-    /// ignored.
+    /// Applies all of a member's acknowledgements, or none. They must have passed [`validate`]. Offsets below
+    /// the start offset are ignored.
     ///
     /// # Errors
     /// The member does not hold the lock of some record.
@@ -141,7 +141,7 @@ impl SharePartition {
             }
             REJECT => {
                 self.counts.rejected += span.len();
-                self.abandon(span);
+                self.archive_or_dead_letter(span);
             }
             RENEW => {
                 let state = RecordState::Acquired(holder.clone(), now.plus_ms(self.settings.lock_ms.into()));

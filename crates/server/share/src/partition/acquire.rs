@@ -11,7 +11,8 @@ use super::window::{RecordState, Span};
 
 /// With this many spans no new record enters the window. It bounds the records that wait for different times.
 const SPANS_MAX: usize = 10_000;
-/// How many records a log batch may add beyond the lock limit. With [`SPANS_MAX`] it keeps the stored state below 1 MB.
+/// How many records a log batch may add beyond the lock limit. With [`SPANS_MAX`] it keeps the stored state
+/// below 1 MB.
 const OVERRUN_MAX: i64 = 20_000;
 
 /// One fetch's acquisition in one share partition.
@@ -25,8 +26,8 @@ pub struct Acquisition {
 }
 
 impl Acquisition {
-    /// Acquires up to `max_records`. Unless `is_exact`, it continues to the end of a log batch. Acquired ranges are split between
-    /// log batches once they have `batch_size` records.
+    /// Acquires up to `max_records`. Unless `is_exact`, it continues to the end of a log batch. Acquired
+    /// ranges are split between log batches once they have `batch_size` records.
     pub fn new(member: Arc<str>, max_records: i64, is_exact: bool, batch_size: i64) -> Self {
         Self { member, records_left: max_records, is_exact, batch_size, acquired: Vec::new() }
     }
@@ -85,7 +86,8 @@ impl SharePartition {
         }
     }
 
-    /// Lets the new offsets of a log batch enter the window, if it has room. Returns the offsets that are in the window.
+    /// Lets the new offsets of a log batch enter the window, if it has room. Returns the offsets that are in
+    /// the window.
     pub fn admit(&mut self, offsets: Range<i64>) -> Range<i64> {
         let room = self.room();
         if room > 0 && offsets.start <= self.window.end {
@@ -124,7 +126,8 @@ impl SharePartition {
         }
     }
 
-    /// Locks the available records among the admitted offsets of one log batch. Returns whether there were any.
+    /// Locks the available records among the admitted offsets of one log batch. Returns whether there were
+    /// any.
     pub fn acquire(&mut self, offsets: Range<i64>, acquisition: &mut Acquisition, now: MonoTime) -> bool {
         let lock_ms = i64::from(self.settings.lock_ms);
         let state = RecordState::Acquired(acquisition.member.clone(), now.plus_ms(lock_ms));
@@ -157,8 +160,8 @@ impl SharePartition {
         has_acquired
     }
 
-    /// Records that failed repeatedly are delivered apart from others, in halving portions, and one at a time on the last attempt.
-    /// A poison record then does not take its neighbors to the delivery limit.
+    /// Records that failed repeatedly are delivered apart from others, in halving portions, and one at a time
+    /// on the last attempt. A poison record then does not take its neighbors to the delivery limit.
     fn throttled_count(&self, span: &Span) -> Option<i64> {
         let limit = self.settings.delivery_limit;
         let from = ((limit + 1) / 2).max(2);

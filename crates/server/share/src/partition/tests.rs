@@ -28,7 +28,8 @@ fn partition(overrides: &[(&str, &str)]) -> SharePartition {
     SharePartition::load(&State::default(), 0, 1, settings(overrides), T0)
 }
 
-/// Fetches from an endless log with batches of ten records. Returns first offset, last offset and delivery count.
+/// Fetches from an endless log with batches of ten records. Returns first offset, last offset and delivery
+/// count.
 fn fetch(
     partition: &mut SharePartition,
     member: &str,

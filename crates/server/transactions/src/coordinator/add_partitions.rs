@@ -10,7 +10,7 @@ use crate::{TopicPartition, TransactionalId};
 
 /// An AddPartitionsToTxn request, which may be parked until the previous transaction completes.
 #[derive(Clone, Debug)]
-pub(super) struct Waiting {
+pub(super) struct AddPartitionsRequest {
     /// Identifies the request, for a deferred reply.
     pub(super) ticket: Ticket,
     pub(super) producer: Producer,
@@ -18,8 +18,8 @@ pub(super) struct Waiting {
     pub(super) version: i16,
 }
 
-impl Waiting {
-    pub(super) fn refused(self, code: ErrorCode) -> (Ticket, Reply) {
+impl AddPartitionsRequest {
+    pub(super) fn reply_with(self, code: ErrorCode) -> (Ticket, Reply) {
         (self.ticket, Reply::Added(code))
     }
 }
@@ -29,21 +29,21 @@ impl TransactionCoordinator {
         &mut self,
         context: Context<'_>,
         id: &TransactionalId,
-        added: Waiting,
+        request: AddPartitionsRequest,
         may_wait: bool,
     ) -> Decision {
         let transaction = context.transactions.get(id);
-        match admit(transaction, added.producer) {
-            Ok(transaction) => match add(transaction, &added, context) {
+        match validate_producer(transaction, request.producer) {
+            Ok(transaction) => match add(transaction, &request, context) {
                 Some(next) => Decision::write(vec![self.record(id, &next)], Reply::Added(ErrorCode::NONE)),
                 None => Decision::reply(Reply::Added(ErrorCode::NONE)),
             },
             Err(ErrorCode::CONCURRENT_TRANSACTIONS) if may_wait => {
-                let waiting = self.waiting.entry(id.clone()).or_default();
-                let is_first = waiting.is_empty();
-                waiting.push(added);
-                let patience = arm(Timer::Patience(id.clone()), context.now, self.settings.patience_ms);
-                let timers = if is_first { vec![patience] } else { Vec::new() };
+                let parked = self.parked.entry(id.clone()).or_default();
+                let is_first = parked.is_empty();
+                parked.push(request);
+                let timeout = arm(Timer::Patience(id.clone()), context.now, self.settings.patience_ms);
+                let timers = if is_first { vec![timeout] } else { Vec::new() };
                 Decision { timers, ..Decision::nothing() }
             }
             Err(code) => Decision::reply(Reply::Added(code)),
@@ -52,24 +52,25 @@ impl TransactionCoordinator {
 
     /// Replies to the requests that were parked until `transaction` completed. They begin the next
     /// transaction.
-    pub(super) fn add_waiting(
+    pub(super) fn resume_parked(
         &mut self,
         context: Context<'_>,
         id: &TransactionalId,
         mut transaction: Transaction,
         decision: &mut Decision,
     ) {
-        let Some(waiting) = self.waiting.remove(id) else { return };
+        let Some(parked) = self.parked.remove(id) else { return };
         decision.timers.push(TimerChange::Cancel(Timer::Patience(id.clone())));
         let mut changed = false;
-        for added in waiting {
-            let admitted = admit(Some(&transaction), added.producer).map(|known| add(known, &added, context));
-            let code = admitted.as_ref().err().copied().unwrap_or(ErrorCode::NONE);
-            if let Ok(Some(next)) = admitted {
+        for request in parked {
+            let validated = validate_producer(Some(&transaction), request.producer)
+                .map(|transaction| add(transaction, &request, context));
+            let code = validated.as_ref().err().copied().unwrap_or(ErrorCode::NONE);
+            if let Ok(Some(next)) = validated {
                 transaction = next;
                 changed = true;
             }
-            decision.answers.push(added.refused(code));
+            decision.answers.push(request.reply_with(code));
         }
         if changed {
             decision.records.push(self.record(id, &transaction));
@@ -78,17 +79,24 @@ impl TransactionCoordinator {
 }
 
 /// Returns the transaction with the partitions added, or `None` if it is ongoing and already has them all.
-fn add(transaction: &Transaction, added: &Waiting, context: Context<'_>) -> Option<Transaction> {
-    let is_known = transaction.state == State::Ongoing
-        && added.partitions.iter().all(|partition| transaction.has(partition));
-    (!is_known).then(|| transaction.with_partitions(&added.partitions, added.version, context.now.wall))
+fn add(
+    transaction: &Transaction,
+    request: &AddPartitionsRequest,
+    context: Context<'_>,
+) -> Option<Transaction> {
+    let has_all = transaction.state == State::Ongoing
+        && request.partitions.iter().all(|partition| transaction.has(partition));
+    (!has_all).then(|| transaction.with_partitions(&request.partitions, request.version, context.now.wall))
 }
 
 /// Checks that the producer may continue the current transaction or begin a new one.
-fn admit(transaction: Option<&Transaction>, producer: Producer) -> Result<&Transaction, ErrorCode> {
+fn validate_producer(
+    transaction: Option<&Transaction>,
+    producer: Producer,
+) -> Result<&Transaction, ErrorCode> {
     let transaction = transaction.ok_or(ErrorCode::INVALID_PRODUCER_ID_MAPPING)?;
     // With version 2 the client learns its next id and epoch before the markers are written.
-    if transaction.state.is_ending() && producer == transaction.producer_afterwards() {
+    if transaction.state.is_ending() && producer == transaction.producer_after_completion() {
         return Err(ErrorCode::CONCURRENT_TRANSACTIONS);
     }
     if transaction.producer.id != producer.id {
@@ -106,10 +114,10 @@ pub(super) fn verify(
     producer: Producer,
     partitions: &[TopicPartition],
 ) -> Vec<ErrorCode> {
-    let of = |partition| match admit(transaction, producer) {
+    let code_of = |partition| match validate_producer(transaction, producer) {
         Err(code) => code,
         Ok(transaction) if transaction.has(partition) => ErrorCode::NONE,
         Ok(_) => ErrorCode::TRANSACTION_ABORTABLE,
     };
-    partitions.iter().map(of).collect()
+    partitions.iter().map(code_of).collect()
 }

@@ -15,28 +15,28 @@ use crate::{EPOCH_A_TRANSACTION, TransactionalId};
 
 /// An epoch bump that a producer requested for itself (KIP-360).
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Renewed {
+pub(super) struct EpochBump {
     /// The producer id and epoch after the bump.
-    now: Producer,
+    producer: Producer,
     /// The epoch before the bump.
-    before: ProducerEpoch,
+    last_epoch: ProducerEpoch,
 }
 
 impl TransactionCoordinator {
-    pub(super) fn init(
+    pub(super) fn init_producer_id(
         &mut self,
         context: Context<'_>,
         id: &TransactionalId,
         timeout_ms: i32,
-        had: Option<Producer>,
-        fresh: Option<ProducerId>,
+        expected: Option<Producer>,
+        new_id: Option<ProducerId>,
     ) -> Decision {
         let now = context.now.wall;
         let Some(transaction) = context.transactions.get(id) else {
-            let Some(fresh) = fresh else { return Decision::reply(Reply::WantsProducerId) };
-            return self.give(id, &Transaction::new(fresh, timeout_ms, now));
+            let Some(new_id) = new_id else { return Decision::reply(Reply::WantsProducerId) };
+            return self.write_producer(id, &Transaction::new(new_id, timeout_ms, now));
         };
-        if had.is_some_and(|had| !may_go_on(transaction, had)) {
+        if expected.is_some_and(|expected| !is_valid_producer_id(transaction, expected)) {
             return refuse(ErrorCode::PRODUCER_FENCED);
         }
         match transaction.state {
@@ -44,23 +44,23 @@ impl TransactionCoordinator {
             State::Ongoing => {
                 // Abort the open transaction. The client retries until that completes, and then gets a new
                 // epoch.
-                let ended = transaction.ended(false, self.settings.transaction_version, true, now);
+                let prepared = transaction.prepared(false, self.settings.transaction_version, true, now);
                 let mut decision = refuse(ErrorCode::CONCURRENT_TRANSACTIONS);
-                self.write_end(context, id, &ended, &mut decision);
+                self.write_prepare(context, id, &prepared, &mut decision);
                 decision
             }
             State::Empty | State::CompleteCommit | State::CompleteAbort | State::Dead => {
-                let producer = match self.next_producer(id, transaction, had, fresh) {
+                let producer = match self.next_producer(id, transaction, expected, new_id) {
                     Ok(Some(producer)) => producer,
                     Ok(None) => return Decision::reply(Reply::WantsProducerId),
                     Err(code) => return refuse(code),
                 };
-                self.give(id, &transaction.begin_anew(producer, timeout_ms, now))
+                self.write_producer(id, &transaction.with_producer(producer, timeout_ms, now))
             }
         }
     }
 
-    fn give(&self, id: &TransactionalId, transaction: &Transaction) -> Decision {
+    fn write_producer(&self, id: &TransactionalId, transaction: &Transaction) -> Decision {
         Decision::write(vec![self.record(id, transaction)], Reply::Producer(Ok(transaction.producer)))
     }
 
@@ -69,55 +69,55 @@ impl TransactionCoordinator {
         &mut self,
         id: &TransactionalId,
         transaction: &Transaction,
-        had: Option<Producer>,
-        fresh: Option<ProducerId>,
+        expected: Option<Producer>,
+        new_id: Option<ProducerId>,
     ) -> Result<Option<Producer>, ErrorCode> {
         let current = transaction.producer;
-        let Some(had) = had else {
-            let next = after(transaction, fresh);
+        let Some(expected) = expected else {
+            let next = bump_epoch(transaction, new_id);
             if next.is_some() {
-                self.renewed.remove(id);
+                self.epoch_bumps.remove(id);
             }
             return Ok(next);
         };
-        if had.epoch == current.epoch {
-            let next = after(transaction, fresh);
-            if let Some(now) = next {
-                self.renewed.insert(id.clone(), Renewed { now, before: current.epoch });
+        if expected.epoch == current.epoch {
+            let next = bump_epoch(transaction, new_id);
+            if let Some(producer) = next {
+                self.epoch_bumps.insert(id.clone(), EpochBump { producer, last_epoch: current.epoch });
             }
             return Ok(next);
         }
         // A retry after a lost response names the epoch before the last bump.
-        match self.epoch_before(id, transaction) {
-            Some(before) if before == had.epoch => Ok(Some(current)),
+        match self.last_epoch(id, transaction) {
+            Some(last_epoch) if last_epoch == expected.epoch => Ok(Some(current)),
             _ => Err(ErrorCode::PRODUCER_FENCED),
         }
     }
 
     /// Returns the epoch before the last bump, if its holder may recover: the producer requested the bump, or
     /// the bump ended a transaction with version 2 (which includes an abort by the coordinator).
-    fn epoch_before(&self, id: &TransactionalId, transaction: &Transaction) -> Option<ProducerEpoch> {
-        let ended = matches!(transaction.state, State::CompleteCommit | State::CompleteAbort);
-        if ended && transaction.version >= EPOCH_A_TRANSACTION {
+    fn last_epoch(&self, id: &TransactionalId, transaction: &Transaction) -> Option<ProducerEpoch> {
+        let is_complete = matches!(transaction.state, State::CompleteCommit | State::CompleteAbort);
+        if is_complete && transaction.version >= EPOCH_A_TRANSACTION {
             let ProducerEpoch(epoch) = transaction.producer.epoch;
             return Some(ProducerEpoch(if epoch > 0 { epoch - 1 } else { i16::MAX - 1 }));
         }
-        let renewed = self.renewed.get(id).filter(|renewed| renewed.now == transaction.producer);
-        renewed.map(|renewed| renewed.before)
+        let bump = self.epoch_bumps.get(id).filter(|bump| bump.producer == transaction.producer);
+        bump.map(|bump| bump.last_epoch)
     }
 }
 
-/// Returns the next epoch or, once epochs are exhausted, epoch 0 of `fresh`. `None` if `fresh` is needed and
-/// missing.
-fn after(transaction: &Transaction, fresh: Option<ProducerId>) -> Option<Producer> {
+/// Returns the next epoch or, once epochs are exhausted, epoch 0 of `new_id`. `None` if `new_id` is needed
+/// and missing.
+fn bump_epoch(transaction: &Transaction, new_id: Option<ProducerId>) -> Option<Producer> {
     let Producer { id, epoch } = transaction.producer;
     if transaction.is_exhausted() {
-        return fresh.map(|id| Producer { id, epoch: ProducerEpoch(0) });
+        return new_id.map(|id| Producer { id, epoch: ProducerEpoch(0) });
     }
     Some(Producer { id, epoch: ProducerEpoch(epoch.0 + 1) })
 }
 
 /// Whether the request's producer id belongs to this transactional id. The caller still checks the epoch.
-fn may_go_on(transaction: &Transaction, had: Producer) -> bool {
-    had.id == transaction.producer.id || transaction.is_retry_of_last_epoch(had)
+fn is_valid_producer_id(transaction: &Transaction, expected: Producer) -> bool {
+    expected.id == transaction.producer.id || transaction.is_retry_of_last_epoch(expected)
 }

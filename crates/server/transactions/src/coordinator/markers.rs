@@ -9,26 +9,26 @@ use crate::state::Transaction;
 use crate::{TopicPartition, TransactionalId};
 
 /// The backoff before markers that could not be written are sent again.
-const AGAIN_MS: i64 = 100;
+const RETRY_BACKOFF_MS: i64 = 100;
 
 impl TransactionCoordinator {
     /// Schedules markers for all partitions of a transaction. They are sent once the Prepare record is
     /// committed.
-    pub(super) fn tell(
+    pub(super) fn send_markers(
         &mut self,
         context: Context<'_>,
         id: &TransactionalId,
-        ended: &Transaction,
+        prepared: &Transaction,
         decision: &mut Decision,
     ) {
         let ending = Ending {
-            producer: ended.producer,
-            committed: ended.is_committed(),
-            version: ended.version,
+            producer: prepared.producer,
+            committed: prepared.is_committed(),
+            version: prepared.version,
             coordinator_epoch: context.epoch,
-            untold: ended.parts().collect(),
+            untold: prepared.parts().collect(),
         };
-        self.endings.insert(id.clone(), ending.clone());
+        self.pending_markers.insert(id.clone(), ending.clone());
         decision.effects.push(WriteMarkers { id: id.clone(), ending });
     }
 
@@ -40,26 +40,27 @@ impl TransactionCoordinator {
         done: &[TopicPartition],
         fenced: bool,
     ) -> Decision {
-        let Some(ending) = self.endings.get_mut(id).filter(|ending| ending.producer == producer) else {
+        let Some(ending) = self.pending_markers.get_mut(id).filter(|ending| ending.producer == producer)
+        else {
             return Decision::nothing();
         };
         if fenced {
-            tracing::warn!(%id, producer = %producer.id, "somebody else ended the transaction: its coordinator is not the newest");
-            self.endings.remove(id);
+            tracing::warn!(%id, producer = %producer.id, "the transaction's markers were fenced by a newer producer or coordinator epoch");
+            self.pending_markers.remove(id);
             return Decision::nothing();
         }
         for partition in done {
             ending.untold.remove(partition);
         }
         if !ending.untold.is_empty() {
-            return Decision { timers: vec![again(id, context.now)], ..Decision::nothing() };
+            return Decision { timers: vec![arm_retry(id, context.now)], ..Decision::nothing() };
         }
         self.complete(context, id)
     }
 
     /// Resends the missing markers, or completes the transaction if none is missing.
-    pub(super) fn tell_again(&mut self, context: Context<'_>, id: &TransactionalId) -> Decision {
-        match self.endings.get(id) {
+    pub(super) fn retry_markers(&mut self, context: Context<'_>, id: &TransactionalId) -> Decision {
+        match self.pending_markers.get(id) {
             Some(ending) if ending.untold.is_empty() => self.complete(context, id),
             Some(ending) => {
                 let effects = vec![WriteMarkers { id: id.clone(), ending: ending.clone() }];
@@ -71,24 +72,26 @@ impl TransactionCoordinator {
 
     /// Appends the CompleteCommit or CompleteAbort record, which lets the next transaction begin.
     fn complete(&mut self, context: Context<'_>, id: &TransactionalId) -> Decision {
-        let ended = context.transactions.get(id).filter(|transaction| transaction.state.is_ending());
-        let Some(ended) = ended else { return Decision::nothing() };
-        let completed = ended.completed(context.now.wall);
+        let prepared = context.transactions.get(id).filter(|transaction| transaction.state.is_ending());
+        let Some(prepared) = prepared else { return Decision::nothing() };
+        let completed = prepared.completed(context.now.wall);
         let mut decision = Decision { records: vec![self.record(id, &completed)], ..Decision::nothing() };
-        self.add_waiting(context, id, completed, &mut decision);
+        self.resume_parked(context, id, completed, &mut decision);
         decision
     }
 
     /// Drops the marker state of transactions that have completed, or whose Prepare record was rolled back.
-    pub(super) fn forget_endings(&mut self, context: Context<'_>) {
-        self.endings.retain(|id, ending| {
+    pub(super) fn prune_pending_markers(&mut self, context: Context<'_>) {
+        self.pending_markers.retain(|id, ending| {
             let transaction = context.transactions.get(id);
-            transaction.is_some_and(|known| known.state.is_ending() && known.producer == ending.producer)
+            transaction.is_some_and(|transaction| {
+                transaction.state.is_ending() && transaction.producer == ending.producer
+            })
         });
     }
 }
 
 /// Returns the timer change that retries a transaction's markers after the backoff.
-pub(super) fn again(id: &TransactionalId, now: Now) -> TimerChange<Timer> {
-    arm(Timer::Markers(id.clone()), now, AGAIN_MS)
+pub(super) fn arm_retry(id: &TransactionalId, now: Now) -> TimerChange<Timer> {
+    arm(Timer::Markers(id.clone()), now, RETRY_BACKOFF_MS)
 }

@@ -1,6 +1,6 @@
 //! Rebalances, generation bumps and the records that they write.
 
-use super::script::{Scene, check};
+use super::script::{ScriptRunner, check};
 
 #[test]
 fn a_member_alone_joins_works_and_leaves() {
@@ -10,7 +10,7 @@ fn a_member_alone_joins_works_and_leaves() {
            > one: MEMBER_ID_REQUIRED
          one joins
            > one: generation 1 of range, one leads one
-         one syncs gives=one:A,nobody:B
+         one syncs gives=one:A,unknown:B
            + generation 1 of range, one leads one:A
            > one: has A
          one beats
@@ -28,7 +28,7 @@ fn a_member_alone_joins_works_and_leaves() {
 }
 
 #[test]
-fn the_group_waits_for_everybody_and_the_followers_for_the_leader() {
+fn joins_wait_for_all_members_and_syncs_for_the_leader() {
     check(
         "one joins v3
            + generation 0
@@ -57,7 +57,7 @@ fn the_group_waits_for_everybody_and_the_followers_for_the_leader() {
 }
 
 #[test]
-fn who_waits_for_an_assignment_is_sent_back_when_others_come_or_go() {
+fn a_pending_sync_fails_when_the_membership_changes() {
     let begin = "one joins v3
            + generation 0
            > one: generation 1 of range, one leads one
@@ -94,7 +94,7 @@ fn who_waits_for_an_assignment_is_sent_back_when_others_come_or_go() {
 }
 
 #[test]
-fn who_leaves_is_not_waited_for() {
+fn a_leaving_member_completes_the_join_phase() {
     let begin = "one joins v3
            + generation 0
            > one: generation 1 of range, one leads one
@@ -121,7 +121,7 @@ fn who_leaves_is_not_waited_for() {
 }
 
 #[test]
-fn a_request_that_is_asked_again_is_answered_once() {
+fn a_retried_request_is_answered_once() {
     check(
         "one joins v3
            + generation 0
@@ -143,7 +143,7 @@ fn a_request_that_is_asked_again_is_answered_once() {
 }
 
 #[test]
-fn an_expected_member_counts_only_for_those_who_wait() {
+fn a_pending_member_is_not_a_member_yet() {
     check(
         "one joins
            + generation 0
@@ -170,14 +170,15 @@ fn an_expected_member_counts_only_for_those_who_wait() {
 
 #[test]
 fn a_thousand_members_join_at_once() {
-    let mut scene = Scene::new(&[("group.max.size", "1000"), ("group.initial.rebalance.delay.ms", "3000")]);
+    let mut runner =
+        ScriptRunner::new(&[("group.max.size", "1000"), ("group.initial.rebalance.delay.ms", "3000")]);
     for index in 0..1000 {
-        scene.step(&format!("m{index} joins v3"));
+        runner.step(&format!("m{index} joins v3"));
     }
-    let told = scene.step("wait 9000").len() + scene.step("wait 1000").len();
-    assert_eq!(told, 1000);
+    let response = runner.step("wait 9000").len() + runner.step("wait 1000").len();
+    assert_eq!(response, 1000);
     for index in 1..1000 {
-        assert_eq!(scene.step(&format!("m{index} syncs")).len(), 0);
+        assert_eq!(runner.step(&format!("m{index} syncs")).len(), 0);
     }
-    assert_eq!(scene.step("m0 syncs").len(), 1001, "a record and all answers");
+    assert_eq!(runner.step("m0 syncs").len(), 1001, "a record and all answers");
 }

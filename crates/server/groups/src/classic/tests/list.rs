@@ -1,10 +1,10 @@
 //! ListGroups for classic groups.
 
-use super::script::Scene;
+use super::script::ScriptRunner;
 
 #[test]
 fn groups_are_listed_by_state_and_type() {
-    let mut scene = Scene::new(&[]);
+    let mut runner = ScriptRunner::new(&[]);
     for step in [
         "one joins v3 group=a",
         "one syncs group=a",
@@ -12,13 +12,13 @@ fn groups_are_listed_by_state_and_type() {
         "three commits group=c",
         "four joins group=d",
     ] {
-        scene.step(step);
+        runner.step(step);
     }
     let a = "a \"consumer\" Stable classic";
     let b = "b \"connect\" CompletingRebalance classic";
     let (c, d) = ("c \"\" Empty classic", "d \"\" Empty classic");
     let check = |states: &[&str], types: &[&str], expect: &[&str]| {
-        assert_eq!(scene.list(states, types), expect.join(", "), "{states:?} {types:?}");
+        assert_eq!(runner.list(states, types), expect.join(", "), "{states:?} {types:?}");
     };
     check(&[], &[], &[c, b, d, a]);
     check(&["Stable"], &[], &[a]);
@@ -30,8 +30,8 @@ fn groups_are_listed_by_state_and_type() {
 
 #[test]
 fn groups_are_listed_in_the_order_of_apache_kafka() {
-    let mut scene = Scene::new(&[]);
-    scene.step("one commits group=grp-1");
-    scene.step("two commits group=grp-4");
-    assert_eq!(scene.list(&[], &[]), "grp-4 \"\" Empty classic, grp-1 \"\" Empty classic");
+    let mut runner = ScriptRunner::new(&[]);
+    runner.step("one commits group=grp-1");
+    runner.step("two commits group=grp-4");
+    assert_eq!(runner.list(&[], &[]), "grp-4 \"\" Empty classic, grp-1 \"\" Empty classic");
 }

@@ -1,6 +1,6 @@
 //! Offsets of classic groups: deletion, subscribed topics, and the expiration of offsets and groups.
 
-use super::script::{Scene, check};
+use super::script::{ScriptRunner, check};
 
 #[test]
 fn a_group_of_offsets_stays_when_they_are_gone() {
@@ -24,7 +24,7 @@ fn a_group_of_offsets_stays_when_they_are_gone() {
 }
 
 #[test]
-fn offsets_of_topics_that_members_read_are_not_deleted() {
+fn offsets_of_subscribed_topics_are_not_deleted() {
     let begin = "one commits
            + t 5
            > one: ok
@@ -54,9 +54,9 @@ fn offsets_of_topics_that_members_read_are_not_deleted() {
 }
 
 #[test]
-fn offsets_go_when_nobody_has_needed_them_for_the_retention_time() {
+fn unused_offsets_expire_after_the_retention_time() {
     let configs = [("offsets.retention.minutes", "1"), ("offsets.retention.check.interval.ms", "1000")];
-    let check = |script: &str| Scene::new(&configs).check(script);
+    let check = |script: &str| ScriptRunner::new(&configs).check(script);
     // In a group that never had members, retention starts at the commit. The empty group is deleted too.
     check(
         "one commits

@@ -1,6 +1,6 @@
 //! Coordinator failovers and failed appends, in every group state.
 
-use super::script::{Scene, check};
+use super::script::{ScriptRunner, check};
 
 const BEGIN: &str = "one joins v3
            + generation 0
@@ -16,7 +16,7 @@ const SYNCED: &str = "one syncs gives=one:A,two:B
            > two: has B\n";
 
 #[test]
-fn a_stable_group_goes_on_with_another_coordinator() {
+fn a_stable_group_survives_a_failover() {
     check(&format!(
         "{BEGIN}{SYNCED}
          the leader falls
@@ -37,7 +37,7 @@ fn a_stable_group_goes_on_with_another_coordinator() {
 }
 
 #[test]
-fn a_group_without_a_whole_generation_begins_anew() {
+fn a_failover_restores_the_last_persisted_generation() {
     // No generation has been persisted yet.
     check(&format!(
         "{BEGIN}
@@ -75,10 +75,10 @@ fn a_group_without_a_whole_generation_begins_anew() {
 
 #[test]
 fn a_group_that_is_larger_than_allowed_rebalances() {
-    let mut scene = Scene::new(&[]);
-    scene.check(&format!("{BEGIN}{SYNCED}"));
-    scene.shrink_to(1);
-    scene.check(
+    let mut runner = ScriptRunner::new(&[]);
+    runner.check(&format!("{BEGIN}{SYNCED}"));
+    runner.set_max_size(1);
+    runner.check(
         "the leader falls
          one beats
            > one: REBALANCE_IN_PROGRESS
@@ -111,7 +111,7 @@ fn answers_wait_until_the_generation_is_committed() {
 }
 
 #[test]
-fn a_group_whose_first_record_is_lost_never_was() {
+fn a_group_whose_first_append_fails_is_removed() {
     check(
         "writes wait
          one joins v3
@@ -131,9 +131,9 @@ fn a_group_whose_first_record_is_lost_never_was() {
 }
 
 #[test]
-fn who_waits_for_a_group_that_never_was_is_told() {
-    let mut scene = Scene::new(&[("group.initial.rebalance.delay.ms", "3000")]);
-    scene.check(
+fn pending_joins_fail_when_the_group_is_rolled_back() {
+    let mut runner = ScriptRunner::new(&[("group.initial.rebalance.delay.ms", "3000")]);
+    runner.check(
         "writes wait
          one joins v3
            + generation 0
@@ -148,7 +148,7 @@ fn who_waits_for_a_group_that_never_was_is_told() {
 }
 
 #[test]
-fn a_lost_assignment_is_made_anew() {
+fn a_lost_assignment_triggers_a_rebalance() {
     check(&format!(
         "{BEGIN}
          two syncs
@@ -230,7 +230,7 @@ fn a_lost_restart_of_a_static_member_leaves_the_old_process() {
 }
 
 #[test]
-fn a_lost_farewell_leaves_an_empty_group_empty() {
+fn a_lost_leave_record_leaves_the_group_empty() {
     check(&format!(
         "{BEGIN}{SYNCED}
          writes wait

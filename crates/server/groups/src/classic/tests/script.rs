@@ -36,7 +36,7 @@ use wire::output::Output;
 use crate::describe::describe;
 use crate::list::list;
 use crate::request::{Reply, Verb};
-use crate::testing::Play;
+use crate::testing::Harness;
 
 /// The default configs: short timeouts, and at most four members per group.
 const CONFIGS: [(&str, &str); 4] = [
@@ -49,37 +49,37 @@ const CONFIGS: [(&str, &str); 4] = [
 /// Runs a script and compares each step's records and responses with the lines below it.
 #[track_caller]
 pub(super) fn check(script: &str) {
-    Scene::new(&[]).check(script);
+    ScriptRunner::new(&[]).check(script);
 }
 
 /// A coordinator under test, and the state of its scripted clients.
-pub(super) struct Scene {
-    pub(super) play: Play,
-    asked: BTreeMap<Ticket, String>,
+pub(super) struct ScriptRunner {
+    pub(super) harness: Harness,
+    senders: BTreeMap<Ticket, String>,
     /// The member id that the coordinator last generated for each client.
-    made: BTreeMap<String, String>,
+    generated_ids: BTreeMap<String, String>,
     /// The member id that each client last received.
     ids: BTreeMap<String, String>,
     generations: BTreeMap<String, i32>,
     /// The number of log records that have been reported.
-    told: usize,
+    reported: usize,
 }
 
 /// The options of a step.
-struct Words<'a>(Vec<&'a str>);
+struct StepOptions<'a>(Vec<&'a str>);
 
-impl<'a> Words<'a> {
+impl<'a> StepOptions<'a> {
     fn get(&self, name: &str) -> Option<&'a str> {
         self.0.iter().find_map(|word| word.strip_prefix(name)?.strip_prefix('='))
     }
 
-    fn number(&self, name: &str, usual: i32) -> i32 {
-        self.get(name).map_or(usual, |text| text.parse().expect("a number"))
+    fn number(&self, name: &str, default: i32) -> i32 {
+        self.get(name).map_or(default, |text| text.parse().expect("a number"))
     }
 
-    fn version(&self, usual: i16) -> i16 {
+    fn version(&self, default: i16) -> i16 {
         let version = self.0.iter().find_map(|word| word.strip_prefix('v')?.parse().ok());
-        version.unwrap_or(usual)
+        version.unwrap_or(default)
     }
 
     fn list(&self, name: &str) -> Vec<&'a str> {
@@ -87,16 +87,16 @@ impl<'a> Words<'a> {
     }
 }
 
-impl Scene {
+impl ScriptRunner {
     /// Creates an empty coordinator, with these configs overriding the defaults.
     pub(super) fn new(configs: &[(&str, &str)]) -> Self {
         Self {
-            play: Play::new(Image::empty("cluster"), &[&CONFIGS[..], configs].concat()),
-            asked: BTreeMap::new(),
-            made: BTreeMap::new(),
+            harness: Harness::new(Image::empty("cluster"), &[&CONFIGS[..], configs].concat()),
+            senders: BTreeMap::new(),
+            generated_ids: BTreeMap::new(),
             ids: BTreeMap::new(),
             generations: BTreeMap::new(),
-            told: 0,
+            reported: 0,
         }
     }
 
@@ -108,56 +108,56 @@ impl Scene {
             played.push((*step).to_owned());
             played.extend(self.step(step));
         }
-        assert!(played == lines, "it came otherwise:\n{}", played.join("\n"));
+        assert!(played == lines, "the actual outcome was:\n{}", played.join("\n"));
     }
 
     /// Runs one step. Returns its records and responses, one per line.
     pub(super) fn step(&mut self, step: &str) -> Vec<String> {
         match step {
-            "writes wait" => self.play.commits = false,
+            "writes wait" => self.harness.commits = false,
             "writes go on" => {
-                self.play.commits = true;
-                self.play.commit();
+                self.harness.commits = true;
+                self.harness.commit();
             }
             "writes are lost" => {
-                self.play.commits = true;
-                self.play.fail(self.play.shard.high_watermark());
-                self.told = self.told.min(self.play.log.len());
+                self.harness.commits = true;
+                self.harness.fail(self.harness.shard.high_watermark());
+                self.reported = self.reported.min(self.harness.log.len());
             }
             "the leader falls" => {
-                self.play.fail_over();
-                self.told = self.told.min(self.play.log.len());
+                self.harness.fail_over();
+                self.reported = self.reported.min(self.harness.log.len());
             }
             _ => {
                 let words: Vec<_> = step.split_whitespace().collect();
                 match words[..] {
-                    ["wait", ms] => self.play.wait_ms(ms.parse().expect("a number")),
+                    ["wait", ms] => self.harness.wait_ms(ms.parse().expect("a number")),
                     ["describe"] => return vec![self.describe()],
-                    [who, verb, ..] => self.ask(who, verb, &Words(words[2..].to_vec())),
+                    [client, verb, ..] => self.submit(client, verb, &StepOptions(words[2..].to_vec())),
                     _ => panic!("no step: {step}"),
                 }
             }
         }
-        self.play.wait_ms(0);
+        self.harness.wait_ms(0);
         self.outcome()
     }
 
     /// Changes `group.max.size`.
-    pub(super) fn shrink_to(&mut self, most: i32) {
-        let mut surroundings = self.play.shard.soft().surroundings().clone();
+    pub(super) fn set_max_size(&mut self, max_size: i32) {
+        let mut surroundings = self.harness.shard.soft().surroundings().clone();
         let mut config = surroundings.config.as_ref().clone();
-        config.group_max_size = most;
+        config.group_max_size = max_size;
         surroundings.config = std::sync::Arc::new(config);
         let deleted_topics = Vec::new();
-        let ticket = self.play.ask(0, Verb::Surroundings { now: surroundings, deleted_topics });
-        self.play.answer(ticket);
+        let ticket = self.harness.submit(0, Verb::Surroundings { now: surroundings, deleted_topics });
+        self.harness.take_reply(ticket);
     }
 
-    fn ask(&mut self, who: &str, verb: &str, words: &Words<'_>) {
+    fn submit(&mut self, client: &str, verb: &str, words: &StepOptions<'_>) {
         let group_id = words.get("group").unwrap_or("g").to_owned();
-        let own_id = self.ids.get(who).cloned().unwrap_or_default();
+        let own_id = self.ids.get(client).cloned().unwrap_or_default();
         let member_id = words.get("id").map_or(own_id, |id| self.id_of(id));
-        let generation_id = words.number("generation", self.generations.get(who).copied().unwrap_or(-1));
+        let generation_id = words.number("generation", self.generations.get(client).copied().unwrap_or(-1));
         let group_instance_id = words.get("instance").map(str::to_owned);
         let (version, verb) = match verb {
             "joins" => {
@@ -240,45 +240,49 @@ impl Scene {
                 (0, Verb::OffsetDelete(OffsetDeleteRequest { group_id, topics: vec![topic] }))
             }
             "deletes" => (2, Verb::DeleteGroups(vec![group_id])),
-            _ => panic!("nobody {verb}"),
+            _ => panic!("unknown action {verb}"),
         };
         let needs_id = matches!(&verb, Verb::JoinGroup(request) if request.member_id.is_empty());
-        let ticket = self.play.ask(version, verb);
-        self.asked.insert(ticket, who.to_owned());
+        let ticket = self.harness.submit(version, verb);
+        self.senders.insert(ticket, client.to_owned());
         if needs_id {
             let prefix = words.get("instance").unwrap_or("client");
-            self.made.insert(who.to_owned(), format!("{prefix}-00000000-0000-0000-0000-{ticket:012x}"));
+            self.generated_ids
+                .insert(client.to_owned(), format!("{prefix}-00000000-0000-0000-0000-{ticket:012x}"));
         }
     }
 
     /// Returns a client's member id, or the name itself if it has none.
     fn id_of(&self, name: &str) -> String {
-        self.made.get(name).map_or(name, String::as_str).to_owned()
+        self.generated_ids.get(name).map_or(name, String::as_str).to_owned()
     }
 
     fn name_of(&self, id: &str) -> String {
-        let known = self.made.iter().find(|(_, known)| *known == id);
+        let known = self.generated_ids.iter().find(|(_, known)| *known == id);
         known.map_or(id, |(name, _)| name.as_str()).to_owned()
     }
 
     fn outcome(&mut self) -> Vec<String> {
-        let replies = std::mem::take(&mut self.play.replies);
+        let replies = std::mem::take(&mut self.harness.replies);
         // Remember the member id and generation of each JoinGroup response, for the client's next requests.
         for (ticket, reply) in &replies {
-            if let Ok(Reply::JoinGroup(told)) = reply {
-                let who = self.asked[ticket].clone();
-                if !told.member_id.is_empty() && (told.error_code.is_none() || told.error_code.0 == 79) {
-                    self.ids.insert(who.clone(), told.member_id.clone());
-                    self.generations.insert(who, told.generation_id);
+            if let Ok(Reply::JoinGroup(response)) = reply {
+                let client = self.senders[ticket].clone();
+                if !response.member_id.is_empty()
+                    && (response.error_code.is_none() || response.error_code.0 == 79)
+                {
+                    self.ids.insert(client.clone(), response.member_id.clone());
+                    self.generations.insert(client, response.generation_id);
                 }
             }
         }
-        let records = self.play.log[self.told..].iter().map(|record| format!("+ {}", self.record(record)));
+        let records =
+            self.harness.log[self.reported..].iter().map(|record| format!("+ {}", self.record(record)));
         let mut lines: Vec<_> = records.collect();
-        self.told = self.play.log.len();
+        self.reported = self.harness.log.len();
         for (ticket, reply) in replies {
             let reply = reply.map_or_else(|failure| format!("{failure:?}"), |reply| self.reply(reply));
-            lines.push(format!("> {}: {reply}", self.asked[&ticket]));
+            lines.push(format!("> {}: {reply}", self.senders[&ticket]));
         }
         lines
     }
@@ -288,14 +292,16 @@ impl Scene {
             if code.is_none() { "ok".to_owned() } else { code.to_string() }
         };
         match reply {
-            Reply::JoinGroup(told) if told.error_code.is_none() => self.joined(&told),
-            Reply::JoinGroup(told) => code(told.error_code),
-            Reply::SyncGroup(told) if told.error_code.is_none() => format!("has {}", text(&told.assignment)),
-            Reply::SyncGroup(told) => code(told.error_code),
-            Reply::Heartbeat(told) => code(told.error_code),
-            Reply::LeaveGroup(told) if told.members.is_empty() => code(told.error_code),
-            Reply::LeaveGroup(told) => {
-                let members = told.members.iter().map(|member| {
+            Reply::JoinGroup(response) if response.error_code.is_none() => self.joined(&response),
+            Reply::JoinGroup(response) => code(response.error_code),
+            Reply::SyncGroup(response) if response.error_code.is_none() => {
+                format!("has {}", text(&response.assignment))
+            }
+            Reply::SyncGroup(response) => code(response.error_code),
+            Reply::Heartbeat(response) => code(response.error_code),
+            Reply::LeaveGroup(response) if response.members.is_empty() => code(response.error_code),
+            Reply::LeaveGroup(response) => {
+                let members = response.members.iter().map(|member| {
                     let instance = member.group_instance_id.clone().unwrap_or_default();
                     let name =
                         if member.member_id.is_empty() { instance } else { self.name_of(&member.member_id) };
@@ -303,25 +309,26 @@ impl Scene {
                 });
                 members.collect::<Vec<_>>().join(", ")
             }
-            Reply::OffsetCommit(told) => code(told.topics[0].partitions[0].error_code),
-            Reply::OffsetDelete(told) if told.error_code.is_none() => {
-                code(told.topics[0].partitions[0].error_code)
+            Reply::OffsetCommit(response) => code(response.topics[0].partitions[0].error_code),
+            Reply::OffsetDelete(response) if response.error_code.is_none() => {
+                code(response.topics[0].partitions[0].error_code)
             }
-            Reply::OffsetDelete(told) => code(told.error_code),
-            Reply::DeleteGroups(told) => code(told[0].error_code),
-            other => panic!("nobody asked for {other:?}"),
+            Reply::OffsetDelete(response) => code(response.error_code),
+            Reply::DeleteGroups(response) => code(response[0].error_code),
+            other => panic!("unexpected reply {other:?}"),
         }
     }
 
-    fn joined(&self, told: &JoinGroupResponse) -> String {
-        let protocol = told.protocol_name.as_deref().unwrap_or("nothing");
-        let members = told.members.iter().map(|member| self.name_of(&member.member_id)).collect::<Vec<_>>();
+    fn joined(&self, response: &JoinGroupResponse) -> String {
+        let protocol = response.protocol_name.as_deref().unwrap_or("nothing");
+        let members =
+            response.members.iter().map(|member| self.name_of(&member.member_id)).collect::<Vec<_>>();
         let leads = if members.is_empty() { String::new() } else { format!(" {}", members.join(" ")) };
-        let skips = if told.skip_assignment { " and has assigned" } else { "" };
+        let skips = if response.skip_assignment { " and has assigned" } else { "" };
         format!(
             "generation {} of {protocol}, {} leads{leads}{skips}",
-            told.generation_id,
-            self.name_of(&told.leader)
+            response.generation_id,
+            self.name_of(&response.leader)
         )
     }
 
@@ -350,7 +357,7 @@ impl Scene {
     pub(super) fn list(&self, states: &[&str], types: &[&str]) -> String {
         let filter = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect();
         let request = ListGroupsRequest { states_filter: filter(states), types_filter: filter(types) };
-        let shard = &self.play.shard;
+        let shard = &self.harness.shard;
         let listed = list(shard.soft(), shard.committed(), &request).into_iter();
         let rows = listed.map(|group| {
             format!("{} {:?} {} {}", group.group_id, group.protocol_type, group.group_state, group.group_type)
@@ -359,7 +366,7 @@ impl Scene {
     }
 
     fn describe(&self) -> String {
-        let shard = &self.play.shard;
+        let shard = &self.harness.shard;
         let group = describe(shard.soft(), shard.committed(), "g", 6);
         let members = group.members.iter().map(|member| {
             format!(" {}:{}", self.name_of(&member.member_id), text(&member.member_assignment))

@@ -1,6 +1,6 @@
 //! The response to each request in each group state.
 
-use super::script::Scene;
+use super::script::ScriptRunner;
 
 /// The steps that lead to a Stable group of two members.
 const STABLE: [&str; 6] = [
@@ -15,18 +15,18 @@ const STABLE: [&str; 6] = [
 /// Runs the steps `before`, and then checks the response that the client of `step` gets.
 #[track_caller]
 fn check(before: &[&str], step: &str, expect: &str) {
-    let mut scene = Scene::new(&[]);
+    let mut runner = ScriptRunner::new(&[]);
     for step in before {
-        scene.step(step);
+        runner.step(step);
     }
-    let who = step.split(' ').next().unwrap_or_default();
-    let outcome = scene.step(step);
-    let answer = outcome.iter().find_map(|line| line.strip_prefix(&format!("> {who}: ")));
+    let client = step.split(' ').next().unwrap_or_default();
+    let outcome = runner.step(step);
+    let answer = outcome.iter().find_map(|line| line.strip_prefix(&format!("> {client}: ")));
     assert_eq!(answer.unwrap_or("waits"), expect, "{step} after {before:?}");
 }
 
 /// The expected responses. The last cell of a short row also applies to the remaining states.
-const ANSWERS: &str = "
+const RESPONSES: &str = "
     step                        | empty | preparing | completing | stable
     one beats                   | UNKNOWN_MEMBER_ID | REBALANCE_IN_PROGRESS | ok
     one beats generation=1      | UNKNOWN_MEMBER_ID | ILLEGAL_GENERATION
@@ -55,11 +55,11 @@ const ANSWERS: &str = "
     five deletes                | ok | NON_EMPTY_GROUP";
 
 #[test]
-fn every_state_has_its_answers() {
+fn every_state_has_its_responses() {
     let empty = [&STABLE[..], &["one leaves members=one,two"]].concat();
     let preparing = [&STABLE[..], &["three joins v3"]].concat();
     let states = [&empty[..], &preparing, &STABLE[..4], &STABLE];
-    for row in ANSWERS.lines().skip(2) {
+    for row in RESPONSES.lines().skip(2) {
         let cells: Vec<_> = row.split('|').map(str::trim).collect();
         for (column, before) in states.iter().enumerate() {
             check(before, cells[0], cells[(column + 1).min(cells.len() - 1)]);
@@ -68,7 +68,7 @@ fn every_state_has_its_answers() {
 }
 
 #[test]
-fn where_there_is_no_group_only_newcomers_are_welcome() {
+fn an_unknown_group_accepts_only_new_members_and_simple_commits() {
     for (step, expect) in [
         ("one beats id=x generation=1", "UNKNOWN_MEMBER_ID"),
         ("one syncs id=x generation=1", "UNKNOWN_MEMBER_ID"),
@@ -88,7 +88,7 @@ fn where_there_is_no_group_only_newcomers_are_welcome() {
 }
 
 #[test]
-fn what_a_request_says_is_checked_first() {
+fn requests_are_validated_before_the_group_is_looked_up() {
     for (step, expect) in [
         ("one joins v3 group=", "INVALID_GROUP_ID"),
         ("one syncs id=x group=", "INVALID_GROUP_ID"),
@@ -108,7 +108,7 @@ fn what_a_request_says_is_checked_first() {
 }
 
 #[test]
-fn a_full_group_has_room_for_those_who_are_in_it() {
+fn a_full_group_accepts_its_own_members() {
     let full = [
         "one joins v3",
         "one syncs gives=one:A",

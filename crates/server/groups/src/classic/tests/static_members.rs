@@ -42,7 +42,7 @@ fn a_new_process_gets_the_old_assignment_without_a_rebalance() {
 }
 
 #[test]
-fn a_leader_that_is_started_anew_does_not_assign() {
+fn a_restarted_leader_skips_the_assignment() {
     check(&format!(
         "{BEGIN}{SYNCED}
          new joins instance=i
@@ -102,7 +102,7 @@ fn a_new_process_in_the_middle_of_a_rebalance() {
 }
 
 #[test]
-fn who_does_not_join_again_stays_until_it_does_not_sync_either() {
+fn a_static_member_survives_the_join_timeout_but_not_the_sync_timeout() {
     check(
         "one joins instance=i rebalance=1500
            + generation 0
@@ -149,7 +149,7 @@ fn a_group_whose_static_members_are_all_away_waits_for_them() {
 }
 
 #[test]
-fn an_admin_takes_members_out_by_their_instances() {
+fn an_admin_removes_members_by_instance_id() {
     check(&format!(
         "{BEGIN}{SYNCED}
          admin leaves instances=k,x members=y

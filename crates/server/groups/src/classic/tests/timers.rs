@@ -1,6 +1,6 @@
 //! Session, join and sync timeouts, and the initial rebalance delay.
 
-use super::script::{Scene, check};
+use super::script::{ScriptRunner, check};
 
 /// Returns a script in which `one` joins with these options and forms a Stable group alone.
 fn begin(options: &str) -> String {
@@ -35,7 +35,7 @@ fn heartbeats_and_commits_keep_a_member() {
 }
 
 #[test]
-fn the_others_learn_of_a_member_that_is_gone() {
+fn a_session_timeout_triggers_a_rebalance() {
     check(&format!(
         "{}
          two joins v3 session=2000
@@ -55,7 +55,7 @@ fn the_others_learn_of_a_member_that_is_gone() {
 }
 
 #[test]
-fn who_waits_needs_no_heartbeats() {
+fn a_pending_request_keeps_the_session_alive() {
     // With a pending JoinGroup.
     check(&format!(
         "{}
@@ -88,8 +88,8 @@ fn who_waits_needs_no_heartbeats() {
 
 #[test]
 fn a_new_member_does_not_wait_for_ever() {
-    let mut scene = Scene::new(&[("group.max.session.timeout.ms", "1000000")]);
-    scene.check(&format!(
+    let mut runner = ScriptRunner::new(&[("group.max.session.timeout.ms", "1000000")]);
+    runner.check(&format!(
         "{}
          two joins v3
          wait 299999
@@ -100,7 +100,7 @@ fn a_new_member_does_not_wait_for_ever() {
 }
 
 #[test]
-fn who_does_not_join_again_in_time_is_left_out() {
+fn a_member_that_misses_the_join_timeout_is_removed() {
     // The largest rebalance timeout applies.
     check(&format!(
         "{}
@@ -130,7 +130,7 @@ fn who_does_not_join_again_in_time_is_left_out() {
 }
 
 #[test]
-fn who_does_not_ask_for_its_assignment_in_time_is_left_out() {
+fn a_member_that_misses_the_sync_timeout_is_removed() {
     let both = format!(
         "{}
          two joins v3 rebalance=2000
@@ -182,7 +182,7 @@ fn who_does_not_ask_for_its_assignment_in_time_is_left_out() {
 }
 
 #[test]
-fn an_expected_member_is_waited_for_during_its_session_timeout() {
+fn a_pending_member_delays_the_join_phase_until_its_session_timeout() {
     check(&format!(
         "{}
          two joins v3
@@ -203,7 +203,7 @@ fn an_expected_member_is_waited_for_during_its_session_timeout() {
 fn an_empty_group_waits_for_more_members() {
     let delay = [("group.initial.rebalance.delay.ms", "3000")];
     // No other member joins.
-    Scene::new(&delay).check(
+    ScriptRunner::new(&delay).check(
         "one joins v3
            + generation 0
          describe
@@ -213,7 +213,7 @@ fn an_empty_group_waits_for_more_members() {
            > one: generation 1 of range, one leads one",
     );
     // Each new member extends the delay, up to the rebalance timeout.
-    Scene::new(&delay).check(
+    ScriptRunner::new(&delay).check(
         "one joins v3 rebalance=7000
            + generation 0
          wait 2000
@@ -230,7 +230,7 @@ fn an_empty_group_waits_for_more_members() {
            > four: generation 1 of range, one leads",
     );
     // A LeaveGroup does not shorten the delay.
-    Scene::new(&delay).check(
+    ScriptRunner::new(&delay).check(
         "one joins v3
            + generation 0
          two joins v3

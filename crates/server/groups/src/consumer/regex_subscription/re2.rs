@@ -22,23 +22,23 @@ pub(super) fn compile(expression: &str) -> Result<Regex, &'static str> {
     if expression.len() > LEN_MAX {
         return Err(TOO_LARGE);
     }
-    let mut reader = Reader::new(expression);
-    reader.read()?;
-    let whole = format!(r"\A(?:{})\z", reader.written);
+    let mut parser = Parser::new(expression);
+    parser.read()?;
+    let whole = format!(r"\A(?:{})\z", parser.output);
     // Only limits can still fail: the nesting depth, and the compiled size of nested repetitions.
     RegexBuilder::new(&whole).unicode(false).build().map_err(|_| TOO_LARGE)
 }
 
 /// Parses an expression without compiling it, so no size limit applies.
 pub(super) fn check(expression: &str) -> Result<(), &'static str> {
-    Reader::new(expression).read()
+    Parser::new(expression).read()
 }
 
 /// A set of ASCII characters, one bit each.
 #[derive(Clone, Copy, PartialEq, Eq)]
-struct Set(u128);
+struct AsciiSet(u128);
 
-impl Set {
+impl AsciiSet {
     const NONE: Self = Self(0);
 
     fn of(is_in: impl Fn(u8) -> bool) -> Self {
@@ -68,7 +68,7 @@ impl Set {
     }
 
     /// Returns the set with both cases of each of its letters.
-    fn in_any_case(self) -> Self {
+    fn ignore_case(self) -> Self {
         Self::of(|character| {
             self.has(character.to_ascii_lowercase()) || self.has(character.to_ascii_uppercase())
         })
@@ -87,7 +87,7 @@ impl Set {
 }
 
 /// Returns the POSIX class `[:name:]`.
-fn posix(name: &str) -> Option<Set> {
+fn posix(name: &str) -> Option<AsciiSet> {
     let (is_negated, name) = match name.strip_prefix('^') {
         Some(name) => (true, name),
         None => (false, name),
@@ -109,14 +109,14 @@ fn posix(name: &str) -> Option<Set> {
         "xdigit" => |c| c.is_ascii_hexdigit(),
         _ => return None,
     };
-    Some(Set::of(is_in).negated_if(is_negated))
+    Some(AsciiSet::of(is_in).negated_if(is_negated))
 }
 
 /// Returns a Perl class such as `\d`.
-fn perl(letter: char) -> Option<Set> {
+fn perl(letter: char) -> Option<AsciiSet> {
     let set = match letter.to_ascii_lowercase() {
         'd' => posix("digit")?,
-        's' => Set::of(|c| matches!(c, b'\t' | b'\n' | b'\x0c' | b'\r' | b' ')),
+        's' => AsciiSet::of(|c| matches!(c, b'\t' | b'\n' | b'\x0c' | b'\r' | b' ')),
         'w' => posix("word")?,
         _ => return None,
     };
@@ -140,40 +140,40 @@ const SCRIPTS: &str = "\
     Tibetan Tifinagh Ugaritic Unknown Vai Yi";
 
 /// Returns the Unicode class `\p{name}`: a general category or a script.
-fn unicode(name: &str) -> Option<Set> {
+fn unicode(name: &str) -> Option<AsciiSet> {
     let is_among = |names: &str| names.split(' ').any(|known| known == name);
     match name {
         "Any" => posix("ascii"),
         "Latin" => posix("alpha"),
         "Common" => posix("^alpha"),
         // Surrogates, which the `regex` crate has no name for.
-        "Cs" => Some(Set::NONE),
+        "Cs" => Some(AsciiSet::NONE),
         _ if is_among(CATEGORIES) => {
             let class = Regex::new(&format!(r"\p{{gc={name}}}")).ok()?;
-            Some(Set::of(|character| class.is_match(&[character])))
+            Some(AsciiSet::of(|character| class.is_match(&[character])))
         }
-        _ => is_among(SCRIPTS).then_some(Set::NONE),
+        _ => is_among(SCRIPTS).then_some(AsciiSet::NONE),
     }
 }
 
 /// Parses an expression from left to right and translates it for the `regex` crate.
-struct Reader<'a> {
+struct Parser<'a> {
     rest: &'a str,
-    written: String,
+    output: String,
     /// Whether matching is case-insensitive.
-    in_any_case: bool,
+    ignore_case: bool,
     /// The case-insensitivity flag outside each open group.
-    around: Vec<bool>,
+    outer_ignore_case: Vec<bool>,
     /// The names of the capture groups so far.
     names: Vec<&'a str>,
     /// Whether the preceding element can take a repetition operator.
     has_operand: bool,
 }
 
-impl<'a> Reader<'a> {
+impl<'a> Parser<'a> {
     fn new(rest: &'a str) -> Self {
-        let (written, around, names) = Default::default();
-        Self { rest, written, in_any_case: false, around, names, has_operand: false }
+        let (output, outer_ignore_case, names) = Default::default();
+        Self { rest, output, ignore_case: false, outer_ignore_case, names, has_operand: false }
     }
 
     fn read(&mut self) -> Result<(), &'static str> {
@@ -185,7 +185,7 @@ impl<'a> Reader<'a> {
                 ')' => self.close()?,
                 '|' => {
                     self.skip(1);
-                    self.written.push('|');
+                    self.output.push('|');
                     self.has_operand = false;
                 }
                 '^' | '$' => {
@@ -194,7 +194,7 @@ impl<'a> Reader<'a> {
                 }
                 '.' => {
                     self.skip(1);
-                    self.put(Set::one('\n').negated_if(true));
+                    self.put(AsciiSet::one('\n').negated_if(true));
                 }
                 '[' => self.class()?,
                 '*' | '+' | '?' => {
@@ -215,7 +215,7 @@ impl<'a> Reader<'a> {
             }
             was_repeated = is_repeated;
         }
-        if self.around.is_empty() { Ok(()) } else { Err("missing closing )") }
+        if self.outer_ignore_case.is_empty() { Ok(()) } else { Err("missing closing )") }
     }
 
     fn skip(&mut self, bytes: usize) {
@@ -228,20 +228,20 @@ impl<'a> Reader<'a> {
         Some(next)
     }
 
-    fn put(&mut self, set: Set) {
-        let set = if self.in_any_case { set.in_any_case() } else { set };
-        set.write(&mut self.written);
+    fn put(&mut self, set: AsciiSet) {
+        let set = if self.ignore_case { set.ignore_case() } else { set };
+        set.write(&mut self.output);
         self.has_operand = true;
     }
 
     fn literal(&mut self) {
         if let Some(next) = self.next() {
-            self.put(Set::one(next));
+            self.put(AsciiSet::one(next));
         }
     }
 
     fn assertion(&mut self, text: impl std::fmt::Display) {
-        self.written.push_str(&format!("(?:{text})"));
+        self.output.push_str(&format!("(?:{text})"));
         self.has_operand = true;
     }
 
@@ -256,7 +256,7 @@ impl<'a> Reader<'a> {
         if !self.has_operand {
             return Err("missing argument to repetition operator");
         }
-        self.written.push_str(operator);
+        self.output.push_str(operator);
         Ok(())
     }
 
@@ -296,40 +296,40 @@ impl<'a> Reader<'a> {
             }
             self.names.push(name);
             self.rest = rest;
-            self.group(self.in_any_case);
+            self.group(self.ignore_case);
         } else if self.rest.starts_with("(?") {
             self.skip(2);
             self.flags()?;
         } else {
             self.skip(1);
-            self.group(self.in_any_case);
+            self.group(self.ignore_case);
         }
         Ok(())
     }
 
-    fn group(&mut self, in_any_case: bool) {
-        self.around.push(std::mem::replace(&mut self.in_any_case, in_any_case));
-        self.written.push_str("(?:");
+    fn group(&mut self, ignore_case: bool) {
+        self.outer_ignore_case.push(std::mem::replace(&mut self.ignore_case, ignore_case));
+        self.output.push_str("(?:");
         self.has_operand = false;
     }
 
     /// Parses flags such as `i)` or `i-s:`. Only case-insensitivity matters for topic names.
     fn flags(&mut self) -> Result<(), &'static str> {
         const REFUSED: &str = "invalid or unsupported Perl syntax";
-        let mut in_any_case = self.in_any_case;
+        let mut ignore_case = self.ignore_case;
         let (mut is_off, mut names_any) = (false, false);
         loop {
             match self.next().ok_or(REFUSED)? {
-                'i' => (in_any_case, names_any) = (!is_off, true),
+                'i' => (ignore_case, names_any) = (!is_off, true),
                 'm' | 's' | 'U' => names_any = true,
                 '-' if !is_off => (is_off, names_any) = (true, false),
                 ':' | ')' if is_off && !names_any => return Err(REFUSED),
                 ':' => {
-                    self.group(in_any_case);
+                    self.group(ignore_case);
                     return Ok(());
                 }
                 ')' => {
-                    self.in_any_case = in_any_case;
+                    self.ignore_case = ignore_case;
                     return Ok(());
                 }
                 _ => return Err(REFUSED),
@@ -339,8 +339,8 @@ impl<'a> Reader<'a> {
 
     fn close(&mut self) -> Result<(), &'static str> {
         self.skip(1);
-        self.in_any_case = self.around.pop().ok_or("regexp/syntax: internal error")?;
-        self.written.push(')');
+        self.ignore_case = self.outer_ignore_case.pop().ok_or("regexp/syntax: internal error")?;
+        self.output.push(')');
         self.has_operand = true;
         Ok(())
     }
@@ -358,12 +358,12 @@ impl<'a> Reader<'a> {
                 self.skip(2);
                 let (quoted, rest) = self.rest.split_once(r"\E").unwrap_or((self.rest, ""));
                 self.rest = rest;
-                quoted.chars().for_each(|character| self.put(Set::one(character)));
+                quoted.chars().for_each(|character| self.put(AsciiSet::one(character)));
             }
             _ => {
                 let set = match self.named_set()? {
                     Some(set) => set,
-                    None => Set::one(self.escaped_character()?),
+                    None => AsciiSet::one(self.escaped_character()?),
                 };
                 self.put(set);
             }
@@ -372,7 +372,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Parses a class escape such as `\d`, `\pL` or `\p{Greek}`. Returns `None` if something else follows.
-    fn named_set(&mut self) -> Result<Option<Set>, &'static str> {
+    fn named_set(&mut self) -> Result<Option<AsciiSet>, &'static str> {
         const REFUSED: &str = "invalid character class range";
         let Some(escaped) = self.rest.strip_prefix('\\') else { return Ok(None) };
         let Some(letter) = escaped.chars().next() else { return Ok(None) };
@@ -435,7 +435,7 @@ impl<'a> Reader<'a> {
         self.skip(1);
         let is_negated = self.rest.starts_with('^');
         self.skip(usize::from(is_negated));
-        let mut set = Set::NONE;
+        let mut set = AsciiSet::NONE;
         let mut is_first = true;
         while is_first || !self.rest.starts_with(']') {
             is_first = false;
@@ -443,14 +443,14 @@ impl<'a> Reader<'a> {
         }
         self.skip(1);
         // Fold case before negating, so that a negated class excludes both cases.
-        let set = if self.in_any_case { set.in_any_case() } else { set };
-        set.negated_if(is_negated).write(&mut self.written);
+        let set = if self.ignore_case { set.ignore_case() } else { set };
+        set.negated_if(is_negated).write(&mut self.output);
         self.has_operand = true;
         Ok(())
     }
 
     /// Parses a character, a range or a named class.
-    fn class_item(&mut self) -> Result<Set, &'static str> {
+    fn class_item(&mut self) -> Result<AsciiSet, &'static str> {
         const REFUSED: &str = "invalid character class range";
         if let Some((name, rest)) = self.rest.strip_prefix("[:").and_then(|named| named.split_once(":]")) {
             self.rest = rest;
@@ -461,11 +461,11 @@ impl<'a> Reader<'a> {
         }
         let first = self.class_character()?;
         if !self.rest.starts_with('-') || self.rest.starts_with("-]") {
-            return Ok(Set::one(first));
+            return Ok(AsciiSet::one(first));
         }
         self.skip(1);
         let last = self.class_character()?;
-        if last < first { Err(REFUSED) } else { Ok(Set::range(first, last)) }
+        if last < first { Err(REFUSED) } else { Ok(AsciiSet::range(first, last)) }
     }
 
     fn class_character(&mut self) -> Result<u32, &'static str> {
@@ -511,7 +511,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_expression_is_refused_in_the_words_of_re2() {
+    fn invalid_expressions_get_the_errors_of_re2j() {
         let check = |expression: &str, expect: &str| {
             assert_eq!(compile(expression).err(), Some(expect), "{expression}");
         };
