@@ -1,6 +1,8 @@
 //! Groups and offsets, replayed from one partition of `__consumer_offsets`.
 //!
 //! Invariant: replay is deterministic. It depends on the records alone, not on the node or the feature level.
+//! The simulator's test `groups_keep_their_promises_through_crashes_and_failed_appends` compares each
+//! coordinator's state with an independent replay.
 
 use std::convert::Infallible;
 use std::sync::Arc;

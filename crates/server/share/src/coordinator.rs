@@ -3,7 +3,8 @@
 //! The topic is not compacted. Each share partition has a snapshot and the updates after it, and the log is
 //! pruned up to the oldest snapshot that is still needed.
 //!
-//! Invariant: only an initialization moves a start offset back.
+//! Invariant: only an initialization moves a start offset back. The test
+//! `late_duplicates_do_not_undo_progress` checks it.
 
 mod store;
 #[cfg(test)]

@@ -10,6 +10,8 @@
 //! committed.
 //!
 //! Invariant: the start offset never passes a record that is not complete, unless the log no longer has it.
+//! The tests `one_open_record_stops_the_window_unless_it_is_delayed` and
+//! `records_that_retention_removed_are_counted` check it.
 
 mod acknowledge;
 mod acquire;
@@ -239,6 +241,7 @@ impl SharePartition {
 
     /// Returns the changes since the last call, for the share coordinator.
     pub fn take_update(&mut self) -> State {
+        debug_assert!(self.window.is_consistent(), "the spans cover the window and agree with its counts");
         self.written_start = self.window.start;
         State {
             state_epoch: self.state_epoch,

@@ -1,6 +1,8 @@
 //! Share sessions: the partitions that each member fetches from this broker.
 //!
-//! Invariant: a session belongs to the connection that opened it, and ends with that connection.
+//! Invariant: a session belongs to the connection that opened it, and ends with that connection. The caller
+//! removes the sessions that [`Sessions::of_connection`] returns, and [`Sessions::remove`] asserts that this
+//! index is complete.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -79,6 +81,10 @@ impl Sessions {
     /// Removes a member's session.
     pub fn remove(&mut self, key: &SessionKey) -> Option<Session> {
         let session = self.sessions.remove(key)?;
+        debug_assert!(
+            self.by_connection.get(&session.connection).is_some_and(|keys| keys.contains(key)),
+            "a session is indexed by the connection that opened it"
+        );
         if let Some(keys) = self.by_connection.get_mut(&session.connection) {
             keys.remove(key);
             if keys.is_empty() {

@@ -210,12 +210,17 @@ impl Transaction {
 
     /// Returns the transition to Empty with a new producer id or epoch, for InitProducerId.
     pub(crate) fn with_producer(&self, producer: Producer, timeout_ms: i32, now: WallTime) -> Self {
+        assert!(
+            self.state != State::Ongoing && !self.state.is_ending(),
+            "InitProducerId never drops an unfinished transaction"
+        );
         let (state, partitions) = Default::default();
         Self { state, producer, timeout_ms, partitions, began: None, ..self.updated_at(now) }
     }
 
     /// Returns the transition to Ongoing with these partitions added.
     pub(crate) fn with_partitions(&self, added: &[TopicPartition], version: i16, now: WallTime) -> Self {
+        assert!(!self.state.is_ending(), "a transaction begins only after the previous one has completed");
         let mut next = Self { state: State::Ongoing, version, ..self.updated_at(now) };
         if self.state != State::Ongoing {
             next.began = Some(now);
@@ -229,6 +234,7 @@ impl Transaction {
     /// Returns the transition to PrepareCommit or PrepareAbort. It bumps the epoch with `version` 2, and with
     /// `fenced`, so that later requests of the old epoch are rejected.
     pub(crate) fn prepared(&self, committed: bool, version: i16, fenced: bool, now: WallTime) -> Self {
+        assert!(!self.state.is_ending(), "the result of a prepared transaction never changes");
         let mut next = Self { version, ..self.updated_at(now) };
         next.state = if committed { State::PrepareCommit } else { State::PrepareAbort };
         if fenced || version >= EPOCH_A_TRANSACTION {
@@ -242,6 +248,7 @@ impl Transaction {
 
     /// Returns the transition to CompleteCommit or CompleteAbort, for when all markers are written.
     pub(crate) fn completed(&self, now: WallTime) -> Self {
+        assert!(self.state.is_ending(), "only a prepared transaction completes");
         let mut next = Self { partitions: BTreeMap::new(), ..self.updated_at(now) };
         next.state = if self.is_committed() { State::CompleteCommit } else { State::CompleteAbort };
         next.producer = self.producer_after_completion();

@@ -220,6 +220,7 @@ impl Members {
 
     /// Ends the join phase: yields every member, and takes its pending JoinGroup if it has one.
     pub(super) fn take_joins(&mut self) -> impl Iterator<Item = (&mut Member, Option<PendingRequest>)> {
+        debug_assert!(self.are_counters_consistent(), "the counters agree with the members");
         self.joining = 0;
         self.in_order.values_mut().map(|member| {
             let join = member.pending.take_if(|pending| matches!(pending, PendingRequest::Join { .. }));
@@ -267,6 +268,16 @@ impl Members {
         }
         let winner = votes.iter().min_by_key(|(name, count)| (Reverse(**count), bucket(name)));
         winner.map(|(name, _)| *name)
+    }
+
+    /// Whether the protocol and join counters equal a recount of the members.
+    fn are_counters_consistent(&self) -> bool {
+        let mut protocols: BTreeMap<String, usize> = BTreeMap::new();
+        for protocol in self.iter().flat_map(Member::protocols) {
+            *protocols.entry(protocol.name.clone()).or_default() += 1;
+        }
+        protocols == self.protocols
+            && self.iter().filter(|member| member.is_joining()).count() == self.joining
     }
 
     fn count_protocols(&mut self, protocols: &[JoinGroupRequestProtocol], by: isize) {

@@ -109,6 +109,7 @@ impl GroupUpdate<'_> {
 
     fn transition_to_empty(&mut self) {
         let group = &mut *self.group;
+        assert!(group.members.is_empty(), "an Empty group has no members");
         group.state = State::Empty;
         group.state_changed_at = Some(self.context.now.wall);
         group.generation = group.generation.wrapping_add(1);
@@ -120,6 +121,11 @@ impl GroupUpdate<'_> {
 
     fn next_generation(&mut self) {
         let group = &mut *self.group;
+        assert!(matches!(group.state, State::Preparing { .. }), "a generation starts after a join phase");
+        debug_assert!(
+            group.members.iter().any(|member| group.is_leader(&member.id) && member.is_joining()),
+            "the leader of a new generation is a member that has joined"
+        );
         group.generation = group.generation.wrapping_add(1);
         group.protocol = group.members.select_protocol().map(str::to_owned);
         group.topics = group.subscribed_topics();

@@ -1,7 +1,7 @@
 //! Computes a group's target assignment (Kafka's `TargetAssignmentBuilder`): selects the assignor, and
 //! translates between topic ids and the indexes that [`crate::assign`] uses.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use base::ids::TopicId;
 use metadata::image::{Image, Topic};
@@ -65,9 +65,15 @@ impl ConsumerGroup {
         let is_alike = subscriptions.len() == 1 && subscriptions.keys().all(is_one_kind);
         let assignments =
             assignor.share_out(&Group { topics: &topics.counts, subscribers: &subscribers, is_alike });
+        debug_assert!(is_disjoint(&assignments), "a partition is in at most one target assignment");
         let targets = assignments.into_iter().map(|assignment| topics.to_partition_ids(assignment));
         members.into_iter().map(|(id, _)| id.clone()).zip(targets).collect()
     }
+}
+
+fn is_disjoint(assignments: &[Vec<Partition>]) -> bool {
+    let mut seen = BTreeSet::new();
+    assignments.iter().flatten().all(|partition| seen.insert(partition))
 }
 
 impl<'a> TopicIndex<'a> {

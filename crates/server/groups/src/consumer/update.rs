@@ -15,7 +15,7 @@ use protocol::group_record::GroupRecord;
 use protocol::messages::consumer_group_heartbeat_request::TopicPartitions;
 
 use super::group::{ConsumerGroup, normalize};
-use super::member::{Member, MemberMetadata, MemberState};
+use super::member::{Member, MemberMetadata, MemberState, find};
 use super::partitions::{PartitionId, sorted};
 use super::reconcile::Reconciliation;
 use super::settings::{Settings, default_assignor};
@@ -173,6 +173,11 @@ impl<'a> GroupUpdate<'a> {
             return Err(Refusal::new(ErrorCode::FENCED_MEMBER_EPOCH, message));
         };
         if next != *member {
+            debug_assert!(
+                next.assigned.iter().all(|entry| find(&member.assigned, entry.partition_id).is_some()
+                    || taken.binary_search(&entry.partition_id).is_err()),
+                "a member gets no partition that another member owns"
+            );
             self.write(records::current(&self.id, id, Some(&next)));
             self.update_rebalance_timeout(id, &next);
         }

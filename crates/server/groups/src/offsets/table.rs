@@ -124,6 +124,7 @@ impl OffsetTable {
 fn new_partitions(offsets: impl Iterator<Item = (i32, CommittedOffset)>) -> Arc<Partitions> {
     let mut partitions = Vec::new();
     put(&mut partitions, offsets);
+    assert!(!partitions.is_empty(), "a topic entry has at least one offset");
     partitions.shrink_to_fit();
     Arc::new(partitions)
 }

@@ -1,6 +1,7 @@
 //! The states of the offsets in flight, as spans of offsets with equal state.
 //!
-//! Invariants: the spans cover `start..end` without gaps; the indexes and counts agree with them.
+//! Invariants: the spans cover `start..end` without gaps; the indexes and counts agree with them. They are
+//! asserted when a span changes, and for each update.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -123,6 +124,21 @@ impl Window {
         while self.spans.first_key_value().is_some_and(|(_, span)| span.state.is_complete()) {
             self.start = self.remove(self.start).offsets.end;
         }
+    }
+
+    /// Whether the spans cover `start..end` without gaps, and the counts equal a recount.
+    pub(super) fn is_consistent(&self) -> bool {
+        let end = self
+            .spans
+            .values()
+            .try_fold(self.start, |next, span| (span.offsets.start == next).then_some(span.offsets.end));
+        let count = |is_counted: fn(&RecordState) -> bool| -> i64 {
+            self.spans.values().filter(|span| is_counted(&span.state)).map(Span::len).sum()
+        };
+        end == Some(self.end)
+            && self.complete == count(RecordState::is_complete)
+            && self.delayed == count(|state| matches!(state, RecordState::Delayed(_)))
+            && self.acquired == count(|state| matches!(state, RecordState::Acquired(..)))
     }
 
     fn clear(&mut self, offsets: Range<i64>) {

@@ -2,7 +2,7 @@
 //!
 //! The producer id and epoch in the request (KIP-360) distinguish a producer that recovers from an error from
 //! one that was fenced. Invariant: two producer instances never get the same id and epoch; a request without
-//! an id and epoch always gets a new pair.
+//! an id and epoch always gets a new pair. `init_producer_id` asserts that.
 
 use base::error_code::ErrorCode;
 use base::ids::{ProducerEpoch, ProducerId};
@@ -55,6 +55,10 @@ impl TransactionCoordinator {
                     Ok(None) => return Decision::reply(Reply::WantsProducerId),
                     Err(code) => return refuse(code),
                 };
+                assert!(
+                    expected.is_some() || producer != transaction.producer,
+                    "a new producer instance gets a new id or epoch"
+                );
                 self.write_producer(id, &transaction.with_producer(producer, timeout_ms, now))
             }
         }

@@ -72,6 +72,10 @@ impl TransactionCoordinator {
 
     /// Appends the CompleteCommit or CompleteAbort record, which lets the next transaction begin.
     fn complete(&mut self, context: Context<'_>, id: &TransactionalId) -> Decision {
+        assert!(
+            self.pending_markers.get(id).is_some_and(|ending| ending.untold.is_empty()),
+            "a transaction completes only after all its markers are written"
+        );
         let prepared = context.transactions.get(id).filter(|transaction| transaction.state.is_ending());
         let Some(prepared) = prepared else { return Decision::nothing() };
         let completed = prepared.completed(context.now.wall);
