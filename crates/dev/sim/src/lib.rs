@@ -3,8 +3,8 @@
 //! machine.
 //!
 //! ```text
-//!  seed ─► plan ─► world: scheduler ─► clients, connections, shards, syncs, controller, crashes ─► events ─► checks
-//!                                                                                                    └► transcript
+//!  seed ─► plan ─► world: scheduler ─► clients, node components, crashes ─► events ─► checks
+//!                                                                             └► transcript
 //! ```
 //! Only the runtime (threads, sockets, clocks, files) is simulated; everything that it drives is production
 //! code. Invariant: the same seed and options give the same transcript, so a failing seed reproduces its

@@ -17,8 +17,10 @@ pub(crate) fn metadata_hash<'a>(names: impl Iterator<Item = &'a str>, image: &Im
     if hashes.is_empty() { 0 } else { XxHash3_64::oneshot(&hashes) as i64 }
 }
 
+/// Hashes one topic, in this layout:
+///
 /// ```text
-/// 0 | id: upper half, lower half | name | count | for each partition: index, for each rack, sorted: length, name
+/// 0 | id: upper half, lower half | name | count | per partition: index, per rack (sorted): length, name
 /// ```
 /// Numbers are little-endian. A string is its UTF-16 code units, followed by their count.
 fn topic_hash(topic: &Topic, image: &Image) -> u64 {

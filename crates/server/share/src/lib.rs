@@ -1,7 +1,7 @@
 //! The delivery state of share groups (KIP-932), without I/O or clocks.
 //!
 //! ```text
-//!  ShareFetch, ShareAcknowledge ─► sessions ─► SharePartition ─► State ─► ShareCoordinator ─► __share_group_state
+//!  ShareFetch, ShareAcknowledge ─► sessions ─► SharePartition ─► State ─► ShareCoordinator ─► state topic
 //!                                  └────── on the partition's leader ──┘
 //! ```
 //! Membership and assignment are in the `groups` crate.

@@ -4,7 +4,7 @@
 //! ```text
 //!  Verb ─► TransactionCoordinator::decide ─► records of __transaction_state ─► Transactions::replay
 //!               │                                   │ committed
-//!               └ pending markers ◄────────── WriteMarkers ─► every partition of the transaction ─► MarkersWritten
+//!               └ pending markers ◄────────── WriteMarkers ─► each partition ─► MarkersWritten
 //! ```
 //! There is one state machine for each partition of `__transaction_state`, and a transactional id belongs to
 //! the partition that it hashes to. The crate does no I/O, reads no clock and draws no random numbers.

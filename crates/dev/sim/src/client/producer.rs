@@ -2,7 +2,7 @@
 //! reconnects.
 //!
 //! ```text
-//!  batches of one partition:   [seq 0 in flight][seq 3 waiting: must be sent again][seq 5 in flight]   at most five
+//!  batches of one partition:   [seq 0 in flight][seq 3 awaiting a retry][seq 5 in flight]   at most five
 //! ```
 //! Invariant: an idempotent producer retries a batch with the same producer id and sequence until it gets a
 //! final response, and never resends its records under another producer id.

@@ -1,7 +1,7 @@
 //! The groups world: members that behave like Kafka's clients, while their coordinator moves between brokers.
 //!
 //! ```text
-//!  members, admins ─► calls ─► a broker's connection ─► its coordinator ─► __consumer_offsets-0 on three brokers
+//!  members, admins ─► calls ─► a broker's connection ─► its coordinator ─► __consumer_offsets-0
 //!        ▲                                                │                      │ committed records
 //!        └──────────────────── checks ◄─── responses ◄────┘          checks ◄────┘
 //! ```

@@ -1,5 +1,5 @@
-//! Operator events and resource faults: lost and corrupt files, wiped machines, failed and full disks, descriptor shortages,
-//! listeners that controllers cannot reach, swapped addresses.
+//! Operator events and resource faults: lost and corrupt files, wiped machines, failed and full disks,
+//! descriptor shortages, listeners that controllers cannot reach, swapped addresses.
 //!
 //! Invariant: only the plan's weak machine loses data, so every acknowledged record keeps an intact copy.
 
@@ -109,8 +109,8 @@ impl World {
         self.plan.weak.filter(|_| self.plan.incidents.failing_dir).map_or(Ok(()), |weak| self.crash(weak))
     }
 
-    /// The operator's part when a partition's only in-sync replica has lost its files: an unclean election. With
-    /// `min.insync.replicas=2` such a partition has committed nothing, so all checks still apply.
+    /// The operator's part when a partition's only in-sync replica has lost its files: an unclean election.
+    /// With `min.insync.replicas=2` such a partition has committed nothing, so all checks still apply.
     pub(super) fn elect_where_no_candidate_is_left(&mut self) {
         let Some(image) = self.machines[1].image() else { return };
         for (topic, (index, one)) in

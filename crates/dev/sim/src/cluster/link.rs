@@ -86,7 +86,8 @@ impl Link {
             (Some(((to, id), request.api_key(), version)), scene.now.mono.plus_ms(REQUEST_TIMEOUT_MS));
     }
 
-    /// Takes the response; `None` after a timeout or a disconnect. Closes the connection unless it is to be kept.
+    /// Takes the response; `None` after a timeout or a disconnect. Closes the connection unless it is to be
+    /// kept.
     pub(super) fn receive(&mut self, scene: &mut impl OnStage, keeps_connection: bool) -> Option<Response> {
         let scene = &mut scene.stage();
         let ((to, id), api, version) = self.in_flight.take()?;

@@ -1,4 +1,5 @@
-//! A share group on a cluster with faults: a producer, workers that accept, release, reject, stall and vanish, and a dead-letter topic.
+//! A share group on a cluster with faults: a producer, workers that accept, release, reject, stall and
+//! vanish, and a dead-letter topic.
 //!
 //! The checks are in [`history`].
 

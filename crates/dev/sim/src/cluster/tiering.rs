@@ -1,5 +1,5 @@
-//! A tiered topic on a cluster with faults: transactions are written, uploaded to a store that fails, deleted locally, and read again
-//! from any replica.
+//! A tiered topic on a cluster with faults: transactions are written, uploaded to a store that fails, deleted
+//! locally, and read again from any replica.
 //!
 //! The checks of what is read are in [`auditor`]; those of the store are here.
 
@@ -114,7 +114,8 @@ impl Run for World {
 }
 
 impl Tiering {
-    /// Machines fail only once the store has segments: a cluster with faults from its start rarely gets that far.
+    /// Machines fail only once the store has segments: a cluster with faults from its start rarely gets that
+    /// far.
     pub(super) fn is_warming_up(&self) -> bool {
         self.store.objects().len() < 3 * ObjectKind::ALL.len()
     }
@@ -202,7 +203,8 @@ impl Tiering {
         Ok(())
     }
 
-    /// The last pass reads every record from every replica, in chunks of a few bytes. Each record that it gets extends the run.
+    /// The last pass reads every record from every replica, in chunks of a few bytes. Each record that it
+    /// gets extends the run.
     pub(super) fn extra_steps(&self) -> u64 {
         300 * self.auditor.last_pass_records
     }

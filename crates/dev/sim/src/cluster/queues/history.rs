@@ -1,12 +1,14 @@
 //! The history of a share group's deliveries and acknowledgements, and its invariants.
 //!
-//! - A record is not delivered after its accept or reject was confirmed, and its delivery count grows after a confirmed release.
+//! - A record is not delivered after its accept or reject was confirmed, and its delivery count grows after a
+//!   confirmed release.
 //! - A locked record is not delivered to another member.
 //! - No record is delivered before its time, or more often than the limit.
-//! - Every record ends accepted or in the dead-letter topic, and only rejected or exhausted records are there.
+//! - Every record ends accepted or in the dead-letter topic, and only rejected or exhausted records are
+//!   there.
 //!
-//! A deposed leader that has not learned of its successor may still deliver from its own state, as in Apache Kafka. Such a delivery is
-//! not compared with what a later leader confirmed.
+//! A deposed leader that has not learned of its successor may still deliver from its own state, as in Apache
+//! Kafka. Such a delivery is not compared with what a later leader confirmed.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,5 @@
-//! A share consumer. It alternates between a heartbeat and a share session with the leader of one of its partitions.
+//! A share consumer. It alternates between a heartbeat and a share session with the leader of one of its
+//! partitions.
 
 use base::error_code::ErrorCode;
 use base::ids::PartitionIndex;

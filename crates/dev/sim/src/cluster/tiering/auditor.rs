@@ -1,7 +1,8 @@
-//! A client that enables tiering, and then reads committed records again and again, from any offset and any replica. It also searches by
-//! timestamp, and deletes records that it has read.
+//! A client that enables tiering, and then reads committed records again and again, from any offset and any
+//! replica. It also searches by timestamp, and deletes records that it has read.
 //!
-//! Every read of an offset must return the bytes of the first one, and agree with it on whether the record is aborted.
+//! Every read of an offset must return the bytes of the first one, and agree with it on whether the record is
+//! aborted.
 
 use base::error_code::ErrorCode;
 use base::ids::{Offset, PartitionIndex};

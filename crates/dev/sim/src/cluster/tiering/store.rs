@@ -1,4 +1,5 @@
-//! An object store that is slow, goes down, loses responses, applies failed writes later, and returns short or corrupt objects.
+//! An object store that is slow, goes down, loses responses, applies failed writes later, and returns short
+//! or corrupt objects.
 //!
 //! Invariant: what it stores stays intact.
 
