@@ -1,20 +1,23 @@
-//! Classic groups: members join, a leader among them assigns, all sync (KIP-62, KIP-345, KIP-394, KIP-429).
+//! Classic groups: members send JoinGroup, the group leader computes the assignment, and all fetch it with
+//! SyncGroup (KIP-62, KIP-345, KIP-394, KIP-429).
 //!
-//! Their life is here and dies with the leader; what the log keeps of each is its last complete generation. Invariant: a
-//! group lives here if somebody joined it or its record has members; all others are empty, and are what their records say.
+//! Rebalance state is in memory only and is lost when the coordinator moves. The log holds each group's last
+//! completed generation. Invariant: a group is in memory if it has received a JoinGroup or its record has
+//! members; any other group is Empty and fully described by its record. The tests in `tests/recovery.rs`
+//! check it across failovers and failed appends.
 
-mod commit;
 mod group;
-mod join;
-mod leadership;
-mod leave;
+mod join_group;
+mod leave_group;
 mod members;
+mod offset_validation;
 mod rebalance;
+mod recovery;
 mod requests;
-mod sync;
+mod sync_and_heartbeat;
 #[cfg(test)]
 mod tests;
-mod turn;
+mod update;
 
 use std::collections::BTreeMap;
 
@@ -32,30 +35,31 @@ pub(crate) use group::ClassicGroup;
 use group::State;
 pub(crate) use members::Member;
 pub use requests::check;
-pub(crate) use requests::{heartbeat_answer, join_refusal, leave_answer, sync_refusal};
-use turn::Turn;
+pub(crate) use requests::{heartbeat_response, join_error, leave_response, sync_error};
+use update::GroupUpdate;
 
 use crate::coordinator::{Context, Decision};
 use crate::state::Groups;
 use crate::{GroupId, MemberId};
 
-/// What becomes due in a classic group.
+/// A timer of a classic group.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ClassicTimer {
-    /// The time that members have to join.
+    /// The rebalance timeout of the join phase, or the initial rebalance delay.
     Join,
-    /// The time that members have to ask for their assignment.
+    /// The deadline for all members to send SyncGroup.
     Sync,
-    /// The time within which something must be heard of a member.
+    /// The session timeout of a member or a pending member.
     Session(MemberId),
 }
 
-/// The classic groups of a partition.
+/// The in-memory classic groups of one `__consumer_offsets` partition.
 #[derive(Debug, Default)]
 pub struct ClassicGroups {
     groups: BTreeMap<GroupId, ClassicGroup>,
-    /// The last generation of each group that was recently deleted or converted, and when it is forgotten. If that write is rolled back, the group
-    /// continues from here: like Kafka, a coordinator never issues a generation twice.
+    /// The last generation of each group that was recently deleted or converted, and when the entry expires.
+    /// If that write is rolled back, the group continues from here: like Kafka, a coordinator never issues a
+    /// generation twice.
     removed: BTreeMap<GroupId, (i32, Option<MonoTime>)>,
 }
 
@@ -63,7 +67,7 @@ pub struct ClassicGroups {
 const REMOVED_RETENTION_MS: i64 = 600_000;
 
 impl ClassicGroups {
-    /// Decides on a JoinGroup. Whoever has no id yet makes the group, if there is none.
+    /// Handles a JoinGroup. A request without a member id creates the group if it does not exist.
     pub(crate) fn join(
         &mut self,
         context: &Context<'_>,
@@ -75,7 +79,7 @@ impl ClassicGroups {
         if !self.groups.contains_key(request.group_id.as_str()) {
             let id: GroupId = request.group_id.as_str().into();
             let group = match record {
-                Some(record) => ClassicGroup::recorded(id.clone(), record),
+                Some(record) => ClassicGroup::from_record(id.clone(), record),
                 None if request.member_id.is_empty() => {
                     let group = ClassicGroup::new(id.clone(), context.now.wall);
                     decision.records.push(group.record());
@@ -83,72 +87,73 @@ impl ClassicGroups {
                 }
                 None => {
                     let api_version = context.client.api_version;
-                    let refusal = join_refusal(api_version, &request.member_id, ErrorCode::UNKNOWN_MEMBER_ID);
+                    let refusal = join_error(api_version, &request.member_id, ErrorCode::UNKNOWN_MEMBER_ID);
                     return Decision::reply(refusal);
                 }
             };
             self.groups.insert(id, group);
         }
-        let group = self.groups.get_mut(request.group_id.as_str()).expect("it is there now");
-        let reply = Turn::new(context, group, &mut decision).join(ticket, &request);
+        let group = self.groups.get_mut(request.group_id.as_str()).expect("it was just inserted");
+        let reply = GroupUpdate::new(context, group, &mut decision).join(ticket, &request);
         Decision { reply, ..decision }
     }
 
-    /// Decides on a SyncGroup.
+    /// Handles a SyncGroup.
     pub(crate) fn sync(
         &mut self,
         context: &Context<'_>,
         ticket: Ticket,
         request: SyncGroupRequest,
     ) -> Decision {
-        let synced = |mut turn: Turn<'_>| turn.sync(ticket, &request);
+        let synced = |mut update: GroupUpdate<'_>| update.sync(ticket, &request);
         let (decision, synced) = self.decide(context, &request.group_id, synced);
         let synced = synced.unwrap_or(Err(ErrorCode::UNKNOWN_MEMBER_ID));
-        Decision { reply: synced.unwrap_or_else(|code| Some(sync_refusal(code))), ..decision }
+        Decision { reply: synced.unwrap_or_else(|code| Some(sync_error(code))), ..decision }
     }
 
-    /// Decides on a Heartbeat.
+    /// Handles a Heartbeat.
     pub(crate) fn heartbeat(&mut self, context: &Context<'_>, request: HeartbeatRequest) -> Decision {
-        let (decision, beat) = self.decide(context, &request.group_id, |mut turn| turn.heartbeat(&request));
-        let code = beat.unwrap_or(Err(ErrorCode::UNKNOWN_MEMBER_ID)).err().unwrap_or(ErrorCode::NONE);
-        Decision { reply: Some(heartbeat_answer(code)), ..decision }
+        let (decision, result) =
+            self.decide(context, &request.group_id, |mut update| update.heartbeat(&request));
+        let code = result.unwrap_or(Err(ErrorCode::UNKNOWN_MEMBER_ID)).err().unwrap_or(ErrorCode::NONE);
+        Decision { reply: Some(heartbeat_response(code)), ..decision }
     }
 
-    /// Decides on a LeaveGroup, in the form of its newer versions.
+    /// Handles a LeaveGroup that [`check`] has converted to the batched form.
     pub(crate) fn leave(&mut self, context: &Context<'_>, request: LeaveGroupRequest) -> Decision {
         let LeaveGroupRequest { group_id, members, .. } = request;
         let api_version = context.client.api_version;
         if !self.groups.contains_key(group_id.as_str()) {
-            return Decision::reply(leave_answer(api_version, leave::unknown(members)));
+            return Decision::reply(leave_response(api_version, leave_group::unknown_members(members)));
         }
-        let (decision, left) = self.decide(context, &group_id, |mut turn| turn.leave(members));
-        Decision { reply: Some(leave_answer(api_version, left.unwrap_or_default())), ..decision }
+        let (decision, left) = self.decide(context, &group_id, |mut update| update.leave(members));
+        Decision { reply: Some(leave_response(api_version, left.unwrap_or_default())), ..decision }
     }
 
-    /// Decides on what is due.
+    /// Handles an expired timer.
     pub(crate) fn timer(&mut self, context: &Context<'_>, id: &GroupId, timer: ClassicTimer) -> Decision {
-        let due = |mut turn: Turn<'_>| match timer {
-            ClassicTimer::Join => turn.join_time_is_over(),
-            ClassicTimer::Sync => turn.sync_time_is_over(),
-            ClassicTimer::Session(member) => turn.session_is_over(&member),
+        let on_timeout = |mut update: GroupUpdate<'_>| match timer {
+            ClassicTimer::Join => update.on_join_timeout(),
+            ClassicTimer::Sync => update.on_sync_timeout(),
+            ClassicTimer::Session(member) => update.on_session_timeout(&member),
         };
-        self.decide(context, id, due).0
+        self.decide(context, id, on_timeout).0
     }
 
-    /// Gives a group its turn, if it lives.
+    /// Runs a handler on a group. The handler's result is `None` if the group is not in memory.
     fn decide<T>(
         &mut self,
         context: &Context<'_>,
         id: &str,
-        decide: impl FnOnce(Turn<'_>) -> T,
+        decide: impl FnOnce(GroupUpdate<'_>) -> T,
     ) -> (Decision, Option<T>) {
         let mut decision = Decision::nothing();
         let group = self.groups.get_mut(id);
-        let decided = group.map(|group| decide(Turn::new(context, group, &mut decision)));
+        let decided = group.map(|group| decide(GroupUpdate::new(context, group, &mut decision)));
         (decision, decided)
     }
 
-    /// The group of this id, if it lives: all others are empty.
+    /// Returns the group if it is in memory. Any other classic group is Empty.
     pub(crate) fn get(&self, id: &str) -> Option<&ClassicGroup> {
         self.groups.get(id)
     }
@@ -165,10 +170,10 @@ impl ClassicGroups {
         self.removed.retain(|_, (_, until)| now < *until.get_or_insert(now.plus_ms(REMOVED_RETENTION_MS)));
     }
 
-    /// Removes an empty group. Gives the record that makes it go, offsets apart.
+    /// Removes an empty group and returns its tombstone. The caller deletes its offsets.
     ///
     /// # Errors
-    /// There is no such group, or somebody is in it.
+    /// The group does not exist, or is not Empty.
     pub(crate) fn delete(&mut self, groups: &Groups, id: &str) -> Result<GroupRecord, ErrorCode> {
         if !groups.classic.contains_key(id) {
             return Err(ErrorCode::GROUP_ID_NOT_FOUND);
@@ -176,7 +181,7 @@ impl ClassicGroups {
         if self.groups.get(id).is_some_and(|group| !matches!(group.state, State::Empty)) {
             return Err(ErrorCode::NON_EMPTY_GROUP);
         }
-        // Those who were expected are not any more, and their timers find nothing.
+        // Pending members are dropped with the group. Their session timers will find nothing to expire.
         self.remove(id);
         Ok(GroupRecord::GroupMetadata(GroupMetadataKey { group: id.to_owned() }, None))
     }

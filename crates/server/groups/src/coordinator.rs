@@ -1,7 +1,10 @@
-//! The machine of one partition of `__consumer_offsets`: which part of the coordinator decides on what.
+//! The state machine of one `__consumer_offsets` partition: dispatches requests and timers by group type.
 //!
-//! It decides on what [`crate::admit()`] took. Classic groups live in [`ClassicGroups`], because most of what they do is never written down; the other types are
-//! defined by their records ([`Groups`]). Invariant: a group id has at most one type.
+//! Requests must have passed [`crate::admit()`]. Classic groups are kept in [`ClassicGroups`], because most
+//! of their state is never persisted; the other types are defined by their records ([`Groups`]).
+//!
+//! Invariant: a group id has at most one type. Records are input, so replay does not assert it. The test
+//! `a_downgraded_group_rebalances_after_a_failover` and the `groups/migration` scenarios check conversions.
 
 use base::time::{MonoTime, Now};
 use machine::{InTransaction, Soft, Ticket, TimerChange, View};
@@ -14,10 +17,10 @@ use crate::state::Groups;
 use crate::streams::StreamsTimer;
 use crate::{GroupId, MemberId, offsets, share, streams};
 
-/// What the coordinator decides.
+/// The outcome of one request or timer: records to append, replies and timer changes.
 pub(crate) type Decision = machine::Decision<GroupCoordinator>;
 
-/// Groups and offsets of one partition, on the node that leads it.
+/// The group coordinator of one `__consumer_offsets` partition. It runs on that partition's leader.
 #[derive(Debug)]
 pub struct GroupCoordinator {
     pub(crate) surroundings: Surroundings,
@@ -25,14 +28,14 @@ pub struct GroupCoordinator {
     pub(crate) upkeep: Upkeep,
 }
 
-/// What becomes due.
+/// A timer of the group coordinator.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Timer {
-    /// A look for offsets and groups that may go.
+    /// The periodic scan that expires offsets and empty groups.
     Expiry,
-    /// Something of a classic group.
+    /// A timer of a classic group.
     Classic(GroupId, ClassicTimer),
-    /// Something of a consumer group.
+    /// A timer of a consumer group.
     Consumer(GroupId, ConsumerTimer),
     /// The session timeout of a share group's member.
     ShareSession(GroupId, MemberId),
@@ -40,38 +43,38 @@ pub enum Timer {
     Streams(GroupId, StreamsTimer),
 }
 
-/// What a decision looks at.
+/// The read-only inputs of a decision.
 #[derive(Clone, Copy)]
 pub(crate) struct Context<'a> {
-    /// The state with everything that was written.
+    /// The replayed state, including records that are not committed yet.
     pub(crate) groups: &'a Groups,
     pub(crate) surroundings: &'a Surroundings,
-    /// Who asks; nobody when a timer does.
+    /// The client that sent the request; the default value for a timer.
     pub(crate) client: &'a Client,
     pub(crate) now: Now,
 }
 
 impl Context<'_> {
-    /// The moment so many ms from now.
+    /// Returns the monotonic time `ms` milliseconds from now.
     pub(crate) fn after_ms(&self, ms: impl Into<i64>) -> MonoTime {
         self.now.mono.plus_ms(ms.into())
     }
 }
 
 impl GroupCoordinator {
-    /// A coordinator that leads nothing yet.
+    /// Creates a coordinator that is not the leader yet.
     pub fn new(surroundings: Surroundings) -> Self {
         let upkeep = Upkeep::new(&surroundings.image);
         Self { surroundings, classic: ClassicGroups::default(), upkeep }
     }
 
-    /// Its configs and metadata.
+    /// Returns the current configs and metadata image.
     pub fn surroundings(&self) -> &Surroundings {
         &self.surroundings
     }
 
-    /// Lets one part decide, with all that it may look at.
-    fn with<T>(
+    /// Calls a handler with the in-memory state and a [`Context`].
+    fn with_context<T>(
         &mut self,
         view: &View<'_, Groups>,
         now: Now,
@@ -104,31 +107,34 @@ impl Soft for GroupCoordinator {
         if let Verb::Surroundings { now: surroundings, deleted_topics } = verb {
             self.upkeep.metadata_changed(&self.surroundings.image, &surroundings.image);
             self.surroundings = surroundings;
-            return Decision::write(offsets::delete::of_topics(view.hard, &deleted_topics), Reply::Done);
+            return Decision::write(
+                offsets::delete::deleted_topic_tombstones(view.hard, &deleted_topics),
+                Reply::Done,
+            );
         }
         if let Verb::EndTransaction(marker) = verb {
             return Decision { in_transaction: InTransaction::End(marker), ..Decision::reply(Reply::Done) };
         }
-        self.with(&view, now, &client, |classic, upkeep, context| match verb {
+        self.with_context(&view, now, &client, |classic, upkeep, context| match verb {
             Verb::JoinGroup(request)
                 if context
                     .groups
                     .type_of(&request.group_id)
                     .is_some_and(|kind| kind != GroupType::Classic) =>
             {
-                consumer::classic::join(classic, upkeep, context, ticket, request)
+                consumer::classic_members::join(classic, upkeep, context, ticket, request)
             }
             Verb::JoinGroup(request) => classic.join(context, ticket, request),
             Verb::SyncGroup(request) if context.groups.consumer.contains_key(request.group_id.as_str()) => {
-                consumer::classic::sync(upkeep, context, request)
+                consumer::classic_members::sync(upkeep, context, request)
             }
             Verb::SyncGroup(request) => classic.sync(context, ticket, request),
             Verb::Heartbeat(request) if context.groups.consumer.contains_key(request.group_id.as_str()) => {
-                consumer::classic::heartbeat(upkeep, context, request)
+                consumer::classic_members::heartbeat(upkeep, context, request)
             }
             Verb::Heartbeat(request) => classic.heartbeat(context, request),
             Verb::LeaveGroup(request) if context.groups.consumer.contains_key(request.group_id.as_str()) => {
-                consumer::classic::leave(classic, upkeep, context, request)
+                consumer::classic_members::leave(classic, upkeep, context, request)
             }
             Verb::LeaveGroup(request) => classic.leave(context, request),
             Verb::ConsumerGroupHeartbeat(request) => consumer::heartbeat(classic, upkeep, context, request),
@@ -153,14 +159,14 @@ impl Soft for GroupCoordinator {
             }
             Verb::OffsetDelete(request) => offsets::delete::delete(classic, context, request),
             Verb::DeleteGroups(ids) => offsets::delete::delete_groups(classic, context, ids),
-            Verb::EndTransaction(_) | Verb::Surroundings { .. } => unreachable!("taken above"),
+            Verb::EndTransaction(_) | Verb::Surroundings { .. } => unreachable!("handled above"),
         })
     }
 
     fn elected(&mut self, view: View<'_, Groups>, now: Now) -> Decision {
         let next = self.next_expiry(now);
         self.upkeep = Upkeep::new(&self.surroundings.image);
-        self.with(&view, now, &Client::default(), |classic, _, context| {
+        self.with_context(&view, now, &Client::default(), |classic, _, context| {
             let mut decision = classic.load(context);
             decision.timers.extend(member_timers(context));
             decision.timers.push(next);
@@ -169,12 +175,12 @@ impl Soft for GroupCoordinator {
     }
 
     fn resigned(&mut self) -> Vec<Ticket> {
-        self.classic.forget()
+        self.classic.unload()
     }
 
     fn restored(&mut self, view: View<'_, Groups>, now: Now) -> Decision {
         self.upkeep.attempts.clear();
-        self.with(&view, now, &Client::default(), |classic, _, context| {
+        self.with_context(&view, now, &Client::default(), |classic, _, context| {
             let mut decision = classic.restore(context);
             decision.timers.extend(member_timers(context));
             decision
@@ -183,7 +189,7 @@ impl Soft for GroupCoordinator {
 
     fn timer(&mut self, view: View<'_, Groups>, now: Now, timer: Timer) -> Decision {
         let next = self.next_expiry(now);
-        self.with(&view, now, &Client::default(), |classic, upkeep, context| match timer {
+        self.with_context(&view, now, &Client::default(), |classic, upkeep, context| match timer {
             Timer::Expiry => {
                 classic.expire_removed(now.mono);
                 let records = offsets::expire(classic, context);

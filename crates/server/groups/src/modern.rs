@@ -1,4 +1,5 @@
-//! What share groups and streams groups have in common: epochs, members, a target assignment, and changes by records.
+//! What share groups and streams groups have in common: epochs, members, a target assignment, and changes by
+//! records.
 
 use std::sync::Arc;
 
@@ -17,7 +18,7 @@ pub(crate) const LEAVE_EPOCH: i32 = -1;
 
 /// The members of a group and their target assignment. Cloning is O(1).
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Roster<M, T> {
+pub(crate) struct Membership<M, T> {
     pub(crate) epoch: i32,
     /// See [`crate::topic_hash`].
     pub(crate) metadata_hash: i64,
@@ -29,7 +30,7 @@ pub(crate) struct Roster<M, T> {
     pub(crate) targets: OrdMap<MemberId, Arc<T>>,
 }
 
-impl<M, T> Default for Roster<M, T> {
+impl<M, T> Default for Membership<M, T> {
     fn default() -> Self {
         Self {
             epoch: 1,
@@ -42,13 +43,13 @@ impl<M, T> Default for Roster<M, T> {
     }
 }
 
-impl<M: Clone + Default, T: Default> Roster<M, T> {
-    /// A member for replay, created if compaction left its records in another order.
+impl<M: Clone + Default, T: Default> Membership<M, T> {
+    /// Returns a member for replay. Creates it if compaction left its other records before its metadata.
     pub(crate) fn member_mut(&mut self, id: &str) -> &mut M {
         Arc::make_mut(self.members.entry(id.into()).or_default())
     }
 
-    /// A member, or one without an assignment if it is new.
+    /// Returns a member's current state, or the default state if it is new.
     pub(crate) fn member(&self, id: &str) -> Arc<M> {
         self.members.get(id).cloned().unwrap_or_default()
     }
@@ -64,7 +65,7 @@ impl<M: Clone + Default, T: Default> Roster<M, T> {
         }
     }
 
-    pub(crate) fn known(&self, group: &str, id: &str) -> Result<&Arc<M>, Refusal> {
+    pub(crate) fn existing_member(&self, group: &str, id: &str) -> Result<&Arc<M>, Refusal> {
         let unknown = || {
             Refusal::new(
                 ErrorCode::UNKNOWN_MEMBER_ID,
@@ -74,7 +75,7 @@ impl<M: Clone + Default, T: Default> Roster<M, T> {
         self.members.get(id).ok_or_else(unknown)
     }
 
-    /// A full group admits no new member.
+    /// Rejects a new member if the group has reached `max_size`.
     pub(crate) fn check_size(&self, kind: &str, id: &str, max_size: i32) -> Result<(), Refusal> {
         if (self.members.len() as i64) < i64::from(max_size) || self.members.contains_key(id) {
             return Ok(());
@@ -93,7 +94,7 @@ pub(crate) fn may_assign(context: &Context<'_>, last_ms: i64, interval_ms: i32) 
     last_ms == 0 || interval_ms == 0 || context.now.wall.0 >= last_ms.saturating_add(interval_ms.into())
 }
 
-/// Checks a member's epoch. `is_previous` says that it is the previous one and the member missed only the last response.
+/// Checks a request's member epoch. `is_previous` accepts the previous epoch, as after a lost response.
 pub(crate) fn check_epoch(kind: &str, received: i32, current: i32, is_previous: bool) -> Result<(), Refusal> {
     if received == current || (received < current && is_previous) {
         return Ok(());
@@ -106,20 +107,20 @@ pub(crate) fn check_epoch(kind: &str, received: i32, current: i32, is_previous: 
     Err(Refusal::new(ErrorCode::FENCED_MEMBER_EPOCH, message))
 }
 
-/// INVALID_REQUEST unless `is_met`.
+/// Returns INVALID_REQUEST unless `is_met`.
 pub(crate) fn require(is_met: bool, message: &str) -> Result<(), Refusal> {
     if is_met { Ok(()) } else { Err(Refusal::invalid_request(message)) }
 }
 
-/// Java's `trim` removes control characters too.
+/// Whether Java's `trim`, which also removes control characters, would leave an empty string.
 pub(crate) fn is_blank(text: &str) -> bool {
     text.chars().all(|character| character <= ' ')
 }
 
-/// A group whose state is its records.
-pub(crate) trait Replayed: Clone + Default {
-    /// The id of the group of this type that a record is about, and what the record does to it.
-    fn subject(record: &GroupRecord) -> Option<(&str, Effect)>;
+/// A group whose state is defined by replaying its records.
+pub(crate) trait ReplayedGroup: Clone + Default {
+    /// Returns the group id of a record of this group type, and the record's effect on the group.
+    fn record_group(record: &GroupRecord) -> Option<(&str, RecordEffect)>;
 
     /// Applies a record of this group.
     fn apply(&mut self, record: &GroupRecord);
@@ -127,32 +128,32 @@ pub(crate) trait Replayed: Clone + Default {
 
 /// What a record does to its group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Effect {
-    /// Sets something, and creates the group if necessary.
+pub(crate) enum RecordEffect {
+    /// Sets a value, and creates the group if necessary.
     Sets,
-    /// Removes something.
+    /// Removes a value: a tombstone for part of the group.
     Clears,
     /// Deletes the group.
     Deletes,
 }
 
-impl Effect {
+impl RecordEffect {
     pub(crate) fn of<T>(value: &Option<T>) -> Self {
         if value.is_some() { Self::Sets } else { Self::Clears }
     }
 }
 
 /// Applies a record if it is about a group of this type. Returns the id of a group that it creates.
-pub(crate) fn replay<'a, G: Replayed>(
+pub(crate) fn replay<'a, G: ReplayedGroup>(
     groups: &mut OrdMap<GroupId, Arc<G>>,
     record: &'a GroupRecord,
 ) -> Option<&'a str> {
-    let (id, effect) = G::subject(record)?;
-    if effect == Effect::Deletes {
+    let (id, effect) = G::record_group(record)?;
+    if effect == RecordEffect::Deletes {
         groups.remove(id);
         return None;
     }
-    let is_created = effect == Effect::Sets && !groups.contains_key(id);
+    let is_created = effect == RecordEffect::Sets && !groups.contains_key(id);
     if is_created {
         groups.insert(id.into(), Arc::default());
     }
@@ -160,15 +161,16 @@ pub(crate) fn replay<'a, G: Replayed>(
     is_created.then_some(id)
 }
 
-/// A decision in progress. Its records are applied to a copy of the group, so that each step sees the previous ones.
-pub(crate) struct Draft<'a, G> {
+/// A decision in progress. Its records are applied to a copy of the group, so that each step sees the
+/// previous ones.
+pub(crate) struct GroupDraft<'a, G> {
     pub(crate) context: &'a Context<'a>,
     pub(crate) id: GroupId,
     pub(crate) group: G,
     pub(crate) decision: Decision,
 }
 
-impl<'a, G: Replayed> Draft<'a, G> {
+impl<'a, G: ReplayedGroup> GroupDraft<'a, G> {
     pub(crate) fn new(context: &'a Context<'a>, id: &str, group: G) -> Self {
         Self { context, id: id.into(), group, decision: Decision::nothing() }
     }

@@ -5,10 +5,13 @@
 //!     ▲           ▲                  ├─► Archiving ─► Archived     rejected, or at the delivery limit
 //!     └───────────┴──────────────────┘                             released, or the lock expired
 //! ```
-//! Locks and delays are not stored. Every other transition is part of the next [`SharePartition::take_update`], and the caller
-//! confirms an acknowledgement only after that update is committed.
+//! Locks and delays are not stored. Every other transition is part of the next
+//! [`SharePartition::take_update`], and the caller confirms an acknowledgement only after that update is
+//! committed.
 //!
 //! Invariant: the start offset never passes a record that is not complete, unless the log no longer has it.
+//! The tests `one_open_record_stops_the_window_unless_it_is_delayed` and
+//! `records_that_retention_removed_are_counted` check it.
 
 mod acknowledge;
 mod acquire;
@@ -27,25 +30,25 @@ pub use acknowledge::{Acknowledgement, validate};
 pub use acquire::Acquisition;
 use window::{RecordState, Span, Window};
 
-/// Numbers of records, since they were last taken.
+/// Record counts for metrics, since the last [`SharePartition::take_counts`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Counts {
-    /// Delivered, redeliveries included.
+    /// Records delivered, redeliveries included.
     pub acquired: i64,
-    /// Accepted.
+    /// Records accepted.
     pub accepted: i64,
-    /// Released by an acknowledgement or by the end of a session.
+    /// Records released by an acknowledgement or by the end of a session.
     pub released: i64,
-    /// Rejected.
+    /// Records rejected.
     pub rejected: i64,
-    /// Whose lock expired.
+    /// Records whose acquisition lock expired.
     pub expired: i64,
-    /// That reached the delivery limit.
+    /// Records that reached the delivery limit.
     pub exhausted: i64,
-    /// Written to the dead-letter topic.
+    /// Records written to the dead-letter topic.
     pub dead_lettered: i64,
-    /// Deleted from the log before their delivery was complete.
+    /// Records deleted from the log before their delivery was complete.
     pub deleted: i64,
 }
 
@@ -74,7 +77,7 @@ pub struct DeadLetters {
     pub is_exhausted: bool,
 }
 
-/// See the module.
+/// The in-flight delivery state of one partition for one share group, on the partition's leader.
 #[derive(Debug)]
 pub struct SharePartition {
     settings: Arc<Settings>,
@@ -89,7 +92,8 @@ pub struct SharePartition {
 }
 
 impl SharePartition {
-    /// Continues from a stored state. `start_offset` is the stored one, or the result of `share.auto.offset.reset`.
+    /// Continues from a stored state. `start_offset` is the stored one, or the result of
+    /// `share.auto.offset.reset`.
     pub fn load(
         stored: &State,
         start_offset: i64,
@@ -176,7 +180,7 @@ impl SharePartition {
         log_start - start - complete
     }
 
-    /// When [`SharePartition::expire`] has work to do.
+    /// Returns the earliest lock expiry or end of a delay, when [`SharePartition::expire`] must be called.
     pub fn next_timeout(&self) -> Option<MonoTime> {
         self.window.next_deadline().map(|(at, _)| at)
     }
@@ -237,6 +241,7 @@ impl SharePartition {
 
     /// Returns the changes since the last call, for the share coordinator.
     pub fn take_update(&mut self) -> State {
+        debug_assert!(self.window.is_consistent(), "the spans cover the window and agree with its counts");
         self.written_start = self.window.start;
         State {
             state_epoch: self.state_epoch,
@@ -247,7 +252,7 @@ impl SharePartition {
         }
     }
 
-    /// Takes back an update that could not be written. The next one includes it.
+    /// Restores an update whose write failed, so that the next update includes it.
     pub fn restore_update(&mut self, update: State) {
         self.unwritten.extend(update.batches);
         self.written_start = -1;
@@ -274,13 +279,13 @@ impl SharePartition {
     fn release(&mut self, span: Span, now: MonoTime) {
         if span.deliveries >= self.settings.delivery_limit {
             self.counts.exhausted += span.len();
-            return self.abandon(span);
+            return self.archive_or_dead_letter(span);
         }
         self.store(Span { state: self.after_backoff(span.deliveries, now), ..span });
     }
 
     /// Ends the delivery of records that were not accepted.
-    fn abandon(&mut self, span: Span) {
+    fn archive_or_dead_letter(&mut self, span: Span) {
         let state = match self.settings.dead_letter_topic {
             Some(_) => RecordState::Archiving,
             None => RecordState::Archived,
@@ -288,7 +293,7 @@ impl SharePartition {
         self.store(Span { state, ..span });
     }
 
-    /// Makes a transition that the next update includes.
+    /// Applies a state transition and queues it for the next update.
     fn store(&mut self, mut span: Span) {
         // Any number of complete records can follow a delayed one. Merging them bounds the stored state.
         if span.state.is_complete()

@@ -32,7 +32,8 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// The broker's bounds may have changed since the group's configs were validated, so they are applied again.
+    /// Clamps a group's configs to the broker's bounds, which may have changed since the configs were
+    /// validated.
     pub fn new(group: &GroupConfig, broker: &BrokerConfig) -> Self {
         let text = |value: &str| (!value.is_empty()).then(|| value.to_owned());
         let within = |value: i32, min: i32, max: i32| value.max(min).min(max);
@@ -54,7 +55,8 @@ impl Settings {
             )),
             may_renew: group.share_renew_acknowledge_enable,
             is_read_committed: group.share_isolation_level == "read_committed",
-            // Earlier releases stored durations that they did not parse. Starting at the beginning skips nothing.
+            // Earlier releases stored durations that they did not parse. Starting at the beginning skips
+            // nothing.
             offset_reset: OffsetReset::parse(&group.share_auto_offset_reset).unwrap_or(OffsetReset::Earliest),
             dead_letter_topic: text(&group.errors_deadletterqueue_topic_name),
             copies_records: group.errors_deadletterqueue_copy_record_enable,
@@ -75,7 +77,7 @@ impl Settings {
         }
     }
 
-    /// Whether records may wait for a time, and later records pass them.
+    /// Whether records can be delayed. Later records may then be delivered before them.
     pub(crate) fn has_delays(&self) -> bool {
         self.backoff_ms > 0 || self.time_header.is_some()
     }

@@ -13,11 +13,11 @@ use wire::output::Output;
 use super::{CONSUMER_PROTOCOL_VERSION, Elements, inside};
 use crate::names::{Names, Own};
 
-/// The message that `said` describes; what it does not say has the value of `usual`, or else the default. Fields of
-/// `usual` that the version does not have are left out.
+/// Builds the full message from the fields in `said`. Omitted fields come from `usual`, or else have their
+/// default. Fields of `usual` that the version lacks are ignored.
 ///
 /// # Errors
-/// When the version has no such field, or a value does not fit.
+/// The version lacks a field of `said`, or a value has the wrong type.
 pub fn fill(
     schema: &'static Schema,
     version: i16,
@@ -39,12 +39,12 @@ pub fn fill(
 struct Fill<'a> {
     version: i16,
     with: (&'a Names, &'a Own),
-    /// A field that the version does not have is an error.
+    /// Whether a field that the version lacks is an error.
     strict: bool,
 }
 
 impl Fill<'_> {
-    /// The fields that are said; the others are not there.
+    /// Converts the given fields, without adding defaults.
     fn fields(
         &self,
         fields: &'static [Field],
@@ -61,7 +61,7 @@ impl Fill<'_> {
         Ok(found)
     }
 
-    /// A struct with all of its fields.
+    /// Converts a struct, and adds the defaults of omitted fields.
     fn whole(&self, fields: &'static [Field], said: &Map<String, Value>) -> Result<Value, String> {
         let mut whole = self.fields(fields, said)?;
         for field in fields.iter().filter(|field| field.is_in(self.version)) {
@@ -82,21 +82,21 @@ impl Fill<'_> {
         }
     }
 
-    /// An element that stands under its first field.
+    /// Converts an array element that is keyed by its first field.
     fn element(&self, fields: &'static [Field], key: &str, value: &Value) -> Result<Value, String> {
         let Elements { key: first, rest, is_pair } =
             Elements::new(fields, self.version).ok_or("a struct without fields")?;
         let mut said = match value {
             value if is_pair => rest.iter().map(|only| (name(only), value.clone())).collect(),
             Value::Object(said) => said.clone(),
-            _ => return Err(format!("{key} has several fields: they stand in braces")),
+            _ => return Err(format!("{key} has several fields, which need braces")),
         };
         said.insert(name(first), Value::from(key));
         self.whole(fields, &said)
     }
 
     fn one(&self, field: &'static Field, value: &Value) -> Result<Value, String> {
-        let wrong = |what: &str| format!("{}: {value} is no {what}", name(field));
+        let wrong = |what: &str| format!("{}: {value} is not a valid {what}", name(field));
         let (names, own) = self.with;
         let text = match value {
             Value::String(text) => Some(names.expand(text, own)?),
@@ -107,14 +107,14 @@ impl Fill<'_> {
             (Kind::Uuid, Some(text)) => Ok(names.topic_id(&text)?.to_string().into()),
             (Kind::Bytes | Kind::Records, Some(text)) => Ok(base64::encode(text.as_bytes()).into()),
             (Kind::Bytes, None) => {
-                let object = value.as_object().ok_or_else(|| wrong("text and no message"))?;
+                let object = value.as_object().ok_or_else(|| wrong("string or consumer protocol message"))?;
                 Ok(base64::encode(&self.inside(field, object)?).into())
             }
             (Kind::Records, None) => {
                 let said = value.as_object().ok_or_else(|| wrong("batch"))?;
                 Ok(base64::encode(&batch(said, |value| self.number(value))?).into())
             }
-            // Said by its first field alone.
+            // A struct may be given as the value of its first field alone.
             (Kind::Struct(fields), _) => match value {
                 Value::Object(said) => self.whole(fields, said),
                 value => {
@@ -125,7 +125,7 @@ impl Fill<'_> {
             (Kind::Bool, None) if value.is_boolean() => Ok(value.clone()),
             (_, Some(text)) => Ok(text.parse::<i64>().map_err(|_| wrong("number"))?.into()),
             (_, None) if value.is_number() => Ok(value.clone()),
-            _ => Err(wrong("value for it")),
+            _ => Err(wrong("value")),
         }
     }
 
@@ -133,20 +133,21 @@ impl Fill<'_> {
         let (names, own) = self.with;
         let text = value.as_str().map(|text| names.expand(text, own)).transpose()?;
         let number = text.map_or_else(|| value.as_i64(), |text| text.parse().ok());
-        number.ok_or_else(|| format!("{value} is no number"))
+        number.ok_or_else(|| format!("{value} is not a number"))
     }
 
-    /// The bytes of a message of the consumer protocol: its version, then itself. `base64` stands for any other bytes.
+    /// Encodes a consumer protocol message, prefixed with its version. A `base64` field gives raw bytes
+    /// instead.
     fn inside(&self, field: &'static Field, said: &Map<String, Value>) -> Result<Vec<u8>, String> {
         if let Some(Value::String(text)) = said.get("base64") {
-            return base64::decode(text).ok_or_else(|| format!("{text} is no base64"));
+            return base64::decode(text).ok_or_else(|| format!("{text} is not valid base64"));
         }
         let mut said = said.clone();
         let version = match said.shift_remove("version") {
             Some(version) => version.as_i64().and_then(|version| i16::try_from(version).ok()),
             None => Some(CONSUMER_PROTOCOL_VERSION),
         };
-        let version = version.ok_or("a version is a small number")?;
+        let version = version.ok_or("the version must be a 16-bit integer")?;
         let schema = inside(field);
         let whole = Fill { version, with: self.with, strict: true }.whole(schema.fields, &said)?;
         let mut out = Output::new();
@@ -158,7 +159,8 @@ impl Fill<'_> {
     }
 }
 
-/// A batch of one record, `{producer: ID, epoch: EPOCH, sequence: FIRST, transactional: true}`; what is not said is not there.
+/// Encodes a batch of one record from `{producer: ID, epoch: EPOCH, sequence: FIRST, transactional: true}`.
+/// Omitted numbers are -1.
 fn batch(
     said: &Map<String, Value>,
     number: impl Fn(&Value) -> Result<i64, String>,

@@ -1,4 +1,5 @@
-//! The high watermark never falls while the node lives, and the ends of a log keep their order.
+//! The high watermark never decreases while the node runs, and a log's start offset, last stable offset, high
+//! watermark and end offset stay in order.
 
 use std::collections::HashMap;
 
@@ -21,11 +22,11 @@ impl HighWatermark {
             return Err(format!("{place}: {ends:?} are out of order"));
         }
         if last_stable > high_watermark {
-            return Err(format!("{place}: {ends:?}: nothing is stable above the high watermark"));
+            return Err(format!("{place}: {ends:?}: the last stable offset is above the high watermark"));
         }
         match self.known.insert((place.clone(), id), high_watermark) {
             Some(before) if before > high_watermark => {
-                Err(format!("{place}: it was {before} and is {high_watermark}"))
+                Err(format!("{place}: it fell from {before} to {high_watermark}"))
             }
             _ => Ok(()),
         }

@@ -1,5 +1,5 @@
-//! Operator events and resource faults: lost and corrupt files, wiped machines, failed and full disks, descriptor shortages,
-//! listeners that controllers cannot reach, swapped addresses.
+//! Operator events and resource faults: lost and corrupt files, wiped machines, failed and full disks,
+//! descriptor shortages, listeners that controllers cannot reach, swapped addresses.
 //!
 //! Invariant: only the plan's weak machine loses data, so every acknowledged record keeps an intact copy.
 
@@ -26,10 +26,10 @@ use crate::random::Random;
 /// The weak machine's second log directory.
 pub(super) const SECOND_DIR: &str = "/data2";
 const VOLUME_BYTES: u64 = 8 << 20;
-/// Each incident that a run has happens about once in so many steps.
+/// The mean number of steps between two incidents of an enabled kind.
 const EVERY_STEPS: u64 = 1_500;
 
-/// The incidents that a run has.
+/// The kinds of incident that are enabled in a run.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Incidents {
     pub(super) lost_files: bool,
@@ -90,7 +90,7 @@ impl World {
         if incidents.swapped_addresses && self.random.chance(1, EVERY_STEPS) {
             let [one, other] = [(); 2].map(|()| self.random.below(self.machines.len() as u64) as usize);
             if self.plan.is_controller(one) == self.plan.is_controller(other) {
-                self.incident(format_args!("the names of m{one} and m{other} lead to each other"));
+                self.incident(format_args!("the addresses of m{one} and m{other} are swapped"));
                 self.ways.swapped = Some((one, other, now.plus_ms(self.random.range(100, 8_000))));
                 [one, other]
                     .into_iter()
@@ -99,7 +99,8 @@ impl World {
         }
     }
 
-    /// The operator repairs what does not repair itself.
+    /// Ends the incidents that need an operator: restores addresses and disk space, and restarts a machine
+    /// with a failed directory.
     pub(super) fn end_incidents(&mut self) -> Result<(), Violation> {
         self.ways.swapped = None;
         if let Some((place, _)) = self.full_disk.take() {
@@ -108,8 +109,8 @@ impl World {
         self.plan.weak.filter(|_| self.plan.incidents.failing_dir).map_or(Ok(()), |weak| self.crash(weak))
     }
 
-    /// The operator's part when a partition's only in-sync replica has lost its files: an unclean election. With
-    /// `min.insync.replicas=2` such a partition has committed nothing, so all checks still apply.
+    /// The operator's part when a partition's only in-sync replica has lost its files: an unclean election.
+    /// With `min.insync.replicas=2` such a partition has committed nothing, so all checks still apply.
     pub(super) fn elect_where_no_candidate_is_left(&mut self) {
         let Some(image) = self.machines[1].image() else { return };
         for (topic, (index, one)) in
@@ -202,7 +203,8 @@ impl World {
         self.transcript.line(format_args!("incident: {what}"));
     }
 
-    /// Checks newly published metadata for outages that nothing caused.
+    /// Checks newly published metadata: no offline replica joins the ISR, and no live broker is fenced
+    /// without a fault.
     pub(super) fn check_outages(&self, before: &Image, image: &Image) -> Result<(), Violation> {
         for (topic, (index, partition)) in
             image.topics().flat_map(|topic| topic.partitions.iter().map(move |one| (topic, one)))

@@ -16,7 +16,7 @@ const REQUEST_TIMEOUT_MS: i64 = 20_000;
 /// A machine, and a connection to it.
 pub(super) type Connection = (usize, ConnectionId);
 
-/// What a client works with during one step.
+/// The environment of a client's step.
 pub(super) struct Stage<'a> {
     pub(super) machines: &'a mut [Machine],
     pub(super) random: &'a mut Random,
@@ -86,7 +86,8 @@ impl Link {
             (Some(((to, id), request.api_key(), version)), scene.now.mono.plus_ms(REQUEST_TIMEOUT_MS));
     }
 
-    /// Takes the response; `None` after a timeout or a disconnect. Closes the connection unless it is to be kept.
+    /// Takes the response; `None` after a timeout or a disconnect. Closes the connection unless it is to be
+    /// kept.
     pub(super) fn receive(&mut self, scene: &mut impl OnStage, keeps_connection: bool) -> Option<Response> {
         let scene = &mut scene.stage();
         let ((to, id), api, version) = self.in_flight.take()?;

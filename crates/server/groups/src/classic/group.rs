@@ -1,13 +1,14 @@
-//! One classic group while its coordinator leads.
+//! The in-memory state of one classic group.
 //!
 //! ```text
-//!               all have joined          the leader has assigned
+//!               all members joined       the leader's SyncGroup
 //!  Empty ─► Preparing ────────► Completing ────────► Stable
-//!    ▲        │   ▲ ▲               │                  │
-//!    └────────┘   │ └───────────────┴──────────────────┘
-//!   nobody is left│        members come, change or go
+//!    ▲        │   ▲                 │                  │
+//!    └────────┘   └─────────────────┴──────────────────┘
+//!  no member left    a member joins, leaves or changes its metadata
 //! ```
-//! Invariant: the group is empty, or preparing, or has members; its leader is one of them.
+//! Invariant: in Completing and Stable the group has members, and its leader is one of them. It is asserted
+//! when a generation starts.
 
 use std::collections::BTreeSet;
 
@@ -24,153 +25,158 @@ use protocol::records::group_metadata_value::{GroupMetadataValue, MemberMetadata
 use wire::reader::Reader;
 
 use super::members::{Member, Members};
-use crate::consumer::embedded;
+use crate::consumer::embedded_protocol;
 use crate::list::GroupState;
 use crate::{GroupId, MemberId};
 
-/// The type of protocol that consumers speak: the broker can read what they subscribe to.
+/// The protocol type of consumers, whose subscriptions the broker can decode.
 const CONSUMER: &str = "consumer";
 
-/// See the module.
+/// A classic group: its state, generation, protocol and members.
 #[derive(Debug)]
 pub(crate) struct ClassicGroup {
     pub(super) id: GroupId,
     pub(super) state: State,
-    /// Since when it is in this state; nothing when its record is so old that it does not say.
-    pub(super) since: Option<WallTime>,
+    /// The time of the last state change; `None` if it was loaded from a record version without a timestamp.
+    pub(super) state_changed_at: Option<WallTime>,
     pub(super) generation: i32,
-    /// `consumer`, `connect` or what else its members are; none before anybody has joined.
+    /// The protocol type, such as `consumer` or `connect`; `None` before the first member joins.
     pub(super) protocol_type: Option<String>,
-    /// What the last generation took.
+    /// The protocol (assignor) selected for the current generation.
     pub(super) protocol: Option<String>,
-    /// What the last generation reads, if that is known.
+    /// The topics that the current generation subscribes to, if they could be decoded.
     pub(super) topics: Option<BTreeSet<String>>,
     pub(super) leader: Option<MemberId>,
     pub(super) members: Members,
-    /// Who was told an id and is to come back with it (KIP-394).
-    pub(super) expected: BTreeSet<MemberId>,
+    /// Pending members: ids returned with MEMBER_ID_REQUIRED that have not rejoined yet (KIP-394).
+    pub(super) pending_members: BTreeSet<MemberId>,
 }
 
-/// How far a group is.
+/// The state of a classic group.
 #[derive(Debug)]
 pub(super) enum State {
-    /// Nobody is in it.
+    /// The group has no members.
     Empty,
-    /// Everybody is to join, again or for the first time.
+    /// PreparingRebalance: waits for every member's JoinGroup.
     Preparing {
-        /// The group was empty before: there is time for more to come.
-        first: Option<FirstDelay>,
+        /// The initial rebalance delay, if the group was Empty before.
+        initial_delay: Option<InitialDelay>,
     },
-    /// All have joined, and the leader is to assign.
+    /// CompletingRebalance: waits for the leader's assignment.
     Completing {
-        /// Who has not asked for its assignment yet.
-        unsynced: BTreeSet<MemberId>,
+        /// The members that have not sent SyncGroup yet.
+        pending_sync: BTreeSet<MemberId>,
     },
-    /// The assignment is there.
+    /// The leader has provided the assignment.
     Stable {
-        /// Who has not asked for it yet.
-        unsynced: BTreeSet<MemberId>,
+        /// The members that have not sent SyncGroup yet.
+        pending_sync: BTreeSet<MemberId>,
     },
 }
 
-/// The time that an empty group waits for more members than its first one.
+/// The progress of `group.initial.rebalance.delay.ms`, during which a formerly empty group waits for more
+/// members.
 #[derive(Debug)]
-pub(super) struct FirstDelay {
-    /// The delay that runs.
+pub(super) struct InitialDelay {
+    /// The length of the current delay.
     pub(super) delay_ms: i32,
-    /// How much longer it may be made.
+    /// How much longer the delay may be extended.
     pub(super) remaining_ms: i32,
-    /// Whether somebody came while it ran.
-    pub(super) has_grown: bool,
+    /// Whether a member joined during the current delay.
+    pub(super) has_new_member: bool,
 }
 
 impl ClassicGroup {
-    /// A group that nobody ever joined.
+    /// Creates an Empty group at generation 0.
     pub(super) fn new(id: GroupId, now: WallTime) -> Self {
         Self {
             id,
             state: State::Empty,
-            since: Some(now),
+            state_changed_at: Some(now),
             generation: 0,
             protocol_type: None,
             protocol: None,
             topics: None,
             leader: None,
             members: Members::default(),
-            expected: BTreeSet::new(),
+            pending_members: BTreeSet::new(),
         }
     }
 
-    /// A group as its record has it.
-    pub(super) fn recorded(id: GroupId, record: &GroupMetadataValue) -> Self {
+    /// Loads a group from its GroupMetadata record.
+    pub(super) fn from_record(id: GroupId, record: &GroupMetadataValue) -> Self {
         let mut members = Members::default();
         for member in &record.members {
-            members.insert(Member::recorded(member, record.protocol.as_deref().unwrap_or_default()));
+            members.insert(Member::from_record(member, record.protocol.as_deref().unwrap_or_default()));
         }
         let state =
-            if members.is_empty() { State::Empty } else { State::Stable { unsynced: BTreeSet::new() } };
+            if members.is_empty() { State::Empty } else { State::Stable { pending_sync: BTreeSet::new() } };
         let mut group = Self {
             id,
             state,
-            since: (record.current_state_timestamp >= 0).then_some(WallTime(record.current_state_timestamp)),
+            state_changed_at: (record.current_state_timestamp >= 0)
+                .then_some(WallTime(record.current_state_timestamp)),
             generation: record.generation,
             protocol_type: Some(record.protocol_type.clone()).filter(|name| !name.is_empty()),
             protocol: record.protocol.clone(),
             topics: None,
             leader: record.leader.as_deref().map(MemberId::from),
             members,
-            expected: BTreeSet::new(),
+            pending_members: BTreeSet::new(),
         };
         group.topics = group.subscribed_topics();
         group
     }
 
-    /// A stable group of these members, whose assignments are still to be set: what a consumer group becomes.
-    #[allow(dead_code, reason = "consumer groups become classic ones with it")]
-    pub(crate) fn of_consumers(id: GroupId, generation: i32, members: Vec<Member>, now: WallTime) -> Self {
+    /// Creates the Stable group that a consumer group is downgraded to. The caller sets the assignments.
+    pub(crate) fn from_consumer_group(
+        id: GroupId,
+        generation: i32,
+        members: Vec<Member>,
+        now: WallTime,
+    ) -> Self {
         let mut group = Self::new(id, now);
         for mut member in members {
             member.is_new = false;
             group.members.insert(member);
         }
-        group.state = State::Stable { unsynced: BTreeSet::new() };
+        group.state = State::Stable { pending_sync: BTreeSet::new() };
         group.generation = generation;
         group.protocol_type = Some(CONSUMER.to_owned());
-        group.protocol = group.members.vote().map(str::to_owned);
+        group.protocol = group.members.select_protocol().map(str::to_owned);
         group.topics = group.subscribed_topics();
         group.leader = group.members.iter().next().map(|member| member.id.clone());
         group
     }
 
-    /// The number of the last generation.
-    #[allow(dead_code, reason = "classic groups become consumer groups with it")]
+    /// Returns the current generation id.
     pub(crate) fn generation(&self) -> i32 {
         self.generation
     }
 
-    /// `consumer`, `connect` or what else its members are; none before anybody has joined.
+    /// Returns the protocol type, such as `consumer` or `connect`; `None` before the first member joins.
     pub(crate) fn protocol_type(&self) -> Option<&str> {
         self.protocol_type.as_deref()
     }
 
-    /// What the last generation took.
+    /// Returns the protocol selected for the current generation.
     pub(crate) fn protocol(&self) -> Option<&str> {
         self.protocol.as_deref()
     }
 
-    /// Its members in the order in which they came.
+    /// Returns the members, in join order.
     pub(crate) fn members(&self) -> &Members {
         &self.members
     }
 
-    /// Gives every member its assignment.
+    /// Sets the assignment of every member.
     pub(crate) fn assign(&mut self, mut assignment: impl FnMut(&Member) -> Bytes) {
         for member in self.members.iter_mut() {
             member.assignment = assignment(member);
         }
     }
 
-    /// How far it is.
+    /// Returns the state, including changes that are not committed yet.
     pub(crate) fn state(&self) -> GroupState {
         match self.state {
             State::Empty => GroupState::Empty,
@@ -180,7 +186,8 @@ impl ClassicGroup {
         }
     }
 
-    /// How far it is for all that is committed, which `record` stands for: it is stable when its assignment is.
+    /// Returns the state to report, given the committed `record`: Stable only once the assignment is
+    /// committed.
     pub(crate) fn committed_state(&self, record: &GroupMetadataValue) -> GroupState {
         match self.state() {
             GroupState::Stable if record.generation != self.generation => GroupState::CompletingRebalance,
@@ -188,7 +195,7 @@ impl ClassicGroup {
         }
     }
 
-    /// The record that says how the group is now.
+    /// Returns the GroupMetadata record of the current state.
     pub(crate) fn record(&self) -> GroupRecord {
         let protocol = self.protocol.as_deref().unwrap_or_default();
         let members = self.members.iter().map(|member| MemberMetadata {
@@ -207,7 +214,7 @@ impl ClassicGroup {
             generation: self.generation,
             protocol: self.protocol.clone(),
             leader: self.leader.as_deref().map(str::to_owned),
-            current_state_timestamp: self.since.map_or(-1, |since| since.0),
+            current_state_timestamp: self.state_changed_at.map_or(-1, |at| at.0),
             members: members.collect(),
             ..GroupMetadataValue::default()
         };
@@ -218,15 +225,15 @@ impl ClassicGroup {
         self.leader.as_deref() == Some(id)
     }
 
-    /// Whether nobody else is waited for.
+    /// Whether every member has sent JoinGroup and no member is pending.
     pub(super) fn has_all_joined(&self) -> bool {
-        self.members.joining() == self.members.len() && self.expected.is_empty()
+        self.members.joining() == self.members.len() && self.pending_members.is_empty()
     }
 
-    /// The member that asks.
+    /// Looks up the member that sent a request.
     ///
     /// # Errors
-    /// It is none, or its instance was started anew since.
+    /// UNKNOWN_MEMBER_ID, or FENCED_INSTANCE_ID if the instance id now belongs to another member id.
     pub(super) fn member(&self, id: &str, instance_id: Option<&str>) -> Result<&Member, ErrorCode> {
         if let Some(instance_id) = instance_id {
             let member = self.members.by_instance(instance_id).ok_or(ErrorCode::UNKNOWN_MEMBER_ID)?;
@@ -235,22 +242,23 @@ impl ClassicGroup {
         self.members.get(id).ok_or(ErrorCode::UNKNOWN_MEMBER_ID)
     }
 
-    /// Whether somebody who can do this fits in.
+    /// Whether a member with these protocols may join: the type must match, and all members must support one
+    /// of them.
     pub(super) fn supports(&self, protocol_type: &str, protocols: &[JoinGroupRequestProtocol]) -> bool {
         match self.state {
             State::Empty => !protocol_type.is_empty() && !protocols.is_empty(),
             _ => {
                 self.protocol_type.as_deref() == Some(protocol_type)
-                    && protocols.iter().any(|protocol| self.members.have_all(&protocol.name))
+                    && protocols.iter().any(|protocol| self.members.all_support(&protocol.name))
             }
         }
     }
 
-    /// Takes a member out, or somebody who is expected. If it was the leader, whoever came first leads.
+    /// Removes a member or a pending member. If it was the leader, the oldest member becomes the leader.
     pub(super) fn remove(&mut self, id: &str) -> Option<Member> {
-        self.expected.remove(id);
-        if let State::Completing { unsynced } | State::Stable { unsynced } = &mut self.state {
-            unsynced.remove(id);
+        self.pending_members.remove(id);
+        if let State::Completing { pending_sync } | State::Stable { pending_sync } = &mut self.state {
+            pending_sync.remove(id);
         }
         let member = self.members.remove(id);
         if self.is_leader(id) {
@@ -259,21 +267,22 @@ impl ClassicGroup {
         member
     }
 
-    /// Whether a member reads the topic, or may do so for all that is known.
+    /// Whether a member subscribes to the topic. True if the consumers' subscriptions are unknown.
     pub(super) fn is_subscribed(&self, topic: &str) -> bool {
         match &self.topics {
             Some(topics) => topics.contains(topic),
-            None => self.has_consumers(),
+            None => self.uses_consumer_protocol(),
         }
     }
 
-    pub(super) fn has_consumers(&self) -> bool {
+    pub(super) fn uses_consumer_protocol(&self) -> bool {
         self.protocol_type.as_deref() == Some(CONSUMER)
     }
 
-    /// What all members read together; nothing when one of them does not say it in the way of consumers.
+    /// Returns the union of all subscriptions; `None` if the members are not consumers or one cannot be
+    /// decoded.
     pub(super) fn subscribed_topics(&self) -> Option<BTreeSet<String>> {
-        if !self.has_consumers() {
+        if !self.uses_consumer_protocol() {
             return None;
         }
         let protocol = self.protocol.as_deref().unwrap_or_default();
@@ -284,9 +293,10 @@ impl ClassicGroup {
         Some(topics)
     }
 
-    /// Whether nobody was given some partition of the topics that members read; not so where that cannot be told.
-    pub(super) fn leaves_partitions_out(&self, image: &Image) -> bool {
-        let assigned = self.members.iter().map(|member| embedded::assignment(&member.assignment));
+    /// Whether a partition of a subscribed topic is unassigned. False if subscriptions or assignments cannot
+    /// be decoded.
+    pub(super) fn has_unassigned_partitions(&self, image: &Image) -> bool {
+        let assigned = self.members.iter().map(|member| embedded_protocol::assignment(&member.assignment));
         let (Some(topics), Some(assigned)) = (&self.topics, assigned.collect::<Option<Vec<_>>>()) else {
             return false;
         };
@@ -299,7 +309,7 @@ impl ClassicGroup {
     }
 }
 
-/// The topics of a subscription. All versions begin as the first one does.
+/// Decodes the topics of a subscription. Version 0 is a prefix of every later version.
 fn topics_of(mut subscription: Bytes) -> Option<Vec<String>> {
     let _version = subscription.try_get_i16().ok()?;
     let subscription = ConsumerProtocolSubscription::decode(&mut Reader::new(subscription), 0).ok()?;

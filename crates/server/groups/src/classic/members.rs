@@ -1,7 +1,8 @@
-//! The members of a classic group, in the order in which they came.
+//! The members of a classic group, in join order.
 //!
-//! Invariants: all members have a protocol in common; what is counted here is what there is, so that no request has to look
-//! at every member.
+//! Invariants: all members support a common protocol, which JoinGroup validation ensures (test
+//! `every_state_has_its_responses`). The protocol and join counters, which save a scan per request, agree
+//! with the members (asserted at the end of each join phase).
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -15,48 +16,48 @@ use protocol::records::group_metadata_value::MemberMetadata;
 use crate::request::Client;
 use crate::{MemberId, java_hash};
 
-/// One member.
+/// A member of a classic group.
 #[derive(Debug)]
 pub(crate) struct Member {
     pub(crate) id: MemberId,
-    /// `group.instance.id`: it stays a member while its process is started anew (KIP-345).
+    /// The `group.instance.id` of a static member, which keeps its membership across restarts (KIP-345).
     pub(crate) instance_id: Option<Arc<str>>,
     pub(crate) client_id: String,
     pub(crate) client_host: String,
     pub(crate) session_timeout_ms: i32,
     pub(crate) rebalance_timeout_ms: i32,
-    /// What the leader gave it.
+    /// The assignment from the leader's SyncGroup.
     pub(crate) assignment: Bytes,
-    /// Whether it was never told a generation. It cannot send heartbeats then.
+    /// Whether the member has yet to complete its first join phase. Until then it cannot heartbeat.
     pub(super) is_new: bool,
     protocols: Vec<JoinGroupRequestProtocol>,
-    waiting: Option<Waiting>,
-    superseded: Vec<Waiting>,
+    pending: Option<PendingRequest>,
+    superseded: Vec<PendingRequest>,
 }
 
-/// A request that is answered later.
+/// A request whose response is deferred.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) enum Waiting {
-    /// A JoinGroup, until all have joined.
+pub(crate) enum PendingRequest {
+    /// A JoinGroup that waits for the end of the join phase.
     Join { ticket: Ticket, api_version: i16 },
-    /// A SyncGroup, until the leader has assigned.
+    /// A SyncGroup that waits for the leader's assignment.
     Sync { ticket: Ticket },
 }
 
-/// See the module.
+/// The members of a group, indexed by member id and instance id.
 #[derive(Debug, Default)]
 pub(crate) struct Members {
     in_order: BTreeMap<u64, Member>,
-    places: BTreeMap<MemberId, u64>,
+    positions: BTreeMap<MemberId, u64>,
     instances: BTreeMap<Arc<str>, u64>,
-    /// How many members have each protocol.
+    /// The number of members that support each protocol.
     protocols: BTreeMap<String, usize>,
-    /// How many joins wait.
+    /// The number of members with a pending JoinGroup.
     joining: usize,
 }
 
 impl Member {
-    /// A member that joins with this request and has no assignment yet.
+    /// Creates a member from its JoinGroup request, without an assignment.
     pub(crate) fn new(id: MemberId, client: &Client, request: &JoinGroupRequest) -> Self {
         Self {
             id,
@@ -67,14 +68,14 @@ impl Member {
             rebalance_timeout_ms: request.rebalance_timeout_ms,
             assignment: Bytes::new(),
             is_new: true,
-            protocols: owned(&request.protocols),
-            waiting: None,
+            protocols: copy_protocols(&request.protocols),
+            pending: None,
             superseded: Vec::new(),
         }
     }
 
-    /// A member as its group's record has it. Of its protocols only the one that was taken is known.
-    pub(super) fn recorded(member: &MemberMetadata, protocol: &str) -> Self {
+    /// Loads a member from the group's record, which stores only the selected protocol.
+    pub(super) fn from_record(member: &MemberMetadata, protocol: &str) -> Self {
         let subscription = member.subscription.clone();
         let session_timeout_ms = member.session_timeout;
         Self {
@@ -83,7 +84,7 @@ impl Member {
             client_id: member.client_id.clone(),
             client_host: member.client_host.clone(),
             session_timeout_ms,
-            // Very old records say nothing of it.
+            // Version 0 of the record has no rebalance timeout.
             rebalance_timeout_ms: match member.rebalance_timeout {
                 -1 => session_timeout_ms,
                 ms => ms,
@@ -91,35 +92,35 @@ impl Member {
             assignment: member.assignment.clone(),
             is_new: false,
             protocols: vec![JoinGroupRequestProtocol { name: protocol.to_owned(), metadata: subscription }],
-            waiting: None,
+            pending: None,
             superseded: Vec::new(),
         }
     }
 
-    /// What it can do, the best first.
+    /// Returns the supported protocols, in order of preference.
     pub(crate) fn protocols(&self) -> &[JoinGroupRequestProtocol] {
         &self.protocols
     }
 
-    /// What it says under a protocol.
+    /// Returns the member's metadata for a protocol, or empty bytes if it does not support it.
     pub(crate) fn metadata(&self, protocol: &str) -> Bytes {
-        let found = self.protocols.iter().find(|known| known.name == protocol);
+        let found = self.protocols.iter().find(|candidate| candidate.name == protocol);
         found.map(|found| found.metadata.clone()).unwrap_or_default()
     }
 
-    /// Whether its join waits for the others.
+    /// Whether the member has a pending JoinGroup.
     pub(crate) fn is_joining(&self) -> bool {
-        matches!(self.waiting, Some(Waiting::Join { .. }))
+        matches!(self.pending, Some(PendingRequest::Join { .. }))
     }
 
-    /// Whether it is known to live without a heartbeat.
-    pub(super) fn needs_no_heartbeat(&self) -> bool {
-        !self.is_new && self.waiting.is_some()
+    /// Whether a pending JoinGroup or SyncGroup keeps the session alive. That does not apply to a new member.
+    pub(super) fn is_kept_alive(&self) -> bool {
+        !self.is_new && self.pending.is_some()
     }
 
-    /// Ends its wait. Gives every request of it that has no answer.
-    pub(super) fn take_requests(&mut self) -> impl Iterator<Item = Waiting> + use<> {
-        std::mem::take(&mut self.superseded).into_iter().chain(self.waiting.take())
+    /// Removes and returns all of the member's pending requests, superseded ones included.
+    pub(super) fn take_requests(&mut self) -> impl Iterator<Item = PendingRequest> + use<> {
+        std::mem::take(&mut self.superseded).into_iter().chain(self.pending.take())
     }
 }
 
@@ -132,16 +133,16 @@ impl Members {
         self.in_order.is_empty()
     }
 
-    /// How many joins wait.
+    /// Returns the number of members with a pending JoinGroup.
     pub(super) fn joining(&self) -> usize {
         self.joining
     }
 
     pub(crate) fn get(&self, id: &str) -> Option<&Member> {
-        self.in_order.get(self.places.get(id)?)
+        self.in_order.get(self.positions.get(id)?)
     }
 
-    /// The static member with this name.
+    /// Returns the static member with this instance id.
     pub(crate) fn by_instance(&self, instance_id: &str) -> Option<&Member> {
         self.in_order.get(self.instances.get(instance_id)?)
     }
@@ -154,25 +155,25 @@ impl Members {
         self.in_order.values_mut()
     }
 
-    /// Adds a member behind all others.
+    /// Appends a member to the join order.
     pub(super) fn insert(&mut self, member: Member) {
-        let place = self.in_order.last_key_value().map_or(0, |(last, _)| last + 1);
-        self.insert_at(place, member);
+        let position = self.in_order.last_key_value().map_or(0, |(last, _)| last + 1);
+        self.insert_at(position, member);
     }
 
-    fn insert_at(&mut self, place: u64, member: Member) {
-        self.places.insert(member.id.clone(), place);
+    fn insert_at(&mut self, position: u64, member: Member) {
+        self.positions.insert(member.id.clone(), position);
         if let Some(instance_id) = &member.instance_id {
-            self.instances.insert(instance_id.clone(), place);
+            self.instances.insert(instance_id.clone(), position);
         }
         self.count_protocols(&member.protocols, 1);
         self.joining += usize::from(member.is_joining());
-        self.in_order.insert(place, member);
+        self.in_order.insert(position, member);
     }
 
     pub(super) fn remove(&mut self, id: &str) -> Option<Member> {
-        let place = self.places.remove(id)?;
-        let member = self.in_order.remove(&place).expect("whoever has a place is there");
+        let position = self.positions.remove(id)?;
+        let member = self.in_order.remove(&position).expect("every indexed position has a member");
         if let Some(instance_id) = &member.instance_id {
             self.instances.remove(instance_id);
         }
@@ -181,57 +182,62 @@ impl Members {
         Some(member)
     }
 
-    /// Puts a member in the place of another, which it gives back. It inherits the assignment, and is remembered as the
-    /// client that the other was.
+    /// Replaces a static member and returns the old one. The new member inherits its position in the join
+    /// order, its assignment, and its client id and host.
     pub(super) fn replace(&mut self, id: &str, mut new: Member) -> Option<Member> {
-        let place = *self.places.get(id)?;
+        let position = *self.positions.get(id)?;
         let old = self.remove(id)?;
         new.client_id.clone_from(&old.client_id);
         new.client_host.clone_from(&old.client_host);
         new.assignment = old.assignment.clone();
-        self.insert_at(place, new);
+        self.insert_at(position, new);
         Some(old)
     }
 
-    /// A member says anew what it can do and how long it may take.
+    /// Updates a member's protocols and timeouts from a JoinGroup.
     pub(super) fn update(&mut self, id: &str, request: &JoinGroupRequest) {
-        let Some(member) = self.places.get(id).and_then(|place| self.in_order.get_mut(place)) else { return };
+        let Some(member) = self.positions.get(id).and_then(|position| self.in_order.get_mut(position)) else {
+            return;
+        };
         member.session_timeout_ms = request.session_timeout_ms;
         member.rebalance_timeout_ms = request.rebalance_timeout_ms;
-        let old = std::mem::replace(&mut member.protocols, owned(&request.protocols));
+        let old = std::mem::replace(&mut member.protocols, copy_protocols(&request.protocols));
         let new = member.protocols.clone();
         self.count_protocols(&old, -1);
         self.count_protocols(&new, 1);
     }
 
-    /// Lets a member wait. An older request of the same kind is never answered as long as it is a member, as in Apache Kafka:
-    /// its sender has asked again, on another connection.
-    pub(super) fn wait(&mut self, id: &str, request: Waiting) {
-        let Some(member) = self.places.get(id).and_then(|place| self.in_order.get_mut(place)) else { return };
+    /// Parks a member's request. As in Apache Kafka, an earlier pending request gets no response while the
+    /// member stays in the group: the client has retried on another connection.
+    pub(super) fn park(&mut self, id: &str, request: PendingRequest) {
+        let Some(member) = self.positions.get(id).and_then(|position| self.in_order.get_mut(position)) else {
+            return;
+        };
         self.joining -= usize::from(member.is_joining());
-        member.superseded.extend(member.waiting.replace(request));
+        member.superseded.extend(member.pending.replace(request));
         self.joining += usize::from(member.is_joining());
     }
 
-    /// All have joined: gives every member with its join, if it has one.
-    pub(super) fn take_joins(&mut self) -> impl Iterator<Item = (&mut Member, Option<Waiting>)> {
+    /// Ends the join phase: yields every member, and takes its pending JoinGroup if it has one.
+    pub(super) fn take_joins(&mut self) -> impl Iterator<Item = (&mut Member, Option<PendingRequest>)> {
+        debug_assert!(self.are_counters_consistent(), "the counters agree with the members");
         self.joining = 0;
         self.in_order.values_mut().map(|member| {
-            let join = member.waiting.take_if(|waiting| matches!(waiting, Waiting::Join { .. }));
+            let join = member.pending.take_if(|pending| matches!(pending, PendingRequest::Join { .. }));
             (member, join)
         })
     }
 
-    /// Gives those that wait for their assignment.
-    pub(super) fn take_syncs(&mut self) -> impl Iterator<Item = (&mut Member, Waiting)> {
+    /// Takes the pending SyncGroup requests, each with its member.
+    pub(super) fn take_syncs(&mut self) -> impl Iterator<Item = (&mut Member, PendingRequest)> {
         self.in_order.values_mut().filter_map(|member| {
-            let sync = member.waiting.take_if(|waiting| matches!(waiting, Waiting::Sync { .. }))?;
+            let sync = member.pending.take_if(|pending| matches!(pending, PendingRequest::Sync { .. }))?;
             Some((member, sync))
         })
     }
 
-    /// Ends every wait. Gives all requests that have no answer, each with its member.
-    pub(super) fn take_requests(&mut self) -> Vec<(MemberId, Waiting)> {
+    /// Takes all pending requests, each with its member id.
+    pub(super) fn take_requests(&mut self) -> Vec<(MemberId, PendingRequest)> {
         self.joining = 0;
         let members = self.in_order.values_mut();
         let requests = members.flat_map(|member| {
@@ -241,26 +247,37 @@ impl Members {
         requests.collect()
     }
 
-    /// The longest time that a member may take to join again.
+    /// Returns the group's rebalance timeout: the maximum over its members.
     pub(super) fn rebalance_timeout_ms(&self) -> i32 {
         self.iter().map(|member| member.rebalance_timeout_ms).max().unwrap_or(0).max(0)
     }
 
-    /// Whether all members have the protocol.
-    pub(super) fn have_all(&self, protocol: &str) -> bool {
+    /// Whether all members support the protocol.
+    pub(super) fn all_support(&self, protocol: &str) -> bool {
         self.protocols.get(protocol).copied().unwrap_or(0) == self.len()
     }
 
-    /// The protocol that most members like best among those that all of them have; none when there is no member.
-    pub(crate) fn vote(&self) -> Option<&str> {
+    /// Selects the protocol: each member votes for its preferred one among those that all support. `None`
+    /// without members.
+    pub(crate) fn select_protocol(&self) -> Option<&str> {
         let mut votes: BTreeMap<&str, usize> = BTreeMap::new();
         for member in self.iter() {
-            if let Some(best) = member.protocols.iter().find(|protocol| self.have_all(&protocol.name)) {
+            if let Some(best) = member.protocols.iter().find(|protocol| self.all_support(&protocol.name)) {
                 *votes.entry(&best.name).or_default() += 1;
             }
         }
-        let most = votes.iter().min_by_key(|(name, count)| (Reverse(**count), bucket(name)));
-        most.map(|(name, _)| *name)
+        let winner = votes.iter().min_by_key(|(name, count)| (Reverse(**count), bucket(name)));
+        winner.map(|(name, _)| *name)
+    }
+
+    /// Whether the protocol and join counters equal a recount of the members.
+    fn are_counters_consistent(&self) -> bool {
+        let mut protocols: BTreeMap<String, usize> = BTreeMap::new();
+        for protocol in self.iter().flat_map(Member::protocols) {
+            *protocols.entry(protocol.name.clone()).or_default() += 1;
+        }
+        protocols == self.protocols
+            && self.iter().filter(|member| member.is_joining()).count() == self.joining
     }
 
     fn count_protocols(&mut self, protocols: &[JoinGroupRequestProtocol], by: isize) {
@@ -280,11 +297,11 @@ impl Members {
     }
 }
 
-/// Protocols in memory of their own, because those of a request share the buffer that it was read into. What is named twice
-/// counts once.
-fn owned(protocols: &[JoinGroupRequestProtocol]) -> Vec<JoinGroupRequestProtocol> {
-    let is_first = |place: usize, name: &str| protocols[..place].iter().all(|before| before.name != name);
-    let all = protocols.iter().enumerate().filter(|(place, protocol)| is_first(*place, &protocol.name));
+/// Copies the protocols, so that they do not keep the request's read buffer alive, and drops duplicate names.
+fn copy_protocols(protocols: &[JoinGroupRequestProtocol]) -> Vec<JoinGroupRequestProtocol> {
+    let is_first =
+        |position: usize, name: &str| protocols[..position].iter().all(|before| before.name != name);
+    let all = protocols.iter().enumerate().filter(|(position, protocol)| is_first(*position, &protocol.name));
     all.map(|(_, protocol)| JoinGroupRequestProtocol {
         name: protocol.name.clone(),
         metadata: Bytes::copy_from_slice(&protocol.metadata),
@@ -292,7 +309,8 @@ fn owned(protocols: &[JoinGroupRequestProtocol]) -> Vec<JoinGroupRequestProtocol
     .collect()
 }
 
-/// Among protocols with as many votes Apache Kafka takes the first in a Java hash table of 16 buckets.
+/// Returns the name's bucket in a Java `HashMap` of capacity 16. Apache Kafka breaks a tied vote in that
+/// order.
 fn bucket(name: &str) -> i32 {
     let hash = java_hash(name);
     (hash ^ (hash as u32 >> 16) as i32) & 15
@@ -310,28 +328,31 @@ mod tests {
         Member::new(id.into(), &Client::default(), &request)
     }
 
-    fn vote(all: &[&str]) -> String {
+    fn select_protocol(all: &[&str]) -> String {
         let mut members = Members::default();
-        for (place, protocols) in all.iter().enumerate() {
-            members.insert(member(&place.to_string(), protocols));
+        for (position, protocols) in all.iter().enumerate() {
+            members.insert(member(&position.to_string(), protocols));
         }
-        members.vote().unwrap_or_default().to_owned()
+        members.select_protocol().unwrap_or_default().to_owned()
     }
 
     #[test]
     fn the_protocol_with_most_votes_among_those_of_all_members_wins() {
-        assert_eq!(vote(&[]), "");
-        assert_eq!(vote(&["range roundrobin"]), "range");
-        assert_eq!(vote(&["sticky range", "range roundrobin"]), "range");
-        assert_eq!(vote(&["range roundrobin", "roundrobin range", "roundrobin range"]), "roundrobin");
+        assert_eq!(select_protocol(&[]), "");
+        assert_eq!(select_protocol(&["range roundrobin"]), "range");
+        assert_eq!(select_protocol(&["sticky range", "range roundrobin"]), "range");
+        assert_eq!(
+            select_protocol(&["range roundrobin", "roundrobin range", "roundrobin range"]),
+            "roundrobin"
+        );
     }
 
     #[test]
     fn a_tie_ends_as_in_apache_kafka() {
-        // Its answers to two members that like two protocols in opposite orders.
+        // Apache Kafka's choices for two members that list two protocols in opposite orders.
         let check = |wins: &str, loses: &str| {
-            assert_eq!(vote(&[&format!("{wins} {loses}"), &format!("{loses} {wins}")]), wins);
-            assert_eq!(vote(&[&format!("{loses} {wins}"), &format!("{wins} {loses}")]), wins);
+            assert_eq!(select_protocol(&[&format!("{wins} {loses}"), &format!("{loses} {wins}")]), wins);
+            assert_eq!(select_protocol(&[&format!("{loses} {wins}"), &format!("{wins} {loses}")]), wins);
         };
         check("range", "roundrobin");
         check("range", "cooperative-sticky");
@@ -342,19 +363,19 @@ mod tests {
     }
 
     #[test]
-    fn what_is_counted_follows_every_change() {
+    fn the_counters_follow_every_change() {
         let mut members = Members::default();
         members.insert(member("a", "x y"));
         members.insert(member("b", "x x"));
-        assert!(members.have_all("x") && !members.have_all("y"));
-        members.wait("a", Waiting::Join { ticket: 1, api_version: 9 });
-        members.wait("a", Waiting::Join { ticket: 2, api_version: 9 });
+        assert!(members.all_support("x") && !members.all_support("y"));
+        members.park("a", PendingRequest::Join { ticket: 1, api_version: 9 });
+        members.park("a", PendingRequest::Join { ticket: 2, api_version: 9 });
         assert_eq!(members.joining(), 1);
         members.replace("a", member("c", "y"));
         assert_eq!(members.joining(), 0);
-        assert!(!members.have_all("x"));
+        assert!(!members.all_support("x"));
         assert_eq!(members.iter().map(|member| &*member.id).collect::<Vec<_>>(), ["c", "b"]);
         members.remove("b");
-        assert!(members.have_all("y") && members.get("b").is_none());
+        assert!(members.all_support("y") && members.get("b").is_none());
     }
 }

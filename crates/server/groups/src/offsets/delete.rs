@@ -1,4 +1,4 @@
-//! OffsetDelete and DeleteGroups, and what goes with a deleted topic.
+//! OffsetDelete, DeleteGroups, and the removal of the offsets of deleted topics.
 
 use std::collections::BTreeSet;
 
@@ -16,7 +16,7 @@ use crate::coordinator::{Context, Decision};
 use crate::request::Reply;
 use crate::state::Groups;
 
-/// Decides on an OffsetDelete: offsets of topics that nobody in the group reads any more.
+/// Handles an OffsetDelete. Offsets of topics that the group subscribes to are not deleted.
 pub(crate) fn delete(
     classic: &ClassicGroups,
     context: &Context<'_>,
@@ -26,7 +26,7 @@ pub(crate) fn delete(
     let refused = match groups.consumer_group(id) {
         Some(_) => None,
         None if groups.streams.contains_key(id) => None,
-        None => classic.admit_offset_delete(groups, id).err(),
+        None => classic.validate_offset_delete(groups, id).err(),
     };
     if let Some(error_code) = refused {
         let response = OffsetDeleteResponse { error_code, ..OffsetDeleteResponse::default() };
@@ -47,7 +47,7 @@ pub(crate) fn delete(
         };
         let partitions = topic.partitions.iter().map(|partition| {
             let index = partition.partition_index;
-            if error_code.is_none() && is_known(groups, id, &topic.name, index) {
+            if error_code.is_none() && has_offset(groups, id, &topic.name, index) {
                 records.push(tombstone(id, &topic.name, index));
             }
             OffsetDeleteResponsePartition { partition_index: index, error_code }
@@ -58,7 +58,7 @@ pub(crate) fn delete(
     Decision::write(records, Reply::OffsetDelete(response))
 }
 
-/// Decides on the groups of a DeleteGroups that belong here.
+/// Handles the groups of a DeleteGroups request that belong to this partition.
 pub(crate) fn delete_groups(
     classic: &mut ClassicGroups,
     context: &Context<'_>,
@@ -66,7 +66,7 @@ pub(crate) fn delete_groups(
 ) -> Decision {
     let mut records = Vec::new();
     let results = ids.into_iter().map(|group_id| {
-        let gone = match context.groups.consumer_group(&group_id) {
+        let deleted = match context.groups.consumer_group(&group_id) {
             Some(group) => group.delete(&group_id),
             None if let Some(group) = context.groups.share.get(group_id.as_str()) => group.delete(&group_id),
             None if let Some(group) = context.groups.streams.get(group_id.as_str()) => {
@@ -74,9 +74,9 @@ pub(crate) fn delete_groups(
             }
             None => classic.delete(context.groups, &group_id).map(|tombstone| vec![tombstone]),
         };
-        let error_code = match gone {
+        let error_code = match deleted {
             Ok(tombstones) => {
-                records.extend(all(context.groups, &group_id));
+                records.extend(offset_tombstones(context.groups, &group_id));
                 records.extend(tombstones);
                 ErrorCode::NONE
             }
@@ -88,36 +88,39 @@ pub(crate) fn delete_groups(
     Decision::write(records, Reply::DeleteGroups(results))
 }
 
-/// Forgets what all groups committed of these topics.
-pub(crate) fn of_topics(groups: &Groups, topics: &[String]) -> Vec<GroupRecord> {
+/// Returns tombstones for every group's offsets of these deleted topics.
+pub(crate) fn deleted_topic_tombstones(groups: &Groups, topics: &[String]) -> Vec<GroupRecord> {
     if topics.is_empty() {
         return Vec::new();
     }
-    let is_gone = |topic: &str| topics.iter().any(|gone| gone == topic);
+    let is_deleted = |topic: &str| topics.iter().any(|deleted| deleted == topic);
     let ids = groups.offsets.groups().chain(groups.offsets.pending_groups()).collect::<BTreeSet<_>>();
-    let of_group = |id| places(groups, id).into_iter().map(move |place| (id, place));
-    let places = ids.into_iter().flat_map(|id| of_group(id.as_ref()));
-    places
-        .filter(|(_, (topic, _))| is_gone(topic))
+    let of_group = |id| partitions_with_offsets(groups, id).into_iter().map(move |partition| (id, partition));
+    let partitions = ids.into_iter().flat_map(|id| of_group(id.as_ref()));
+    partitions
+        .filter(|(_, (topic, _))| is_deleted(topic))
         .map(|(id, (topic, partition))| tombstone(id, topic, partition))
         .collect()
 }
 
-/// Forgets everything that a group committed, also in transactions that are open.
-fn all(groups: &Groups, id: &str) -> Vec<GroupRecord> {
-    places(groups, id).into_iter().map(|(topic, partition)| tombstone(id, topic, partition)).collect()
+/// Returns tombstones for all offsets of a group, pending transactional ones included.
+fn offset_tombstones(groups: &Groups, id: &str) -> Vec<GroupRecord> {
+    partitions_with_offsets(groups, id)
+        .into_iter()
+        .map(|(topic, partition)| tombstone(id, topic, partition))
+        .collect()
 }
 
-fn places<'a>(groups: &'a Groups, id: &str) -> BTreeSet<(&'a str, i32)> {
+fn partitions_with_offsets<'a>(groups: &'a Groups, id: &str) -> BTreeSet<(&'a str, i32)> {
     let committed = groups.offsets.of_group(id).map(|(topic, partition, _)| (topic, partition));
     committed.chain(groups.offsets.pending_of(id)).collect()
 }
 
-fn is_known(groups: &Groups, id: &str, topic: &str, partition: i32) -> bool {
+fn has_offset(groups: &Groups, id: &str, topic: &str, partition: i32) -> bool {
     groups.offsets.get(id, topic, partition).is_some() || groups.offsets.is_pending(id, topic, partition)
 }
 
-/// The record that makes a committed offset go.
+/// Returns the tombstone of a committed offset.
 pub(super) fn tombstone(group: &str, topic: &str, partition: i32) -> GroupRecord {
     let key = OffsetCommitKey { group: group.into(), topic: topic.into(), partition };
     GroupRecord::OffsetCommit(key, None)

@@ -1,4 +1,4 @@
-//! Offsets that nobody needs any more, and the groups that hold nothing else (KIP-211).
+//! Expires committed offsets, and deletes empty groups that have none left (KIP-211).
 
 use base::time::WallTime;
 use protocol::group_record::GroupRecord;
@@ -8,19 +8,19 @@ use super::delete::tombstone;
 use crate::classic::ClassicGroups;
 use crate::coordinator::Context;
 
-/// From when on the offsets of a group are counted as unused.
+/// When the retention period of a group's offsets starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Expiry {
-    /// All of them are in use.
+pub(crate) enum OffsetExpiry {
+    /// Never: the offsets do not expire.
     Never,
-    /// Each from its commit.
+    /// At each offset's commit timestamp.
     FromCommit,
-    /// From this moment, when the last member left.
+    /// At this time, when the group became empty.
     From(WallTime),
 }
 
-impl Expiry {
-    fn is_over(self, offset: &CommittedOffset, now: WallTime, retention_ms: i64) -> bool {
+impl OffsetExpiry {
+    fn is_expired(self, offset: &CommittedOffset, now: WallTime, retention_ms: i64) -> bool {
         let from = match self {
             Self::Never => return false,
             Self::FromCommit => offset.commit_time,
@@ -33,7 +33,7 @@ impl Expiry {
     }
 }
 
-/// The records that let go of all that is due.
+/// Returns the tombstones of all expired offsets and groups.
 pub(crate) fn expire(classic: &mut ClassicGroups, context: &Context<'_>) -> Vec<GroupRecord> {
     let mut records = Vec::new();
     for id in context.groups.classic.keys() {
@@ -45,7 +45,7 @@ pub(crate) fn expire(classic: &mut ClassicGroups, context: &Context<'_>) -> Vec<
     }
     for (id, group) in &context.groups.consumer {
         let is_subscribed = |topic: &str| group.is_subscribed_to(topic);
-        if expire_offsets(context, id, Expiry::FromCommit, is_subscribed, &mut records) {
+        if expire_offsets(context, id, OffsetExpiry::FromCommit, is_subscribed, &mut records) {
             records.extend(group.delete(id).unwrap_or_default());
         }
     }
@@ -53,7 +53,7 @@ pub(crate) fn expire(classic: &mut ClassicGroups, context: &Context<'_>) -> Vec<
         if expire_offsets(
             context,
             id,
-            Expiry::FromCommit,
+            OffsetExpiry::FromCommit,
             |topic| group.is_subscribed_to(topic),
             &mut records,
         ) {
@@ -63,24 +63,25 @@ pub(crate) fn expire(classic: &mut ClassicGroups, context: &Context<'_>) -> Vec<
     records
 }
 
-/// Whether nothing of the group is left.
+/// Adds the tombstones of a group's expired offsets. Returns whether it has no committed or pending offsets
+/// left.
 fn expire_offsets(
     context: &Context<'_>,
     id: &str,
-    expiry: Expiry,
+    expiry: OffsetExpiry,
     is_subscribed: impl Fn(&str) -> bool,
     records: &mut Vec<GroupRecord>,
 ) -> bool {
     let offsets = &context.groups.offsets;
     let retention_ms = i64::from(context.surroundings.config.offsets_retention_minutes) * 60_000;
-    let mut nothing_left = true;
+    let mut is_all_expired = true;
     for (topic, partition, offset) in offsets.of_group(id) {
-        let is_over = expiry.is_over(offset, context.now.wall, retention_ms);
-        if is_over && !is_subscribed(topic) && !offsets.is_pending(id, topic, partition) {
+        let is_expired = expiry.is_expired(offset, context.now.wall, retention_ms);
+        if is_expired && !is_subscribed(topic) && !offsets.is_pending(id, topic, partition) {
             records.push(tombstone(id, topic, partition));
         } else {
-            nothing_left = false;
+            is_all_expired = false;
         }
     }
-    nothing_left && !offsets.has_pending(id)
+    is_all_expired && !offsets.has_pending(id)
 }

@@ -1,7 +1,7 @@
-//! OffsetFetch: what a group committed.
+//! OffsetFetch: returns a group's committed offsets.
 //!
-//! Without `RequireStable` it is read from the state at the high watermark, and otherwise from all that was written, so that
-//! it does not miss what a transaction has pending.
+//! Without `RequireStable` the caller passes the state at the high watermark. With it, the caller passes the
+//! state at the log end offset, so that no pending transactional offset is missed.
 
 use base::error_code::ErrorCode;
 use protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
@@ -12,7 +12,7 @@ use protocol::messages::offset_fetch_response::{
 use super::CommittedOffset;
 use crate::state::Groups;
 
-/// Answers for one group.
+/// Builds the response for one group.
 pub fn fetch(
     groups: &Groups,
     request: &OffsetFetchRequestGroup,
@@ -23,8 +23,10 @@ pub fn fetch(
         ..OffsetFetchResponseGroup::default()
     };
     let (id, member_id) = (request.group_id.as_str(), request.member_id.as_deref());
-    let consumer = groups.consumer_group(id).map(|group| group.admit_fetch(member_id, request.member_epoch));
-    let streams = || groups.streams.get(id).map(|group| group.admit_fetch(member_id, request.member_epoch));
+    let consumer =
+        groups.consumer_group(id).map(|group| group.validate_fetch(member_id, request.member_epoch));
+    let streams =
+        || groups.streams.get(id).map(|group| group.validate_fetch(member_id, request.member_epoch));
     if let Some(Err(code)) = consumer.or_else(streams) {
         response.error_code = code;
         return response;
@@ -39,7 +41,7 @@ pub fn fetch(
             .map(|topic| {
                 let partitions = topic.partition_indexes.iter().map(|index| {
                     let found = offsets.get(group, &topic.name, *index);
-                    let found = found.filter(|found| found.is_of(topic.topic_id));
+                    let found = found.filter(|found| found.matches_topic_id(topic.topic_id));
                     partition(*index, found, unstable(&topic.name, *index))
                 });
                 OffsetFetchResponseTopics {
@@ -57,7 +59,7 @@ pub fn fetch(
                     topics.push(OffsetFetchResponseTopics { name, ..OffsetFetchResponseTopics::default() });
                 }
                 let answer = partition(index, Some(found), unstable(topic, index));
-                topics.last_mut().expect("there is one now").partitions.push(answer);
+                topics.last_mut().expect("an entry was just pushed").partitions.push(answer);
             }
             topics
         }

@@ -1,9 +1,10 @@
-//! Offsets by group, topic and partition, shared with every older state until they change.
+//! A copy-on-write table of offsets by group, topic and partition. Clones share what has not changed.
 //!
 //! ```text
 //!  group ─► topic ─► [(partition, offset), …]   sorted, one allocation for each topic of a group
 //! ```
-//! Invariant: no group and no topic is empty.
+//! Invariant: no group or topic entry is empty. It is asserted when an entry is created, and removal drops
+//! entries that become empty.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,25 +19,26 @@ use crate::GroupId;
 /// One committed offset.
 #[derive(Clone, Debug, PartialEq)]
 pub struct CommittedOffset {
-    /// The next record to read.
+    /// The offset of the next record to consume.
     pub offset: Offset,
-    /// The leader epoch of the last record that was read; -1 when unknown.
+    /// The leader epoch of the last consumed record; -1 if unknown.
     pub leader_epoch: i32,
-    /// What the consumer wanted to remember.
+    /// The consumer's metadata string; `None` if it is empty.
     pub metadata: Option<Arc<str>>,
-    /// When it was committed.
+    /// The commit timestamp.
     pub commit_time: WallTime,
-    /// When it goes, if the consumer said so itself (before KIP-211).
+    /// The expire timestamp, if the request set its own retention time (before KIP-211).
     pub expires: Option<WallTime>,
-    /// The topic's id; zero when the commit did not say it.
+    /// The topic id; zero if the commit did not carry one.
     pub topic_id: Uuid,
-    /// Where its record stands.
+    /// The offset of this commit's record in `__consumer_offsets`.
     pub written_at: Offset,
 }
 
 impl CommittedOffset {
-    /// Whether it may be of the topic with this id: a topic that was made anew does not inherit it.
-    pub(super) fn is_of(&self, topic_id: Uuid) -> bool {
+    /// Whether the offset applies to the topic with this id. A recreated topic does not inherit it; a zero id
+    /// matches any.
+    pub(super) fn matches_topic_id(&self, topic_id: Uuid) -> bool {
         let unknown = Uuid::default();
         topic_id == unknown || self.topic_id == unknown || self.topic_id == topic_id
     }
@@ -45,22 +47,22 @@ impl CommittedOffset {
 type Partitions = Vec<(i32, CommittedOffset)>;
 type Topics = BTreeMap<Arc<str>, Arc<Partitions>>;
 
-/// See the module.
+/// The committed offsets, or the pending offsets of one transaction.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(super) struct Table {
+pub(super) struct OffsetTable {
     groups: OrdMap<GroupId, Arc<Topics>>,
     len: usize,
 }
 
-impl Table {
+impl OffsetTable {
     pub(super) fn len(&self) -> usize {
         self.len
     }
 
     pub(super) fn get(&self, group: &str, topic: &str, partition: i32) -> Option<&CommittedOffset> {
         let partitions = self.groups.get(group)?.get(topic)?;
-        let place = partitions.binary_search_by_key(&partition, |(index, _)| *index).ok()?;
-        Some(&partitions[place].1)
+        let position = partitions.binary_search_by_key(&partition, |(index, _)| *index).ok()?;
+        Some(&partitions[position].1)
     }
 
     pub(super) fn groups(&self) -> impl Iterator<Item = &GroupId> {
@@ -78,7 +80,7 @@ impl Table {
         })
     }
 
-    /// Puts offsets of one topic, at least one. True when they are the first of their group.
+    /// Inserts one or more offsets of one topic. Returns true if the group had none before.
     pub(super) fn insert(
         &mut self,
         group: &str,
@@ -86,13 +88,13 @@ impl Table {
         offsets: impl Iterator<Item = (i32, CommittedOffset)>,
     ) -> bool {
         let Some(topics) = self.groups.get_mut(group).map(Arc::make_mut) else {
-            let partitions = first(offsets);
+            let partitions = new_partitions(offsets);
             self.len += partitions.len();
             self.groups.insert(group.into(), Arc::new(BTreeMap::from([(topic.into(), partitions)])));
             return true;
         };
         let Some(partitions) = topics.get_mut(topic).map(Arc::make_mut) else {
-            let partitions = first(offsets);
+            let partitions = new_partitions(offsets);
             self.len += partitions.len();
             topics.insert(topic.into(), partitions);
             return false;
@@ -118,29 +120,30 @@ impl Table {
     }
 }
 
-/// The first offsets of a topic, with no room for more: many groups read one partition.
-fn first(offsets: impl Iterator<Item = (i32, CommittedOffset)>) -> Arc<Partitions> {
+/// Creates a topic's entry without spare capacity, because many groups consume a single partition.
+fn new_partitions(offsets: impl Iterator<Item = (i32, CommittedOffset)>) -> Arc<Partitions> {
     let mut partitions = Vec::new();
     put(&mut partitions, offsets);
+    assert!(!partitions.is_empty(), "a topic entry has at least one offset");
     partitions.shrink_to_fit();
     Arc::new(partitions)
 }
 
-/// Puts offsets into those of a topic; how many partitions had none.
+/// Inserts or replaces offsets in a topic's entry. Returns the number of new partitions.
 fn put(partitions: &mut Partitions, offsets: impl Iterator<Item = (i32, CommittedOffset)>) -> usize {
     let before = partitions.len();
-    // Who commits partitions in their order finds each behind the one before.
+    // Fast path: when partitions are committed in order, each follows the previous one.
     let mut next = 0;
     for (partition, offset) in offsets {
-        let place = match partitions.get(next) {
+        let position = match partitions.get(next) {
             Some((index, _)) if *index == partition => Ok(next),
             _ => partitions.binary_search_by_key(&partition, |(index, _)| *index),
         };
-        match place {
-            Ok(place) => partitions[place].1 = offset,
-            Err(place) => partitions.insert(place, (partition, offset)),
+        match position {
+            Ok(position) => partitions[position].1 = offset,
+            Err(position) => partitions.insert(position, (partition, offset)),
         }
-        next = place.unwrap_or_else(|place| place) + 1;
+        next = position.unwrap_or_else(|position| position) + 1;
     }
     partitions.len() - before
 }
@@ -166,7 +169,7 @@ mod tests {
     proptest! {
         #[test]
         fn it_holds_what_a_plain_map_holds(steps in prop::collection::vec((0..3u8, 0..3u8, 0..4i32, prop::option::of(0..100i64)), 0..60)) {
-            let mut table = Table::default();
+            let mut table = OffsetTable::default();
             let mut plain = BTreeMap::new();
             for (group, topic, partition, value) in steps {
                 let (group, topic) = (format!("g{group}"), format!("t{topic}"));

@@ -1,4 +1,5 @@
-//! A share consumer. It alternates between a heartbeat and a share session with the leader of one of its partitions.
+//! A share consumer. It alternates between a heartbeat and a share session with the leader of one of its
+//! partitions.
 
 use base::error_code::ErrorCode;
 use base::ids::PartitionIndex;
@@ -19,7 +20,7 @@ use crate::cluster::link::{Connection, Link, leader};
 use crate::cluster::machine::Machine;
 
 const HEARTBEAT_INTERVAL_MS: i64 = 2_000;
-/// Every so manyth record fails each time it is processed.
+/// One record in this many is a poison record, which fails each time it is processed.
 const POISON_EVERY: u64 = 17;
 
 pub(super) struct Worker {

@@ -1,4 +1,5 @@
-//! An object store that is slow, goes down, loses responses, applies failed writes later, and returns short or corrupt objects.
+//! An object store that is slow, goes down, loses responses, applies failed writes later, and returns short
+//! or corrupt objects.
 //!
 //! Invariant: what it stores stays intact.
 
@@ -30,7 +31,7 @@ struct State {
     fault_every: Option<u64>,
     latency_ms: i64,
     down_until: MonoTime,
-    /// Each with when it is handled; `None` until that is drawn.
+    /// The pending requests, each with its due time; `None` until that is drawn.
     requests: Vec<(Option<MonoTime>, Request, Option<Responder>)>,
 }
 

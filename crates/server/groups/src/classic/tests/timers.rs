@@ -1,8 +1,8 @@
-//! What happens when nobody asks.
+//! Session, join and sync timeouts, and the initial rebalance delay.
 
-use super::scene::{Scene, check};
+use super::script::{ScriptRunner, check};
 
-/// `one` is a member alone, with the options that it joins with.
+/// Returns a script in which `one` joins with these options and forms a Stable group alone.
 fn begin(options: &str) -> String {
     format!(
         "one joins v3 {options}
@@ -35,7 +35,7 @@ fn heartbeats_and_commits_keep_a_member() {
 }
 
 #[test]
-fn the_others_learn_of_a_member_that_is_gone() {
+fn a_session_timeout_triggers_a_rebalance() {
     check(&format!(
         "{}
          two joins v3 session=2000
@@ -55,8 +55,8 @@ fn the_others_learn_of_a_member_that_is_gone() {
 }
 
 #[test]
-fn who_waits_needs_no_heartbeats() {
-    // For the others.
+fn a_pending_request_keeps_the_session_alive() {
+    // With a pending JoinGroup.
     check(&format!(
         "{}
          two joins v3 session=1000
@@ -66,7 +66,7 @@ fn who_waits_needs_no_heartbeats() {
            > two: generation 2 of range, one leads",
         begin("")
     ));
-    // For the leader.
+    // With a pending SyncGroup.
     check(&format!(
         "{}
          two joins v3 session=1000
@@ -88,8 +88,8 @@ fn who_waits_needs_no_heartbeats() {
 
 #[test]
 fn a_new_member_does_not_wait_for_ever() {
-    let mut scene = Scene::new(&[("group.max.session.timeout.ms", "1000000")]);
-    scene.check(&format!(
+    let mut runner = ScriptRunner::new(&[("group.max.session.timeout.ms", "1000000")]);
+    runner.check(&format!(
         "{}
          two joins v3
          wait 299999
@@ -100,8 +100,8 @@ fn a_new_member_does_not_wait_for_ever() {
 }
 
 #[test]
-fn who_does_not_join_again_in_time_is_left_out() {
-    // The longest time for a rebalance counts.
+fn a_member_that_misses_the_join_timeout_is_removed() {
+    // The largest rebalance timeout applies.
     check(&format!(
         "{}
          two joins v3 rebalance=1000
@@ -112,7 +112,7 @@ fn who_does_not_join_again_in_time_is_left_out() {
            > one: UNKNOWN_MEMBER_ID",
         begin("rebalance=2000")
     ));
-    // In version 0 that is the session timeout.
+    // In version 0 the session timeout is the rebalance timeout.
     check(
         "one joins v0 session=3000 rebalance=20000
            + generation 0
@@ -130,7 +130,7 @@ fn who_does_not_join_again_in_time_is_left_out() {
 }
 
 #[test]
-fn who_does_not_ask_for_its_assignment_in_time_is_left_out() {
+fn a_member_that_misses_the_sync_timeout_is_removed() {
     let both = format!(
         "{}
          two joins v3 rebalance=2000
@@ -150,7 +150,7 @@ fn who_does_not_ask_for_its_assignment_in_time_is_left_out() {
          two joins
            > two: generation 3 of range, two leads two"
     ));
-    // A follower, of a group that is stable.
+    // A follower in a Stable group.
     check(&format!(
         "{both}
          one syncs gives=one:A,two:B
@@ -162,7 +162,7 @@ fn who_does_not_ask_for_its_assignment_in_time_is_left_out() {
          one beats
            > one: REBALANCE_IN_PROGRESS"
     ));
-    // A member that has no time at all.
+    // A member with a rebalance timeout of 0.
     check(
         "one joins v3 rebalance=0
            + generation 0
@@ -171,7 +171,7 @@ fn who_does_not_ask_for_its_assignment_in_time_is_left_out() {
          one syncs
            > one: UNKNOWN_MEMBER_ID",
     );
-    // Everybody.
+    // All members.
     check(&format!(
         "{both}
          wait 2000
@@ -182,7 +182,7 @@ fn who_does_not_ask_for_its_assignment_in_time_is_left_out() {
 }
 
 #[test]
-fn an_expected_member_is_waited_for_during_its_session_timeout() {
+fn a_pending_member_delays_the_join_phase_until_its_session_timeout() {
     check(&format!(
         "{}
          two joins v3
@@ -202,8 +202,8 @@ fn an_expected_member_is_waited_for_during_its_session_timeout() {
 #[test]
 fn an_empty_group_waits_for_more_members() {
     let delay = [("group.initial.rebalance.delay.ms", "3000")];
-    // Nobody else comes.
-    Scene::new(&delay).check(
+    // No other member joins.
+    ScriptRunner::new(&delay).check(
         "one joins v3
            + generation 0
          describe
@@ -212,8 +212,8 @@ fn an_empty_group_waits_for_more_members() {
          wait 1
            > one: generation 1 of range, one leads one",
     );
-    // Each that comes makes it wait longer, until the time for a rebalance is over.
-    Scene::new(&delay).check(
+    // Each new member extends the delay, up to the rebalance timeout.
+    ScriptRunner::new(&delay).check(
         "one joins v3 rebalance=7000
            + generation 0
          wait 2000
@@ -229,8 +229,8 @@ fn an_empty_group_waits_for_more_members() {
            > three: generation 1 of range, one leads
            > four: generation 1 of range, one leads",
     );
-    // Whoever leaves does not cut it short.
-    Scene::new(&delay).check(
+    // A LeaveGroup does not shorten the delay.
+    ScriptRunner::new(&delay).check(
         "one joins v3
            + generation 0
          two joins v3

@@ -1,5 +1,5 @@
-//! How classic groups begin and end on a node: with the leadership of their partition, with writes that were lost, and when
-//! they become consumer groups or come from there (KIP-848).
+//! Loads and unloads classic groups: on a change of coordinator, after a failed append, and on conversion to
+//! or from a consumer group (KIP-848).
 
 use base::error_code::ErrorCode;
 use bytes::Bytes;
@@ -7,14 +7,14 @@ use machine::Ticket;
 use protocol::records::group_metadata_value::GroupMetadataValue;
 
 use super::group::{ClassicGroup, State};
-use super::members::{Member, Waiting};
-use super::turn::Turn;
+use super::members::{Member, PendingRequest};
+use super::update::GroupUpdate;
 use super::{ClassicGroups, ClassicTimer};
 use crate::GroupId;
 use crate::coordinator::{Context, Decision};
 
 impl ClassicGroups {
-    /// This node leads from now on: groups go on where their last generation left them.
+    /// Loads every group from its last persisted generation, after this node is elected.
     pub(crate) fn load(&mut self, context: &Context<'_>) -> Decision {
         let mut decision = Decision::nothing();
         for (id, record) in &context.groups.classic {
@@ -35,20 +35,22 @@ impl ClassicGroups {
         if record.members.is_empty() && issued.is_none() {
             return;
         }
-        let mut group = ClassicGroup::recorded(id.clone(), record);
+        let mut group = ClassicGroup::from_record(id.clone(), record);
         if let Some(issued) = issued {
             group.generation = issued;
             return self.adopt(context, group, !record.members.is_empty(), decision);
         }
-        // The limit may be lower than it was: in a rebalance, whoever is late has to go.
+        // The limit may have been lowered. The rebalance removes the members that rejoin last.
         let is_too_large = i64::from(context.surroundings.config.group_max_size) < group.members.len() as i64;
-        // A rebalance that was under way is not written down. It begins again when the session of somebody ends who has gone,
-        // but of a group that was a consumer group until then, whoever has gone is forgotten.
-        let rebalance = is_too_large || group.leaves_partitions_out(&context.surroundings.image);
+        // A rebalance in progress is not persisted. Normally it restarts when the departed member's session
+        // expires. The record of a downgraded consumer group omits that member, so look for its unassigned
+        // partitions.
+        let rebalance = is_too_large || group.has_unassigned_partitions(&context.surroundings.image);
         self.adopt(context, group, rebalance, decision);
     }
 
-    /// Takes a stable group in, and has it rebalance at once if asked to. Its record is the caller's to write.
+    /// Adds a group, starts its members' session timers, and optionally starts a rebalance. The caller writes
+    /// its record.
     pub(crate) fn adopt(
         &mut self,
         context: &Context<'_>,
@@ -56,17 +58,18 @@ impl ClassicGroups {
         rebalance: bool,
         decision: &mut Decision,
     ) {
-        let mut turn = Turn::new(context, &mut group, decision);
-        for member in turn.group.members.iter() {
-            turn.out.expect_heartbeat(member);
+        let mut update = GroupUpdate::new(context, &mut group, decision);
+        for member in update.group.members.iter() {
+            update.out.reset_session_timeout(member);
         }
         if rebalance {
-            turn.prepare_rebalance();
+            update.prepare_rebalance();
         }
         self.groups.insert(group.id.clone(), group);
     }
 
-    /// Lets a group go, which goes on as another one or not at all. Whoever waits is answered with this error.
+    /// Removes a group that was converted or rolled back: cancels its timers and fails its pending requests
+    /// with `code`.
     pub(crate) fn release(
         &mut self,
         context: &Context<'_>,
@@ -75,10 +78,10 @@ impl ClassicGroups {
         decision: &mut Decision,
     ) -> Option<ClassicGroup> {
         let mut group = self.remove(id)?;
-        let Turn { group: released, mut out, .. } = Turn::new(context, &mut group, decision);
+        let GroupUpdate { group: released, mut out, .. } = GroupUpdate::new(context, &mut group, decision);
         out.cancel(ClassicTimer::Join);
         out.cancel(ClassicTimer::Sync);
-        let ids = released.members.iter().map(|member| &member.id).chain(&released.expected);
+        let ids = released.members.iter().map(|member| &member.id).chain(&released.pending_members);
         for id in ids {
             out.cancel(ClassicTimer::Session(id.clone()));
         }
@@ -88,35 +91,37 @@ impl ClassicGroups {
         Some(group)
     }
 
-    /// Writes were lost, and the context has the state before them: groups go back to where their members can go on. Answers
-    /// that waited for those writes are errors already.
+    /// Reconciles the groups with the rolled-back state in `context`, after a failed append. Responses that
+    /// waited for the lost records have already failed.
     pub(crate) fn restore(&mut self, context: &Context<'_>) -> Decision {
         let mut decision = Decision::nothing();
-        let known = &context.groups.classic;
-        let unknown: Vec<_> = self.groups.keys().filter(|id| !known.contains_key(*id)).cloned().collect();
+        let records = &context.groups.classic;
+        let unknown: Vec<_> = self.groups.keys().filter(|id| !records.contains_key(*id)).cloned().collect();
         for id in unknown {
             self.release(context, &id, ErrorCode::COORDINATOR_NOT_AVAILABLE, &mut decision);
         }
-        for (id, record) in known {
+        for (id, record) in records {
             match self.groups.get_mut(id) {
-                Some(group) => Turn::new(context, group, &mut decision).restore(record),
+                Some(group) => GroupUpdate::new(context, group, &mut decision).restore(record),
                 None => self.load_one(context, id, record, &mut decision),
             }
         }
         decision
     }
 
-    /// This node no longer leads. Gives the tickets of joins and syncs that wait.
-    pub(crate) fn forget(&mut self) -> Vec<Ticket> {
+    /// Drops all groups, after this node resigns. Returns the tickets of pending JoinGroup and SyncGroup
+    /// requests.
+    pub(crate) fn unload(&mut self) -> Vec<Ticket> {
         self.removed.clear();
         let groups = std::mem::take(&mut self.groups).into_values();
         let requests = groups.flat_map(|mut group| group.members.take_requests());
-        requests.map(|(_, request)| Waiting::ticket(request)).collect()
+        requests.map(|(_, request)| PendingRequest::ticket(request)).collect()
     }
 }
 
-impl Turn<'_> {
-    /// A group is stable when its assignment is written. Without that there must be another one.
+impl GroupUpdate<'_> {
+    /// Rebalances a Stable group whose assignment was not persisted, and undoes unpersisted static member
+    /// replacements.
     fn restore(&mut self, record: &GroupMetadataValue) {
         if !matches!(self.group.state, State::Stable { .. }) {
             return;
@@ -127,18 +132,22 @@ impl Turn<'_> {
         }
         for member in &record.members {
             if self.group.members.get(&member.member_id).is_none() {
-                self.take_back(Member::recorded(member, record.protocol.as_deref().unwrap_or_default()));
+                self.undo_static_replacement(Member::from_record(
+                    member,
+                    record.protocol.as_deref().unwrap_or_default(),
+                ));
             }
         }
     }
 
-    /// That a static member was started anew is not written: the new process has to ask again, and the old one may go on.
-    fn take_back(&mut self, old: Member) {
+    /// Undoes a static member's replacement whose record was lost: the old member id is valid again, and the
+    /// new process must rejoin.
+    fn undo_static_replacement(&mut self, old: Member) {
         let instance = old.instance_id.as_deref();
         let new = instance.and_then(|instance| self.group.members.by_instance(instance));
         let Some(new_id) = new.map(|member| member.id.clone()) else { return };
         self.out.cancel(ClassicTimer::Session(new_id.clone()));
-        self.out.expect_heartbeat(&old);
+        self.out.reset_session_timeout(&old);
         if self.group.is_leader(&new_id) {
             self.group.leader = Some(old.id.clone());
         }
@@ -156,7 +165,7 @@ mod tests {
     use super::*;
     use crate::coordinator::Timer;
     use crate::request::{Client, Reply};
-    use crate::testing::Play;
+    use crate::testing::Harness;
 
     fn join() -> JoinGroupRequest {
         JoinGroupRequest {
@@ -170,38 +179,44 @@ mod tests {
     }
 
     #[test]
-    fn a_group_that_becomes_another_one_sends_everybody_back() {
-        let play = Play::new(Image::empty("cluster"), &[]);
+    fn releasing_a_group_fails_its_pending_requests() {
+        let harness = Harness::new(Image::empty("cluster"), &[]);
         let client = Client { id: "one".to_owned(), ..Client::default() };
-        let surroundings = play.shard.soft().surroundings();
+        let surroundings = harness.shard.soft().surroundings();
         let context =
-            Context { groups: play.shard.hard(), surroundings, client: &client, now: Now::default() };
+            Context { groups: harness.shard.hard(), surroundings, client: &client, now: Now::default() };
         let mut classic = ClassicGroups::default();
         assert!(classic.join(&context, 7, join()).reply.is_none(), "the group waits for more members");
 
         let mut decision = Decision::nothing();
         let code = ErrorCode::REBALANCE_IN_PROGRESS;
         let group = classic.release(&context, "g", code, &mut decision).expect("it lives");
-        let [(7, Reply::JoinGroup(told))] = &decision.answers[..] else { panic!("{:?}", decision.answers) };
-        assert_eq!((told.error_code, &*told.member_id), (code, &*group.members().iter().next().unwrap().id));
+        let [(7, Reply::JoinGroup(response))] = &decision.answers[..] else {
+            panic!("{:?}", decision.answers)
+        };
+        assert_eq!(
+            (response.error_code, &*response.member_id),
+            (code, &*group.members().iter().next().unwrap().id)
+        );
         let cancelled = |timer| {
             decision.timers.contains(&machine::TimerChange::Cancel(Timer::Classic("g".into(), timer)))
         };
         assert!(
-            cancelled(ClassicTimer::Join) && cancelled(ClassicTimer::Session(told.member_id.as_str().into()))
+            cancelled(ClassicTimer::Join)
+                && cancelled(ClassicTimer::Session(response.member_id.as_str().into()))
         );
         assert!(classic.get("g").is_none());
     }
 
     #[test]
     fn a_consumer_group_becomes_a_classic_one_with_its_assignment() {
-        let play = Play::new(Image::empty("cluster"), &[]);
+        let harness = Harness::new(Image::empty("cluster"), &[]);
         let client = Client::default();
-        let surroundings = play.shard.soft().surroundings();
+        let surroundings = harness.shard.soft().surroundings();
         let context =
-            Context { groups: play.shard.hard(), surroundings, client: &client, now: Now::default() };
+            Context { groups: harness.shard.hard(), surroundings, client: &client, now: Now::default() };
         let members = ["a", "b"].map(|id| Member::new(id.into(), &client, &join()));
-        let mut group = ClassicGroup::of_consumers("g".into(), 5, members.into(), context.now.wall);
+        let mut group = ClassicGroup::from_consumer_group("g".into(), 5, members.into(), context.now.wall);
         group.assign(|member| Bytes::copy_from_slice(member.id.as_bytes()));
         let GroupRecord::GroupMetadata(_, Some(record)) = group.record() else {
             panic!("{:?}", group.record())

@@ -1,51 +1,53 @@
-//! Subscriptions by a regular expression: the coordinator finds out which topics match.
+//! Regular expression subscriptions, which the coordinator resolves to topics.
 //!
-//! That happens apart from the heartbeat that brings an expression, by a timer that is due at once. Until then the
-//! expression matches nothing.
+//! Resolution runs after the heartbeat that introduces an expression, from a timer with no delay. Until then
+//! the expression matches no topic.
 
 mod re2;
 
 use base::error_code::ErrorCode;
 use protocol::records::consumer_group_regular_expression_value::ConsumerGroupRegularExpressionValue;
 
-use super::change::Change;
 use super::member::Member;
+use super::update::GroupUpdate;
 use super::{ConsumerTimer, Refusal, records};
 use crate::MemberId;
 
-/// The least time between two looks at all topics.
+/// The minimum interval between two resolutions of a group's expressions. Each scans all topics.
 const INTERVAL_MIN_MS: i64 = 10_000;
 
-/// What became of a member's expression.
+/// How a request changed a member's regular expression.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Expression {
-    /// It is the one it was.
-    Same,
-    /// Nobody knows yet what the new one matches.
+pub(super) enum RegexChange {
+    /// The expression is unchanged.
+    Unchanged,
+    /// The expression changed, but the group epoch is not bumped yet: the new one is unresolved, or there is
+    /// none before or after.
     Unresolved,
-    /// What the member reads is known, and may be something else than before.
+    /// The expression changed to a resolved one, or was removed, so the subscribed topics may differ.
     Resolved,
 }
 
-impl Change<'_> {
-    /// Looks at the expression of a member that has said something of itself; `before` is the member before that.
-    pub(super) fn renew_expression(&mut self, id: &MemberId, before: &Member) -> Result<Expression, Refusal> {
+impl GroupUpdate<'_> {
+    /// Handles a change of a member's expression, and schedules a resolution if one is due. `before` is the
+    /// member before the request.
+    pub(super) fn update_regex(&mut self, id: &MemberId, before: &Member) -> Result<RegexChange, Refusal> {
         let member = self.member(id);
-        let mut changed = Expression::Same;
+        let mut changed = RegexChange::Unchanged;
         let mut is_first = false;
-        if member.profile.subscribed_topic_regex != before.profile.subscribed_topic_regex {
-            if let Some(old) = before.expression().filter(|old| self.readers_by(old) == 0) {
+        if member.metadata.subscribed_topic_regex != before.metadata.subscribed_topic_regex {
+            if let Some(old) = before.expression().filter(|old| self.regex_subscriber_count(old) == 0) {
                 self.write(records::expression(&self.id, old, None));
             }
             changed = match member.expression() {
-                Some(new) if self.readers_by(new) == 1 => {
+                Some(new) if self.regex_subscriber_count(new) == 1 => {
                     check(new)?;
                     is_first = true;
-                    Expression::Unresolved
+                    RegexChange::Unresolved
                 }
-                Some(new) if !self.group.expressions.contains_key(new) => Expression::Unresolved,
-                None if before.expression().is_none() => Expression::Unresolved,
-                _ => Expression::Resolved,
+                Some(new) if !self.group.expressions.contains_key(new) => RegexChange::Unresolved,
+                None if before.expression().is_none() => RegexChange::Unresolved,
+                _ => RegexChange::Resolved,
             };
         }
         if self.must_resolve(is_first) {
@@ -54,32 +56,33 @@ impl Change<'_> {
         Ok(changed)
     }
 
-    /// How many members read by this expression.
-    pub(super) fn readers_by(&self, expression: &str) -> usize {
+    /// Returns the number of members that subscribe with this expression.
+    pub(super) fn regex_subscriber_count(&self, expression: &str) -> usize {
         self.group.members.values().filter(|member| member.expression() == Some(expression)).count()
     }
 
-    /// Whether something may match that is not known to, and the last look is long enough ago.
-    fn must_resolve(&self, has_new_one: bool) -> bool {
+    /// Whether the resolved topics may be stale, and the minimum interval since the last resolution has
+    /// passed.
+    fn must_resolve(&self, has_new_regex: bool) -> bool {
         let mut used: Vec<&str> =
             self.group.members.values().filter_map(|member| member.expression()).collect();
         used.sort_unstable();
         used.dedup();
-        let known = &self.before.expressions;
-        let Some(last) = known.values().next() else { return !used.is_empty() };
+        let resolved = &self.before.expressions;
+        let Some(last) = resolved.values().next() else { return !used.is_empty() };
         let now_ms = self.context.now.wall.0;
         if used.is_empty() || now_ms <= last.timestamp.saturating_add(INTERVAL_MIN_MS) {
             return false;
         }
         let interval_ms =
             i64::from(self.context.surroundings.config.group_consumer_regex_refresh_interval_ms);
-        has_new_one
-            || used.len() != known.len()
+        has_new_regex
+            || used.len() != resolved.len()
             || last.version < self.upkeep.new_topics_at.0
             || now_ms > last.timestamp.saturating_add(interval_ms)
     }
 
-    /// Finds out what the expressions of all members match.
+    /// Resolves the expressions of all members, and bumps the group epoch if the matched topics changed.
     pub(super) fn resolve_expressions(&mut self) {
         let image = &self.context.surroundings.image;
         let mut used: Vec<String> =
@@ -90,7 +93,8 @@ impl Change<'_> {
         let filter = self.upkeep.topic_filters.remove(&self.id);
         let is_visible = |name: &&str| filter.as_ref().is_none_or(|filter| filter.is_visible(name));
         for text in used {
-            // It was checked when it came. Where another version knew more, it matches nothing.
+            // The expression was validated on arrival. One that only another broker version accepts matches
+            // nothing.
             let compiled = re2::compile(&text).ok();
             let names = image.topics().map(|topic| topic.name.as_ref());
             let is_match =
@@ -106,32 +110,32 @@ impl Change<'_> {
             };
             self.write(records::expression(&self.id, &text, Some(value)));
         }
-        self.compare_topics(has_changed);
+        self.refresh_metadata(has_changed);
     }
 }
 
-/// An expression for whole names, in the syntax of RE2/J.
+/// A regular expression in RE2/J syntax that matches whole names.
 #[derive(Clone, Debug)]
 pub struct NameExpression(regex::bytes::Regex);
 
 impl NameExpression {
-    /// Reads one.
+    /// Compiles an expression.
     ///
     /// # Errors
-    /// Why it is none.
+    /// The reason why it is invalid.
     pub fn new(text: &str) -> Result<Self, &'static str> {
         re2::compile(text).map(Self)
     }
 
-    /// Checks the syntax alone: how large an expression may be is each broker's own limit.
+    /// Checks only the syntax, because size limits differ between brokers.
     ///
     /// # Errors
-    /// Why it is none.
+    /// The reason why it is invalid.
     pub fn check_syntax(text: &str) -> Result<(), &'static str> {
         re2::check(text)
     }
 
-    /// Whether it means this name.
+    /// Whether the expression matches the whole name.
     pub fn matches(&self, name: &str) -> bool {
         self.0.is_match(name.as_bytes())
     }

@@ -1,4 +1,4 @@
-//! What the members of a group read, and what those topics look like.
+//! The subscriptions of a consumer group's members, and the metadata hash of the subscribed topics.
 
 use std::collections::BTreeMap;
 
@@ -7,23 +7,23 @@ use metadata::image::{Image, Topic};
 use super::group::ConsumerGroup;
 use super::member::Member;
 
-/// What a member reads: topics by name, and those that a regular expression matches.
+/// A member's subscribed topic names and regular expression.
 pub(super) type Subscription<'a> = (&'a [String], Option<&'a str>);
 
 impl Member {
     pub(super) fn subscription(&self) -> Subscription<'_> {
-        (&self.profile.subscribed_topic_names, self.expression())
+        (&self.metadata.subscribed_topic_names, self.expression())
     }
 }
 
 impl ConsumerGroup {
-    /// Whether a member reads the topic.
+    /// Whether any member subscribes to the topic.
     pub(crate) fn is_subscribed_to(&self, topic: &str) -> bool {
-        self.members.values().any(|member| self.reads(member, topic))
+        self.members.values().any(|member| self.subscribes_to(member, topic))
     }
 
-    /// Whether this member does. What its regular expression matches is unknown at first, and then nothing.
-    pub(super) fn reads(&self, member: &Member, topic: &str) -> bool {
+    /// Whether this member subscribes to the topic. An unresolved regular expression matches nothing.
+    pub(super) fn subscribes_to(&self, member: &Member, topic: &str) -> bool {
         let (names, expression) = member.subscription();
         let is_named = names.binary_search_by(|name| name.as_str().cmp(topic)).is_ok();
         is_named || self.matched(expression).any(|matched| matched == topic)
@@ -34,7 +34,7 @@ impl ConsumerGroup {
         resolved.into_iter().flat_map(|resolved| &resolved.topics).map(String::as_str)
     }
 
-    /// The subscriptions that differ, each with a number from 0 on. Most groups have one.
+    /// Returns the distinct subscriptions, numbered from 0. Most groups have one.
     pub(super) fn subscriptions(&self) -> BTreeMap<Subscription<'_>, usize> {
         let mut numbers = BTreeMap::new();
         for member in self.members.values() {
@@ -44,7 +44,7 @@ impl ConsumerGroup {
         numbers
     }
 
-    /// The topics of a subscription that there are.
+    /// Iterates over the existing topics of a subscription.
     pub(super) fn topics_of<'a>(
         &'a self,
         (names, expression): Subscription<'a>,
@@ -54,27 +54,27 @@ impl ConsumerGroup {
         names.filter_map(|name| image.topic_by_name(name))
     }
 
-    /// The topics that members read and that there are, by name.
+    /// Returns the existing topics that any member subscribes to, by name.
     pub(super) fn topics<'a>(&'a self, image: &'a Image) -> BTreeMap<&'a str, &'a Topic> {
         let subscriptions = self.subscriptions().into_keys();
         let topics = subscriptions.flat_map(|subscription| self.topics_of(subscription, image));
         topics.map(|topic| (topic.name.as_ref(), topic)).collect()
     }
 
-    /// The hash of the topics that members read.
-    pub(super) fn hash_of_topics(&self, image: &Image) -> i64 {
-        crate::topic_hash::hash_of_topics(self.topics(image).into_keys(), image)
+    /// Returns the metadata hash of the subscribed topics.
+    pub(super) fn metadata_hash(&self, image: &Image) -> i64 {
+        crate::topic_hash::metadata_hash(self.topics(image).into_keys(), image)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::consumer::tests::{cluster, reader};
+    use crate::consumer::tests::{cluster, subscriber_record};
 
     #[test]
     fn topics_have_the_hash_that_apache_kafka_writes() {
-        // Out of records that Apache Kafka 4.3.0 wrote on such a cluster.
+        // The expected hashes are from records that Apache Kafka 4.3.0 wrote on such a cluster.
         let image = cluster(&[
             ("five", "ebtOc_zhTrqza7yG7t2fCg", 5),
             ("forty", "cE16gLPyTzaqG5Wpx-M2EA", 40),
@@ -82,8 +82,8 @@ mod tests {
         ]);
         let check = |topics: &[&str], expect: i64| {
             let mut group = ConsumerGroup::default();
-            group.apply(&reader("m", topics));
-            assert_eq!(group.hash_of_topics(&image), expect, "{topics:?}");
+            group.apply(&subscriber_record("m", topics));
+            assert_eq!(group.metadata_hash(&image), expect, "{topics:?}");
         };
         check(&[], 0);
         check(&["nothing"], 0);

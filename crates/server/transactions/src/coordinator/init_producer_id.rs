@@ -1,0 +1,127 @@
+//! InitProducerId: assigns a producer id and epoch, and fences the previous holder of the transactional id.
+//!
+//! The producer id and epoch in the request (KIP-360) distinguish a producer that recovers from an error from
+//! one that was fenced. Invariant: two producer instances never get the same id and epoch; a request without
+//! an id and epoch always gets a new pair. `init_producer_id` asserts that.
+
+use base::error_code::ErrorCode;
+use base::ids::{ProducerEpoch, ProducerId};
+use machine::Producer;
+
+use super::{Context, Decision, TransactionCoordinator, refuse};
+use crate::request::Reply;
+use crate::state::{State, Transaction};
+use crate::{EPOCH_A_TRANSACTION, TransactionalId};
+
+/// An epoch bump that a producer requested for itself (KIP-360).
+#[derive(Clone, Copy, Debug)]
+pub(super) struct EpochBump {
+    /// The producer id and epoch after the bump.
+    producer: Producer,
+    /// The epoch before the bump.
+    last_epoch: ProducerEpoch,
+}
+
+impl TransactionCoordinator {
+    pub(super) fn init_producer_id(
+        &mut self,
+        context: Context<'_>,
+        id: &TransactionalId,
+        timeout_ms: i32,
+        expected: Option<Producer>,
+        new_id: Option<ProducerId>,
+    ) -> Decision {
+        let now = context.now.wall;
+        let Some(transaction) = context.transactions.get(id) else {
+            let Some(new_id) = new_id else { return Decision::reply(Reply::WantsProducerId) };
+            return self.write_producer(id, &Transaction::new(new_id, timeout_ms, now));
+        };
+        if expected.is_some_and(|expected| !is_valid_producer_id(transaction, expected)) {
+            return refuse(ErrorCode::PRODUCER_FENCED);
+        }
+        match transaction.state {
+            State::PrepareCommit | State::PrepareAbort => refuse(ErrorCode::CONCURRENT_TRANSACTIONS),
+            State::Ongoing => {
+                // Abort the open transaction. The client retries until that completes, and then gets a new
+                // epoch.
+                let prepared = transaction.prepared(false, self.settings.transaction_version, true, now);
+                let mut decision = refuse(ErrorCode::CONCURRENT_TRANSACTIONS);
+                self.write_prepare(context, id, &prepared, &mut decision);
+                decision
+            }
+            State::Empty | State::CompleteCommit | State::CompleteAbort | State::Dead => {
+                let producer = match self.next_producer(id, transaction, expected, new_id) {
+                    Ok(Some(producer)) => producer,
+                    Ok(None) => return Decision::reply(Reply::WantsProducerId),
+                    Err(code) => return refuse(code),
+                };
+                assert!(
+                    expected.is_some() || producer != transaction.producer,
+                    "a new producer instance gets a new id or epoch"
+                );
+                self.write_producer(id, &transaction.with_producer(producer, timeout_ms, now))
+            }
+        }
+    }
+
+    fn write_producer(&self, id: &TransactionalId, transaction: &Transaction) -> Decision {
+        Decision::write(vec![self.record(id, transaction)], Reply::Producer(Ok(transaction.producer)))
+    }
+
+    /// Returns the id and epoch for the response, or `None` if the caller must first allocate a producer id.
+    fn next_producer(
+        &mut self,
+        id: &TransactionalId,
+        transaction: &Transaction,
+        expected: Option<Producer>,
+        new_id: Option<ProducerId>,
+    ) -> Result<Option<Producer>, ErrorCode> {
+        let current = transaction.producer;
+        let Some(expected) = expected else {
+            let next = bump_epoch(transaction, new_id);
+            if next.is_some() {
+                self.epoch_bumps.remove(id);
+            }
+            return Ok(next);
+        };
+        if expected.epoch == current.epoch {
+            let next = bump_epoch(transaction, new_id);
+            if let Some(producer) = next {
+                self.epoch_bumps.insert(id.clone(), EpochBump { producer, last_epoch: current.epoch });
+            }
+            return Ok(next);
+        }
+        // A retry after a lost response names the epoch before the last bump.
+        match self.last_epoch(id, transaction) {
+            Some(last_epoch) if last_epoch == expected.epoch => Ok(Some(current)),
+            _ => Err(ErrorCode::PRODUCER_FENCED),
+        }
+    }
+
+    /// Returns the epoch before the last bump, if its holder may recover: the producer requested the bump, or
+    /// the bump ended a transaction with version 2 (which includes an abort by the coordinator).
+    fn last_epoch(&self, id: &TransactionalId, transaction: &Transaction) -> Option<ProducerEpoch> {
+        let is_complete = matches!(transaction.state, State::CompleteCommit | State::CompleteAbort);
+        if is_complete && transaction.version >= EPOCH_A_TRANSACTION {
+            let ProducerEpoch(epoch) = transaction.producer.epoch;
+            return Some(ProducerEpoch(if epoch > 0 { epoch - 1 } else { i16::MAX - 1 }));
+        }
+        let bump = self.epoch_bumps.get(id).filter(|bump| bump.producer == transaction.producer);
+        bump.map(|bump| bump.last_epoch)
+    }
+}
+
+/// Returns the next epoch or, once epochs are exhausted, epoch 0 of `new_id`. `None` if `new_id` is needed
+/// and missing.
+fn bump_epoch(transaction: &Transaction, new_id: Option<ProducerId>) -> Option<Producer> {
+    let Producer { id, epoch } = transaction.producer;
+    if transaction.is_exhausted() {
+        return new_id.map(|id| Producer { id, epoch: ProducerEpoch(0) });
+    }
+    Some(Producer { id, epoch: ProducerEpoch(epoch.0 + 1) })
+}
+
+/// Whether the request's producer id belongs to this transactional id. The caller still checks the epoch.
+fn is_valid_producer_id(transaction: &Transaction, expected: Producer) -> bool {
+    expected.id == transaction.producer.id || transaction.is_retry_of_last_epoch(expected)
+}
