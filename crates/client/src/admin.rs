@@ -1,7 +1,8 @@
-//! Topics, configs, offsets and the cluster itself, for tools and applications that manage.
+//! The admin client: manages topics, configs, offsets, groups and the cluster.
 //!
-//! Each call is tried until it succeeds, is refused for good, or `api_timeout` is over. Where a call takes many items,
-//! each has its own result; what the caller gets as `Err` of the call itself concerns all of them.
+//! Most calls are retried until they succeed, fail with a non-retriable error, or exceed `api_timeout`; those
+//! that make a single attempt say so. Most calls that take several items return a result per item; an `Err`
+//! from the call itself applies to all of them.
 
 mod acls;
 mod configs;
@@ -49,29 +50,29 @@ use crate::error::{Error, Result};
 use crate::options::ClientOptions;
 use crate::versions::{VersionRange, usable};
 
-/// A handle; cheap to clone.
+/// A Kafka admin client. Clones are cheap and share their connections.
 #[derive(Clone, Debug)]
 pub struct Admin {
     cluster: Cluster,
 }
 
-/// What [`Admin::describe_cluster`] tells.
+/// The result of [`Admin::describe_cluster`].
 #[derive(Clone, Debug)]
 pub struct ClusterDescription {
-    /// The cluster's id.
+    /// The cluster ID.
     pub cluster_id: String,
-    /// Where requests for the controller go.
+    /// The node to send controller requests to.
     pub controller: Option<NodeId>,
-    /// Brokers that are alive, lowest id first.
+    /// The live brokers, sorted by ID.
     pub brokers: Vec<Broker>,
 }
 
-/// One line of [`Admin::list_endpoints`].
+/// A node returned by [`Admin::list_endpoints`].
 #[derive(Clone, Debug)]
 pub struct Endpoint {
-    /// The node, and where it listens.
+    /// The node's ID, address and rack.
     pub node: Broker,
-    /// It is registered, and does not serve.
+    /// Whether the broker is registered but fenced.
     pub is_fenced: bool,
 }
 
@@ -80,14 +81,14 @@ fn endpoint(row: DescribeClusterBroker) -> Endpoint {
     Endpoint { node, is_fenced: row.is_fenced }
 }
 
-/// One line of [`Admin::api_versions`].
+/// An API returned by [`Admin::api_versions`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ApiVersion {
-    /// The api, which may be unknown here.
+    /// The API key, which this client may not know.
     pub key: ApiKey,
-    /// What the broker has.
+    /// The versions that the broker supports.
     pub broker: VersionRange,
-    /// What both have; nothing when there is no common version.
+    /// The versions that both broker and client support, if any.
     pub usable: Option<VersionRange>,
 }
 
@@ -95,17 +96,17 @@ impl Admin {
     /// Connects to a cluster.
     ///
     /// # Errors
-    /// Those of [`Cluster::connect`].
+    /// The same as [`Cluster::connect`].
     pub async fn connect(options: ClientOptions) -> Result<Self> {
         Ok(Self { cluster: Cluster::connect(options).await? })
     }
 
-    /// The administration of a cluster that is connected already.
+    /// Returns an admin client that uses an existing cluster handle.
     pub fn of(cluster: Cluster) -> Self {
         Self { cluster }
     }
 
-    /// The cluster.
+    /// Returns the cluster handle that this client uses.
     pub fn cluster(&self) -> &Cluster {
         &self.cluster
     }
@@ -120,10 +121,10 @@ impl Admin {
         self.cluster.retry(what, || async { read(self.cluster.call_any(&request).await?) }).await
     }
 
-    /// The id of the cluster and its brokers.
+    /// Returns the cluster's ID, controller and brokers.
     ///
     /// # Errors
-    /// When no broker answers in time.
+    /// If no broker responds in time.
     pub async fn describe_cluster(&self) -> Result<ClusterDescription> {
         let described = self.cluster.retry("describing the cluster", || self.cluster.ask_nodes(false));
         let answer = match described.await {
@@ -135,16 +136,17 @@ impl Admin {
         Ok(ClusterDescription { cluster_id: answer.cluster_id, controller, brokers })
     }
 
-    /// Where the brokers listen, lowest id first; the controllers if it is connected to those.
+    /// Returns the brokers' endpoints sorted by ID, or the controllers' if the client is connected to
+    /// controllers.
     ///
     /// # Errors
-    /// When no node answers in time.
+    /// If no node responds in time.
     pub async fn list_endpoints(&self, with_fenced: bool) -> Result<Vec<Endpoint>> {
         let answer = self.cluster.retry("listing endpoints", || self.cluster.ask_nodes(with_fenced)).await?;
         Ok(answer.brokers.into_iter().map(endpoint).collect())
     }
 
-    /// For servers without DescribeCluster.
+    /// Describes the cluster from a Metadata response, for brokers without DescribeCluster.
     async fn cluster_from_metadata(&self) -> Result<ClusterDescription> {
         self.cluster.refresh().await?;
         let metadata = self.cluster.metadata();
@@ -155,10 +157,10 @@ impl Admin {
         })
     }
 
-    /// What a broker has of all apis, lowest key first.
+    /// Returns the API versions that a broker supports, sorted by key.
     ///
     /// # Errors
-    /// When the broker cannot be reached.
+    /// If the broker cannot be reached.
     pub async fn api_versions(&self, node: NodeId) -> Result<Vec<ApiVersion>> {
         let connection =
             self.cluster.retry("connecting", || async { self.cluster.connection(node).await }).await?;
@@ -166,20 +168,20 @@ impl Admin {
         Ok(rows.map(|(key, broker)| ApiVersion { key, broker, usable: usable(key, broker) }).collect())
     }
 
-    /// Whether some broker has the api in a version that is known here.
+    /// Returns whether an arbitrary broker supports the API in a version that this client knows.
     ///
     /// # Errors
-    /// When no broker can be reached.
+    /// If no broker can be reached.
     pub async fn has(&self, key: ApiKey) -> Result<bool> {
         let connection =
             self.cluster.retry("connecting", || async { self.cluster.any_connection().await }).await?;
         Ok(connection.versions(key).is_some_and(|range| usable(key, range).is_some()))
     }
 
-    /// Names of all topics, in order; internal ones too when asked for.
+    /// Returns all topic names, sorted. Internal topics are included if `internal` is set.
     ///
     /// # Errors
-    /// When no broker answers in time.
+    /// If no broker responds in time.
     pub async fn list_topics(&self, internal: bool) -> Result<Vec<Arc<str>>> {
         let answer = self
             .cluster

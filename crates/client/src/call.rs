@@ -1,4 +1,4 @@
-//! Which response belongs to which request.
+//! Pairs each request type with its response type.
 
 use protocol::Message;
 use protocol::api::ApiKey;
@@ -6,10 +6,10 @@ use protocol::messages::*;
 
 /// A request that a client can send.
 pub trait Call: Message + Sync {
-    /// What comes back.
+    /// The response type.
     type Response: Message + Send;
 
-    /// Which api it is.
+    /// Returns the request's API key.
     fn api_key() -> ApiKey {
         ApiKey(Self::SCHEMA.key.expect("requests have keys"))
     }

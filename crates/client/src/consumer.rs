@@ -1,10 +1,10 @@
-//! Reading records: of partitions that the application names, or of its share of what a group reads.
+//! The consumer: reads manually assigned partitions, or the partitions that a consumer group assigns to it.
 //!
 //! ```text
-//! poll ──► state (chunks fetched ahead, per partition) ◄── fetcher task ──► leaders, one session each
-//!  └─────► group (partitions that come and go, commits) ◄── its tasks ────► the group's coordinator
+//! poll ──► subscription state (prefetched records) ◄── fetcher task ──► leaders, one fetch session each
+//!  └─────► group (rebalances, offset commits) ◄─────── group tasks ───► group coordinator
 //! ```
-//! Invariant: records of a partition come out in the order of their offsets, each once between two seeks.
+//! Between two seeks, `poll` returns each record of a partition once, in offset order.
 //!
 //! ```no_run
 //! use client::{AutoOffsetReset, Consumer};
@@ -59,7 +59,8 @@ use group::Group;
 use state::{Assigned, Position, State, no_position};
 use subscribed::{Side, mixed};
 
-/// A consumer. Fetching goes on in the background, ahead of [`Consumer::poll`], until it is dropped.
+/// A Kafka consumer. A background task prefetches records for [`Consumer::poll`] until the consumer is
+/// dropped.
 pub struct Consumer {
     cluster: Cluster,
     options: ConsumerOptions,
@@ -70,9 +71,9 @@ pub struct Consumer {
 
 struct Shared {
     state: Mutex<State>,
-    /// For the fetcher: assignment, positions or room changed.
+    /// Wakes the fetcher after a change to the assignment, a position or the free buffer space.
     news: Notify,
-    /// For the application: records, positions or errors came.
+    /// Wakes the application when records, positions, errors or rebalance events arrive.
     arrived: Notify,
 }
 
@@ -82,11 +83,11 @@ impl Shared {
     }
 }
 
-/// As good as for ever; a longer time would not fit into the clock.
+/// Upper bound on a poll timeout, so that adding it to an `Instant` cannot overflow.
 pub(crate) const LONGEST_POLL: Duration = Duration::from_secs(365 * 24 * 3600);
 
 impl Consumer {
-    /// Options with Kafka's defaults; `build` connects.
+    /// Returns options with Kafka's defaults. Call [`ConsumerOptions::build`] to connect.
     pub fn builder(bootstrap_servers: &str) -> ConsumerOptions {
         ConsumerOptions::new(bootstrap_servers)
     }
@@ -106,15 +107,15 @@ impl Consumer {
         Ok(Self { cluster, options, shared, task, side })
     }
 
-    /// The cluster that it reads from.
+    /// Returns the cluster handle that this consumer uses.
     pub fn cluster(&self) -> &Cluster {
         &self.cluster
     }
 
-    /// All partitions of a topic; waits for one that does not exist yet until `api_timeout` is over.
+    /// Returns all partitions of a topic. Waits up to `api_timeout` for a topic that does not exist yet.
     ///
     /// # Errors
-    /// Those of [`Cluster::topic`].
+    /// The same as [`Cluster::topic`].
     pub async fn partitions_of(&self, topic: &str) -> Result<Vec<TopicPartition>> {
         let deadline = Instant::now() + self.options.client.api_timeout;
         let topic = self.cluster.topic(topic, false, deadline).await?;
@@ -122,8 +123,9 @@ impl Consumer {
         Ok(all.map(|row| TopicPartition { topic: topic.name.clone(), partition: row.index }).collect())
     }
 
-    /// Reads exactly these partitions from now on. Those that were read before keep their positions; new ones begin where the
-    /// group of `group.id` has committed, or else where `auto.offset.reset` says, unless a seek follows.
+    /// Replaces the manual assignment. Partitions that stay assigned keep their positions. Unless a seek
+    /// follows, a new partition starts at the committed offset of `group.id`, or else as `auto.offset.reset`
+    /// specifies.
     ///
     /// # Errors
     /// [`Error::Invalid`] for an empty topic name, and after [`Consumer::subscribe`].
@@ -150,12 +152,12 @@ impl Consumer {
         Ok(())
     }
 
-    /// What is assigned, in order.
+    /// Returns the assigned partitions, sorted.
     pub fn assignment(&self) -> Vec<TopicPartition> {
         self.shared.state().partitions.keys().cloned().collect()
     }
 
-    /// Reads the partition from this offset on.
+    /// Sets the offset of the next record that `poll` returns for the partition.
     ///
     /// # Errors
     /// [`Error::Invalid`] for a negative offset or a partition that is not assigned.
@@ -168,7 +170,8 @@ impl Consumer {
         Ok(())
     }
 
-    /// Reads these partitions, or all when there are none, from their first record on.
+    /// Seeks to the log start offset of the given partitions, or of all assigned partitions if the slice is
+    /// empty.
     ///
     /// # Errors
     /// [`Error::Invalid`] for a partition that is not assigned.
@@ -176,7 +179,8 @@ impl Consumer {
         self.seek_to(partitions, OffsetSpec::Earliest)
     }
 
-    /// Reads of these partitions, or of all when there are none, what is written from now on.
+    /// Seeks to the end of the given partitions, or of all assigned partitions if the slice is empty. The
+    /// offset is looked up in the background; call [`Consumer::position`] to wait for it.
     ///
     /// # Errors
     /// [`Error::Invalid`] for a partition that is not assigned.
@@ -195,7 +199,7 @@ impl Consumer {
         Ok(())
     }
 
-    /// Gives nothing of these partitions until [`Consumer::resume`].
+    /// Stops fetching and returning records of these partitions until [`Consumer::resume`].
     ///
     /// # Errors
     /// [`Error::Invalid`] for a partition that is not assigned.
@@ -204,7 +208,7 @@ impl Consumer {
         partitions.iter().try_for_each(|partition| state.assigned(partition).map(|one| one.paused = true))
     }
 
-    /// Goes on with these partitions.
+    /// Resumes partitions that [`Consumer::pause`] paused.
     ///
     /// # Errors
     /// [`Error::Invalid`] for a partition that is not assigned.
@@ -218,10 +222,12 @@ impl Consumer {
         Ok(())
     }
 
-    /// The offset of the next record that `poll` gives of this partition; waits until it is known.
+    /// Returns the offset of the next record that `poll` will return for the partition, waiting until it is
+    /// known.
     ///
     /// # Errors
-    /// [`Error::Invalid`] for a partition that is not assigned or has no position, [`Error::TimedOut`] after `api_timeout`.
+    /// [`Error::Invalid`] if the partition is not assigned or has no position; [`Error::TimedOut`] after
+    /// `api_timeout`.
     pub async fn position(&self, partition: &TopicPartition) -> Result<Offset> {
         let time = self.options.client.api_timeout;
         let deadline = Instant::now() + time;
@@ -246,15 +252,15 @@ impl Consumer {
         }
     }
 
-    /// The partition's high watermark as the last answer told; nothing before the first one.
+    /// Returns the partition's high watermark from the latest Fetch response, or `None` before the first one.
     pub fn high_watermark(&self, partition: &TopicPartition) -> Option<Offset> {
         let state = self.shared.state();
         let known = state.partitions.get(partition)?.high_watermark;
         (known != Offset::NONE).then_some(known)
     }
 
-    /// How many records `poll` has not given yet of what can be read of this partition, as the last answer told; nothing before
-    /// the first one.
+    /// Returns the distance from the position to the high watermark, or to the last stable offset under
+    /// `read_committed`, as of the latest Fetch response. Returns `None` while either is unknown.
     pub fn lag(&self, partition: &TopicPartition) -> Option<i64> {
         let state = self.shared.state();
         let assigned = state.partitions.get(partition)?;
@@ -266,13 +272,17 @@ impl Consumer {
         (end != Offset::NONE).then_some((end.0 - offset.0).max(0))
     }
 
-    /// The next records: as soon as there are any, none when `timeout` is over before. A member of a group takes part in it by
-    /// this call; one that does not call it for `max.poll.interval.ms` is out.
+    /// Returns the next records as soon as any are available, or an empty vector after `timeout`.
+    ///
+    /// For a group member this call also runs rebalances and auto-commits. A member that does not poll within
+    /// `max.poll.interval.ms` loses its partitions.
     ///
     /// # Errors
-    /// What is wrong with a partition: an answer that is not retried, bytes that are not what they should be, a position
-    /// that does not exist under `auto.offset.reset=none`. It comes again until a seek or another assignment. What is wrong with
-    /// the membership: it comes again until another [`Consumer::subscribe`]. What the listener returned.
+    /// - A partition error: a non-retriable error code, corrupt data, or a missing or out-of-range position
+    ///   under `auto.offset.reset=none`. It is returned again until a seek, or until the partition is
+    ///   unassigned.
+    /// - A fatal group error. It is returned again until the next [`Consumer::subscribe`].
+    /// - An error from the [`RebalanceListener`].
     pub async fn poll(&mut self, timeout: Duration) -> Result<Vec<ConsumerRecord>> {
         let deadline = Instant::now() + timeout.min(LONGEST_POLL);
         let shared = self.shared.clone();
@@ -285,7 +295,7 @@ impl Consumer {
             let commit_at = self.commit_automatically();
             let records = shared.state().take(self.options.max_poll_records)?;
             if !records.is_empty() {
-                // There may be room again.
+                // Buffer space may have been freed.
                 shared.news.notify_one();
                 return Ok(records);
             }
@@ -296,8 +306,8 @@ impl Consumer {
         }
     }
 
-    /// The partitions that are read no further, each with the offset of the record that is missing and the reason: what
-    /// [`Consumer::poll`] fails with, one after the other. A seek behind the damage goes on.
+    /// Returns each failed partition with its position and the error that [`Consumer::poll`] reports for it.
+    /// Seek past a corrupt record to continue.
     pub fn failures(&self) -> Vec<(TopicPartition, Offset, Error)> {
         let state = self.shared.state();
         let failed = |(partition, assigned): (&TopicPartition, &Assigned)| {
@@ -306,10 +316,11 @@ impl Consumer {
         state.partitions.iter().filter_map(failed).collect()
     }
 
-    /// For each partition the first record whose timestamp is the given one or later; nothing when there is none.
+    /// Returns, for each partition, the first offset whose timestamp is at or after the given one, or `None`
+    /// if there is no such record.
     ///
     /// # Errors
-    /// When the leader of a partition refuses or does not answer in time.
+    /// If a partition's leader returns an error or does not respond in time.
     pub async fn offsets_for_times(
         &self,
         times: &[(TopicPartition, i64)],
@@ -320,10 +331,10 @@ impl Consumer {
         Ok(listed.into_iter().map(|(key, one)| (key, (one.offset != Offset::NONE).then_some(one))).collect())
     }
 
-    /// The first offset of each partition.
+    /// Returns the log start offset of each partition.
     ///
     /// # Errors
-    /// When the leader of a partition refuses or does not answer in time.
+    /// If a partition's leader returns an error or does not respond in time.
     pub async fn beginning_offsets(
         &self,
         partitions: &[TopicPartition],
@@ -331,10 +342,10 @@ impl Consumer {
         self.offsets(partitions, OffsetSpec::Earliest).await
     }
 
-    /// The end of each partition: the high watermark, or under read_committed the last stable offset.
+    /// Returns each partition's high watermark, or its last stable offset under `read_committed`.
     ///
     /// # Errors
-    /// When the leader of a partition refuses or does not answer in time.
+    /// If a partition's leader returns an error or does not respond in time.
     pub async fn end_offsets(
         &self,
         partitions: &[TopicPartition],

@@ -1,7 +1,7 @@
-//! Which broker coordinates a group or a transactional id, and a connection to it.
+//! Finds and caches the coordinator of a group or transactional ID, and connects to it.
 //!
-//! Invariant: a lookup that many wait for is done once; what was found is used until [`Coordinator::lost`] says that it is
-//! wrong, or its connection breaks.
+//! Concurrent lookups are serialized by a lock, so one successful FindCoordinator serves all waiting callers.
+//! The result is cached until [`Coordinator::mark_unknown`] is called or a connection attempt fails.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
@@ -14,23 +14,23 @@ use crate::cluster::Cluster;
 use crate::connection::Connection;
 use crate::error::{Error, Result};
 
-/// What is coordinated.
+/// The FindCoordinator key type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(i8)]
 pub(crate) enum CoordinatorType {
-    /// A group of consumers, of whatever protocol.
+    /// A group of any type.
     Group = 0,
-    /// A transactional id.
+    /// A transactional ID.
     Transaction = 1,
 }
 
-/// The first version that asks for many keys at once (KIP-699).
+/// The first FindCoordinator version that accepts several keys (KIP-699).
 const FIRST_BATCHED: i16 = 4;
 
-/// Asks any broker who coordinates these keys, once. Every key has its own answer.
+/// Looks up the coordinators of these keys on any broker, without retries. Returns a result per key.
 ///
 /// # Errors
-/// When no broker answers.
+/// If no broker responds.
 pub(crate) async fn find_coordinators(
     cluster: &Cluster,
     coordinator_type: CoordinatorType,
@@ -65,19 +65,19 @@ pub(crate) async fn find_coordinators(
     Ok(found)
 }
 
-/// Whether the code says that another broker has to be asked, or that this one has to be found again.
+/// Returns whether `code` means that the coordinator must be looked up again.
 pub(crate) fn is_coordinator_lost(code: ErrorCode) -> bool {
     matches!(code, ErrorCode::NOT_COORDINATOR | ErrorCode::COORDINATOR_NOT_AVAILABLE)
 }
 
-/// The coordinator of one key.
+/// The cached coordinator of one group or transactional ID.
 #[derive(Debug)]
 pub(crate) struct Coordinator {
     cluster: Cluster,
     coordinator_type: CoordinatorType,
     key: String,
     known: Mutex<Option<NodeId>>,
-    /// Held by whoever looks.
+    /// Held during a FindCoordinator lookup.
     looking: tokio::sync::Mutex<()>,
 }
 
@@ -92,10 +92,10 @@ impl Coordinator {
         }
     }
 
-    /// Where it is, looked for once when that is not known.
+    /// Returns the coordinator's node ID, with a single lookup if it is not cached.
     ///
     /// # Errors
-    /// When no broker answers, or when it answers that there is none now.
+    /// If no broker responds, or the coordinator is not available.
     pub(crate) async fn node(&self) -> Result<NodeId> {
         if let Some(node) = self.known() {
             return Ok(node);
@@ -116,10 +116,10 @@ impl Coordinator {
         Ok(node)
     }
 
-    /// A connection for requests that are answered at once.
+    /// Returns the shared connection to the coordinator, for requests that are answered promptly.
     ///
     /// # Errors
-    /// Those of [`Coordinator::node`], and when it cannot be reached.
+    /// The same as [`Coordinator::node`], or if the coordinator cannot be reached.
     pub(crate) async fn connection(&self) -> Result<(NodeId, Connection)> {
         let node = self.node().await?;
         match self.cluster.connection(node).await {
@@ -131,10 +131,11 @@ impl Coordinator {
         }
     }
 
-    /// A connection on which answers may be held back for long, as that of JoinGroup is.
+    /// Returns the separate connection for requests whose response can be delayed for long, such as
+    /// JoinGroup.
     ///
     /// # Errors
-    /// Those of [`Coordinator::connection`].
+    /// The same as [`Coordinator::connection`].
     pub(crate) async fn membership_connection(&self) -> Result<(NodeId, Connection)> {
         let node = self.node().await?;
         match self.cluster.membership_connection(node).await {
@@ -146,12 +147,12 @@ impl Coordinator {
         }
     }
 
-    /// How long one request may take.
+    /// Returns `request.timeout.ms`.
     pub(crate) fn request_timeout(&self) -> std::time::Duration {
         self.cluster.options().request_timeout
     }
 
-    /// It is not this one, or not any more: the next call looks again.
+    /// Clears the cached coordinator if it is still `node`, so that the next call looks it up again.
     pub(crate) fn lost(&self, node: NodeId) {
         let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
         if *known == Some(node) {

@@ -1,4 +1,4 @@
-//! What can go wrong, sorted by what the caller does about it.
+//! The client's error type, classified by how the caller can react.
 
 use base::error_code::ErrorCode;
 use base::ids::Offset;
@@ -9,45 +9,46 @@ use crate::record::TopicPartition;
 /// Why a call failed. Cheap to clone: all records of a batch share one.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// Nobody answered: not reachable, the connection broke. Trying again may help.
+    /// The broker is unreachable, or the connection failed before a response arrived. Retriable.
     #[error("{0}")]
     Unavailable(String),
-    /// The time for the whole call ran out, retries included. What was asked may still happen.
+    /// The call's deadline expired, including retries. The operation may still take effect.
     #[error("{0}")]
     TimedOut(String),
-    /// The server answered with an error code.
+    /// The broker responded with an error code.
     #[error("{message}")]
     Refused {
-        /// The code.
+        /// The Kafka error code.
         code: ErrorCode,
-        /// The server's own words, or the text that belongs to the code.
+        /// The broker's error message, or the code's default message.
         message: String,
     },
-    /// The server does not have this api, or not in a version that can say what was asked.
+    /// The broker does not support the API, or not in a version that can express the request.
     #[error("{0}")]
     Unsupported(String),
-    /// The caller's own argument is wrong; nothing was sent.
+    /// An argument, option or call is invalid in the current state.
     #[error("{0}")]
     Invalid(String),
-    /// The server's bytes cannot be what they claim to be.
+    /// A response or record batch is malformed.
     #[error("{0}")]
     Corrupt(String),
-    /// The producer or consumer was closed before.
+    /// The producer or consumer is closed.
     #[error("already closed")]
     Closed,
 }
 
-/// The result of nearly everything here.
+/// A result with this crate's [`Error`].
 pub type Result<T> = std::result::Result<T, Error>;
 
 impl Error {
-    /// What the server's `code` means, with its own words when it sent some.
+    /// Returns [`Error::Refused`] with the broker's message, or the code's default message if that is absent
+    /// or empty.
     pub fn refused(code: ErrorCode, message: Option<String>) -> Self {
         let message = message.filter(|text| !text.is_empty());
         Self::Refused { code, message: message.unwrap_or_else(|| code.message().to_owned()) }
     }
 
-    /// Why nothing can be done with a topic, in the words of Kafka's clients.
+    /// Returns a topic-level error with the message of Kafka's Java client.
     pub(crate) fn refused_topic(code: ErrorCode, name: &str) -> Self {
         let what = match code {
             ErrorCode::INVALID_TOPIC_EXCEPTION => "Invalid topics:",
@@ -57,7 +58,7 @@ impl Error {
         Self::Refused { code, message: format!("{what} [{name}]") }
     }
 
-    /// `Ok` for [`ErrorCode::NONE`].
+    /// Returns `Ok` if `code` is [`ErrorCode::NONE`].
     ///
     /// # Errors
     /// [`Error::Refused`] for any other code.
@@ -65,7 +66,7 @@ impl Error {
         if code.is_none() { Ok(()) } else { Err(Self::refused(code, message)) }
     }
 
-    /// The server's code, when it is the server that refused.
+    /// Returns the Kafka error code of an [`Error::Refused`].
     pub fn code(&self) -> Option<ErrorCode> {
         match self {
             Self::Refused { code, .. } => Some(*code),
@@ -73,7 +74,7 @@ impl Error {
         }
     }
 
-    /// The same with the place where reading stopped, the offset when it is known.
+    /// Appends the partition, and the offset if known, to the message.
     pub(crate) fn at(self, partition: &TopicPartition, offset: Offset) -> Self {
         let with = |text: String| match offset {
             Offset::NONE => format!("{text} (partition {partition})"),
@@ -90,7 +91,7 @@ impl Error {
         }
     }
 
-    /// Whether the same request may be sent again.
+    /// Returns whether the same request may succeed if it is retried.
     pub fn retriable(&self) -> bool {
         match self {
             Self::Unavailable(_) => true,
@@ -99,13 +100,13 @@ impl Error {
         }
     }
 
-    /// Whether the same may be read again. Damage on the broker's disk stays, although a produce request that was damaged on its
-    /// way may be sent again.
+    /// Like `retriable`, but for reads. CORRUPT_MESSAGE is retriable for Produce, where it means damage in
+    /// transit, but on a read it means a corrupt log.
     pub(crate) fn retriable_read(&self) -> bool {
         self.retriable() && self.code() != Some(ErrorCode::CORRUPT_MESSAGE)
     }
 
-    /// Whether it says that the metadata is out of date: the next attempt needs a fresh one.
+    /// Returns whether metadata must be refreshed before a retry.
     pub fn needs_metadata(&self) -> bool {
         match self {
             Self::Unavailable(_) => true,
@@ -115,7 +116,7 @@ impl Error {
     }
 }
 
-/// Whether the code says that topic, leader or epoch are no longer what the client thought.
+/// Returns whether `code` means that the client's topic, leader or leader epoch metadata is stale.
 pub(crate) fn is_stale_metadata(code: ErrorCode) -> bool {
     matches!(
         code,

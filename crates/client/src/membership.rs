@@ -1,7 +1,7 @@
-//! Membership in a classic group of any protocol type: for programs that share out other things than partitions, as the workers of
-//! Kafka Connect do. Consumers have their own.
+//! Membership in a classic group of any protocol type, for programs that distribute work other than
+//! partitions, such as Kafka Connect workers. [`Consumer`](crate::Consumer) has its own implementation.
 //!
-//! The caller joins, syncs and sends heartbeats; what it shares out, and in which bytes, is its own.
+//! The caller drives JoinGroup, SyncGroup and Heartbeat, and defines the format of metadata and assignments.
 
 mod offsets;
 
@@ -24,20 +24,20 @@ use crate::consumer::GroupMetadata;
 use crate::coordinator::{Coordinator, CoordinatorType, is_coordinator_lost};
 use crate::error::{Error, Result};
 
-/// Which group, and how patient it is.
+/// The group and timeouts of a [`GroupMember`].
 #[derive(Clone, Debug)]
 pub struct MembershipOptions {
-    /// The group's id.
+    /// The group ID.
     pub group_id: String,
-    /// What its members share out: `connect`.
+    /// The protocol type, such as `connect`.
     pub protocol_type: String,
-    /// A member that is silent for so long is out.
+    /// Time without a heartbeat after which the coordinator removes the member.
     pub session_timeout: Duration,
-    /// How long a rebalance waits for members.
+    /// How long a rebalance waits for members to rejoin.
     pub rebalance_timeout: Duration,
 }
 
-/// A member, or one that wants to be.
+/// A member of a classic group. It is outside the group until [`GroupMember::join`] succeeds.
 #[derive(Debug)]
 pub struct GroupMember {
     cluster: Cluster,
@@ -49,27 +49,27 @@ pub struct GroupMember {
     protocol: String,
 }
 
-/// A generation that the member is in.
+/// The result of a successful JoinGroup request.
 #[derive(Clone, Debug)]
 pub struct Joined {
-    /// Counts the rebalances.
+    /// The generation, which increases with every rebalance.
     pub generation: i32,
-    /// The protocol that all members have.
+    /// The protocol that the coordinator selected from those that all members support.
     pub protocol: String,
-    /// The member that decides.
+    /// The member ID of the group leader, which computes the assignment.
     pub leader: String,
-    /// Ids and metadata of all members, for the leader; nobody else is told.
+    /// The IDs and metadata of all members. Empty unless this member is the leader.
     pub members: Vec<(String, Bytes)>,
 }
 
-/// The first version of LeaveGroup that names members in a list.
+/// The first LeaveGroup version with a `members` list.
 const FIRST_WITH_MEMBERS: i16 = 3;
 
-/// What a join may take beyond the group's patience.
+/// Margin added to the rebalance timeout when waiting for a JoinGroup response.
 const JOIN_LAPSE: Duration = Duration::from_secs(5);
 
 impl GroupMember {
-    /// Outside of its group so far.
+    /// Returns a member that has not joined yet.
     pub fn new(cluster: Cluster, options: MembershipOptions) -> Self {
         let coordinator = Coordinator::new(cluster.clone(), CoordinatorType::Group, options.group_id.clone());
         Self {
@@ -83,18 +83,19 @@ impl GroupMember {
         }
     }
 
-    /// A static member (`group.instance.id`, KIP-345): it takes the place of the one that had this id, and its share.
+    /// Makes the member static (`group.instance.id`, KIP-345). It replaces the previous member with this
+    /// instance ID and inherits its assignment.
     #[must_use]
     pub fn with_instance_id(self, instance_id: Option<String>) -> Self {
         Self { instance_id, ..self }
     }
 
-    /// Its id; empty before the first join.
+    /// Returns the member ID, which is empty before the first join.
     pub fn id(&self) -> &str {
         &self.member_id
     }
 
-    /// As whom it commits offsets in a transaction.
+    /// Returns the membership to pass to [`Transaction::send_offsets`](crate::Transaction::send_offsets).
     pub fn metadata(&self) -> GroupMetadata {
         GroupMetadata {
             group_id: self.options.group_id.clone(),
@@ -104,10 +105,11 @@ impl GroupMember {
         }
     }
 
-    /// Takes part in the next generation, with the metadata that it has under each protocol, best first. Waits for the others.
+    /// Joins the next generation, and waits until the join phase completes. `protocols` lists protocol names
+    /// with their metadata, in order of preference.
     ///
     /// # Errors
-    /// What the coordinator says; `UNKNOWN_MEMBER_ID` after [`GroupMember::forget`] is a new beginning.
+    /// The coordinator's error. After `UNKNOWN_MEMBER_ID`, call [`GroupMember::forget`] and join again.
     pub async fn join(&mut self, protocols: &[(&str, Bytes)]) -> Result<Joined> {
         let protocol = |(name, metadata): &(&str, Bytes)| JoinGroupRequestProtocol {
             name: (*name).to_owned(),
@@ -147,10 +149,11 @@ impl GroupMember {
         }
     }
 
-    /// Gives what the leader decided for each member, nothing from the others, and gets what was decided for this one.
+    /// Sends SyncGroup and returns this member's assignment. The leader passes the assignments of all
+    /// members; the others pass none.
     ///
     /// # Errors
-    /// What the coordinator says; `REBALANCE_IN_PROGRESS` when there is a newer generation already.
+    /// The coordinator's error, such as `REBALANCE_IN_PROGRESS` if another rebalance has begun.
     pub async fn sync(&self, assignments: Vec<(String, Bytes)>) -> Result<Bytes> {
         let assignment = |(member_id, assignment)| SyncGroupRequestAssignment { member_id, assignment };
         let request = SyncGroupRequest {
@@ -168,10 +171,11 @@ impl GroupMember {
         Ok(answer.assignment)
     }
 
-    /// Says that it is alive.
+    /// Sends one heartbeat.
     ///
     /// # Errors
-    /// `REBALANCE_IN_PROGRESS`: join again. `UNKNOWN_MEMBER_ID`, `ILLEGAL_GENERATION`: the group went on without it.
+    /// `REBALANCE_IN_PROGRESS` if the member must rejoin; `UNKNOWN_MEMBER_ID` or `ILLEGAL_GENERATION` if it
+    /// is no longer in the current generation.
     pub async fn heartbeat(&self) -> Result<()> {
         let request = HeartbeatRequest {
             group_id: self.options.group_id.clone(),
@@ -184,19 +188,20 @@ impl GroupMember {
         Error::check(answer.error_code, None)
     }
 
-    /// Leaves, so that the others need not miss it first.
+    /// Leaves the group, so that it rebalances without waiting for the session timeout.
     ///
     /// # Errors
-    /// When the coordinator does not answer.
+    /// If the coordinator does not respond or rejects the request.
     pub async fn leave(&mut self) -> Result<()> {
         let member = std::mem::take(&mut self.member_id);
         if member.is_empty() { Ok(()) } else { self.remove(&member).await }
     }
 
-    /// Takes out a member that is known to be gone. Whoever may read as the group may do so, in the group or not.
+    /// Removes a member that is known to be dead. The caller needs READ permission on the group, but need not
+    /// be a member.
     ///
     /// # Errors
-    /// When the coordinator does not answer.
+    /// If the coordinator does not respond or rejects the request.
     pub async fn remove(&self, member_id: &str) -> Result<()> {
         let (node, connection) = self.coordinator.connection().await?;
         let version = connection.version_of::<LeaveGroupRequest>()?;
@@ -211,10 +216,10 @@ impl GroupMember {
         Error::check(answer.error_code, None)
     }
 
-    /// Ids of all members, each with the metadata that it joined with; that is empty while the group shares something out.
+    /// Returns the ID and JoinGroup metadata of every member. The metadata is empty during a rebalance.
     ///
     /// # Errors
-    /// When the coordinator does not answer.
+    /// If the coordinator does not respond or rejects the request.
     pub async fn members(&self) -> Result<Vec<(String, Bytes)>> {
         let request =
             DescribeGroupsRequest { groups: vec![self.options.group_id.clone()], ..Default::default() };
@@ -227,7 +232,7 @@ impl GroupMember {
         Ok(members.into_iter().map(|member| (member.member_id, member.member_metadata)).collect())
     }
 
-    /// The group does not know it any more: the next join is that of a new member.
+    /// Resets the member ID and generation, so that the next join is as a new member.
     pub fn forget(&mut self) {
         self.member_id.clear();
         self.generation = -1;
@@ -244,7 +249,7 @@ impl GroupMember {
         self.told(node, answer, code)
     }
 
-    /// The answer, after a look at whether this was the coordinator.
+    /// Passes a response through, marking the coordinator unknown if it has moved or is unreachable.
     fn told<T>(&self, node: NodeId, answer: Result<T>, code: impl Fn(&T) -> ErrorCode) -> Result<T> {
         let lost = match &answer {
             Ok(answer) => is_coordinator_lost(code(answer)),

@@ -1,11 +1,12 @@
-//! Sending records: batched by partition, acknowledged, in order, once.
+//! The producer: batches records by partition and sends them to the partition leaders.
 //!
 //! ```text
-//! send ──► partitioner ──► accumulator (batch per partition) ──► sender task ──► leader
-//!   ▲ waits for memory                                              │
-//!   └────────────── delivery, memory given back ◄───────────────────┘
+//! send ──► partitioner ──► accumulator (batches per partition) ──► sender task ──► leader
+//!   ▲ waits for buffer memory                                         │
+//!   └────────────── batch completes, memory is released ◄─────────────┘
 //! ```
-//! Invariant: memory of records that are not done never exceeds `buffer_memory`, except for one record that is larger.
+//! Invariant: incomplete records never hold more than `buffer_memory` bytes, except that a single larger
+//! record is admitted alone. A semaphore with one permit per byte enforces this.
 
 mod accumulator;
 mod batch;
@@ -35,8 +36,10 @@ use accumulator::{Accumulator, Settings};
 use batch::Callback;
 use sender::Sender;
 
-/// A handle; cheap to clone, to be used from many tasks. When the last one is dropped, what was sent before is still
-/// delivered in the background; [`Producer::close`] waits for it.
+/// A Kafka producer. Clones are cheap, share one buffer and can be used from many tasks.
+///
+/// When the last clone is dropped, buffered records are still delivered in the background. Call
+/// [`Producer::close`] to wait for them.
 #[derive(Clone, Debug)]
 pub struct Producer {
     inner: Arc<Inner>,
@@ -50,15 +53,15 @@ struct Inner {
     finished: watch::Receiver<bool>,
 }
 
-/// What the handles and the sender share.
+/// State shared by the producer handles and the sender task.
 #[derive(Debug)]
 struct Shared {
     accumulator: Mutex<Accumulator>,
-    /// Bytes of `buffer_memory` that are free.
+    /// One permit for each free byte of `buffer_memory`.
     memory: Semaphore,
-    /// How many wait for memory: then batches go at once.
+    /// Number of `send` calls waiting for memory. While it is positive, batches do not linger.
     waiting: AtomicUsize,
-    /// There is something new in the accumulator.
+    /// Wakes the sender task after a change to the accumulator.
     news: Notify,
     /// The sender has removed a batch from the accumulator.
     batch_finished: Notify,
@@ -80,11 +83,11 @@ impl Shared {
 /// How soon a flush notices a batch that was removed without a notification, as in an abort.
 const FLUSH_RECHECK: std::time::Duration = std::time::Duration::from_millis(1);
 
-/// What a record costs in a batch besides key, value and headers, at most.
+/// Upper bound on a record's encoded size in bytes, excluding key, value and headers.
 const RECORD_OVERHEAD: usize = 36;
 
 impl Producer {
-    /// Options with Kafka's defaults; `build` connects.
+    /// Returns options with Kafka's defaults. Call [`ProducerOptions::build`] to connect.
     pub fn builder(bootstrap_servers: &str) -> ProducerOptions {
         ProducerOptions::new(bootstrap_servers)
     }
@@ -123,26 +126,26 @@ impl Producer {
         Ok(Self { inner: Arc::new(Inner { cluster, options, shared, finished }) })
     }
 
-    /// The cluster that it writes to.
+    /// Returns the cluster handle that this producer uses.
     pub fn cluster(&self) -> &Cluster {
         &self.inner.cluster
     }
 
-    /// Gives a record to the producer; ready when it is in a batch. The delivery that comes back is ready when the record
-    /// is acknowledged or lost. Waits, `max_block` at most, for metadata of a new topic and for memory.
+    /// Appends a record to a batch and returns a [`Delivery`], which resolves when the record is acknowledged
+    /// or fails. Waits at most `max_block` for topic metadata and buffer memory.
     ///
     /// # Errors
-    /// [`Error::TimedOut`] after `max_block`; [`Error::Invalid`] for a record that is too large or a partition that does
-    /// not exist; [`Error::Refused`] for a topic name that cannot be one.
+    /// [`Error::TimedOut`] after `max_block`; [`Error::Invalid`] if the record is too large or the partition
+    /// does not exist; [`Error::Refused`] if the topic name is invalid.
     pub async fn send(&self, record: Record) -> Result<Delivery> {
         self.send_inner(record, None).await
     }
 
-    /// The same with a callback instead of a future, for those who send many records and keep none of them. It is called
-    /// once, on the producer's own task: it must not block.
+    /// Like [`Producer::send`], but reports the result to a callback instead of a future. The callback is
+    /// called once, normally on the sender task, and must not block.
     ///
     /// # Errors
-    /// Those of [`Producer::send`]; the callback is not called then.
+    /// The same as [`Producer::send`]. The callback is not called if this returns an error.
     pub async fn send_then(
         &self,
         record: Record,
@@ -152,7 +155,7 @@ impl Producer {
     }
 
     async fn send_inner(&self, record: Record, callback: Option<Callback>) -> Result<Delivery> {
-        // Whoever sends in a loop finds room most of the time and would never let the sender's task have its turn.
+        // A caller that sends in a loop rarely has to wait, and would otherwise starve the sender task.
         tokio::task::coop::consume_budget().await;
         let inner = &self.inner;
         let now = Instant::now();
@@ -181,7 +184,7 @@ impl Producer {
             return Ok(topic.clone());
         }
         let time = self.inner.options.max_block;
-        // Boxed, because the future of each send is copied and would have the size of this rare one.
+        // Boxed so that this rare path does not enlarge the future of every `send`.
         let fetch = Box::pin(self.inner.cluster.topic(&record.topic, true, now + time));
         fetch.await.map_err(|error| match error {
             Error::TimedOut(_) => Error::TimedOut(format!(
@@ -193,7 +196,7 @@ impl Producer {
         })
     }
 
-    /// Takes memory for the record; it is given back when its batch is done.
+    /// Reserves buffer memory for a record. The memory is released when its batch completes.
     async fn reserve(&self, size: usize, now: Instant) -> Result<()> {
         let permits = u32::try_from(self.permits(size)).expect("records are smaller than 2 GiB");
         let shared = &self.inner.shared;
@@ -220,23 +223,23 @@ impl Producer {
         }
     }
 
-    /// A record larger than all memory takes all of it.
+    /// Returns the permits for `size` bytes. A record larger than `buffer_memory` takes all of them.
     fn permits(&self, size: usize) -> usize {
         size.min(self.inner.options.buffer_memory)
     }
 
-    /// A transaction is over: what is sent from now on belongs to the next one.
+    /// Installs the producer ID and epoch for the next transaction, and clears the last delivery error.
     pub(crate) fn begin_epoch(&self, identity: Identity) {
         self.inner.shared.accumulator().begin_epoch(identity);
         *self.inner.shared.lost() = None;
     }
 
-    /// Why a record of the transaction was lost, if one was.
+    /// Returns the first delivery error of the current transaction, if any.
     pub(crate) fn lost(&self) -> Option<Error> {
         self.inner.shared.lost().clone()
     }
 
-    /// Nothing that still waits is sent: its transaction is aborted.
+    /// Fails all queued batches because their transaction is being aborted.
     pub(crate) fn give_up(&self) {
         let shared = &self.inner.shared;
         let given_up = shared.accumulator().give_up();
@@ -247,7 +250,8 @@ impl Producer {
         }
     }
 
-    /// Sends everything that waits at once, and waits until all that was sent before is delivered or lost.
+    /// Sends all buffered records without lingering, and waits until every record sent before this call has
+    /// been acknowledged or has failed.
     pub async fn flush(&self) {
         let shared = &self.inner.shared;
         let last = shared.accumulator().begin_flush();
@@ -268,10 +272,11 @@ impl Producer {
         }
     }
 
-    /// Takes no more records, and waits until all that was sent is delivered or lost.
+    /// Stops accepting records, on all clones, and waits until every buffered record has been acknowledged or
+    /// has failed.
     ///
     /// # Errors
-    /// None so far; the deliveries say what became of their records.
+    /// Currently never fails. Each [`Delivery`] reports the result of its own record.
     pub async fn close(self) -> Result<()> {
         self.inner.shared.accumulator().close();
         self.inner.shared.news.notify_one();
@@ -281,7 +286,7 @@ impl Producer {
     }
 }
 
-/// Ends a wait for memory, also when its future is dropped.
+/// Decrements `Shared::memory_waiters`, even if the `send` future is dropped.
 struct WaitGuard<'a>(&'a Shared);
 
 impl Drop for WaitGuard<'_> {
@@ -290,7 +295,7 @@ impl Drop for WaitGuard<'_> {
     }
 }
 
-/// Ends a flush also when its future is dropped.
+/// Ends a flush, even if its future is dropped.
 struct FlushGuard<'a>(&'a Shared);
 
 impl Drop for FlushGuard<'_> {
@@ -306,7 +311,7 @@ impl Drop for Inner {
     }
 }
 
-/// Says that the sender's task has ended, however that came.
+/// Fails the queued batches and signals termination when the sender task ends, panics or is cancelled.
 struct EndGuard {
     shared: Arc<Shared>,
     done: watch::Sender<bool>,
@@ -321,8 +326,8 @@ impl Drop for EndGuard {
     }
 }
 
-/// Returns the size that a record counts for against `max.request.size`. A failed send dooms its transaction, so a caller that
-/// wants to skip oversized records checks them first.
+/// Returns the size that a record counts for against `max.request.size`. A failed send dooms its transaction,
+/// so a caller that wants to skip oversized records checks them first.
 ///
 /// # Errors
 /// [`Error::Invalid`] if the size exceeds `limit`.

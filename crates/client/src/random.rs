@@ -1,4 +1,4 @@
-//! A few random bits for jitter and for the choice of partitions; nothing secret.
+//! A non-cryptographic random number generator for jitter, partition choice and member IDs.
 
 use std::hash::{BuildHasher, Hasher, RandomState};
 
@@ -9,12 +9,12 @@ use base::uuid::Uuid;
 pub(crate) struct Random(u64);
 
 impl Random {
-    /// Seeded by the system.
+    /// Returns a generator with a random seed.
     pub(crate) fn new() -> Self {
         Self::from_seed(RandomState::new().build_hasher().finish())
     }
 
-    /// The same numbers for the same seed.
+    /// Returns a deterministic generator.
     pub(crate) fn from_seed(seed: u64) -> Self {
         Self(seed | 1)
     }
@@ -26,17 +26,17 @@ impl Random {
         self.0.wrapping_mul(0x2545_f491_4f6c_dd1d)
     }
 
-    /// A number from 0 to `bound` - 1. `bound` is not 0.
+    /// Returns a number in `0..bound`. `bound` must be positive.
     pub(crate) fn below(&mut self, bound: usize) -> usize {
         ((u128::from(self.next()) * bound as u128) >> 64) as usize
     }
 
-    /// A factor from 0.8 to 1.2, as Kafka spreads its waits (KIP-580).
+    /// Returns a backoff jitter factor from 0.8 to 1.2, as in Kafka (KIP-580).
     pub(crate) fn jitter(&mut self) -> f64 {
         0.8 + 0.4 * (self.next() >> 11) as f64 / (1u64 << 53) as f64
     }
 
-    /// A new id.
+    /// Returns a random UUID.
     pub(crate) fn uuid(&mut self) -> Uuid {
         loop {
             let bits = u128::from(self.next()) << 64 | u128::from(self.next());

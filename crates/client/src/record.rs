@@ -1,4 +1,4 @@
-//! Records on their way out and in, and where they stand.
+//! Produced and consumed records, and topic partitions.
 
 use std::fmt;
 use std::sync::Arc;
@@ -18,38 +18,38 @@ pub struct TopicPartition {
 }
 
 impl TopicPartition {
-    /// The partition with this index, from 0.
+    /// Returns the topic partition with this zero-based index.
     pub fn new(topic: impl Into<Arc<str>>, partition: i32) -> Self {
         Self { topic: topic.into(), partition: PartitionIndex(partition) }
     }
 }
 
-/// `topic-0`, as Kafka writes it.
+/// Formats as `topic-0`, like Kafka.
 impl fmt::Display for TopicPartition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}-{}", self.topic, self.partition)
     }
 }
 
-/// A record to be sent.
+/// A record to produce, like Java's `ProducerRecord`.
 #[derive(Clone, Debug)]
 pub struct Record {
-    /// Where it goes.
+    /// The destination topic.
     pub topic: Arc<str>,
-    /// The partition; without one the partitioner chooses.
+    /// The destination partition. If `None`, the partitioner chooses.
     pub partition: Option<PartitionIndex>,
-    /// Milliseconds since the epoch; without one the time of `send`.
+    /// The timestamp in ms since the Unix epoch. If `None`, the time of `send` is used.
     pub timestamp: Option<i64>,
-    /// Records with equal keys go to the same partition.
+    /// The key. Records with equal keys go to the same partition, unless `partition` is set.
     pub key: Option<Bytes>,
-    /// The value; none is a tombstone.
+    /// The value. `None` is a tombstone.
     pub value: Option<Bytes>,
-    /// Annotations.
+    /// The record headers.
     pub headers: Vec<RecordHeader>,
 }
 
 impl Record {
-    /// A record without key and value.
+    /// Returns a record for `topic` with no key and no value.
     pub fn new(topic: impl Into<Arc<str>>) -> Self {
         Self {
             topic: topic.into(),
@@ -61,67 +61,67 @@ impl Record {
         }
     }
 
-    /// With this key.
+    /// Sets the key.
     pub fn key(mut self, key: impl Into<Bytes>) -> Self {
         self.key = Some(key.into());
         self
     }
 
-    /// With this value.
+    /// Sets the value.
     pub fn value(mut self, value: impl Into<Bytes>) -> Self {
         self.value = Some(value.into());
         self
     }
 
-    /// With this header, after those that it has.
+    /// Appends a header.
     pub fn header(mut self, key: &str, value: impl Into<Bytes>) -> Self {
         self.headers.push(RecordHeader::new(key, value));
         self
     }
 
-    /// To this partition.
+    /// Sets the partition, bypassing the partitioner.
     pub fn partition(mut self, partition: i32) -> Self {
         self.partition = Some(PartitionIndex(partition));
         self
     }
 
-    /// With this timestamp, in milliseconds since the epoch.
+    /// Sets the timestamp, in ms since the Unix epoch.
     pub fn timestamp(mut self, timestamp: i64) -> Self {
         self.timestamp = Some(timestamp);
         self
     }
 }
 
-/// Where a delivered record stands.
+/// The partition, offset and timestamp of an acknowledged record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecordMetadata {
-    /// Its partition.
+    /// The partition that the record was appended to.
     pub partition: TopicPartition,
-    /// Its offset; -1 when the server did not say (acks 0, or a duplicate that it had already).
+    /// The record's offset; -1 with `acks=0`, or for a duplicate whose offset the broker no longer knows.
     pub offset: Offset,
-    /// Its timestamp: the producer's, or the time of the append where the topic says so.
+    /// The record's timestamp: the producer's, or the broker's if the topic uses `LogAppendTime`.
     pub timestamp: i64,
 }
 
-/// A record that was read.
+/// A consumed record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConsumerRecord {
     /// The topic's name.
     pub topic: Arc<str>,
     /// The partition's index.
     pub partition: PartitionIndex,
-    /// Its offset.
+    /// The record's offset.
     pub offset: Offset,
-    /// The epoch of the leader that appended it; [`LeaderEpoch::NONE`] in old formats.
+    /// The epoch of the leader that appended the record; [`LeaderEpoch::NONE`] if its batch has none.
     pub leader_epoch: LeaderEpoch,
-    /// Milliseconds since the epoch; -1 when it has none.
+    /// The timestamp in ms since the Unix epoch; -1 if the record has none.
     pub timestamp: i64,
-    /// What the timestamp means.
+    /// Whether `timestamp` is the create time or the log append time.
     pub timestamp_type: TimestampType,
     /// The key.
     pub key: Option<Bytes>,
-    /// The value; none is a tombstone.
+    /// The value. `None` is a tombstone.
     pub value: Option<Bytes>,
-    /// Annotations.
+    /// The record headers.
     pub headers: RecordHeaders,
 }

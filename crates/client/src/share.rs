@@ -1,12 +1,14 @@
-//! The consumer of a share group (KIP-932): members share partitions, and each record is acknowledged on its own.
+//! The consumer of a share group (KIP-932): members share partitions and acknowledge records individually.
 //!
 //! ```text
-//! poll, commit ──► state (acquired records, queued acknowledgements) ◄── driver task ──► leaders, one session each
+//! poll, commit ──► state (acquired records, queued acknowledgements) ◄── driver ──► leaders, one session each
 //!                    ▲ assignment
 //!                  membership task ──► the group's coordinator
 //! ```
-//! Invariant: records are acquired only on behalf of a poll, and an acknowledgement is reported as successful only after the
-//! partition's leader has confirmed it. A record without such a confirmation may be delivered again.
+//! Invariant: records are acquired only on behalf of a poll, and an acknowledgement is reported as successful
+//! only after the partition's leader has confirmed it (test
+//! `records_are_fetched_only_for_a_poll_and_acknowledged_with_the_next_fetch`). A record without that
+//! confirmation may be delivered again.
 //!
 //! ```no_run
 //! use client::share::{AcknowledgeType, AcknowledgementMode, ShareConsumer};
@@ -68,7 +70,7 @@ use state::State;
 pub struct ShareRecord {
     /// The record.
     pub record: ConsumerRecord,
-    /// How often the group has acquired it, including this time.
+    /// How many times the record has been delivered to the group, including this time.
     pub delivery_count: i16,
 }
 
@@ -118,7 +120,7 @@ impl Drop for Polling<'_> {
 }
 
 impl ShareConsumer {
-    /// Options with Kafka's defaults; `build` connects.
+    /// Returns options with Kafka's defaults. Call [`ShareConsumerOptions::build`] to connect.
     pub fn builder(bootstrap_servers: &str, group_id: impl Into<String>) -> ShareConsumerOptions {
         ShareConsumerOptions::new(bootstrap_servers, group_id)
     }
@@ -137,12 +139,12 @@ impl ShareConsumer {
         Ok(Self { cluster, options, member_id, shared, subscription, delivery: None, driver, membership })
     }
 
-    /// The cluster that it reads from.
+    /// Returns the cluster handle that this consumer uses.
     pub fn cluster(&self) -> &Cluster {
         &self.cluster
     }
 
-    /// Its id in the group.
+    /// Returns the consumer's member ID.
     pub fn member_id(&self) -> &str {
         &self.member_id
     }
@@ -163,12 +165,12 @@ impl ShareConsumer {
         Ok(())
     }
 
-    /// The partitions that it fetches from. Other members may fetch from them too.
+    /// Returns the assigned partitions. Other members may be assigned the same ones.
     pub fn assignment(&self) -> Vec<TopicPartition> {
         self.shared.state().assigned(&self.cluster.metadata()).0.into_values().collect()
     }
 
-    /// How long acquired records stay locked, as the last response reported.
+    /// Returns the acquisition lock duration that a leader last reported.
     pub fn acquisition_lock_timeout(&self) -> Option<Duration> {
         self.shared.state().lock_timeout
     }
@@ -180,12 +182,14 @@ impl ShareConsumer {
         receiver
     }
 
-    /// Sends the acknowledgements for the last poll and waits at most `time` for records. In implicit mode that accepts all
-    /// records of the last poll. Renewed records are returned again, before any new ones. Cancelling a poll loses no record.
+    /// Sends the acknowledgements for the last poll and waits at most `time` for records. In implicit mode
+    /// that accepts all records of the last poll. Renewed records are returned again, before any new ones.
+    /// Cancelling a poll loses no record.
     ///
     /// # Errors
-    /// [`Error::Invalid`] without a subscription, or in explicit mode if a record of the last poll is not acknowledged;
-    /// [`Error::Refused`] if the group or a topic cannot be read; [`Error::Corrupt`] for damaged records, which are released.
+    /// [`Error::Invalid`] without a subscription, or in explicit mode if a record of the last poll is not
+    /// acknowledged; [`Error::Refused`] if the group or a topic cannot be read; [`Error::Corrupt`] for
+    /// corrupt records, which are released.
     pub async fn poll(&mut self, time: Duration) -> Result<Vec<ShareRecord>> {
         if self.subscription.borrow().is_empty() {
             return Err(Error::Invalid("Consumer is not subscribed to any topics.".to_owned()));
@@ -209,7 +213,7 @@ impl ShareConsumer {
         let _polling = Polling(&shared);
         loop {
             let arrived = shared.arrived.notified();
-            // One critical section, so that the acknowledgements travel with the next fetch.
+            // One critical section, so that the acknowledgements are piggybacked on the next fetch.
             let taken = {
                 let mut state = shared.state();
                 if let Some(mut last) = self.delivery.take() {

@@ -1,4 +1,4 @@
-//! Transactions: records to many partitions, and how far a group has read, all of them or none.
+//! Transactions: atomic writes of records to many partitions, together with consumer group offsets.
 //!
 //! ```no_run
 //! use client::{Consumer, Producer, Record};
@@ -15,11 +15,12 @@
 //! }
 //! # }
 //! ```
-//! Every transaction has an epoch of its own (KIP-890): partitions take part by being written to, and the end of one
-//! transaction can never be taken for that of the next. The cluster's `transaction.version` must be 2 for that, as it is in
-//! new clusters from Apache Kafka 4.0 on.
+//! Every transaction has its own producer epoch (KIP-890). A Produce request adds its partition to the
+//! transaction implicitly, and a late request cannot be mistaken for part of the next transaction. This needs
+//! `transaction.version` 2, the default in new clusters since Apache Kafka 4.0.
 //!
-//! Invariant: a transaction is committed only when every record that was sent in it is acknowledged.
+//! Invariant: a transaction commits only after every record sent in it is acknowledged. A commit flushes the
+//! producer, and fails if any record of the transaction failed.
 
 mod offsets;
 mod state;
@@ -39,19 +40,19 @@ use crate::producer::{Delivery, Identity, Producer, ProducerOptions};
 use crate::record::{ConsumerRecord, Record, RecordMetadata, TopicPartition};
 use state::{Operation, State};
 
-/// The feature that says how transactions end, and its level from which on each has an epoch of its own.
+/// The feature and minimum level at which every transaction has its own producer epoch (KIP-890).
 const FEATURE: (&str, i16) = ("transaction.version", 2);
 
-/// What went wrong with a transaction, sorted by what can be done.
+/// A transaction error, classified by how the caller can recover.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TransactionError {
-    /// The same call may be made again.
+    /// The same call can be retried.
     #[error("{0}")]
     Retriable(Error),
-    /// The transaction can only be aborted; the next one may succeed.
+    /// The transaction must be aborted. The next one may succeed.
     #[error("{0}")]
     Abortable(Error),
-    /// This producer is of no use any more: another one has its transactional id, or it may not do what it wants.
+    /// The producer is unusable, for example because it was fenced or is not authorized.
     #[error("{0}")]
     Fatal(Error),
 }
@@ -84,7 +85,7 @@ fn is_fatal(code: ErrorCode) -> bool {
 
 type Outcome<T> = std::result::Result<T, TransactionError>;
 
-/// A producer whose records are part of transactions. Only the newest one with the same transactional id can write.
+/// A transactional producer. Creating one fences all earlier producers with the same transactional ID.
 #[derive(Debug)]
 pub struct TransactionalProducer {
     producer: Producer,
@@ -99,19 +100,20 @@ pub struct TransactionalProducer {
     committed_positions: HashMap<TopicPartition, Offset>,
 }
 
-/// A transaction under way. One that is dropped is aborted before the next one begins, unless
-/// [`TransactionalProducer::current`] takes it up again.
+/// An open transaction. If it is dropped, it is aborted before the next one begins, unless
+/// [`TransactionalProducer::current`] resumes it.
 #[derive(Debug)]
 pub struct Transaction<'a> {
     producer: &'a mut TransactionalProducer,
 }
 
 impl ProducerOptions {
-    /// Connects and gives a producer of transactions. Whoever had the transactional id before is fenced, and the transaction
-    /// aborted that it left open.
+    /// Connects and returns a transactional producer, like Java's `initTransactions`. This fences the
+    /// previous producer with the same transactional ID and aborts its open transaction.
     ///
     /// # Errors
-    /// Options that do not fit together, no server that answers in time, or a cluster whose `transaction.version` is below 2.
+    /// If the options conflict, no broker responds in time, or the cluster's `transaction.version` is below
+    /// 2.
     pub async fn transactional(self, id: impl Into<String>) -> Outcome<TransactionalProducer> {
         crate::Secured::from(self).transactional(id).await
     }
@@ -154,39 +156,41 @@ impl crate::Secured<ProducerOptions> {
 }
 
 impl TransactionalProducer {
-    /// Its transactional id.
+    /// Returns the transactional ID.
     pub fn transactional_id(&self) -> &str {
         &self.id
     }
 
-    /// The cluster that it writes to.
+    /// Returns the cluster handle that this producer uses.
     pub fn cluster(&self) -> &crate::Cluster {
         self.producer.cluster()
     }
 
-    /// The transaction that was begun and has not ended, for programs that do other things between its records.
+    /// Returns the open transaction, if any, so that a caller need not hold a [`Transaction`] between sends.
     pub fn current(&mut self) -> Option<Transaction<'_>> {
         (self.state != State::Ready).then_some(Transaction { producer: self })
     }
 
-    /// Begins a transaction. Nothing is asked of the cluster before its first record.
+    /// Begins a transaction. No request is sent before its first record or offsets.
     ///
     /// # Errors
-    /// Those of [`Transaction::abort`], when the transaction before was dropped.
+    /// The same as [`Transaction::abort`], if the previous transaction was left open.
     pub async fn begin(&mut self) -> Outcome<Transaction<'_>> {
         self.finish_previous().await?;
         self.state = State::Empty;
         Ok(Transaction { producer: self })
     }
 
-    /// Polls once, sends what `transform` returns for each record, and commits that together with the group's offsets, so that every
-    /// record has its effect once. Returns the number of records processed. The consumer should use `read_committed`.
+    /// Polls once, sends the records that `transform` returns for each input record, and commits them
+    /// together with the group's offsets, for exactly-once processing. Returns the number of records
+    /// processed. The consumer should use `read_committed`.
     ///
     /// Cancel safe: after a failed or dropped call, the next call reads the uncommitted records again.
     ///
     /// # Errors
-    /// [`TransactionError::Fatal`] if the producer is fenced, [`TransactionError::Abortable`] if a retry cannot help (an oversized
-    /// record, for example), and the consumer's errors. A transient failure returns `Ok(0)`.
+    /// [`TransactionError::Fatal`] if the producer is fenced, [`TransactionError::Abortable`] if a retry
+    /// cannot help (an oversized record, for example), and the consumer's errors. A transient failure returns
+    /// `Ok(0)`.
     pub async fn process(
         &mut self,
         consumer: &mut Consumer,
@@ -230,7 +234,7 @@ impl TransactionalProducer {
         self.end(false).await
     }
 
-    /// Fails unless the operation is valid now, delivery errors included.
+    /// Moves to the failed state after a delivery error, then checks that the operation is valid.
     fn permit(&mut self, operation: Operation) -> Outcome<()> {
         if self.state == State::Open
             && let Some(error) = self.producer.lost()
@@ -240,10 +244,11 @@ impl TransactionalProducer {
         self.state.permit(operation)
     }
 
-    /// Ends what is open, and waits until all is done.
+    /// Closes the producer. First completes a commit whose outcome is unknown, or aborts any other open
+    /// transaction.
     ///
     /// # Errors
-    /// Those of [`Transaction::abort`].
+    /// The same as [`Transaction::abort`].
     pub async fn close(mut self) -> Outcome<()> {
         self.finish_previous().await?;
         self.producer.close().await.map_err(TransactionError::from)
@@ -269,7 +274,7 @@ impl TransactionalProducer {
         self.producer.begin_epoch(self.identity);
     }
 
-    /// Tells the coordinator how the transaction ends; the answer brings the epoch of the next one.
+    /// Commits or aborts with EndTxn. The response carries the producer epoch for the next transaction.
     async fn end(&mut self, committed: bool) -> Outcome<()> {
         let operation = if committed { Operation::Commit } else { Operation::Abort };
         self.permit(operation)?;
@@ -316,16 +321,16 @@ impl Transaction<'_> {
     /// Sends a record as part of the transaction; see [`Producer::send`].
     ///
     /// # Errors
-    /// Those of [`Producer::send`]. After any of them the transaction can only be aborted.
+    /// The same as [`Producer::send`]. After any error the transaction must be aborted.
     pub async fn send(&mut self, record: Record) -> Outcome<Delivery> {
         self.producer.permit(Operation::Send)?;
         self.producer.state.sent(self.producer.producer.send(record).await)
     }
 
-    /// The same with a callback instead of a future; see [`Producer::send_then`].
+    /// Like [`Transaction::send`], but with a callback instead of a future; see [`Producer::send_then`].
     ///
     /// # Errors
-    /// Those of [`Producer::send`]; the callback is not called then.
+    /// The same as [`Producer::send`]. The callback is not called if this returns an error.
     pub async fn send_then(
         &mut self,
         record: Record,
@@ -335,10 +340,10 @@ impl Transaction<'_> {
         self.producer.state.sent(self.producer.producer.send_then(record, delivered).await)
     }
 
-    /// How far a group has read becomes part of the transaction.
+    /// Adds a consumer group's offsets to the transaction, like Java's `sendOffsetsToTransaction`.
     ///
     /// # Errors
-    /// [`TransactionError::Abortable`] when the member that read is none any more.
+    /// [`TransactionError::Abortable`] if `group` describes a stale member or generation.
     pub async fn send_offsets(
         &mut self,
         offsets: HashMap<TopicPartition, OffsetAndMetadata>,
@@ -363,19 +368,19 @@ impl Transaction<'_> {
         Ok(())
     }
 
-    /// Waits until every record is acknowledged and makes all of them count. After [`TransactionError::Retriable`] it may be
-    /// called again.
+    /// Waits until every record is acknowledged, then commits the transaction. Can be called again after
+    /// [`TransactionError::Retriable`].
     ///
     /// # Errors
-    /// [`TransactionError::Abortable`] when a record was lost.
+    /// [`TransactionError::Abortable`] if a record could not be delivered.
     pub async fn commit(&mut self) -> Outcome<()> {
         self.producer.end(true).await
     }
 
-    /// Nothing of the transaction counts.
+    /// Aborts the transaction. Records that have not been sent yet fail.
     ///
     /// # Errors
-    /// [`TransactionError::Fatal`] when another producer has the id; then it is aborted already.
+    /// [`TransactionError::Fatal`] if the producer was fenced, which has already aborted the transaction.
     pub async fn abort(&mut self) -> Outcome<()> {
         self.producer.end(false).await
     }
@@ -426,7 +431,7 @@ fn seek_all(consumer: &mut Consumer, positions: &mut HashMap<TopicPartition, Off
     }
 }
 
-/// Whether the same records may succeed in a new transaction.
+/// Returns whether the same records may succeed in a new transaction.
 fn is_transient(error: &Error) -> bool {
     const CODES: [ErrorCode; 9] = [
         ErrorCode::ILLEGAL_GENERATION,
@@ -444,7 +449,7 @@ fn is_transient(error: &Error) -> bool {
         || error.code().is_some_and(|code| CODES.contains(&code))
 }
 
-/// The first offset of each partition.
+/// Returns the first offset of each partition.
 fn firsts(records: &[ConsumerRecord]) -> HashMap<TopicPartition, Offset> {
     let mut firsts = HashMap::new();
     for record in records {
@@ -454,7 +459,7 @@ fn firsts(records: &[ConsumerRecord]) -> HashMap<TopicPartition, Offset> {
     firsts
 }
 
-/// Asks a coordinator once. One that is none any more is looked for again.
+/// Sends one request to a coordinator. Marks the coordinator unknown if the response says that it has moved.
 pub(crate) async fn ask<R: crate::Call>(
     coordinator: &Coordinator,
     request: &R,

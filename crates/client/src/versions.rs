@@ -1,4 +1,4 @@
-//! Which versions of which api a server has, and which of them are used.
+//! API version negotiation.
 
 use std::collections::HashMap;
 
@@ -15,11 +15,11 @@ pub struct VersionRange {
     pub max: i16,
 }
 
-/// The answer of one server to ApiVersions.
+/// One broker's ApiVersions response.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ServerVersions {
     apis: HashMap<i16, VersionRange>,
-    /// Levels of features that the cluster has agreed on.
+    /// The cluster's finalized feature levels.
     finalized: HashMap<String, i16>,
 }
 
@@ -31,24 +31,24 @@ impl ServerVersions {
         Self { apis: ranges.into_iter().collect(), finalized: finalized.into_iter().collect() }
     }
 
-    /// The level of a feature; 0 when the cluster does not have it.
+    /// Returns a feature's finalized level, or 0 if it is not finalized.
     pub(crate) fn finalized(&self, feature: &str) -> i16 {
         self.finalized.get(feature).copied().unwrap_or(0)
     }
 
-    /// What the server has of the api.
+    /// Returns the versions of the API that the broker supports.
     pub(crate) fn range(&self, key: ApiKey) -> Option<VersionRange> {
         self.apis.get(&key.0).copied()
     }
 
-    /// All apis that the server has, lowest key first, also those that nobody here knows.
+    /// Returns all APIs that the broker supports, sorted by key, including those unknown to this client.
     pub(crate) fn all(&self) -> Vec<(ApiKey, VersionRange)> {
         let mut all: Vec<_> = self.apis.iter().map(|(key, range)| (ApiKey(*key), *range)).collect();
         all.sort_by_key(|(key, _)| key.0);
         all
     }
 
-    /// The highest version that both sides have and that is at most `limit`.
+    /// Returns the highest version up to `limit` that both broker and client support.
     pub(crate) fn choose(&self, key: ApiKey, limit: i16) -> Result<i16> {
         let Some(server) = self.range(key) else {
             return Err(Error::Unsupported(format!("The server does not support {key}.")));
@@ -63,7 +63,7 @@ impl ServerVersions {
     }
 }
 
-/// The versions that both sides have.
+/// Returns the versions that both broker and client support.
 pub(crate) fn usable(key: ApiKey, server: VersionRange) -> Option<VersionRange> {
     let api = key.api()?;
     let range = VersionRange { min: server.min.max(api.min), max: server.max.min(api.max) };

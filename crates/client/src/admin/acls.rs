@@ -9,7 +9,7 @@ use super::Admin;
 use crate::error::{Error, Result};
 
 impl Admin {
-    /// Creates ACLs. One that exists already is no error.
+    /// Creates ACLs. Creating one that already exists succeeds.
     pub async fn create_acls(&self, acls: &[Acl]) -> Result<()> {
         let creations = acls.iter().cloned().map(|acl| AclCreation {
             resource_type: acl.resource_type as i8,

@@ -1,4 +1,4 @@
-//! Configs of topics and brokers.
+//! Describes and alters the configs of topics, brokers, groups and other resources.
 
 use base::ids::NodeId;
 use protocol::messages::describe_configs_request::{DescribeConfigsRequest, DescribeConfigsResource};
@@ -15,90 +15,91 @@ use super::Admin;
 use crate::call::Call;
 use crate::error::{Error, Result};
 
-/// What a config belongs to.
+/// The type of a config resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ResourceType {
     /// A topic, by name.
     Topic,
-    /// A broker, by id; all brokers without one.
+    /// A broker, by ID. An empty name means the cluster-wide default.
     Broker,
-    /// The loggers of a broker, by id.
+    /// The loggers of a broker, by broker ID.
     BrokerLogger,
     /// A client metrics subscription, by name.
     ClientMetrics,
-    /// A group, by id.
+    /// A group, by ID.
     Group,
 }
 
-/// How one config of a resource changes.
+/// An IncrementalAlterConfigs operation on one config.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ConfigChange {
-    /// It gets this value.
+    /// Sets the value.
     Set(String),
-    /// It has no value of its own any more.
+    /// Removes the override, reverting to the default.
     Delete,
-    /// A list gets these entries.
+    /// Adds these comma-separated entries to a list config.
     Append(String),
-    /// A list loses these entries.
+    /// Removes these comma-separated entries from a list config.
     Subtract(String),
 }
 
-/// Where a value comes from.
+/// The source of a config value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ConfigSource {
-    /// Set for this topic.
+    /// A topic-level override.
     DynamicTopic,
-    /// Set for this broker while it runs.
+    /// A dynamic config of this broker.
     DynamicBroker,
-    /// Set for all brokers while they run.
+    /// A dynamic cluster-wide default.
     DynamicDefaultBroker,
-    /// From the broker's file.
+    /// The broker's properties file.
     StaticBroker,
-    /// Nobody set it.
+    /// The built-in default.
     Default,
-    /// The level of a broker's logger.
+    /// A dynamically set logger level.
     DynamicBrokerLogger,
-    /// Set for this client metrics subscription.
+    /// A config of this client metrics subscription.
     DynamicClientMetrics,
-    /// Set for this group.
+    /// A config of this group.
     DynamicGroup,
-    /// Any other place, by its number.
+    /// An unknown source, with its wire code.
     Other(i8),
 }
 
-/// A value that a config has in one place.
+/// A config's value from one source.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConfigSynonym {
-    /// The config that is set there; it may be another one that stands in.
+    /// The config's name at that source. It can differ, as `log.retention.ms` does for `retention.ms`.
     pub name: String,
-    /// Its value; none when it is secret.
+    /// The value, or `None` if it is sensitive.
     pub value: Option<String>,
-    /// The place.
+    /// The source of the value.
     pub source: ConfigSource,
 }
 
 /// A config with its value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConfigEntry {
-    /// Its name.
+    /// The config's name.
     pub name: String,
-    /// Its value; none when it has none or is secret.
+    /// The effective value, or `None` if it is unset or sensitive.
     pub value: Option<String>,
-    /// Where the value comes from.
+    /// The source of the effective value.
     pub source: ConfigSource,
-    /// Whether it cannot be changed this way.
+    /// Whether the config cannot be altered dynamically.
     pub read_only: bool,
-    /// Whether the value is secret.
+    /// Whether the value is sensitive, and therefore withheld.
     pub sensitive: bool,
-    /// All places that give it a value, the one that counts first. Empty when they were not asked for.
+    /// The values from all sources, highest precedence first. Empty unless synonyms were requested.
     pub synonyms: Vec<ConfigSynonym>,
 }
 
 impl Admin {
-    /// All configs of each resource, in the order of the names. Topics may be asked for together, brokers one at a time.
+    /// Returns all configs of each resource, in the order of `names`. Describe brokers one per call: the
+    /// request goes to the broker that is named first.
     ///
     /// # Errors
-    /// [`Error::Unsupported`] when the server does not have DescribeConfigs.
+    /// [`Error::Unsupported`] if the broker does not support DescribeConfigs.
     pub async fn describe_configs(
         &self,
         resource_type: ResourceType,
@@ -109,10 +110,10 @@ impl Admin {
         Ok(names.iter().map(result_of).collect())
     }
 
-    /// All configs of one resource with their synonyms, in the server's order.
+    /// Returns all configs of one resource in the broker's order, with their synonyms if `synonyms` is set.
     ///
     /// # Errors
-    /// [`Error::Unsupported`] when the server does not have DescribeConfigs; its own refusal.
+    /// [`Error::Unsupported`] if the broker does not support DescribeConfigs, or the broker's error.
     pub async fn describe_config(
         &self,
         resource_type: ResourceType,
@@ -123,12 +124,12 @@ impl Admin {
         entries(&answer, name)
     }
 
-    /// The names of what has configs of this kind.
+    /// Returns the names of all config resources of this type.
     ///
     /// # Errors
-    /// [`Error::Unsupported`] when the server does not have ListConfigResources, or only the version of client metrics.
+    /// [`Error::Unsupported`] if the broker does not support ListConfigResources for this type.
     pub async fn list_config_resources(&self, resource_type: ResourceType) -> Result<Vec<String>> {
-        // The first version lists client metrics alone, and has no field for anything else.
+        // Version 0 lists only client metrics subscriptions, and has no field for resource types.
         let is_the_only_one = resource_type == ResourceType::ClientMetrics;
         let resource_types = if is_the_only_one { Vec::new() } else { vec![resource_type.number()] };
         let request = ListConfigResourcesRequest { resource_types };
@@ -138,10 +139,10 @@ impl Admin {
         Ok(answer.config_resources.into_iter().filter(of_kind).map(|row| row.resource_name).collect())
     }
 
-    /// Changes configs of one resource, all or none of them.
+    /// Alters configs of one resource atomically.
     ///
     /// # Errors
-    /// [`Error::Unsupported`] when the server does not have IncrementalAlterConfigs; its own refusal.
+    /// [`Error::Unsupported`] if the broker does not support IncrementalAlterConfigs, or the broker's error.
     pub async fn alter_config(
         &self,
         resource_type: ResourceType,
@@ -171,10 +172,10 @@ impl Admin {
         Error::check(row.error_code, row.error_message)
     }
 
-    /// The configs of one broker that have these names. Names that the broker does not know are left out.
+    /// Returns the named configs of one broker. Names that the broker does not know are omitted.
     ///
     /// # Errors
-    /// The broker cannot be reached, or refuses.
+    /// If the broker cannot be reached or returns an error.
     pub async fn describe_broker_configs(&self, broker: NodeId, keys: &[&str]) -> Result<Vec<ConfigEntry>> {
         let name = broker.to_string();
         let resource = DescribeConfigsResource {
@@ -206,7 +207,8 @@ impl Admin {
         self.ask_about("describing configs", resource_type, first, &request).await
     }
 
-    /// A broker is asked about itself; everything else anybody knows.
+    /// Sends a config request, with retries: to the named broker for broker resources, and otherwise to any
+    /// broker.
     async fn ask_about<R: Call>(
         &self,
         what: &str,
@@ -224,7 +226,7 @@ impl Admin {
 }
 
 impl ResourceType {
-    /// The number in requests.
+    /// Returns the resource type's wire code.
     fn number(self) -> i8 {
         match self {
             Self::Topic => 2,
@@ -251,7 +253,7 @@ impl ConfigSource {
         }
     }
 
-    /// Kafka's name of the place.
+    /// Returns Kafka's name for the source, such as `DYNAMIC_TOPIC_CONFIG`.
     pub fn name(self) -> &'static str {
         match self {
             Self::DynamicTopic => "DYNAMIC_TOPIC_CONFIG",

@@ -1,9 +1,10 @@
-//! Questions about groups, each asked of the broker that coordinates the group.
+//! Routes admin requests about groups to their coordinators, with retries, like Java's `AdminApiDriver`.
 //!
 //! ```text
-//! groups ──FindCoordinator──► groups by broker ──the question──► answered
-//!   ▲                                                  │
-//!   └── the broker does not coordinate them any more ──┴── it is still loading: ask it again
+//! groups ──FindCoordinator──► groups by broker ──request──► completed
+//!   ▲                               ▲               │
+//!   │                               └── loading ────┤
+//!   └──────────── coordinator moved ────────────────┘
 //! ```
 
 use std::collections::{BTreeMap, HashMap};
@@ -18,19 +19,19 @@ use crate::cluster::Cluster;
 use crate::coordinator::{CoordinatorType, find_coordinators};
 use crate::error::{Error, Result};
 
-/// What one attempt told about a group.
+/// The outcome of one attempt for one group.
 #[derive(Debug)]
 pub(super) enum Told<T> {
-    /// This is the answer.
+    /// The final result.
     Answer(Result<T>),
-    /// The coordinator is not ready yet.
+    /// The coordinator is still loading; retry it.
     Again(Error),
-    /// Another broker has to be found.
+    /// The coordinator has moved or is unreachable; look it up again.
     Moved(Error),
 }
 
 impl<T> Told<T> {
-    /// What an error code about the whole group means.
+    /// Classifies a group-level error code.
     pub(super) fn refused(code: ErrorCode, message: Option<String>) -> Self {
         let error = Error::refused(code, message);
         match code {
@@ -40,29 +41,30 @@ impl<T> Told<T> {
         }
     }
 
-    /// The result, or the error with the server's message.
+    /// Completes with `result` if `code` is NONE, and otherwise classifies the error with the broker's
+    /// message.
     pub(super) fn explained(code: ErrorCode, message: Option<String>, result: T) -> Self {
         if code.is_none() { Self::Answer(Ok(result)) } else { Self::refused(code, message) }
     }
 
-    /// The answer, or what the error code means when there is one.
+    /// Like `from_code_and_message`, for responses without an error message.
     pub(super) fn checked(code: ErrorCode, answer: impl FnOnce() -> T) -> Self {
         if code.is_none() { Self::Answer(Ok(answer())) } else { Self::refused(code, None) }
     }
 }
 
-/// Groups with what was told about each; a group that is missing is asked about again.
+/// The outcome for each group. A group that is missing from the list is retried.
 pub(super) type AllTold<T> = Vec<(String, Told<T>)>;
 
-/// A question that a coordinator answers for its groups.
+/// One admin operation that group coordinators serve.
 pub(super) trait Question: Sync {
-    /// What is known of a group afterwards.
+    /// The result for one group.
     type Answer: Send;
 
-    /// For messages: `listing offsets`.
+    /// Describes the operation in timeout messages, such as `listing offsets`.
     const DOING: &'static str;
 
-    /// Asks one broker about groups that it coordinates, once.
+    /// Makes one attempt on one broker for groups that it coordinates.
     fn ask(
         &self,
         cluster: &Cluster,
@@ -71,11 +73,11 @@ pub(super) trait Question: Sync {
     ) -> impl Future<Output = Result<AllTold<Self::Answer>>> + Send;
 }
 
-/// Where the groups are that have no answer yet.
+/// The groups without a result yet, each with its coordinator if known.
 type Open = BTreeMap<String, Option<NodeId>>;
 
 impl Admin {
-    /// Asks until each group has an answer or `api_timeout` is over.
+    /// Runs the operation until every group has a result or `api_timeout` expires.
     pub(super) async fn ask_coordinators<Q: Question>(
         &self,
         groups: &[&str],
@@ -105,7 +107,7 @@ impl Admin {
         answers
     }
 
-    /// The same for one group.
+    /// Runs the operation for a single group.
     pub(super) async fn ask_coordinator<Q: Question>(&self, group: &str, question: &Q) -> Result<Q::Answer> {
         let mut answers = self.ask_coordinators(&[group], question).await;
         answers.remove(group).expect("each group has an answer")
@@ -155,7 +157,8 @@ impl Admin {
         }
     }
 
-    /// A broker that does not answer coordinates nothing.
+    /// Makes one attempt on one broker. After a retriable failure, its groups' coordinators are looked up
+    /// again.
     async fn ask_node<Q: Question>(
         &self,
         question: &Q,
@@ -178,7 +181,7 @@ impl Admin {
     }
 }
 
-/// Asks any broker who coordinates the groups.
+/// Sends FindCoordinator for the groups to any broker.
 async fn find(cluster: &Cluster, groups: Vec<String>) -> AllTold<NodeId> {
     let mut found = match find_coordinators(cluster, CoordinatorType::Group, &groups).await {
         Ok(found) => found,
@@ -191,7 +194,7 @@ async fn find(cluster: &Cluster, groups: Vec<String>) -> AllTold<NodeId> {
     groups.into_iter().filter_map(told).collect()
 }
 
-/// What was said of a group's coordinator, in the words of Kafka's admin.
+/// Classifies a FindCoordinator result, with the error messages of Kafka's Java admin client.
 fn coordinator(group: &str, found: Result<NodeId>) -> Told<NodeId> {
     let key = format!("`CoordinatorKey(idValue='{group}', type=GROUP)`");
     let (code, text) = match found {

@@ -27,7 +27,7 @@ pub struct DelegationToken {
     pub id: String,
     /// The secret; in base64 it is the SCRAM password.
     pub hmac: Bytes,
-    /// The principal that a login with it has.
+    /// The principal that clients authenticate as with this token.
     pub owner: Principal,
     /// The principal that created it.
     pub requester: Principal,
@@ -148,7 +148,7 @@ impl Admin {
         .await
     }
 
-    /// Lets a token expire after a period, or at once with -1, and returns its new expiry.
+    /// Expires a token after a period, or immediately with -1, and returns its new expiry.
     pub async fn expire_delegation_token(&self, hmac: Bytes, expiry_time_period_ms: i64) -> Result<i64> {
         let request = ExpireDelegationTokenRequest { hmac, expiry_time_period_ms };
         self.request("expiring a delegation token", request, |response| {
@@ -157,7 +157,7 @@ impl Admin {
         .await
     }
 
-    /// Returns the tokens of these owners, or without any, all that the caller may see.
+    /// Returns the tokens of these owners, or all that the caller may see if `owners` is empty.
     pub async fn describe_delegation_tokens(&self, owners: &[Principal]) -> Result<Vec<DelegationToken>> {
         let listed = owners
             .iter()

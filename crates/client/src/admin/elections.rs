@@ -1,4 +1,4 @@
-//! Who leads partitions, and which brokers have them.
+//! Leader elections and partition reassignments.
 
 use std::collections::BTreeMap;
 
@@ -14,23 +14,23 @@ use super::Admin;
 use crate::error::{Error, Result};
 use crate::record::TopicPartition;
 
-/// Which leader an election looks for.
+/// The type of a leader election.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ElectionType {
-    /// The first replica of the assignment, if it is in sync.
+    /// Elects the first replica of the assignment, if it is in the ISR.
     Preferred,
-    /// Any replica that is alive, though records may be lost. Only partitions without a leader get one.
+    /// Elects any live replica for a partition without a leader. Records may be lost.
     Unclean,
 }
 
-/// A partition on its way to other brokers.
+/// A partition reassignment in progress.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reassignment {
-    /// All brokers that have it or are to have it.
+    /// The current replicas, including those being added and removed.
     pub replicas: Vec<NodeId>,
-    /// Those that get it.
+    /// The replicas being added.
     pub adding: Vec<NodeId>,
-    /// Those that lose it.
+    /// The replicas being removed.
     pub removing: Vec<NodeId>,
 }
 
@@ -38,10 +38,11 @@ pub struct Reassignment {
 type Results = Vec<(TopicPartition, Result<()>)>;
 
 impl Admin {
-    /// Elects leaders; without `partitions`, for all that have another one. Gives what came of it, in order.
+    /// Triggers leader elections for `partitions`, or for all eligible partitions if `None`. Returns a result
+    /// per partition, sorted.
     ///
     /// # Errors
-    /// When the controller does not answer in time, or refuses as a whole.
+    /// If the controller does not respond in time or rejects the whole request.
     pub async fn elect_leaders(
         &self,
         election: ElectionType,
@@ -73,12 +74,13 @@ impl Admin {
         Ok(results)
     }
 
-    /// Gives partitions to other brokers, the preferred leader first; `None` calls off what is under way. The answer says what
-    /// was begun, in order; [`Admin::list_reassignments`] how it goes on.
+    /// Starts reassignments to the target replicas, preferred leader first. A target of `None` cancels the
+    /// partition's reassignment. Returns a result per partition, sorted; [`Admin::list_reassignments`] shows
+    /// the progress.
     ///
     /// # Errors
-    /// When the controller does not answer in time; [`Error::Unsupported`] when the server cannot forbid another number of
-    /// replicas.
+    /// If the controller does not respond in time. [`Error::Unsupported`] if `allow_other_factor` is false
+    /// and the broker is too old to forbid a change of replication factor.
     pub async fn alter_reassignments(
         &self,
         targets: &BTreeMap<TopicPartition, Option<Vec<NodeId>>>,
@@ -112,10 +114,10 @@ impl Admin {
         Ok(results)
     }
 
-    /// Partitions on their way to other brokers.
+    /// Returns the reassignments in progress.
     ///
     /// # Errors
-    /// When the controller does not answer in time.
+    /// If the controller does not respond in time.
     pub async fn list_reassignments(&self) -> Result<BTreeMap<TopicPartition, Reassignment>> {
         let request = ListPartitionReassignmentsRequest { timeout_ms: self.timeout_ms(), topics: None };
         let answer = self.ask_controller("listing reassignments", &request).await?;
@@ -136,7 +138,8 @@ impl Admin {
     }
 }
 
-/// Whether the partition had its leader already.
+/// Returns whether the error is ELECTION_NOT_NEEDED: the partition already has the leader that the election
+/// asked for.
 pub fn is_not_needed(error: &Error) -> bool {
     matches!(error, Error::Refused { code: ErrorCode::ELECTION_NOT_NEEDED, .. })
 }

@@ -1,4 +1,4 @@
-//! Features: which levels a node supports, and which the cluster has.
+//! Supported and finalized feature levels (KIP-584).
 
 use std::collections::BTreeMap;
 
@@ -9,34 +9,34 @@ use protocol::messages::update_features_request::{FeatureUpdateKey, UpdateFeatur
 use super::Admin;
 use crate::error::{Error, Result};
 
-/// What [`Admin::describe_features`] tells.
+/// The result of [`Admin::describe_features`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FeatureDescription {
     /// The lowest and the highest level that the node supports, by feature.
     pub supported: BTreeMap<String, (i16, i16)>,
-    /// The level that the cluster has, by feature.
+    /// The cluster's finalized level, by feature.
     pub finalized: BTreeMap<String, i16>,
-    /// The offset of the metadata that says so.
+    /// The finalized features epoch, which is an offset in the metadata log.
     pub epoch: i64,
 }
 
-/// Which way a level is to go.
+/// The direction of a feature level update.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(i8)]
 pub enum UpgradeType {
-    /// Upwards.
+    /// Raises the level.
     Upgrade = 1,
-    /// Downwards, if nothing is lost by it.
+    /// Lowers the level only if no metadata is lost.
     SafeDowngrade = 2,
-    /// Downwards in any case.
+    /// Lowers the level even if metadata is lost.
     UnsafeDowngrade = 3,
 }
 
 impl Admin {
-    /// The features of a node, or of any.
+    /// Returns the features that `node` reports, or that any node reports if `None`.
     ///
     /// # Errors
-    /// It cannot be reached.
+    /// If the node cannot be reached.
     pub async fn describe_features(&self, node: Option<NodeId>) -> Result<FeatureDescription> {
         let request = ApiVersionsRequest {
             client_software_name: "ottla".to_owned(),
@@ -60,10 +60,11 @@ impl Admin {
         })
     }
 
-    /// Changes levels, all or none; with `only_check` it is only said whether they could be.
+    /// Updates finalized feature levels atomically, in a single attempt. With `only_check` the update is only
+    /// validated.
     ///
     /// # Errors
-    /// A node does not support one, or something would be lost.
+    /// If a node does not support a level, or a safe downgrade would lose metadata.
     pub async fn update_features(
         &self,
         levels: &BTreeMap<String, i16>,

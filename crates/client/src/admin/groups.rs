@@ -1,4 +1,4 @@
-//! Groups: which there are, who is in them, how far they have read.
+//! Lists groups. The submodules describe and delete them, and manage their offsets.
 
 mod describe;
 mod members;
@@ -28,14 +28,14 @@ macro_rules! names {
         pub enum $enum { $($(#[$doc])* $name,)* }
 
         impl $enum {
-            /// The one with this name, in any case; [`Self::Unknown`] for any other word.
+            /// Parses a name, ignoring case. Returns [`Self::Unknown`] for any other name.
             pub fn parse(name: &str) -> Self {
                 $(if name.eq_ignore_ascii_case(stringify!($name)) { return Self::$name; })*
                 Self::Unknown
             }
         }
 
-        /// The name on the wire and in the tools.
+        /// Formats the name that the protocol and the command-line tools use.
         impl fmt::Display for $enum {
             fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
                 f.pad(match self { $(Self::$name => stringify!($name),)* })
@@ -45,63 +45,65 @@ macro_rules! names {
 }
 
 names! {
-    /// What a group is doing.
+    /// The state of a group.
     GroupState {
-        /// None of these.
+        /// A state that this client does not know.
         Unknown,
-        /// Its members are coming together.
+        /// A classic group is waiting for its members to rejoin.
         PreparingRebalance,
-        /// Its members wait for their partitions.
+        /// A classic group is waiting for its leader's assignment.
         CompletingRebalance,
-        /// All members have what they should have.
+        /// Every member has its assignment.
         Stable,
-        /// It is gone, or never was.
+        /// The group was deleted or never existed.
         Dead,
-        /// It has offsets and no members.
+        /// The group has no members.
         Empty,
-        /// The coordinator is working out who gets what.
+        /// The coordinator is computing a new target assignment.
         Assigning,
-        /// Members give back and take over.
+        /// Members are converging on the target assignment.
         Reconciling,
-        /// A streams group whose topics are not there yet.
+        /// A streams group whose topics do not exist yet.
         NotReady,
     }
 }
 
 names! {
-    /// By which protocol a group is kept together.
+    /// The type of a group, which determines its rebalance protocol.
     GroupType {
-        /// None of these.
+        /// A type that this client does not know.
         Unknown,
-        /// Consumers under KIP-848.
+        /// A consumer group that uses ConsumerGroupHeartbeat (KIP-848).
         Consumer,
-        /// JoinGroup and SyncGroup, or offsets without members.
+        /// A group that uses JoinGroup and SyncGroup, or that only stores offsets.
         Classic,
-        /// KIP-932.
+        /// A share group (KIP-932).
         Share,
-        /// KIP-1071.
+        /// A streams group (KIP-1071).
         Streams,
     }
 }
 
-/// A group in a list.
+/// A group returned by [`Admin::list_groups`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupListing {
-    /// Its id.
+    /// The group ID.
     pub group_id: String,
-    /// Its type; nothing from servers that do not tell.
+    /// The group type, or `None` if the broker is too old to report it.
     pub group_type: Option<GroupType>,
-    /// What its members speak among themselves: `consumer`, `connect` …; empty without members.
+    /// The protocol type, such as `consumer` or `connect`. Empty for a group that only stores offsets.
     pub protocol_type: String,
-    /// Its state; nothing from servers that do not tell.
+    /// The group state, or `None` if the broker is too old to report it.
     pub state: Option<GroupState>,
 }
 
 impl Admin {
-    /// The groups of all brokers that are in one of these states and of one of these types; all where there are none.
+    /// Returns the groups on all brokers that match `states` and `types`. An empty filter matches every
+    /// group.
     ///
     /// # Errors
-    /// When a broker does not answer in time or refuses; [`Error::Unsupported`] when it cannot tell states or types.
+    /// If a broker returns an error or does not respond in time. [`Error::Unsupported`] if it cannot filter
+    /// by state or type.
     pub async fn list_groups(&self, states: &[GroupState], types: &[GroupType]) -> Result<Vec<GroupListing>> {
         let request = ListGroupsRequest {
             states_filter: states.iter().map(ToString::to_string).collect(),
@@ -124,10 +126,10 @@ impl Admin {
         Ok(groups)
     }
 
-    /// The groups whose members are consumers, and those that only have offsets.
+    /// Like [`Admin::list_groups`], but returns only consumer groups and groups that only store offsets.
     ///
     /// # Errors
-    /// Those of [`Admin::list_groups`].
+    /// The same as [`Admin::list_groups`].
     pub async fn list_consumer_groups(
         &self,
         states: &[GroupState],
@@ -154,7 +156,7 @@ async fn list(
         )));
     }
     if version < 5 && !request.types_filter.is_empty() {
-        // Such a broker has classic groups only, so that they need not be asked for.
+        // Such a broker has only classic groups, so the filter can be dropped if it includes them.
         let classic = types.contains(&GroupType::Classic);
         if !classic || types.iter().any(|one| ![GroupType::Classic, GroupType::Consumer].contains(one)) {
             return Err(Error::Unsupported(format!(

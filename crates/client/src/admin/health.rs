@@ -1,6 +1,7 @@
 //! The health of a cluster.
 //!
-//! Invariant: a cluster is healthy only if every replica is in sync, every controller follows the leader and no broker reports a problem.
+//! A cluster is healthy only if every replica is in sync, every controller is fetching from the quorum
+//! leader, and no broker reports a problem. [`Health::troubles`] lists the violations.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -16,18 +17,18 @@ use crate::error::Result;
 
 /// A node that takes longer is reported as not responding.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
-/// A controller that has not fetched for this long is not following. It is the quorum's own fetch timeout.
+/// A voter that has not fetched for this long counts as not following. It equals the quorum's fetch timeout.
 const SILENCE_MS: i64 = 2000;
 
 /// What a cluster reports about itself.
 #[derive(Debug, Default)]
 #[non_exhaustive]
 pub struct Health {
-    /// The brokers that are alive.
+    /// The live brokers.
     pub brokers: Vec<Broker>,
-    /// Their ids; `None` if the cluster did not respond.
+    /// The IDs of the live brokers; `None` if the cluster did not respond.
     pub alive: Option<BTreeSet<NodeId>>,
-    /// `None` if the controller quorum did not respond.
+    /// The metadata quorum; `None` if it did not respond.
     pub quorum: Option<QuorumDescription>,
     /// All topics.
     pub topics: Vec<TopicDescription>,
@@ -35,7 +36,7 @@ pub struct Health {
     pub sizes: BTreeMap<(NodeId, TopicPartition), i64>,
     /// The problems that brokers report.
     pub problems: BTreeSet<String>,
-    /// What brokers report without being unhealthy.
+    /// Informational messages from brokers, which do not make the cluster unhealthy.
     pub notices: Vec<String>,
 }
 
@@ -74,7 +75,7 @@ async fn ask_broker(admin: &Admin, id: NodeId, health: &mut Health) -> Result<()
         }
     }
     for dir in admin.describe_log_dirs(id).await? {
-        // Apache Kafka reports no health of its own.
+        // Apache Kafka has no health reports, so check its log directories here.
         if reports.is_empty() && !dir.error.is_none() {
             health.problems.insert(format!("broker {id}: log directory {} has failed", dir.path));
         }
@@ -84,12 +85,12 @@ async fn ask_broker(admin: &Admin, id: NodeId, health: &mut Health) -> Result<()
 }
 
 impl Health {
-    /// The partitions of all topics.
+    /// Returns the partitions of all topics.
     pub fn partitions(&self) -> impl Iterator<Item = &TopicPartitionDescription> {
         self.topics.iter().flat_map(|topic| &topic.partitions)
     }
 
-    /// What is wrong, the worst first.
+    /// Returns a description of each problem, most severe first. Empty if the cluster is healthy.
     pub fn troubles(&self) -> Vec<String> {
         let (Some(alive), Some(quorum)) = (&self.alive, &self.quorum) else {
             let silent = if self.alive.is_some() { "the controller quorum" } else { "the cluster" };
@@ -111,7 +112,7 @@ impl Health {
         let holders: BTreeSet<NodeId> =
             self.partitions().flat_map(|one| one.replicas.iter().copied()).collect();
         troubles.extend(holders.difference(alive).map(|id| format!("broker {id} is away")));
-        // The leader's own time is now.
+        // The leader reports its current time as its own last fetch time.
         let leader = quorum.voters.iter().find(|one| one.id == quorum.leader);
         let now = leader.and_then(|one| one.last_fetch_ms);
         let silent =

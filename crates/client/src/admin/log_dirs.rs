@@ -13,14 +13,14 @@ use super::Admin;
 use crate::error::{Error, Result};
 use crate::record::TopicPartition;
 
-/// What is known of a log directory.
+/// A broker's log directory and its replicas.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogDirDescription {
-    /// Its path on the broker.
+    /// The directory's path on the broker.
     pub path: String,
-    /// What is wrong with it; [`ErrorCode::NONE`] when it works.
+    /// The directory's error, or [`ErrorCode::NONE`] if it is online.
     pub error: ErrorCode,
-    /// What lies in it, by topic and partition.
+    /// The replicas in the directory, sorted by topic and partition.
     pub partitions: Vec<LogDirPartition>,
 }
 
@@ -31,9 +31,10 @@ pub struct LogDirPartition {
     pub partition: TopicPartition,
     /// The size of its segments in bytes.
     pub size: i64,
-    /// How many records it is behind.
+    /// How far the log end offset trails the high watermark, or for a future replica the current replica's
+    /// log end offset.
     pub offset_lag: i64,
-    /// Whether it is about to replace the replica in another directory.
+    /// Whether this is a future replica, which will replace the current replica in another directory.
     pub is_future: bool,
 }
 
@@ -43,7 +44,7 @@ pub struct LogDirPartition {
 pub struct Volume {
     /// The path of the log directory.
     pub path: String,
-    /// What is wrong with it; [`ErrorCode::NONE`] when it works.
+    /// The directory's error, or [`ErrorCode::NONE`] if it is online.
     pub error: ErrorCode,
     /// The size of the volume, if the broker reports it.
     pub total_bytes: Option<i64>,
@@ -52,10 +53,10 @@ pub struct Volume {
 }
 
 impl Admin {
-    /// The volumes of a broker's log directories.
+    /// Returns the volumes of a broker's log directories.
     ///
     /// # Errors
-    /// When the broker cannot be reached or refuses.
+    /// If the broker cannot be reached or returns an error.
     pub async fn describe_volumes(&self, node: NodeId) -> Result<Vec<Volume>> {
         let request = DescribeLogDirsRequest { topics: Some(Vec::new()) };
         let response =
@@ -71,10 +72,10 @@ impl Admin {
         Ok(volumes.collect())
     }
 
-    /// The log directories of a broker with all that lies in them.
+    /// Returns a broker's log directories with all their replicas.
     ///
     /// # Errors
-    /// When the broker cannot be reached or refuses.
+    /// If the broker cannot be reached or returns an error.
     pub async fn describe_log_dirs(&self, node: NodeId) -> Result<Vec<LogDirDescription>> {
         let request = DescribeLogDirsRequest { topics: None };
         let call = || async {
@@ -87,14 +88,15 @@ impl Admin {
     }
 }
 
-/// A replica to be moved: the partition, and the directory of the broker that it is to lie in.
+/// A partition, and the path of the log directory to move its replica to.
 type ReplicaInLogDir = (TopicPartition, String);
 
 impl Admin {
-    /// Has a broker move replicas to other of its log directories; the answer says what was begun, in the given order.
+    /// Starts moving replicas between a broker's log directories, in a single attempt. Returns each
+    /// partition's error code, in the broker's order.
     ///
     /// # Errors
-    /// When the broker cannot be reached or refuses.
+    /// If the broker cannot be reached.
     pub async fn alter_replica_log_dirs(
         &self,
         node: NodeId,

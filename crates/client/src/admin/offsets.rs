@@ -1,4 +1,4 @@
-//! Finding offsets by time or by name.
+//! ListOffsets: looks up offsets by timestamp or by position in the log.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Mutex, PoisonError};
@@ -13,33 +13,33 @@ use crate::cluster::Cluster;
 use crate::error::{Error, Result};
 use crate::record::TopicPartition;
 
-/// Which offset is meant.
+/// The offset to look up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OffsetSpec {
-    /// The first that is there: the log start offset.
+    /// The log start offset.
     Earliest,
-    /// The next that will be given out; under read_committed the last stable offset.
+    /// The high watermark, or the last stable offset under `read_committed`.
     Latest,
-    /// That of the record with the greatest timestamp (KIP-734).
+    /// The offset of the record with the largest timestamp (KIP-734).
     MaxTimestamp,
-    /// The first that is on the broker's own disk (KIP-405).
+    /// The local log start offset (KIP-405).
     EarliestLocal,
-    /// The last that is in remote storage (KIP-1005).
+    /// The highest offset in remote storage (KIP-1005).
     LatestTiered,
-    /// The first that waits for its copy to remote storage (KIP-1023).
+    /// The first offset that has not been copied to remote storage (KIP-1023).
     EarliestPendingUpload,
-    /// That of the first record whose timestamp is this or later, in ms since the epoch.
+    /// The offset of the first record with this timestamp or a later one, in ms since the Unix epoch.
     Timestamp(i64),
 }
 
-/// What a partition answered.
+/// The ListOffsets result for one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ListedOffset {
-    /// The offset; [`Offset::NONE`] when no record is meant.
+    /// The offset, or [`Offset::NONE`] if no record matches.
     pub offset: Offset,
-    /// The record's timestamp when it was looked for; else -1.
+    /// The record's timestamp for a lookup by timestamp, and otherwise -1.
     pub timestamp: i64,
-    /// The epoch of the record's leader; [`LeaderEpoch::NONE`] when unknown.
+    /// The leader epoch of the offset, or [`LeaderEpoch::NONE`] if unknown.
     pub leader_epoch: LeaderEpoch,
 }
 
@@ -56,7 +56,7 @@ impl OffsetSpec {
         }
     }
 
-    /// The first version of ListOffsets that can say it.
+    /// Returns the first ListOffsets version that supports this lookup.
     fn version(self) -> i16 {
         match self {
             Self::MaxTimestamp => 7,
@@ -68,14 +68,15 @@ impl OffsetSpec {
     }
 }
 
-/// Partitions with their answers.
+/// ListOffsets results by partition.
 pub(crate) type Listed = HashMap<TopicPartition, Result<ListedOffset>>;
 
 impl Admin {
-    /// The offsets meant, each partition from its leader. One result per partition.
+    /// Looks up offsets on the partitions' leaders, under `read_uncommitted`. Returns one result per
+    /// partition.
     ///
     /// # Errors
-    /// When metadata cannot be had.
+    /// If metadata cannot be fetched.
     pub async fn list_offsets(
         &self,
         partitions: &[(TopicPartition, OffsetSpec)],
@@ -84,7 +85,8 @@ impl Admin {
     }
 }
 
-/// Asks each leader for its partitions, all leaders at once; again for those that moved, until `api_timeout` is over.
+/// Queries all leaders concurrently, and retries partitions with retriable errors until `api_timeout`
+/// expires.
 pub(crate) async fn list_offsets(
     cluster: &Cluster,
     partitions: &[(TopicPartition, OffsetSpec)],
@@ -111,7 +113,7 @@ pub(crate) async fn list_offsets(
     }
 }
 
-/// Partitions without an answer, or with one that another attempt may better.
+/// Returns the partitions that have no result yet, or a retriable error.
 fn still_open(
     partitions: &[(TopicPartition, OffsetSpec)],
     listed: &Listed,
@@ -124,7 +126,7 @@ fn still_open(
     partitions.iter().filter(|(partition, _)| open(partition)).cloned().collect()
 }
 
-/// Asks each leader once.
+/// Sends one ListOffsets request to each leader, without retries.
 pub(crate) async fn offsets_once(
     cluster: &Cluster,
     partitions: Vec<(TopicPartition, OffsetSpec)>,

@@ -1,4 +1,4 @@
-//! The metadata quorum: how it stands, and who votes.
+//! Describes the KRaft metadata quorum, changes its voters, and unregisters brokers.
 
 use base::ids::{DirectoryId, LeaderEpoch, NodeId, Offset};
 use protocol::messages::add_raft_voter_request::{AddRaftVoterRequest, Listener};
@@ -13,39 +13,39 @@ use crate::error::{Error, Result};
 /// The topic of the metadata log.
 const TOPIC: &str = "__cluster_metadata";
 
-/// How the quorum stands, as its leader sees it.
+/// The state of the metadata quorum, as its leader reports it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QuorumDescription {
     /// The active controller.
     pub leader: NodeId,
-    /// Its epoch.
+    /// The leader epoch.
     pub epoch: LeaderEpoch,
-    /// Everything below it is committed.
+    /// The high watermark of the metadata log.
     pub high_watermark: Offset,
-    /// Who votes.
+    /// The voters.
     pub voters: Vec<QuorumReplica>,
-    /// Who only follows.
+    /// The observers, which replicate the log without voting.
     pub observers: Vec<QuorumReplica>,
 }
 
 /// One replica of the metadata log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QuorumReplica {
-    /// Its node.
+    /// The replica's node ID.
     pub id: NodeId,
-    /// The directory that holds the log; zero when nobody knows it.
+    /// The ID of the directory that holds the log; zero if unknown.
     pub directory: DirectoryId,
-    /// Where its log ends; -1 when that is not known.
+    /// The log end offset; -1 if unknown.
     pub log_end: Offset,
-    /// When it asked last, in ms since the epoch.
+    /// Time of the replica's last fetch, in ms since the Unix epoch.
     pub last_fetch_ms: Option<i64>,
-    /// When it had everything, in ms since the epoch.
+    /// Time when the replica was last caught up with the leader, in ms since the Unix epoch.
     pub last_caught_up_ms: Option<i64>,
-    /// Where a voter listens.
+    /// A voter's endpoints. Empty for an observer.
     pub endpoints: Vec<QuorumEndpoint>,
 }
 
-/// Where a voter listens.
+/// A voter's endpoint.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QuorumEndpoint {
     /// The listener's name.
@@ -71,10 +71,10 @@ impl QuorumReplica {
 }
 
 impl Admin {
-    /// How the metadata quorum stands.
+    /// Returns the state of the metadata quorum.
     ///
     /// # Errors
-    /// No controller is active.
+    /// If there is no active controller.
     pub async fn describe_quorum(&self) -> Result<QuorumDescription> {
         let partition = describe_quorum_request::PartitionData { partition_index: 0 };
         let topic =
@@ -109,10 +109,10 @@ impl Admin {
         })
     }
 
-    /// Makes a controller a voter.
+    /// Adds a controller to the voter set (KIP-853), in a single attempt.
     ///
     /// # Errors
-    /// It is one, does not answer, or has not caught up.
+    /// If it is already a voter, does not respond, or has not caught up.
     pub async fn add_voter(
         &self,
         id: NodeId,
@@ -136,10 +136,10 @@ impl Admin {
         Error::check(answer.error_code, answer.error_message)
     }
 
-    /// A voter votes no more.
+    /// Removes a voter from the voter set (KIP-853), in a single attempt.
     ///
     /// # Errors
-    /// There is no such voter.
+    /// If there is no such voter.
     pub async fn remove_voter(&self, id: NodeId, directory: DirectoryId) -> Result<()> {
         let request =
             RemoveRaftVoterRequest { cluster_id: None, voter_id: id.0, voter_directory_id: directory.0 };
@@ -147,10 +147,10 @@ impl Admin {
         Error::check(answer.error_code, answer.error_message)
     }
 
-    /// Forgets a broker that is gone for good.
+    /// Removes the registration of a decommissioned broker, in a single attempt.
     ///
     /// # Errors
-    /// There is no such broker.
+    /// If there is no such broker.
     pub async fn unregister_broker(&self, id: NodeId) -> Result<()> {
         let answer = self.cluster.call_any(&UnregisterBrokerRequest { broker_id: id.0 }).await?;
         Error::check(answer.error_code, answer.error_message)

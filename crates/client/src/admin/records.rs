@@ -12,15 +12,15 @@ use super::Admin;
 use crate::error::{Error, Result};
 use crate::record::TopicPartition;
 
-/// Partitions with their new log start, or why they have none.
+/// The new log start offset, or the error, of each partition.
 type Deleted = BTreeMap<TopicPartition, Result<Offset>>;
 
 impl Admin {
-    /// Deletes the records before these offsets; -1 is all that consumers may read. Each partition's leader is asked, and
-    /// says where the partition starts now.
+    /// Deletes the records before these offsets; -1 means the high watermark. Returns each partition's new
+    /// low watermark.
     ///
     /// # Errors
-    /// When metadata cannot be had.
+    /// If metadata cannot be fetched.
     pub async fn delete_records(&self, before: &BTreeMap<TopicPartition, Offset>) -> Result<Deleted> {
         for partition in before.keys() {
             self.cluster.track(&partition.topic);

@@ -1,4 +1,4 @@
-//! Making, describing and deleting topics.
+//! Creates, describes and deletes topics, and adds partitions.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,105 +25,108 @@ use super::Admin;
 use crate::call::Call;
 use crate::error::{Error, Result};
 
-/// A topic to be made.
+/// A topic to create.
 #[derive(Clone, Debug, Default)]
 pub struct NewTopic {
-    /// Its name.
+    /// The topic name.
     pub name: String,
-    /// How many partitions; the server's default when absent.
+    /// The partition count; `None` uses the broker's default.
     pub partitions: Option<i32>,
-    /// How many replicas each; the server's default when absent.
+    /// The replication factor; `None` uses the broker's default.
     pub replication_factor: Option<i16>,
-    /// The replicas of each partition, in the order of the partitions; replaces the two numbers when not empty.
+    /// The replicas of each partition, in partition order. If not empty, it overrides `partitions` and
+    /// `replication_factor`.
     pub assignments: Vec<Vec<NodeId>>,
-    /// Configs of its own.
+    /// Topic-level config overrides.
     pub configs: BTreeMap<String, String>,
 }
 
 impl NewTopic {
-    /// A topic with the server's defaults.
+    /// Returns a topic with the broker's defaults.
     pub fn new(name: impl Into<String>) -> Self {
         Self { name: name.into(), ..Self::default() }
     }
 
-    /// With so many partitions.
+    /// Sets the partition count.
     pub fn partitions(mut self, partitions: i32) -> Self {
         self.partitions = Some(partitions);
         self
     }
 
-    /// With so many replicas.
+    /// Sets the replication factor.
     pub fn replication_factor(mut self, replication_factor: i16) -> Self {
         self.replication_factor = Some(replication_factor);
         self
     }
 
-    /// With this config.
+    /// Adds a topic-level config.
     pub fn config(mut self, name: impl Into<String>, value: impl Into<String>) -> Self {
         self.configs.insert(name.into(), value.into());
         self
     }
 }
 
-/// A topic that was made.
+/// A newly created topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CreatedTopic {
-    /// Its id.
+    /// The topic ID.
     pub id: TopicId,
-    /// Its partitions; -1 when the server does not tell.
+    /// The partition count; -1 if the broker does not report it.
     pub partitions: i32,
-    /// Its replicas; -1 when the server does not tell.
+    /// The replication factor; -1 if the broker does not report it.
     pub replication_factor: i16,
 }
 
-/// A topic by its name or its id.
+/// A topic identified by name or by ID.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TopicName {
-    /// By name.
+    /// The topic name.
     Name(Arc<str>),
-    /// By id.
+    /// The topic ID.
     Id(TopicId),
 }
 
-/// What is known of a topic.
+/// A topic and its partitions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TopicDescription {
-    /// Its name.
+    /// The topic name.
     pub name: Arc<str>,
-    /// Its id.
+    /// The topic ID.
     pub id: TopicId,
-    /// Whether the brokers keep it for themselves.
+    /// Whether the topic is internal, like `__consumer_offsets`.
     pub internal: bool,
-    /// Its partitions, lowest index first.
+    /// The partitions, sorted by index.
     pub partitions: Vec<TopicPartitionDescription>,
 }
 
-/// What is known of a partition.
+/// A partition's leader and replicas.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TopicPartitionDescription {
-    /// Its index.
+    /// The partition index.
     pub index: PartitionIndex,
-    /// Who leads it.
+    /// The leader, if there is one.
     pub leader: Option<NodeId>,
-    /// Since when.
+    /// The leader epoch.
     pub leader_epoch: LeaderEpoch,
     /// All replicas, the preferred leader first.
     pub replicas: Vec<NodeId>,
-    /// Replicas in sync.
+    /// The in-sync replicas.
     pub isr: Vec<NodeId>,
-    /// Replicas that may become leader though out of the ISR (KIP-966); `None` when the server does not tell.
+    /// Replicas outside the ISR that can safely become leader (KIP-966); `None` if the broker does not report
+    /// them.
     pub eligible_leader_replicas: Option<Vec<NodeId>>,
-    /// Of these, who was last known to be so; `None` when the server does not tell.
+    /// The last known eligible leader replicas; `None` if the broker does not report them.
     pub last_known_elr: Option<Vec<NodeId>>,
     /// Replicas that are offline.
     pub offline_replicas: Vec<NodeId>,
 }
 
 impl Admin {
-    /// Makes topics, or with `validate_only` says whether that would work. One result per topic, in their order.
+    /// Creates topics, or only validates the request if `validate_only` is set. Returns one result per topic,
+    /// in order.
     ///
     /// # Errors
-    /// When the controller does not answer in time.
+    /// If the controller does not respond in time.
     pub async fn create_topics(
         &self,
         topics: &[NewTopic],
@@ -151,10 +154,11 @@ impl Admin {
             .collect())
     }
 
-    /// Deletes topics. One result per topic, in their order.
+    /// Deletes topics. Returns one result per topic, in order.
     ///
     /// # Errors
-    /// When the controller does not answer in time, or is too old for ids.
+    /// If the controller does not respond in time. If it is too old to delete by ID, each such topic gets an
+    /// error of its own.
     pub async fn delete_topics(&self, topics: &[TopicName]) -> Result<Vec<Result<()>>> {
         let names = topics.iter().filter_map(|topic| match topic {
             TopicName::Name(name) => Some(name.to_string()),
@@ -180,10 +184,11 @@ impl Admin {
         Ok(topics.iter().map(result_of).collect())
     }
 
-    /// Gives a topic more partitions: `count` altogether, the new ones on `assignments` when it is not empty.
+    /// Increases a topic's partition count to `count`. `assignments`, if not empty, gives the replicas of
+    /// each new partition.
     ///
     /// # Errors
-    /// [`Error::Unsupported`] when the server lacks the api; the server's own refusal.
+    /// [`Error::Unsupported`] if the broker does not support CreatePartitions, or the broker's error.
     pub async fn create_partitions(
         &self,
         topic: &str,
@@ -208,10 +213,10 @@ impl Admin {
         Error::check(row.error_code, row.error_message)
     }
 
-    /// Describes topics. One result per topic, in their order.
+    /// Describes topics. Returns one result per topic, in order.
     ///
     /// # Errors
-    /// When no broker answers in time.
+    /// If no broker responds in time.
     pub async fn describe_topics(&self, names: &[Arc<str>]) -> Result<Vec<Result<TopicDescription>>> {
         let mut rows = match self.describe_by_pages(names).await {
             Err(Error::Unsupported(_)) => self.describe_by_metadata(names).await?,
@@ -313,7 +318,7 @@ fn leader(id: i32) -> Option<NodeId> {
     (id >= 0).then_some(NodeId(id))
 }
 
-/// A topic with many partitions comes in several pages.
+/// Merges one page of a DescribeTopicPartitions response. A topic can span several pages.
 fn add_page(rows: &mut Rows, topic: DescribeTopicPartitionsResponseTopic) {
     let name: Arc<str> = topic.name.unwrap_or_default().into();
     if let Err(error) = Error::check(topic.error_code, None) {

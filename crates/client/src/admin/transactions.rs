@@ -1,4 +1,4 @@
-//! Transactions as operators see them: which there are, who takes part, and how one is ended that hangs.
+//! Lists and describes transactions and producers, and aborts hanging transactions (KIP-664).
 
 use base::error_code::ErrorCode;
 use base::ids::{NodeId, Offset, ProducerEpoch, ProducerId};
@@ -16,61 +16,61 @@ use crate::error::{Error, Result};
 use crate::record::TopicPartition;
 use crate::transaction::ask;
 
-/// A line of [`Admin::list_transactions`].
+/// A transaction returned by [`Admin::list_transactions`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TransactionListing {
-    /// The transactional id.
+    /// The transactional ID.
     pub transactional_id: String,
-    /// The broker that coordinates it.
+    /// The transaction coordinator.
     pub coordinator: NodeId,
-    /// Its producer.
+    /// The producer ID.
     pub producer_id: ProducerId,
-    /// Where it stands, in Kafka's words: `Ongoing`, `CompleteCommit`.
+    /// Kafka's name for the transaction state, such as `Ongoing` or `CompleteCommit`.
     pub state: String,
 }
 
-/// What [`Admin::describe_transaction`] tells.
+/// The result of [`Admin::describe_transaction`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TransactionDescription {
-    /// The broker that coordinates it.
+    /// The transaction coordinator.
     pub coordinator: NodeId,
-    /// Its producer.
+    /// The producer ID.
     pub producer_id: ProducerId,
-    /// The producer's epoch.
+    /// The producer epoch.
     pub producer_epoch: ProducerEpoch,
-    /// Where it stands, in Kafka's words.
+    /// Kafka's name for the transaction state.
     pub state: String,
-    /// How long a transaction may take, in ms.
+    /// The transaction timeout in ms.
     pub timeout_ms: i32,
-    /// When the last transaction began, in ms since the epoch.
+    /// Start time of the latest transaction, in ms since the Unix epoch.
     pub started_at_ms: Option<i64>,
-    /// Who takes part.
+    /// The partitions in the transaction.
     pub partitions: Vec<TopicPartition>,
 }
 
-/// A producer as a partition remembers it.
+/// The state that a partition leader keeps for one producer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ProducerState {
-    /// Its id.
+    /// The producer ID.
     pub producer_id: ProducerId,
-    /// Its epoch.
+    /// The producer epoch.
     pub producer_epoch: ProducerEpoch,
-    /// The epoch of the coordinator that ended its last transaction there; -1 when there was none.
+    /// The coordinator epoch of the producer's last transaction marker; -1 if there is none.
     pub coordinator_epoch: i32,
-    /// The sequence of its last record; -1 when that is not remembered.
+    /// The sequence number of the producer's last record; -1 if unknown.
     pub last_sequence: i32,
-    /// When it wrote last, in ms since the epoch; -1 when that is not known.
+    /// Timestamp of the producer's last write, in ms since the Unix epoch; -1 if unknown.
     pub last_timestamp_ms: i64,
-    /// Where its open transaction begins.
+    /// The first offset of the producer's open transaction, if it has one.
     pub transaction_start: Option<Offset>,
 }
 
 impl Admin {
-    /// Transactional ids of all brokers: those whose transaction takes longer than `longer_than_ms`, and that `pattern`
-    /// matches as a whole.
+    /// Lists the transactions on all brokers, optionally only those running for longer than `longer_than_ms`
+    /// and those whose whole transactional ID matches the regular expression `pattern`.
     ///
     /// # Errors
-    /// A broker does not answer, or refuses the pattern.
+    /// If a broker does not respond or rejects the pattern.
     pub async fn list_transactions(
         &self,
         longer_than_ms: Option<i64>,
@@ -100,10 +100,10 @@ impl Admin {
         Ok(listed)
     }
 
-    /// Where a transactional id stands.
+    /// Returns the transaction state of a transactional ID.
     ///
     /// # Errors
-    /// TRANSACTIONAL_ID_NOT_FOUND when nobody knows it.
+    /// TRANSACTIONAL_ID_NOT_FOUND if the coordinator does not know the ID.
     pub async fn describe_transaction(&self, id: &str) -> Result<TransactionDescription> {
         let coordinator = Coordinator::new(self.cluster.clone(), CoordinatorType::Transaction, id.to_owned());
         let request = DescribeTransactionsRequest { transactional_ids: vec![id.to_owned()] };
@@ -130,10 +130,10 @@ impl Admin {
         })
     }
 
-    /// The producers that a partition remembers, as its leader knows them.
+    /// Returns the producer states that a partition's leader holds.
     ///
     /// # Errors
-    /// The partition does not exist, or has no leader.
+    /// If the partition does not exist or has no leader.
     pub async fn describe_producers(&self, partition: &TopicPartition) -> Result<Vec<ProducerState>> {
         let topic = TopicRequest {
             name: partition.topic.to_string(),
@@ -158,10 +158,11 @@ impl Admin {
         Ok(producers.collect())
     }
 
-    /// Aborts in one partition what its coordinator has forgotten: readers of committed records go on.
+    /// Writes an abort marker for a hanging transaction to one partition, so that its last stable offset can
+    /// advance.
     ///
     /// # Errors
-    /// The partition knows a newer producer or coordinator, or has no leader.
+    /// If the partition has a newer producer epoch or coordinator epoch, or has no leader.
     pub async fn abort_transaction(&self, partition: &TopicPartition, producer: ProducerState) -> Result<()> {
         let topic = WritableTxnMarkerTopic {
             name: partition.topic.to_string(),
@@ -185,10 +186,10 @@ impl Admin {
         told.await
     }
 
-    /// Aborts the open transaction of a transactional id, and fences its producer.
+    /// Aborts the open transaction of a transactional ID, and fences its producer.
     ///
     /// # Errors
-    /// Nobody coordinates the id.
+    /// If the transaction coordinator is unavailable or returns an error.
     pub async fn terminate_transaction(&self, id: &str) -> Result<()> {
         let coordinator = Coordinator::new(self.cluster.clone(), CoordinatorType::Transaction, id.to_owned());
         let request = InitProducerIdRequest {
@@ -202,10 +203,11 @@ impl Admin {
         told.await.map(drop)
     }
 
-    /// The partitions of a topic, or of all, that have a replica on a broker, or on any.
+    /// Returns the partitions of `topic`, or of all topics if `None`, in a single attempt. With `broker`,
+    /// returns only those that have a replica on it.
     ///
     /// # Errors
-    /// The topic does not exist.
+    /// If the topic does not exist.
     pub async fn partitions_of(
         &self,
         topic: Option<&str>,

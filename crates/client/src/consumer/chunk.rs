@@ -1,7 +1,10 @@
-//! What one answer brought of one partition, read record by record.
+//! One partition's records from one Fetch response, decoded one at a time.
 //!
-//! Invariant: records come out in the order of their offsets, none below the position that reading began at; control
-//! records and, under read_committed, those of aborted transactions are passed over.
+//! Invariants:
+//! - Records are returned in offset order, and never below the position (test
+//!   `reading_starts_at_the_position_and_ends_before_a_torn_batch`).
+//! - Control records are skipped, as are aborted records under `read_committed` (test
+//!   `aborted_transactions_are_seen_only_when_uncommitted`).
 
 use std::collections::{HashSet, VecDeque};
 
@@ -15,21 +18,21 @@ use super::options::IsolationLevel;
 use crate::error::{Error, Result};
 use crate::record::{ConsumerRecord, TopicPartition};
 
-/// A batch is not larger when decompressed: a bound against batches that are not meant honestly.
+/// Limit on a batch's decompressed size in bytes, to guard against decompression bombs.
 const DECOMPRESSED_LIMIT: usize = 1 << 30;
 
-/// Bytes of whole batches, and how far they are read.
+/// Complete record batches that have not been consumed yet.
 pub(crate) struct Chunk {
     bytes: Bytes,
     current: Option<Current>,
-    /// Aborted transactions, lowest first offset first.
+    /// Producer ID and first offset of each aborted transaction, sorted by offset.
     aborted: VecDeque<(ProducerId, Offset)>,
     open_aborted: HashSet<ProducerId>,
     isolation: IsolationLevel,
     check_crcs: bool,
 }
 
-/// The batch that is being read.
+/// The batch that is being decoded.
 struct Current {
     records: Records,
     leader_epoch: LeaderEpoch,
@@ -37,7 +40,7 @@ struct Current {
     next_offset: Offset,
 }
 
-/// A record with what its batch says about it.
+/// A record with the leader epoch and timestamp type of its batch.
 pub(crate) struct Read {
     pub(crate) record: Record,
     pub(crate) leader_epoch: LeaderEpoch,
@@ -60,17 +63,17 @@ impl Read {
     }
 }
 
-/// Where a chunk ends.
+/// The next offset and leader epoch after the last complete batch of a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct End {
     pub(crate) next_offset: Offset,
     pub(crate) leader_epoch: LeaderEpoch,
-    /// Bytes of whole batches.
+    /// Total size of the complete batches, in bytes.
     pub(crate) length: usize,
 }
 
-/// Looks at the headers only; no end when there is no whole batch. What is damaged behind good batches takes nothing from
-/// them.
+/// Scans the batch headers and returns the end of the last complete batch, if there is one. Corruption is
+/// returned separately, so that the valid batches before it can still be consumed.
 pub(crate) fn end_of(bytes: &Bytes) -> (Option<End>, Result<()>) {
     let mut end = None;
     let mut batches = Batches::new(bytes);
@@ -80,7 +83,7 @@ pub(crate) fn end_of(bytes: &Bytes) -> (Option<End>, Result<()>) {
                 let (next_offset, leader_epoch) = (batch.next_offset(), batch.partition_leader_epoch());
                 end = Some(End { next_offset, leader_epoch, length: batches.position() });
             }
-            // A broker cuts the last batch where the byte limit is.
+            // A broker truncates the last batch at the fetch size limit.
             Err(tail) if tail.is_torn() => break,
             Err(tail) => return (end, Err(Error::Corrupt(format!("record batch {tail}")))),
         }
@@ -100,7 +103,8 @@ impl Chunk {
         Self { bytes, current: None, aborted, open_aborted, isolation, check_crcs }
     }
 
-    /// The next record at or above `position`, which moves behind it; moves over gaps too.
+    /// Returns the next record at or after `position`, and advances `position` past it and past any offset
+    /// gap.
     pub(crate) fn next(
         &mut self,
         position: &mut Offset,
@@ -152,7 +156,7 @@ impl Chunk {
         Ok(())
     }
 
-    /// Whether the application sees the batch's records. Batches are asked about in order.
+    /// Returns whether the batch's records go to the application. Must be called in offset order.
     fn is_visible(&mut self, batch: &Batch<'_>) -> bool {
         let attributes = batch.attributes();
         if self.isolation == IsolationLevel::ReadUncommitted {
@@ -162,7 +166,7 @@ impl Chunk {
             self.open_aborted.extend(self.aborted.pop_front().map(|(producer, _)| producer));
         }
         if attributes.is_control() {
-            // Any marker of a producer ends its transaction; an aborted one is over with it.
+            // Either kind of transaction marker ends the producer's transaction.
             self.open_aborted.remove(&batch.producer_id());
             return false;
         }

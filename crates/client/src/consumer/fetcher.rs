@@ -1,8 +1,8 @@
-//! The consumer's one task: keeps a fetch in flight to each leader, or to the replica that a leader calls nearer, and takes in
-//! what comes.
+//! The consumer's fetch task: keeps a Fetch request in flight to each leader or preferred read replica,
+//! buffers the responses and resolves fetch positions.
 //!
-//! Invariant: at most one fetch in flight per broker, because a broker handles a connection's requests one after another
-//! and a second one would only wait behind the first.
+//! Invariant: at most one Fetch is in flight per broker (asserted when it completes). A broker serves a
+//! connection's requests in order, so a second one would only wait behind the first.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -27,15 +27,15 @@ use crate::connection::Connection;
 use crate::error::{Error, Result, is_stale_metadata};
 use crate::record::TopicPartition;
 
-/// How long a broker may hold an answer back when some of its partitions are left out because the application is slow:
-/// they should not wait for `fetch.max.wait.ms` once they are wanted again.
+/// The Fetch wait time used when a broker's paused or fully buffered partitions are omitted from the request,
+/// so that they do not wait for `fetch.max.wait.ms` once they are fetchable again.
 const SHORT_WAIT: Duration = Duration::from_millis(20);
 
 pub(super) struct Fetcher {
     cluster: Cluster,
     options: ConsumerOptions,
     shared: Arc<Shared>,
-    /// Knows where partitions were read before.
+    /// The consumer group, used to look up committed offsets.
     group: Option<Arc<Group>>,
     links: HashMap<NodeId, Link>,
     events: mpsc::UnboundedReceiver<Event>,
@@ -45,17 +45,17 @@ pub(super) struct Fetcher {
     refresh_backoff: Backoff,
 }
 
-/// A broker that is fetched from.
+/// The connection, fetch session and backoff for one broker.
 struct Link {
     connection: Option<Connection>,
     session: Session,
-    /// A fetch or an attempt to connect is under way.
+    /// Whether a Fetch request or a connection attempt is in flight.
     busy: bool,
     not_before: Option<Instant>,
     backoff: Backoff,
 }
 
-/// The versions under which partitions were asked for.
+/// The position version and fetch offset of each partition when its request was sent.
 type Asked = BTreeMap<TopicPartition, (u64, Offset)>;
 
 enum Event {
@@ -88,7 +88,7 @@ impl Fetcher {
         }
     }
 
-    /// Runs until the consumer is dropped, which aborts it.
+    /// Runs until dropping the consumer aborts the task.
     pub(super) async fn run(mut self) {
         loop {
             let wake = self.ask();
@@ -106,7 +106,7 @@ impl Fetcher {
         }
     }
 
-    /// Sends what can be sent, and says when to look again.
+    /// Starts all possible fetches and offset lookups, and returns the time of the next deadline.
     fn ask(&mut self) -> Instant {
         let now = Instant::now();
         let metadata = self.cluster.metadata();
@@ -140,7 +140,8 @@ impl Fetcher {
         wake
     }
 
-    /// Fetches from a broker, or connects to it first; gives the time when that is allowed again.
+    /// Sends a Fetch request to a broker, or connects to it first. Returns the end of its backoff, if one is
+    /// running.
     fn fetch(
         &mut self,
         now: Instant,
@@ -171,7 +172,8 @@ impl Fetcher {
             Some((partition.clone(), (version, wanted.offset)))
         });
         let asked: Asked = asked.collect();
-        // An incremental response omits unchanged end offsets, even those that a seek or a reassignment has discarded since.
+        // An incremental response omits unchanged end offsets, even those that a seek or a reassignment has
+        // discarded since.
         let lacks_end =
             |partition| state.partitions.get(partition).is_some_and(|one| one.high_watermark == Offset::NONE);
         if wanted.keys().any(|partition| lacks_end(partition) && link.session.contains(partition)) {
@@ -183,7 +185,7 @@ impl Fetcher {
         let version = fetch_version(&connection, &wanted);
         let request = fetch_request(&self.options, link.session.build(wanted), wait);
         tracing::trace!(%node, ?request, "fetching");
-        // The broker holds the answer back for `wait`; only then the request's own time begins.
+        // The broker may delay the response by `wait`, so the request timeout is added to that.
         let time = self.options.client.request_timeout + wait;
         tokio::spawn(async move {
             let answer = match version {
@@ -221,7 +223,7 @@ impl Fetcher {
         });
     }
 
-    /// Asks the group where it has read these partitions to.
+    /// Starts an OffsetFetch request for the partitions' committed offsets.
     fn look_up(&mut self, partitions: Vec<(TopicPartition, u64)>) {
         let group = self.group.clone().expect("only a group has committed offsets");
         let (cluster, report) = (self.cluster.clone(), self.report.clone());
@@ -306,7 +308,7 @@ impl Fetcher {
             }
             assigned.resolving = false;
             match result {
-                // No record is as young as was asked for.
+                // No record has a timestamp at or after the requested one.
                 Ok(Offset::NONE) => assigned.move_to(Position::Unresolved(OffsetSpec::Latest), version),
                 Ok(offset) => assigned.move_to(Position::At(offset), version),
                 Err(error) if error.retriable_read() => {
@@ -370,7 +372,7 @@ impl Fetcher {
         self.on_rows(&asked, rows, &answer.node_endpoints);
     }
 
-    /// The partitions that this broker leads.
+    /// Returns the assigned partitions that `node` leads.
     fn led_by(&self, node: NodeId) -> Asked {
         let (metadata, state) = (self.cluster.metadata(), self.shared.state());
         let led = state.partitions.iter().filter(|(partition, _)| metadata.leader(partition) == Some(node));
@@ -378,7 +380,7 @@ impl Fetcher {
             .collect()
     }
 
-    /// Nothing that is tried again helps these partitions.
+    /// Sets a non-retriable error on the partitions, except those whose position version has changed.
     fn stop(&self, asked: &Asked, error: &Error) {
         let mut state = self.shared.state();
         for (partition, (version, offset)) in asked {
@@ -420,7 +422,7 @@ impl Fetcher {
         }
     }
 
-    /// Takes in what a partition answered; true when the metadata is out of date.
+    /// Applies one partition of a Fetch response. Returns whether the metadata is stale.
     fn on_row(&self, partition: &TopicPartition, assigned: &mut Assigned, row: PartitionData) -> bool {
         match row.error_code {
             ErrorCode::NONE if row.preferred_read_replica >= 0 => {
@@ -436,12 +438,12 @@ impl Fetcher {
                 if row.diverging_epoch.epoch >= 0 {
                     self.on_truncated(partition, assigned, Offset(row.diverging_epoch.end_offset));
                 } else if let Err(error) = self.take_records(assigned, row) {
-                    // Behind what was taken.
+                    // The fetch offset already points past the valid batches that were buffered.
                     assigned.error = Some(error.at(partition, assigned.fetch_offset));
                 }
                 false
             }
-            // A follower may have less than its leader.
+            // A preferred read replica may lag behind the leader, so retry on the leader before resetting.
             ErrorCode::OFFSET_OUT_OF_RANGE if assigned.go_back() => {
                 assigned.not_before = Some(Instant::now() + self.options.client.retry_backoff);
                 false
@@ -478,7 +480,7 @@ impl Fetcher {
         rest
     }
 
-    /// The log that was read from lost its end under another leader (KIP-320).
+    /// Handles a diverging epoch: the log was truncated to `end` after a leader change (KIP-320).
     fn on_truncated(&self, partition: &TopicPartition, assigned: &mut Assigned, end: Offset) {
         tracing::warn!(%partition, offset = %assigned.fetch_offset, %end, "the log was truncated");
         if self.options.auto_offset_reset.spec().is_none() {
@@ -513,14 +515,14 @@ impl Link {
     }
 }
 
-/// Whether a fetch that was refused so may succeed later. Damage on the broker's disk does not, although a produce request
-/// that was damaged on its way may be sent again.
+/// Returns whether a Fetch that failed with `code` may succeed on retry. CORRUPT_MESSAGE is retriable for
+/// Produce, where it means damage in transit, but for Fetch it means a corrupt log.
 fn may_pass(code: ErrorCode) -> bool {
     let retriable = code.retriable() && code != ErrorCode::CORRUPT_MESSAGE;
     retriable || is_stale_metadata(code) || code == ErrorCode::UNKNOWN_SERVER_ERROR
 }
 
-/// Whether the code only says that the next fetch must name everything again.
+/// Returns whether `code` only invalidates the fetch session, so that a full Fetch is needed.
 fn is_session_over(code: ErrorCode) -> bool {
     let over = [
         ErrorCode::FETCH_SESSION_ID_NOT_FOUND,

@@ -1,10 +1,11 @@
-//! Membership in a group: who reads which partitions, and how far the group has read.
+//! Consumer group membership: partition assignment and committed offsets.
 //!
 //! ```text
-//! Consumer ──subscribe, poll──► member (pure, one of two protocols) ◄──► driver task ──► coordinator
-//!          ──commit───────────► commits task, in order ────────────────────────────────► coordinator
+//! Consumer ──subscribe, poll──► member (state machine, either protocol) ◄──► driver task ──► coordinator
+//!          ──commit───────────► commit task, in order ─────────────────────────────────────► coordinator
 //! ```
-//! Invariant: partitions are taken away from the application, and given to it, only while it polls.
+//! Invariant: the application's assignment changes only inside `poll`, `unsubscribe` and `close`. The member
+//! only queues rebalance events (test `an_eager_member_gives_up_everything_before_it_joins_again`).
 
 mod application;
 mod assignor;
@@ -44,38 +45,39 @@ use member::Member;
 
 use super::options::ConsumerOptions;
 
-/// What producers of transactions, and others, are told of a consumer's membership.
+/// A consumer's group membership, which a transactional producer needs to commit offsets (KIP-447).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupMetadata {
-    /// The group.
+    /// The group ID.
     pub group_id: String,
-    /// The member; empty outside of the group.
+    /// The member ID; empty if the consumer is not a member.
     pub member_id: String,
-    /// The generation, or the member's epoch; -1 outside of the group.
+    /// The generation (classic protocol) or member epoch; -1 if the consumer is not a member.
     pub generation_id: i32,
-    /// The static member's name.
+    /// The `group.instance.id` of a static member.
     pub group_instance_id: Option<String>,
 }
 
-/// What consumer, driver and commits share.
+/// Group state shared by the consumer, the membership driver and the commit task.
 #[derive(Debug)]
 pub(super) struct Group {
     pub(super) group_id: String,
     options: ConsumerOptions,
     coordinator: Coordinator,
     member: Mutex<Member>,
-    /// For the driver: the member may want something else.
+    /// Wakes the driver after a change to the member.
     news: Notify,
 }
 
-/// The first version of ConsumerGroupHeartbeat that is no preview (Apache Kafka 4.0).
+/// The first ConsumerGroupHeartbeat version that is not a preview (Apache Kafka 4.0).
 const FIRST_STABLE: i16 = 1;
 
 impl Group {
-    /// Outside of it, as yet. Nothing when the options name none.
+    /// Chooses the group protocol and creates a member that has not joined yet. Returns `None` without a
+    /// `group.id`.
     ///
     /// # Errors
-    /// When no broker says which protocols it has.
+    /// If the protocol is `Auto` and no broker can be reached to learn its API versions.
     pub(super) async fn new(cluster: &Cluster, options: &ConsumerOptions) -> Result<Option<Self>> {
         let Some(group_id) = options.group.group_id.clone() else { return Ok(None) };
         let newer = match options.group.protocol {
@@ -107,14 +109,14 @@ impl Group {
         self.member.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Lets the consumer talk to the member; the driver looks at it afterwards.
+    /// Runs `what` on the member, then wakes the driver.
     pub(super) fn tell<T>(&self, what: impl FnOnce(&mut Member) -> T) -> T {
         let result = what(&mut self.member());
         self.news.notify_one();
         result
     }
 
-    /// The consumer's view, which changes nothing.
+    /// Runs a read-only closure on the member, without waking the driver.
     pub(super) fn look<T>(&self, at: impl FnOnce(&mut Member) -> T) -> T {
         at(&mut self.member())
     }
@@ -128,7 +130,7 @@ impl Group {
         GroupMetadata { group_id: self.group_id.clone(), member_id, generation_id, group_instance_id }
     }
 
-    /// Where any protocol will do, the classic one follows when the newer one is refused.
+    /// Under `GroupProtocol::Auto`, switches to the classic protocol if the consumer protocol was rejected.
     fn fall_back(&self) {
         let mut member = self.member();
         if self.options.group.protocol == GroupProtocol::Auto

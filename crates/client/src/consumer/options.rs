@@ -1,4 +1,4 @@
-//! How a consumer fetches. Names and defaults are Kafka's.
+//! Consumer configuration. Names and defaults follow Kafka's.
 
 use std::time::Duration;
 
@@ -8,45 +8,46 @@ use super::reset::AutoOffsetReset;
 use crate::error::Result;
 use crate::options::{ClientOptions, invalid, parse, parse_ms};
 
-/// Whether records of open and aborted transactions are seen (`isolation.level`).
+/// Whether records of open and aborted transactions are returned (`isolation.level`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub enum IsolationLevel {
     /// All records.
     #[default]
     ReadUncommitted,
-    /// Records of committed transactions, and those of none, up to the last stable offset.
+    /// Non-transactional records and those of committed transactions, up to the last stable offset.
     ReadCommitted,
 }
 
-/// Options of a consumer; also its builder.
+/// The configuration and builder of a [`Consumer`].
 #[derive(Clone, Debug)]
 pub struct ConsumerOptions {
-    /// What all clients share.
+    /// Settings common to all clients.
     pub client: ClientOptions,
-    /// Where to begin without a position (`auto.offset.reset`).
+    /// Where to start when a partition has no valid position (`auto.offset.reset`).
     pub auto_offset_reset: AutoOffsetReset,
-    /// An answer comes when there are so many bytes (`fetch.min.bytes`).
+    /// Bytes that a broker accumulates before it responds to a Fetch (`fetch.min.bytes`).
     pub fetch_min_bytes: i32,
-    /// Or when it waited so long (`fetch.max.wait.ms`).
+    /// How long a broker waits for `fetch_min_bytes` (`fetch.max.wait.ms`).
     pub fetch_max_wait: Duration,
-    /// The most bytes of one answer (`fetch.max.bytes`).
+    /// Size limit of a Fetch response, in bytes (`fetch.max.bytes`).
     pub fetch_max_bytes: i32,
-    /// The most bytes of one partition in an answer, and about what is fetched ahead (`max.partition.fetch.bytes`).
+    /// Size limit per partition in a Fetch response, in bytes (`max.partition.fetch.bytes`). A partition is
+    /// not prefetched further while this much is buffered.
     pub max_partition_fetch_bytes: i32,
-    /// The most records that one poll gives (`max.poll.records`).
+    /// Maximum number of records that one poll returns (`max.poll.records`).
     pub max_poll_records: usize,
-    /// Whether checksums are checked (`check.crcs`).
+    /// Whether to verify the CRC of each batch (`check.crcs`).
     pub check_crcs: bool,
-    /// Which records are seen (`isolation.level`).
+    /// Which transactional records are returned (`isolation.level`).
     pub isolation_level: IsolationLevel,
-    /// Where this client stands (`client.rack`).
+    /// The client's rack, for fetching from a nearby replica (`client.rack`).
     pub client_rack: String,
-    /// The group that it belongs to, if any.
+    /// Consumer group settings.
     pub group: GroupOptions,
 }
 
 impl ConsumerOptions {
-    /// Kafka's defaults.
+    /// Returns options with Kafka's defaults.
     pub fn new(bootstrap_servers: &str) -> Self {
         Self {
             client: ClientOptions::new(bootstrap_servers),
@@ -63,64 +64,64 @@ impl ConsumerOptions {
         }
     }
 
-    /// Begins there without a position.
+    /// Sets `auto.offset.reset`.
     pub fn auto_offset_reset(mut self, reset: AutoOffsetReset) -> Self {
         self.auto_offset_reset = reset;
         self
     }
 
-    /// Sees these records.
+    /// Sets `isolation.level`.
     pub fn isolation_level(mut self, level: IsolationLevel) -> Self {
         self.isolation_level = level;
         self
     }
 
-    /// Gives at most so many records in one poll.
+    /// Sets `max.poll.records`.
     pub fn max_poll_records(mut self, records: usize) -> Self {
         self.max_poll_records = records;
         self
     }
 
-    /// Belongs to this group.
+    /// Sets `group.id`.
     pub fn group_id(mut self, group_id: impl Into<String>) -> Self {
         self.group.group_id = Some(group_id.into());
         self
     }
 
-    /// Is a static member of this name: it may restart without a rebalance.
+    /// Sets `group.instance.id`, which lets the member restart without a rebalance.
     pub fn group_instance_id(mut self, instance_id: impl Into<String>) -> Self {
         self.group.group_instance_id = Some(instance_id.into());
         self
     }
 
-    /// Speaks this protocol with its group.
+    /// Sets `group.protocol`.
     pub fn group_protocol(mut self, protocol: GroupProtocol) -> Self {
         self.group.protocol = protocol;
         self
     }
 
-    /// Decides by these assignors, best first, when it leads a classic group.
+    /// Sets `partition.assignment.strategy`, in order of preference.
     pub fn assignors(mut self, assignors: impl Into<Vec<Assignor>>) -> Self {
         self.group.assignors = Some(assignors.into());
         self
     }
 
-    /// Commits by itself, or leaves that to the application.
+    /// Sets `enable.auto.commit`.
     pub fn auto_commit(mut self, enabled: bool) -> Self {
         self.group.enable_auto_commit = enabled;
         self
     }
 
-    /// Calls itself this.
+    /// Sets `client.id`.
     pub fn client_id(mut self, client_id: impl Into<String>) -> Self {
         self.client.client_id = client_id.into();
         self
     }
 
-    /// Sets an option by Kafka's name; false when a consumer has none of that name here.
+    /// Sets an option by its Kafka name. Returns false if the consumer has no such option.
     ///
     /// # Errors
-    /// A value that is not of the option's type.
+    /// If the value cannot be parsed.
     pub fn set(&mut self, name: &str, value: &str) -> Result<bool> {
         match name {
             "auto.offset.reset" => self.auto_offset_reset = AutoOffsetReset::parse(value)?,
@@ -144,10 +145,10 @@ impl ConsumerOptions {
         Ok(true)
     }
 
-    /// Connects and gives the consumer.
+    /// Connects to the cluster and returns the consumer.
     ///
     /// # Errors
-    /// Options that do not fit together, or no bootstrap server that answers in time.
+    /// If the options conflict, or no bootstrap server responds in time.
     pub async fn build(self) -> Result<Consumer> {
         Consumer::start(self.into()).await
     }

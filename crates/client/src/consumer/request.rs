@@ -1,4 +1,4 @@
-//! A session's next step as a Fetch request.
+//! Builds Fetch requests from a fetch session's request data.
 
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
@@ -12,10 +12,10 @@ use crate::connection::Connection;
 use crate::error::Result;
 use crate::record::TopicPartition;
 
-/// The first version that names topics by id.
+/// The first Fetch version that identifies topics by ID.
 const FIRST_WITH_TOPIC_IDS: i16 = 13;
 
-/// The best version in which every topic can be named.
+/// Returns the highest usable Fetch version, avoiding topic IDs if any topic's ID is unknown.
 pub(super) fn fetch_version(
     connection: &Connection,
     wanted: &BTreeMap<TopicPartition, Wanted>,
@@ -25,7 +25,7 @@ pub(super) fn fetch_version(
     Ok(if named { version } else { version.min(FIRST_WITH_TOPIC_IDS - 1) })
 }
 
-/// The request that carries `part`; the broker holds its answer back for `wait` at most.
+/// Builds a Fetch request whose response the broker delays by at most `wait`.
 pub(super) fn fetch_request(options: &ConsumerOptions, part: Part, wait: Duration) -> FetchRequest {
     let mut request = FetchRequest {
         max_wait_ms: i32::try_from(wait.as_millis()).unwrap_or(i32::MAX),

@@ -1,4 +1,4 @@
-//! Where to begin when nobody knows (`auto.offset.reset`).
+//! The offset reset strategy (`auto.offset.reset`).
 
 use std::time::{Duration, SystemTime};
 
@@ -6,17 +6,18 @@ use crate::admin::OffsetSpec;
 use crate::error::Result;
 use crate::options::invalid;
 
-/// Where a partition is read from when no position is known or the known one does not exist (`auto.offset.reset`).
+/// Where to start when a partition has no committed offset or its position is out of range
+/// (`auto.offset.reset`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub enum AutoOffsetReset {
-    /// From the first record that is there.
+    /// The log start offset.
     Earliest,
-    /// From the next one that is written.
+    /// The end of the log.
     #[default]
     Latest,
-    /// Nowhere: `poll` fails.
+    /// No reset: `poll` returns an error.
     None,
-    /// From the first record that is not older than this; from the next one when all are (KIP-1106).
+    /// The first record that is no older than this, or the end of the log if there is none (KIP-1106).
     ByDuration(Duration),
 }
 
@@ -31,7 +32,7 @@ impl AutoOffsetReset {
         }
     }
 
-    /// What that is at this moment.
+    /// Returns the ListOffsets query for a reset at the current time, or `None` if resets are disabled.
     pub(crate) fn spec(self) -> Option<OffsetSpec> {
         match self {
             Self::Earliest => Some(OffsetSpec::Earliest),
@@ -46,7 +47,7 @@ impl AutoOffsetReset {
     }
 }
 
-/// An ISO 8601 duration of days and less, as `P1DT2H3M4.5S`; none below zero.
+/// Parses a non-negative ISO 8601 duration with units of days and below, such as `P1DT2H3M4.5S`.
 fn parse_duration(text: &str) -> Option<Duration> {
     let text = text.to_ascii_uppercase();
     let text = text.strip_prefix('P')?;

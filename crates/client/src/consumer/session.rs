@@ -1,11 +1,13 @@
-//! A fetch session (KIP-227): the broker remembers what is fetched, and only changes travel. Pure.
+//! The client side of an incremental fetch session (KIP-227): requests carry only changed partitions. No I/O.
 //!
 //! ```text
-//! id 0, epoch 0: all partitions ──► id 7          the broker may give no id: then all partitions travel every time
-//! id 7, epoch 1: changed, forgotten ──► only partitions with news
+//! id 0, epoch 0: full fetch ──► id 7          if the broker returns id 0, every fetch is a full one
+//! id 7, epoch 1: changed and forgotten partitions ──► only partitions with new data
 //! id 7, epoch 2: …
 //! ```
-//! Invariant: `known` is what the broker has for the session after it handled the last request that was built.
+//! Invariant: `session_partitions` equals the broker's session state once the broker has handled the last
+//! request built (test `incremental_fetches_send_only_changes`). After any failure the next request is a full
+//! one (test `a_session_that_is_gone_begins_anew`).
 
 use std::collections::BTreeMap;
 
@@ -14,7 +16,7 @@ use base::ids::{LeaderEpoch, Offset, TopicId};
 
 use crate::record::TopicPartition;
 
-/// What is asked of a partition.
+/// The fetch parameters of one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Wanted {
     pub(super) topic_id: TopicId,
@@ -24,7 +26,7 @@ pub(super) struct Wanted {
     pub(super) max_bytes: i32,
 }
 
-/// What is written into a request.
+/// The session-dependent contents of a Fetch request.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Part {
     pub(super) session_id: i32,
@@ -41,7 +43,7 @@ pub(super) struct Session {
 }
 
 impl Session {
-    /// The next request for exactly these partitions.
+    /// Returns the request data that makes the session contain exactly these partitions.
     pub(super) fn build(&mut self, wanted: BTreeMap<TopicPartition, Wanted>) -> Part {
         let (session_id, epoch) = (self.id, self.epoch);
         if epoch == 0 {
@@ -64,7 +66,7 @@ impl Session {
         self.known.contains_key(partition)
     }
 
-    /// The name of a topic that the broker calls by its id.
+    /// Returns the name of a topic in the session, given its ID.
     pub(super) fn name_of(&self, id: TopicId) -> Option<std::sync::Arc<str>> {
         self.known
             .iter()
@@ -72,7 +74,8 @@ impl Session {
             .map(|(partition, _)| partition.topic.clone())
     }
 
-    /// An answer came; false when its partitions must not be looked at.
+    /// Advances or resets the session after a response. Returns false if the response's partitions must be
+    /// ignored.
     pub(super) fn answered(&mut self, code: ErrorCode, session_id: i32) -> bool {
         match code {
             ErrorCode::NONE => {
@@ -95,7 +98,7 @@ impl Session {
         }
     }
 
-    /// No answer came, or one that says that both sides disagree: the next request ends the session and begins another.
+    /// Makes the next request a full fetch, which closes this session and opens a new one.
     pub(super) fn lost(&mut self) {
         self.epoch = 0;
     }
@@ -119,7 +122,8 @@ mod tests {
         rows.iter().map(row).collect()
     }
 
-    /// Session id, epoch, partitions sent with their offsets, partitions forgotten.
+    /// Returns the session ID, the epoch, the partitions sent with their offsets, and the forgotten
+    /// partitions.
     fn build(session: &mut Session, rows: &[(i32, i64)]) -> (i32, i32, Vec<(i32, i64)>, Vec<i32>) {
         let part = session.build(wanted(rows));
         let sent = part.partitions.iter().map(|(one, wanted)| (one.partition.0, wanted.offset.0)).collect();

@@ -1,12 +1,13 @@
-//! The partitions of a consumer: where each is read, what is fetched ahead, what is wrong with it. Pure.
+//! The subscription state: each assigned partition's position, prefetched records and error. No I/O.
 //!
 //! ```text
 //!            position            fetch_offset
-//!               │ buffered chunks    │ asked for next
+//!                │ buffered records   │ next fetch
 //! ──────────────▼────────────────────▼──────────► offsets
 //! ```
-//! Invariant: a partition's `version` changes with every seek; an answer that was asked for under another version is
-//! dropped, so that nothing from before a seek is ever given out after it.
+//! Invariant: every seek changes the partition's `version` (asserted in `seek`). The fetcher discards a
+//! response that was requested under another version, so no record fetched before a seek is returned after it
+//! (test `a_seek_drops_what_was_fetched_ahead`).
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -22,16 +23,16 @@ use crate::cluster::Metadata;
 use crate::error::{Error, Result};
 use crate::record::{ConsumerRecord, TopicPartition};
 
-/// Where a partition is read.
+/// A partition's position, or how it is to be determined.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Position {
-    /// At this offset.
+    /// The offset of the next record to return.
     At(Offset),
-    /// Where the group has committed, when that is found out.
+    /// Awaiting the group's committed offset.
     Committed,
-    /// Where this is found to be.
+    /// Awaiting a ListOffsets lookup.
     Unresolved(OffsetSpec),
-    /// Nobody said, and `auto.offset.reset` is none.
+    /// There is no position, and `auto.offset.reset` is `none`.
     Missing,
 }
 
@@ -43,13 +44,13 @@ pub(super) struct Assigned {
     pub(super) paused: bool,
     pub(super) high_watermark: Offset,
     pub(super) last_stable_offset: Offset,
-    /// That of the last record that was given out, or of the commit that it began with.
+    /// Leader epoch of the last record returned, or of the committed offset that the position started from.
     pub(super) position_epoch: LeaderEpoch,
-    /// Its position is being looked for.
+    /// Whether an OffsetFetch or ListOffsets request for the position is in flight.
     pub(super) resolving: bool,
-    /// It is not asked for before.
+    /// End of the retry backoff, before which the partition is not requested.
     pub(super) not_before: Option<Instant>,
-    /// The follower that its leader sent this consumer to, which is nearer, and until when (KIP-392).
+    /// The preferred read replica that the leader named, and when it expires (KIP-392).
     nearest: Option<(NodeId, Instant)>,
     pub(super) error: Option<Error>,
     chunks: VecDeque<(Chunk, usize)>,
@@ -78,7 +79,7 @@ impl Assigned {
         new
     }
 
-    /// Reads from there on; what was fetched ahead is dropped.
+    /// Sets the position, and discards prefetched records and any error.
     pub(super) fn move_to(&mut self, position: Position, version: u64) {
         self.position = position;
         self.version = version;
@@ -91,28 +92,29 @@ impl Assigned {
         self.buffered = 0;
     }
 
-    /// That of the next record, when it is known.
+    /// Returns the offset of the next record, or `Offset::NONE` if the position is unresolved.
     pub(super) fn offset(&self) -> Offset {
         if let Position::At(offset) = self.position { offset } else { Offset::NONE }
     }
 
-    /// The leader knows a nearer replica: that one is asked until `until`.
+    /// Fetches from the given replica instead of the leader until `until`.
     pub(super) fn go_to(&mut self, nearest: NodeId, until: Instant) {
         self.nearest = Some((nearest, until));
     }
 
-    /// The leader is asked again; whether another one was.
+    /// Reverts to fetching from the leader. Returns whether a preferred read replica was set.
     pub(super) fn go_back(&mut self) -> bool {
         self.nearest.take().is_some()
     }
 
-    /// Whom to ask for records.
+    /// Returns the broker to fetch from: the preferred read replica if it is unexpired and known, or else the
+    /// leader.
     fn source(&mut self, leader: NodeId, now: Instant, metadata: &Metadata) -> NodeId {
         self.nearest.take_if(|(node, until)| *until <= now || !metadata.brokers.contains_key(node));
         self.nearest.map_or(leader, |(node, _)| node)
     }
 
-    /// Takes what an answer brought.
+    /// Buffers fetched batches and advances the fetch offset past them.
     pub(super) fn push(&mut self, chunk: Chunk, end: End) {
         self.chunks.push_back((chunk, end.length));
         self.buffered += end.length;
@@ -144,41 +146,41 @@ impl Assigned {
     }
 }
 
-/// All partitions of a consumer.
+/// The state of all partitions assigned to a consumer.
 #[derive(Default)]
 pub(super) struct State {
     pub(super) partitions: BTreeMap<TopicPartition, Assigned>,
-    /// Topics that are shared with a group.
+    /// The explicitly subscribed topics.
     pub(super) subscribed: BTreeSet<Arc<str>>,
-    /// What is wrong with one of them.
+    /// A non-retriable metadata error of a subscribed topic.
     refused: Option<Error>,
     versions: u64,
-    /// The partition that the next poll begins after.
+    /// The partition after which the next poll starts, for fairness.
     last: Option<TopicPartition>,
     decompressors: Decompressors,
 }
 
-/// What is to be asked for now.
+/// The requests that the fetcher should send now.
 #[derive(Default)]
 pub(super) struct Plan {
-    /// By leader, or nearest replica: what is fetched.
+    /// Partitions to fetch, by leader or preferred read replica.
     pub(super) fetches: BTreeMap<NodeId, BTreeMap<TopicPartition, Wanted>>,
-    /// Those of whom some partition is left out because enough of it is fetched ahead.
+    /// Brokers with a partition that is omitted because it is paused or its buffer is full.
     pub(super) left_out: Vec<NodeId>,
-    /// Positions to look for, with the versions under which they are looked for.
+    /// Partitions that need a ListOffsets lookup, with their position versions.
     pub(super) unresolved: Vec<(TopicPartition, OffsetSpec, u64)>,
-    /// The same for positions that the group may have committed.
+    /// Partitions that need their committed offset, with their position versions.
     pub(super) committed: Vec<(TopicPartition, u64)>,
-    /// Whether some partition has an error now that it had not before.
+    /// Whether a partition or subscribed topic has a new error to report.
     pub(super) refused: bool,
-    /// Whether some partition has no known leader.
+    /// Whether a partition's leader or a subscribed topic is missing from the metadata.
     pub(super) leaderless: bool,
-    /// When some backoff is over.
+    /// The earliest end of a retry backoff.
     pub(super) wake: Option<Instant>,
 }
 
 impl State {
-    /// Exactly these partitions; those that stay keep their positions, new ones begin at `position`.
+    /// Replaces the assignment. Retained partitions keep their state, and new ones start at `position`.
     pub(super) fn assign(&mut self, partitions: Vec<TopicPartition>, position: Position) {
         let mut old = std::mem::take(&mut self.partitions);
         for partition in partitions {
@@ -189,21 +191,21 @@ impl State {
         }
     }
 
-    /// The partition, if it is assigned.
+    /// Returns the state of an assigned partition, or an error if it is not assigned.
     pub(super) fn assigned(&mut self, partition: &TopicPartition) -> Result<&mut Assigned> {
         self.partitions
             .get_mut(partition)
             .ok_or_else(|| Error::Invalid(format!("No current assignment for partition {partition}")))
     }
 
-    /// What this node was nearest for is asked of the leaders again.
+    /// Reverts every partition whose preferred read replica is `node` to its leader.
     pub(super) fn go_back_from(&mut self, node: NodeId) {
         for assigned in self.partitions.values_mut() {
             assigned.nearest.take_if(|(nearest, _)| *nearest == node);
         }
     }
 
-    /// Reads the partition from there on.
+    /// Sets a partition's position under a new version.
     pub(super) fn seek(&mut self, partition: &TopicPartition, position: Position) -> Result<()> {
         self.versions += 1;
         let version = self.versions;
@@ -211,11 +213,11 @@ impl State {
         Ok(())
     }
 
-    /// What is to be fetched or found out at `now`. `ahead` is how many bytes of a partition are fetched ahead.
+    /// Returns the fetches and lookups to start at `now`. `prefetch_bytes` is the buffer limit per partition.
     pub(super) fn plan(&mut self, now: Instant, metadata: &Metadata, ahead: i32) -> Plan {
         let error = self.subscribed.iter().find_map(|topic| refused(metadata, topic));
         let mut plan = Plan {
-            // Whether there is such a topic nobody may have asked yet.
+            // The topic's metadata has not been requested yet.
             leaderless: self.subscribed.iter().any(|topic| !metadata.topics.contains_key(topic)),
             refused: error.is_some() && self.refused.is_none(),
             ..Plan::default()
@@ -268,8 +270,8 @@ impl State {
         plan
     }
 
-    /// At most `most` records that are there, from one partition after the other so that none starves; an error only when
-    /// there is nothing to give before it.
+    /// Returns up to `max_records` buffered records, rotating through the partitions so that none starves. A
+    /// partition's error is returned only if no record has been collected before it.
     pub(super) fn take(&mut self, most: usize) -> Result<Vec<ConsumerRecord>> {
         let mut records = Vec::new();
         let order: Vec<TopicPartition> = match &self.last {
@@ -298,7 +300,7 @@ impl State {
             }
             if records.is_empty() {
                 if let Some(error) = &assigned.error {
-                    // The others have their turn before it is told again.
+                    // The next poll serves the other partitions before it returns this error again.
                     self.last = Some(partition);
                     return Err(error.clone());
                 }
@@ -319,7 +321,7 @@ impl State {
     }
 }
 
-/// Why a topic cannot be read whatever is tried.
+/// Returns the topic's metadata error if it is not retriable.
 fn refused(metadata: &Metadata, topic: &Arc<str>) -> Option<Error> {
     let code = metadata.topics.get(topic)?.error;
     (!code.is_none() && !code.retriable()).then(|| Error::refused_topic(code, topic))

@@ -1,4 +1,4 @@
-//! The side of a consumer that belongs to a group: subscribing, committing, and what `poll` does for the group.
+//! The group operations of [`Consumer`]: subscribing, committing, and running rebalance events inside `poll`.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -21,16 +21,16 @@ use crate::record::TopicPartition;
 /// How long [`Consumer::close`] and [`Consumer::unsubscribe`] wait for the group.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// What a consumer with a group has besides.
+/// The state and background tasks of a consumer that has a `group.id`.
 pub(super) struct Side {
     pub(super) group: Arc<Group>,
     commits: mpsc::UnboundedSender<Commit>,
     tasks: [AbortHandle; 2],
-    /// Partitions come from the group, not from [`Consumer::assign`].
+    /// Whether the group assigns the partitions, as opposed to [`Consumer::assign`].
     pub(super) subscribed: bool,
     listener: Option<Arc<Mutex<dyn RebalanceListener>>>,
     auto_commit_at: Instant,
-    /// The commit that has to be over before partitions are given up.
+    /// The in-flight commit that must complete before partitions are revoked.
     last_commit: Option<oneshot::Receiver<Result<()>>>,
 }
 
@@ -82,7 +82,7 @@ impl Drop for Side {
     }
 }
 
-/// The application is inside `poll` as long as this lives.
+/// Marks the application as inside `poll`. Dropping it restarts the poll timer.
 pub(super) struct Polling(Option<Arc<Group>>);
 
 impl Drop for Polling {
@@ -94,11 +94,12 @@ impl Drop for Polling {
 }
 
 impl Consumer {
-    /// Reads these topics from now on, shared with the other consumers of the group. Partitions come and go while
-    /// [`Consumer::poll`] is called; the first ones take a moment.
+    /// Subscribes to these topics, replacing the current subscription. The group's assignment takes effect
+    /// during later calls to [`Consumer::poll`].
     ///
     /// # Errors
-    /// [`Error::Invalid`] without a `group.id`, without topics, and when partitions were assigned by hand.
+    /// [`Error::Invalid`] without a `group.id`, if the list or a name is empty, or if partitions are assigned
+    /// manually.
     pub fn subscribe<T: Into<Arc<str>>>(&mut self, topics: impl IntoIterator<Item = T>) -> Result<()> {
         let topics: BTreeSet<Arc<str>> = topics.into_iter().map(Into::into).collect();
         if topics.is_empty() || topics.iter().any(|topic| topic.trim().is_empty()) {
@@ -112,11 +113,12 @@ impl Consumer {
         Ok(())
     }
 
-    /// Reads all topics, also future ones, whose whole name matches a regular expression. The classic protocol matches here,
-    /// the newer one on the server, by the rules of RE2.
+    /// Subscribes to all current and future topics whose whole name matches a regular expression. The classic
+    /// protocol matches on the client; the consumer protocol matches on the broker, with RE2 syntax.
     ///
     /// # Errors
-    /// Those of [`Consumer::subscribe`], and an expression that is none.
+    /// The same as [`Consumer::subscribe`]. An invalid expression fails here under the classic protocol, and
+    /// in [`Consumer::poll`] under the consumer protocol.
     pub fn subscribe_pattern(&mut self, pattern: &str) -> Result<()> {
         if pattern.is_empty() {
             return Err(Error::Invalid("Topic pattern to subscribe to cannot be empty".to_owned()));
@@ -136,7 +138,7 @@ impl Consumer {
         Ok(())
     }
 
-    /// Tells this listener when partitions come and go.
+    /// Sets the listener that is called when partitions are assigned, revoked or lost.
     ///
     /// # Errors
     /// [`Error::Invalid`] without a `group.id`.
@@ -146,33 +148,35 @@ impl Consumer {
         Ok(())
     }
 
-    /// Reads nothing from now on, and leaves the group. What was read is committed before if `enable.auto.commit` says so.
+    /// Clears the subscription or manual assignment and leaves the group. Commits first if
+    /// `enable.auto.commit` is set.
     ///
     /// # Errors
-    /// The listener's.
+    /// An error from the [`RebalanceListener`].
     pub async fn unsubscribe(&mut self) -> Result<()> {
         self.release(Membership::Default, Instant::now() + CLOSE_TIMEOUT).await
     }
 
-    /// Ends well: commits what was read if `enable.auto.commit` says so, waits for other commits, and leaves the group, so that
-    /// others get the partitions at once. A static member does not leave. A consumer that is only dropped is missed after the
-    /// session timeout.
+    /// Closes the consumer: commits if `enable.auto.commit` is set, waits for pending commits, and leaves the
+    /// group so that its partitions are reassigned immediately. A static member does not leave. A consumer
+    /// that is dropped without closing stays a member until its session times out.
     ///
     /// # Errors
-    /// The listener's.
+    /// An error from the [`RebalanceListener`].
     pub async fn close(self) -> Result<()> {
         self.close_with(Membership::Default, CLOSE_TIMEOUT).await
     }
 
-    /// The same, leaving or staying as `membership` says, within about `timeout`.
+    /// Like [`Consumer::close`], but `membership` decides whether to leave the group, and `timeout` limits
+    /// the wait.
     ///
     /// # Errors
-    /// The listener's.
+    /// An error from the [`RebalanceListener`].
     pub async fn close_with(mut self, membership: Membership, timeout: Duration) -> Result<()> {
         let deadline = Instant::now() + timeout;
         let released = self.release(membership, deadline).await;
         if let Some(side) = &self.side {
-            // Commits are carried out in order: when this one is over, all are.
+            // Commits run in order, so this empty one completes after all earlier ones.
             let _ = timeout_at(deadline, side.commit(Offsets::new(), None, false)).await;
         }
         released
@@ -217,7 +221,8 @@ impl Consumer {
         told
     }
 
-    /// Where every partition goes on: what [`Consumer::commit`] commits.
+    /// Returns the position of each partition that has one. These are the offsets that [`Consumer::commit`]
+    /// commits.
     pub fn consumed(&self) -> HashMap<TopicPartition, OffsetAndMetadata> {
         let state = self.shared.state();
         let position = |(partition, assigned): (&TopicPartition, &super::state::Assigned)| {
@@ -228,20 +233,23 @@ impl Consumer {
         state.partitions.iter().filter_map(position).collect()
     }
 
-    /// Commits all records that `poll` has given, and waits until that is done.
+    /// Commits the offsets of all records that `poll` has returned, and waits for the result.
     ///
     /// # Errors
-    /// Those of [`Consumer::commit_offsets`].
+    /// The same as [`Consumer::commit_offsets`].
     pub async fn commit(&self) -> Result<()> {
         self.commit_offsets(self.consumed()).await
     }
 
-    /// Commits these offsets, each that of the next record to read, and waits until that is done; earlier commits are done before.
+    /// Commits these offsets after any earlier commits, and waits for the result. Each offset is that of the
+    /// next record to consume.
     ///
     /// # Errors
-    /// [`Error::Refused`] with `REBALANCE_IN_PROGRESS` when the group rebalances: poll and commit again; with
-    /// `UNKNOWN_MEMBER_ID`, `ILLEGAL_GENERATION` or `STALE_MEMBER_EPOCH` when the group has gone on without this consumer.
-    /// [`Error::TimedOut`] after `api_timeout`, [`Error::Invalid`] without a `group.id`.
+    /// - [`Error::Refused`] with `REBALANCE_IN_PROGRESS` during a rebalance: poll, then commit again.
+    /// - [`Error::Refused`] with `UNKNOWN_MEMBER_ID`, `ILLEGAL_GENERATION` or `STALE_MEMBER_EPOCH` if the
+    ///   consumer is no longer a member.
+    /// - [`Error::TimedOut`] after `api_timeout`.
+    /// - [`Error::Invalid`] without a `group.id`, or for a negative offset.
     pub async fn commit_offsets(&self, offsets: HashMap<TopicPartition, OffsetAndMetadata>) -> Result<()> {
         let side = self.side.as_ref().ok_or_else(no_group)?;
         check(&offsets)?;
@@ -249,8 +257,8 @@ impl Consumer {
         side.commit(offsets, Some(deadline), false).await.unwrap_or(Err(Error::Closed))
     }
 
-    /// Commits these offsets without waiting, and tries once. `then` hears what came of it, on another task; commits are done in
-    /// the order of these calls.
+    /// Commits these offsets without waiting and without retries. `then` receives the result on another task.
+    /// Commits are sent in call order.
     ///
     /// # Errors
     /// [`Error::Invalid`] without a `group.id`, or for a negative offset.
@@ -265,10 +273,11 @@ impl Consumer {
         Ok(())
     }
 
-    /// What the group has committed of these partitions; nothing where it has not.
+    /// Returns the group's committed offset for each partition, or `None` for a partition without one.
     ///
     /// # Errors
-    /// [`Error::Invalid`] without a `group.id`; when the coordinator refuses or does not answer in time.
+    /// [`Error::Invalid`] without a `group.id`. Also fails if the coordinator returns an error or does not
+    /// respond in time.
     pub async fn committed(
         &self,
         partitions: &[TopicPartition],
@@ -278,12 +287,12 @@ impl Consumer {
         self.cluster.retry("asking for committed offsets", ask).await
     }
 
-    /// As whom this consumer takes part in its group; nothing without a `group.id`.
+    /// Returns the consumer's group membership, or `None` without a `group.id`.
     pub fn group_metadata(&self) -> Option<GroupMetadata> {
         self.side.as_ref().map(|side| side.group.metadata())
     }
 
-    /// Has the group share out its partitions anew. Groups of the newer protocol do that by themselves alone.
+    /// Triggers a rebalance of a classic group. Does nothing under the consumer protocol.
     ///
     /// # Errors
     /// [`Error::Invalid`] without a `group.id`.
@@ -293,7 +302,7 @@ impl Consumer {
         Ok(())
     }
 
-    /// The member may go on as long as this lives.
+    /// Suspends the poll timer until the returned guard is dropped.
     pub(super) fn enter_poll(&self) -> Polling {
         let side = self.side.as_ref().filter(|side| side.subscribed);
         let group = side.map(|side| side.group.clone());
@@ -303,7 +312,8 @@ impl Consumer {
         Polling(group)
     }
 
-    /// Does what the group wants before records are given out; false when `deadline` came first.
+    /// Runs the pending rebalance events. Returns false if `deadline` passes while waiting for the commit
+    /// that precedes a revocation.
     pub(super) async fn follow_group(&mut self, deadline: Instant) -> Result<bool> {
         let Some(side) = self.side.as_ref().filter(|side| side.subscribed) else { return Ok(true) };
         let group = side.group.clone();
@@ -331,8 +341,8 @@ impl Consumer {
         group.look(|member| member.failure()).map_or(Ok(true), Err)
     }
 
-    /// Commits what was read before others read on, or only sees earlier commits through; false when that is not over by
-    /// `deadline`. What cannot be committed is read again by others.
+    /// Before a revocation, auto-commits if enabled and waits for all pending commits. Returns false if
+    /// `deadline` passes first. If the commit fails, the next owner consumes the records again.
     async fn commit_last(&mut self, deadline: Instant) -> bool {
         let consumed = if self.options.group.enable_auto_commit { self.consumed() } else { Offsets::new() };
         let give_up = Instant::now() + self.options.group.max_poll_interval;
@@ -365,7 +375,7 @@ impl Consumer {
     async fn tell_listener(&mut self, handover: &Handover) -> Result<()> {
         let listener = self.side.as_ref().and_then(|side| side.listener.clone());
         let Some(listener) = listener else { return Ok(()) };
-        // Who calls the consumer from within the listener is not told of that.
+        // A consumer call from inside the listener does not invoke the listener recursively.
         let Ok(mut listener) = listener.try_lock() else { return Ok(()) };
         let list = |partitions: &BTreeSet<_>| partitions.iter().cloned().collect::<Vec<_>>();
         match handover {
@@ -375,7 +385,7 @@ impl Consumer {
         }
     }
 
-    /// Commits now and then what earlier polls gave; says when it will do so next.
+    /// Queues an auto-commit if one is due, and returns the time of the next.
     pub(super) fn commit_automatically(&mut self) -> Option<Instant> {
         let options = &self.options.group;
         self.side.as_ref().filter(|_| options.enable_auto_commit)?;
@@ -385,7 +395,7 @@ impl Consumer {
             let side = self.side.as_mut()?;
             side.auto_commit_at = now + interval;
             if !consumed.is_empty() {
-                // Tried until the next one is due.
+                // Retried until the next auto-commit is due.
                 side.queue(consumed, Some(now + interval), true, Box::new(drop));
             }
         }

@@ -1,4 +1,4 @@
-//! Offsets that a member commits for what was shared out to it.
+//! Offset commits by a [`GroupMember`].
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -12,15 +12,15 @@ use crate::coordinator::is_coordinator_lost;
 use crate::error::{Error, Result};
 use crate::record::TopicPartition;
 
-/// The last version that names topics.
+/// The last OffsetCommit version that identifies topics by name.
 const LAST_WITH_NAMES: i16 = 9;
 
 impl GroupMember {
-    /// Commits these offsets as a member of the generation that it joined last.
+    /// Commits offsets under the generation that the member last joined.
     ///
     /// # Errors
-    /// `REBALANCE_IN_PROGRESS`, `ILLEGAL_GENERATION` and `UNKNOWN_MEMBER_ID` when the group has gone on; what else the coordinator
-    /// says.
+    /// The coordinator's error: `REBALANCE_IN_PROGRESS`, `ILLEGAL_GENERATION` or `UNKNOWN_MEMBER_ID` if that
+    /// generation has ended.
     pub async fn commit_offsets(&self, offsets: &HashMap<TopicPartition, OffsetAndMetadata>) -> Result<()> {
         let mut topics: BTreeMap<&str, Vec<OffsetCommitRequestPartition>> = BTreeMap::new();
         for (partition, committed) in offsets {

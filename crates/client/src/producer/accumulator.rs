@@ -1,12 +1,15 @@
-//! Records that wait to be sent, as batches, a queue per partition. Pure: time and metadata come in as arguments.
+//! The record accumulator: one queue of batches per partition. It does no I/O; time and metadata are
+//! arguments.
 //!
 //! ```text
 //!            append ──► [ …, closed, closed, open ]        new batches enter at the back
-//! drain ◄── [ retried, retried, closed, … ]                retried ones return to their place by number
+//! drain ◄── [ retried, retried, closed, … ]                retries are reinserted in batch ID order
 //! ```
-//! Invariants: batches are numbered in the order in which they were begun, and `waiting` is in that order; a batch that
-//! was sent before is sent again only when none with a lower number is in flight, so that a partition's order survives
-//! retries; sequences are given out in the order of numbers.
+//! Invariants:
+//! - Batch IDs increase in creation order, and each queue is sorted by ID (asserted in `reenqueue`).
+//! - A batch is retried only when no earlier batch of its partition is in flight, so retries preserve order
+//!   (test `retries_keep_the_order`).
+//! - Sequence numbers are assigned in batch ID order (asserted in `SequenceTracker::assign_sequence`).
 
 mod queue;
 mod sequences;
@@ -29,7 +32,7 @@ use crate::random::Random;
 use crate::record::{Record, TopicPartition};
 use queue::Queue;
 
-/// What decides when a batch is full or due.
+/// The producer settings that govern batching, expiry and sequence numbers.
 #[derive(Clone, Debug)]
 pub(crate) struct Settings {
     pub(crate) batch_size: usize,
@@ -38,21 +41,21 @@ pub(crate) struct Settings {
     pub(crate) delivery_timeout: Duration,
     pub(crate) max_request_size: usize,
     pub(crate) idempotent: bool,
-    /// Batches are part of transactions, each with an epoch that it is given.
+    /// Whether batches are transactional. If so, only the transaction coordinator bumps the epoch.
     pub(crate) transactional: bool,
 }
 
-/// All queues of a producer.
+/// The batch queues of all partitions that a producer writes to.
 #[derive(Debug)]
 pub(crate) struct Accumulator {
     settings: Settings,
     topics: HashMap<Arc<str>, Queues>,
     queues: Vec<Queue>,
-    /// Where the next drain starts, so that no partition is always the last.
+    /// Queue index at which a drain starts. It rotates so that no partition starves.
     start: usize,
-    /// The producer id for partitions that have none yet.
+    /// Producer ID and epoch for partitions that have not been assigned one yet.
     identity: Option<Identity>,
-    /// Batches that are not done, in the order in which they were begun.
+    /// Results of the batches that are queued or in flight, in creation order.
     unfinished: BTreeMap<Number, Arc<Outcome>>,
     begun: u64,
     random: Random,
@@ -60,46 +63,46 @@ pub(crate) struct Accumulator {
     closed: Option<Error>,
 }
 
-/// The queues of one topic.
+/// A topic's sticky partitioner and the locations of its queues.
 #[derive(Debug)]
 struct Queues {
     sticky: Sticky,
-    /// Places in `Accumulator::queues`, by partition.
+    /// Indexes into `RecordAccumulator::queues`, by partition.
     places: Vec<usize>,
 }
 
-/// What an append did.
+/// The result of `RecordAccumulator::append`.
 pub(crate) struct Appended {
     pub(crate) delivery: Delivery,
-    /// Whether the sender has something new to decide.
+    /// Whether to wake the sender, because a batch was created or became full.
     pub(crate) wake: bool,
 }
 
-/// What a leader can take.
+/// Whether a leader can accept another Produce request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Capacity {
-    /// A request now.
+    /// A request can be sent now.
     Free,
-    /// Nothing until an answer comes.
+    /// The in-flight request limit is reached.
     Busy,
-    /// Nothing until it is connected.
+    /// There is no usable connection.
     NotConnected,
 }
 
-/// What is to be done now.
+/// The work that one drain found for the sender.
 #[derive(Debug, Default)]
 pub(crate) struct Plan {
-    /// Requests to send: one per leader at most.
+    /// Batches to send, as at most one Produce request per leader.
     pub(crate) requests: BTreeMap<NodeId, Vec<Batch>>,
-    /// Batches whose time is over.
+    /// Batches that exceeded `delivery.timeout.ms`, or that follow a sequence gap in a transaction.
     pub(crate) expired: Vec<Batch>,
-    /// Leaders that have no connection.
+    /// Leaders to connect to.
     pub(crate) connect: Vec<NodeId>,
-    /// Whether a batch is due whose leader is unknown.
+    /// Whether a ready batch has no known leader, so that metadata must be refreshed.
     pub(crate) leaderless: bool,
-    /// Whether a producer id is needed.
+    /// Whether an InitProducerId request is needed.
     pub(crate) identify: bool,
-    /// When there will be something to do without anything happening before.
+    /// The earliest linger, backoff or delivery deadline.
     pub(crate) wake: Option<Instant>,
 }
 
@@ -125,7 +128,7 @@ impl Accumulator {
         }
     }
 
-    /// Adds a record for whose bytes memory was reserved.
+    /// Appends a record for which the caller has reserved `reserved` bytes of buffer memory.
     pub(crate) fn append(
         &mut self,
         record: &Record,
@@ -197,7 +200,8 @@ impl Accumulator {
         Ok(queues.sticky.partition(&mut self.random, || candidates(topic, places, all)))
     }
 
-    /// What is due at `now`: takes batches out of their queues. Called again until it takes nothing more.
+    /// Removes the batches that are ready or expired at `now`, at most one ready batch per partition. The
+    /// sender calls this repeatedly until it returns no requests.
     pub(crate) fn drain(
         &mut self,
         now: Instant,
@@ -241,7 +245,7 @@ impl Accumulator {
                     continue;
                 }
             }
-            // Only the coordinator of transactions gives another epoch: nothing follows what was lost.
+            // Only the transaction coordinator can bump the epoch, so batches after a sequence gap fail.
             if self.settings.transactional && queue.is_bumping() {
                 plan.expired.extend(queue.waiting.drain(..));
                 continue;
@@ -257,46 +261,46 @@ impl Accumulator {
         plan
     }
 
-    /// Puts a batch back that is to be sent again, not before `at`.
+    /// Reenqueues an in-flight batch for a retry no earlier than `at`.
     pub(crate) fn requeue(&mut self, batch: Batch, at: Instant) {
         self.queue(&batch.partition).requeue(batch, at);
     }
 
-    /// The broker called the batch out of order. The partition's sequences start again under a new epoch, once nothing of
-    /// it is in flight, when the batch was the oldest and nothing behind it was delivered (KIP-360); gives whether.
+    /// Handles an out-of-order sequence error for `batch`, and returns whether it requests an epoch bump
+    /// (KIP-360). See `SequenceTracker::request_epoch_bump`.
     pub(crate) fn bump_epoch_for(&mut self, batch: &Batch) -> bool {
         self.queue(&batch.partition).bump_epoch_for(batch)
     }
 
-    /// Forgets a batch that was in flight or expired and is done.
+    /// Removes a completed batch from the incomplete set and from its partition's in-flight state.
     pub(crate) fn finish(&mut self, batch: &Batch, delivered: bool) {
         self.unfinished.remove(&batch.number);
         self.queue(&batch.partition).finish(batch, delivered);
     }
 
-    /// The producer id for what has none yet.
+    /// Sets the producer ID and epoch for partitions that have none yet.
     pub(crate) fn identify(&mut self, identity: Identity) {
         self.identity = Some(identity);
     }
 
-    /// Another epoch for everything, which the coordinator of transactions gave. Nothing of the one before is left.
+    /// Installs a producer ID and epoch from the transaction coordinator, and resets all sequence numbers.
     pub(crate) fn begin_epoch(&mut self, identity: Identity) {
         self.identity = Some(identity);
         self.queues.iter_mut().for_each(Queue::begin_epoch);
     }
 
-    /// All batches that wait, taken out: their transaction is aborted.
+    /// Removes and returns all queued batches, because their transaction is being aborted.
     pub(crate) fn give_up(&mut self) -> Vec<Batch> {
         self.queues.iter_mut().flat_map(|queue| queue.waiting.drain(..)).collect()
     }
 
-    /// All batches that wait, taken out: the producer failed for good.
+    /// Closes the accumulator with a fatal error, and removes and returns all queued batches.
     pub(crate) fn fail(&mut self, error: &Error) -> Vec<Batch> {
         self.closed = Some(error.clone());
         self.queues.iter_mut().flat_map(|queue| queue.waiting.drain(..)).collect()
     }
 
-    /// No more records are taken.
+    /// Rejects further appends.
     pub(crate) fn close(&mut self) {
         self.closed.get_or_insert(Error::Closed);
     }
@@ -305,12 +309,12 @@ impl Accumulator {
         self.closed.is_some()
     }
 
-    /// Whether every batch is done.
+    /// Returns whether no batch is queued or in flight.
     pub(crate) fn is_empty(&self) -> bool {
         self.unfinished.is_empty()
     }
 
-    /// Puts the halves of a batch that was too large in its place, to be sent again at once.
+    /// Replaces an oversized in-flight batch with its two halves, which are retried without backoff.
     pub(crate) fn replace(&mut self, whole: Number, halves: [Batch; 2], now: Instant) {
         self.unfinished.remove(&whole);
         for half in &halves {
@@ -319,13 +323,13 @@ impl Accumulator {
         self.queue(&halves[0].partition.clone()).replace(whole, halves, now);
     }
 
-    /// Everything is due until [`Self::end_flush`]; gives the last batch that was begun before.
+    /// Disables lingering until [`Self::end_flush`]. Returns the serial number of the newest batch.
     pub(crate) fn begin_flush(&mut self) -> u64 {
         self.flushing += 1;
         self.begun
     }
 
-    /// The oldest batch up to that one which is not done.
+    /// Returns the result of the oldest incomplete batch, if its serial number is at most `serial`.
     pub(crate) fn unfinished_up_to(&self, begun: u64) -> Option<Arc<Outcome>> {
         let (number, outcome) = self.unfinished.first_key_value()?;
         (number.begun <= begun).then(|| outcome.clone())
@@ -341,7 +345,7 @@ impl Accumulator {
     }
 }
 
-/// Partitions with a leader, or all when none has one.
+/// Returns the partitions that have a leader, or all partitions if none has one.
 fn candidates(topic: &Topic, places: &[usize], queues: &[Queue]) -> Vec<Candidate> {
     let candidate = |partition: &crate::cluster::Partition| Candidate {
         partition: partition.index,
@@ -351,7 +355,7 @@ fn candidates(topic: &Topic, places: &[usize], queues: &[Queue]) -> Vec<Candidat
     if led.is_empty() { topic.partitions.iter().map(candidate).collect() } else { led }
 }
 
-/// The next epoch of the same producer id; `None` when there is none left.
+/// Returns the same producer ID with the next epoch, or `None` if the epoch is exhausted.
 fn next_epoch(identity: Identity) -> Option<Identity> {
     Some(Identity { epoch: ProducerEpoch(identity.epoch.0.checked_add(1)?), ..identity })
 }

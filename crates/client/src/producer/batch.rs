@@ -1,7 +1,8 @@
-//! Records of one partition on their way: filled, closed, sent, perhaps sent again.
+//! A producer batch: the records for one partition that are sent, retried and acknowledged together.
 //!
-//! Invariant: once it has a sequence, the batch's bytes never change except for producer id, epoch and sequence, so that
-//! the broker recognises a retry.
+//! Invariant: after its first send, a batch's bytes change only in producer ID, epoch, base sequence and CRC,
+//! so the broker can deduplicate a retry (test
+//! `a_retry_has_the_same_bytes_and_a_new_stamp_a_valid_checksum`).
 
 use std::fmt;
 use std::sync::Arc;
@@ -18,7 +19,7 @@ use super::delivery::{Delivery, Outcome, Placed, metadata_of};
 use crate::error::{Error, Result};
 use crate::record::{Record, RecordMetadata, TopicPartition};
 
-/// Called once, when the record is delivered or lost.
+/// Called once, when the record is acknowledged or fails.
 pub(crate) type Callback = Box<dyn FnOnce(Result<RecordMetadata>) + Send>;
 
 /// A producer id with its epoch.
@@ -28,8 +29,8 @@ pub(crate) struct Identity {
     pub(crate) epoch: ProducerEpoch,
 }
 
-/// When a batch was begun, and the place of its first record in the batch that was begun then: halves of a batch that was
-/// too large stand in the place of the whole.
+/// Orders a producer's batches. `serial` counts batches in creation order. `part` is the index of the first
+/// record within the original batch, so the halves of a split batch sort where the original did.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Number {
     pub(crate) begun: u64,
@@ -38,14 +39,13 @@ pub(crate) struct Number {
 
 pub(crate) struct Batch {
     pub(crate) partition: TopicPartition,
-    /// Its place among the batches of its producer.
     pub(crate) number: Number,
     pub(crate) created: Instant,
-    /// Bytes of memory that it holds, given back when it is done.
+    /// Bytes of buffer memory to release when the batch completes.
     pub(crate) reserved: usize,
-    /// How often it was sent.
+    /// Number of times that the batch has been sent.
     pub(crate) attempts: u32,
-    /// Who wrote it and with which sequence, once that is decided.
+    /// Producer ID, epoch and base sequence, once assigned.
     pub(crate) stamped: Option<(Identity, Sequence)>,
     pub(crate) outcome: Arc<Outcome>,
     content: Content,
@@ -55,9 +55,9 @@ pub(crate) struct Batch {
 }
 
 enum Content {
-    /// Still open or waiting.
+    /// Not serialized yet.
     Open(BatchBuilder),
-    /// Sent at least once.
+    /// Serialized and compressed for sending.
     Finished(Bytes),
 }
 
@@ -84,16 +84,16 @@ impl Batch {
         }
     }
 
-    /// Says whether its records are part of a transaction.
+    /// Sets whether the batch is transactional.
     pub(crate) fn in_transaction(mut self, is_transactional: bool) -> Self {
         self.is_transactional = is_transactional;
         self
     }
 
-    /// Whether the record still fits into `limit` bytes. The first one always does.
+    /// Returns whether the record fits within `limit` bytes. The first record always fits.
     pub(crate) fn has_room(&self, record: &Record, timestamp: i64, limit: usize) -> bool {
         let Content::Open(builder) = &self.content else { return false };
-        // A half was sent before, as part of the whole: it has all its sequences.
+        // The half of a split batch has a fixed sequence range, so it accepts no more records.
         if self.attempts > 0 {
             return false;
         }
@@ -101,7 +101,7 @@ impl Batch {
         builder.is_empty() || builder.size_with(timestamp, key, value, &record.headers) <= limit
     }
 
-    /// Adds the record.
+    /// Appends a record. The caller must have checked `has_room`.
     pub(crate) fn push(&mut self, record: &Record, timestamp: i64, callback: Option<Callback>) -> Delivery {
         let Content::Open(builder) = &mut self.content else { unreachable!("it has room, so it is open") };
         builder.append(timestamp, record.key.as_deref(), record.value.as_deref(), &record.headers);
@@ -111,7 +111,7 @@ impl Batch {
         Delivery::new(self.outcome.clone(), self.partition.clone(), place, timestamp)
     }
 
-    /// Bytes that it will take in a request, at most.
+    /// Returns the serialized size in bytes, or the uncompressed size if the batch is still open.
     pub(crate) fn size(&self) -> usize {
         match &self.content {
             Content::Open(builder) => builder.uncompressed_size(),
@@ -123,7 +123,7 @@ impl Batch {
         self.record_count
     }
 
-    /// Gives it a producer and a sequence, the first time or anew.
+    /// Assigns or reassigns the producer ID, epoch and base sequence.
     pub(crate) fn stamp(&mut self, identity: Identity, sequence: Sequence) {
         self.stamped = Some((identity, sequence));
         if let Content::Finished(bytes) = &self.content {
@@ -131,7 +131,7 @@ impl Batch {
         }
     }
 
-    /// The bytes to send.
+    /// Returns the serialized batch, closing it on the first call.
     pub(crate) fn bytes(&mut self, compressors: &mut Compressors) -> Bytes {
         if let Content::Open(builder) = &mut self.content {
             let mut builder = std::mem::replace(builder, BatchBuilder::new(Compression::None));
@@ -147,11 +147,11 @@ impl Batch {
         }
     }
 
-    /// The same records in two batches, in the place of this one, which was sent and is too large for the topic. Whoever
-    /// waits for it waits for them.
+    /// Splits a batch that the broker rejected with MESSAGE_TOO_LARGE into two. Its deliveries and callbacks
+    /// move to the halves.
     ///
     /// # Panics
-    /// When there is only one record, or it was never sent.
+    /// If the batch has only one record or was never sent.
     pub(crate) fn halves(mut self, compression: Compression, tools: &mut Decompressors) -> [Self; 2] {
         let Content::Finished(bytes) = &self.content else { panic!("only what was sent is too large") };
         let middle = self.record_count / 2;
@@ -182,7 +182,7 @@ impl Batch {
         halves
     }
 
-    /// Says what became of it, to futures and callbacks.
+    /// Reports the result to the batch's callbacks and deliveries.
     pub(crate) fn complete(&mut self, result: Result<Placed>) {
         for (callback, place, timestamp) in std::mem::take(&mut self.callbacks) {
             callback(metadata_of(result.clone(), &self.partition, place, timestamp));
@@ -191,7 +191,7 @@ impl Batch {
     }
 }
 
-/// A batch that nobody will complete, because the producer's task is gone, still tells those who wait.
+/// Fails an incomplete batch with `Error::Closed`, so that no caller hangs after the sender task has ended.
 impl Drop for Batch {
     fn drop(&mut self) {
         if !self.outcome.is_complete() {
@@ -274,7 +274,7 @@ mod tests {
             Records::new(&bytes, tools, 1000).unwrap().map(|one| one.unwrap().value.unwrap()).collect();
         assert_eq!(values, [tell(2), tell(3), tell(4)]);
         let placed = |offset| Ok(Placed { base_offset: Offset(offset), log_append_time: None });
-        // A half may be halved again.
+        // A half can be split again.
         let [third, fourth] = second.halves(Compression::None, tools);
         for (mut half, offset) in [(first, 100), (third, 200), (fourth, 201)] {
             half.complete(placed(offset));

@@ -1,7 +1,7 @@
-//! What `send` gives back: a future that knows where the record went.
+//! The future that `send` returns, which resolves to the record's metadata.
 //!
-//! All records of a batch share one [`Outcome`]; a delivery is that and the record's place in the batch. The outcome of a
-//! batch that was halved is that of its halves, and deliveries move on to the half in which their record is.
+//! All records of a batch share one [`BatchResult`]; a [`Delivery`] adds the record's index in the batch.
+//! When a batch is split, each delivery moves to the result of the half that contains its record.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -13,36 +13,36 @@ use base::ids::Offset;
 use crate::error::Result;
 use crate::record::{RecordMetadata, TopicPartition};
 
-/// Ready when the record is delivered or lost. May be dropped: the record is sent all the same.
+/// A future that resolves when a record is acknowledged or fails. Dropping it does not cancel the send.
 #[derive(Debug)]
 pub struct Delivery {
     outcome: Arc<Outcome>,
     partition: TopicPartition,
-    /// The record's place in its batch.
+    /// The record's index in its batch.
     place: i32,
     timestamp: i64,
     waker: Option<usize>,
 }
 
-/// What became of a batch.
+/// The eventual result of a batch, shared by its deliveries.
 #[derive(Debug, Default)]
 pub(crate) struct Outcome {
     state: Mutex<State>,
 }
 
-/// Where a batch stands.
+/// The base offset and append time of an acknowledged batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Placed {
-    /// The offset of its first record; [`Offset::NONE`] when unknown.
+    /// The offset of the first record, or [`Offset::NONE`] if unknown.
     pub(crate) base_offset: Offset,
-    /// The time that the broker gave to all records, when the topic wants that.
+    /// The broker's timestamp for all records, if the topic uses `LogAppendTime`.
     pub(crate) log_append_time: Option<i64>,
 }
 
 #[derive(Debug, Default)]
 struct State {
     result: Option<Result<Placed>>,
-    /// The batch was halved: where the second half begins, and the outcomes of both.
+    /// Set if the batch was split: the index of the second half's first record, and both halves' results.
     halves: Option<(i32, [Arc<Outcome>; 2])>,
     wakers: Vec<Waker>,
 }
@@ -52,13 +52,13 @@ impl Outcome {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether that was said, or is said elsewhere.
+    /// Returns whether the batch has completed or has been split.
     pub(crate) fn is_complete(&self) -> bool {
         let state = self.state();
         state.result.is_some() || state.halves.is_some()
     }
 
-    /// Says that the batch's records have two other outcomes from now on.
+    /// Redirects the batch's deliveries to the results of its halves.
     pub(crate) fn split(&self, middle: i32, halves: [Arc<Self>; 2]) {
         let wakers = {
             let mut state = self.state();
@@ -68,10 +68,10 @@ impl Outcome {
         wakers.into_iter().for_each(Waker::wake);
     }
 
-    /// Says what became of it and wakes all who wait.
+    /// Sets the result and wakes all waiting deliveries.
     ///
     /// # Panics
-    /// When it was said before.
+    /// If the result is already set.
     pub(crate) fn complete(&self, result: Result<Placed>) {
         let wakers = {
             let mut state = self.state();
@@ -82,7 +82,7 @@ impl Outcome {
         wakers.into_iter().for_each(Waker::wake);
     }
 
-    /// Waits for the outcome, good or bad, of the batch or of its first half.
+    /// Waits until the batch, or its first half if it is split, has succeeded or failed.
     pub(crate) async fn wait(self: Arc<Self>) {
         let partition = TopicPartition::new("", 0);
         let _ = Delivery::new(self, partition, 0, 0).await;
@@ -94,13 +94,13 @@ impl Delivery {
         Self { outcome, partition, place, timestamp, waker: None }
     }
 
-    /// Where the record goes, known before it is delivered.
+    /// Returns the partition that the record was assigned to. It is known before the delivery resolves.
     pub fn partition(&self) -> &TopicPartition {
         &self.partition
     }
 }
 
-/// What one record of a batch reports.
+/// Returns the metadata of the record at `index` in a batch with the given result.
 pub(crate) fn metadata_of(
     placed: Result<Placed>,
     partition: &TopicPartition,

@@ -1,4 +1,4 @@
-//! How a producer batches, waits and retries. Names and defaults are Kafka's.
+//! Producer configuration. Names and defaults follow Kafka's.
 
 use std::time::Duration;
 
@@ -8,54 +8,54 @@ use super::Producer;
 use crate::error::{Error, Result};
 use crate::options::{ClientOptions, invalid, parse, parse_ms};
 
-/// Which acknowledgement counts as delivered (`acks`).
+/// The acknowledgement that a record needs to count as delivered (`acks`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub enum Acks {
-    /// None: a record is delivered when it is written to the socket.
+    /// `acks=0`: a record counts as delivered once it is written to the socket.
     None,
-    /// That of the leader.
+    /// `acks=1`: the leader has appended the record.
     Leader,
-    /// That of all replicas in sync.
+    /// `acks=all`: all in-sync replicas have the record.
     #[default]
     All,
 }
 
-/// Options of a producer; also its builder.
+/// The configuration and builder of a [`Producer`].
 #[derive(Clone, Debug)]
 pub struct ProducerOptions {
-    /// What all clients share.
+    /// Settings common to all clients.
     pub client: ClientOptions,
-    /// Which acknowledgement counts (`acks`).
+    /// The acknowledgement that a record needs (`acks`).
     pub acks: Acks,
-    /// Whether the broker drops duplicates of retries (`enable.idempotence`). `None`: when `acks` is all and at most five
-    /// requests are in flight.
+    /// Whether the broker deduplicates retries (`enable.idempotence`). `None` enables it if `acks` is all,
+    /// `retries` is positive and `max_in_flight` is at most 5.
     pub idempotence: Option<bool>,
-    /// A batch is full when it has so many bytes before compression (`batch.size`).
+    /// Size at which a batch is full, in bytes before compression (`batch.size`).
     pub batch_size: usize,
     /// How long a batch that is not full waits for more records (`linger.ms`).
     pub linger: Duration,
-    /// The codec of batches (`compression.type`).
+    /// The compression codec and level (`compression.type`).
     pub compression: Compression,
-    /// Bytes of records that may wait for delivery; then `send` waits (`buffer.memory`).
+    /// Bytes of undelivered records to buffer before `send` waits (`buffer.memory`).
     pub buffer_memory: usize,
     /// How long `send` waits for metadata or memory (`max.block.ms`).
     pub max_block: Duration,
-    /// The time from `send` to delivery, retries included (`delivery.timeout.ms`).
+    /// Time limit for delivering a batch, from its creation and including retries (`delivery.timeout.ms`).
     pub delivery_timeout: Duration,
-    /// How often a batch is sent again (`retries`).
+    /// Maximum number of retries per batch (`retries`).
     pub retries: u32,
-    /// Requests in flight to one broker (`max.in.flight.requests.per.connection`).
+    /// Maximum number of in-flight requests per broker (`max.in.flight.requests.per.connection`).
     pub max_in_flight: usize,
-    /// The largest request, and the largest record, in bytes (`max.request.size`).
+    /// Maximum size of a request, and of a record, in bytes (`max.request.size`).
     pub max_request_size: usize,
-    /// How long the leader may wait for the replicas (`request.timeout.ms`).
+    /// How long the leader may wait for replication (`request.timeout.ms`).
     pub request_timeout: Duration,
-    /// How long a transaction may take before the cluster aborts it (`transaction.timeout.ms`).
+    /// How long a transaction may stay open before the coordinator aborts it (`transaction.timeout.ms`).
     pub transaction_timeout: Duration,
 }
 
 impl ProducerOptions {
-    /// Kafka's defaults.
+    /// Returns options with Kafka's defaults.
     pub fn new(bootstrap_servers: &str) -> Self {
         let client = ClientOptions::new(bootstrap_servers);
         Self {
@@ -76,52 +76,53 @@ impl ProducerOptions {
         }
     }
 
-    /// With these acknowledgements.
+    /// Sets `acks`.
     pub fn acks(mut self, acks: Acks) -> Self {
         self.acks = acks;
         self
     }
 
-    /// With or without idempotence.
+    /// Sets `enable.idempotence`.
     pub fn idempotence(mut self, idempotence: bool) -> Self {
         self.idempotence = Some(idempotence);
         self
     }
 
-    /// With batches of so many bytes.
+    /// Sets `batch.size`.
     pub fn batch_size(mut self, bytes: usize) -> Self {
         self.batch_size = bytes;
         self
     }
 
-    /// With this wait for more records.
+    /// Sets `linger.ms`.
     pub fn linger(mut self, linger: Duration) -> Self {
         self.linger = linger;
         self
     }
 
-    /// With this codec, at its default level.
+    /// Sets `compression.type`, with the codec's default level.
     pub fn compression(mut self, compression: CompressionType) -> Self {
         self.compression = Compression::with_default_level(compression);
         self
     }
 
-    /// With so much memory for records that wait.
+    /// Sets `buffer.memory`.
     pub fn buffer_memory(mut self, bytes: usize) -> Self {
         self.buffer_memory = bytes;
         self
     }
 
-    /// Calls itself this.
+    /// Sets `client.id`.
     pub fn client_id(mut self, client_id: impl Into<String>) -> Self {
         self.client.client_id = client_id.into();
         self
     }
 
-    /// Sets an option by Kafka's name; false when a producer has none of that name here.
+    /// Sets an option by its Kafka name. Returns false if the producer has no such option.
     ///
     /// # Errors
-    /// A value that is not of the option's type.
+    /// If the value cannot be parsed, or if `name` is `transactional.id`: use
+    /// [`TransactionalProducer`](crate::TransactionalProducer) for transactions.
     pub fn set(&mut self, name: &str, value: &str) -> Result<bool> {
         match name {
             "acks" => {
@@ -163,10 +164,10 @@ impl ProducerOptions {
         Ok(true)
     }
 
-    /// Whether the producer is idempotent.
+    /// Validates the options and returns whether the producer is idempotent.
     ///
     /// # Errors
-    /// When it was asked for and the other options rule it out, or when an option makes no sense.
+    /// If idempotence is requested but the other options rule it out, or if `max_in_flight` is 0.
     pub(crate) fn validated(&self) -> Result<bool> {
         let possible = self.acks == Acks::All && self.max_in_flight <= 5 && self.retries > 0;
         if self.idempotence == Some(true) && !possible {
@@ -182,10 +183,10 @@ impl ProducerOptions {
         Ok(self.idempotence.unwrap_or(possible))
     }
 
-    /// Connects and gives the producer.
+    /// Connects to the cluster and returns the producer.
     ///
     /// # Errors
-    /// Options that do not fit together, or no bootstrap server that answers in time.
+    /// If the options conflict, or no bootstrap server responds in time.
     pub async fn build(self) -> Result<Producer> {
         Producer::start(self.into(), None).await
     }

@@ -1,19 +1,20 @@
-//! Which partition a record goes to.
+//! The default partitioner.
 //!
-//! With a key: the hash that every Kafka client uses, so that all of them put equal keys into the same partition.
-//! Without: one partition for about `batch.size` bytes, then another one, chosen so that brokers which fall behind get
-//! less (KIP-480, KIP-794).
+//! A keyed record is partitioned by murmur2, as in Kafka's Java client. Keyless records stick to one
+//! partition for about `batch.size` bytes and then switch, preferring partitions with short queues so that
+//! slow brokers receive less (KIP-480, KIP-794).
 
 use base::ids::PartitionIndex;
 
 use crate::random::Random;
 
-/// Kafka's murmur2, seed 0x9747b28c.
+/// Returns Kafka's murmur2 hash of `bytes` (seed 0x9747b28c).
 pub fn murmur2(bytes: &[u8]) -> i32 {
     wire::murmur2::murmur2(bytes)
 }
 
-/// The partition of a key, among all partitions of the topic whether or not they have a leader now.
+/// Returns the partition for a key. `partitions` is the topic's partition count, including partitions without
+/// a leader, and must be positive.
 pub fn partition_of_key(key: &[u8], partitions: usize) -> PartitionIndex {
     PartitionIndex((murmur2(key) & i32::MAX) % partitions as i32)
 }
@@ -25,7 +26,7 @@ pub(crate) struct Sticky {
     produced: usize,
 }
 
-/// A partition that records could go to, and how many batches already wait for it.
+/// A partition that keyless records may switch to, with its number of queued batches.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Candidate {
     pub(crate) partition: PartitionIndex,
@@ -37,7 +38,7 @@ impl Sticky {
         Self { current: None, produced: 0 }
     }
 
-    /// The partition to use now. `candidates` are asked for only when it is time for another one; there is at least one.
+    /// Returns the current partition. `candidates` is called only to switch, and must return at least one.
     pub(crate) fn partition(
         &mut self,
         random: &mut Random,
@@ -46,8 +47,8 @@ impl Sticky {
         *self.current.get_or_insert_with(|| choose(&candidates(), random))
     }
 
-    /// Counts what went to the current partition; leaves it once `limit` bytes did and a batch is full, so that switching
-    /// does not leave half-empty batches behind, or at twice the limit in any case.
+    /// Counts bytes appended to the current partition. Switches after `limit` bytes once a batch is full, so
+    /// that no half-empty batch is left behind, or unconditionally after twice the limit.
     pub(crate) fn appended(&mut self, bytes: usize, batch_is_full: bool, limit: usize) {
         self.produced += bytes;
         if (self.produced >= limit && batch_is_full) || self.produced >= 2 * limit {
@@ -55,13 +56,13 @@ impl Sticky {
         }
     }
 
-    /// Chooses anew next time.
+    /// Makes the next call to `partition` choose again.
     pub(crate) fn forget(&mut self) {
         (self.current, self.produced) = (None, 0);
     }
 }
 
-/// At random, where a partition with fewer waiting batches is likelier: its weight is the longest queue + 1 - its own.
+/// Picks a partition at random, with weight `longest queue + 1 - own queue`.
 fn choose(candidates: &[Candidate], random: &mut Random) -> PartitionIndex {
     let longest = candidates.iter().map(|one| one.waiting).max().unwrap_or(0);
     let weight = |one: &Candidate| longest + 1 - one.waiting;

@@ -1,4 +1,4 @@
-//! Batches as a Produce request, and what its answer means for each of them.
+//! Builds Produce requests, and classifies the response for each batch.
 
 use std::collections::HashMap;
 
@@ -15,22 +15,22 @@ use super::options::{Acks, ProducerOptions};
 use crate::cluster::{Broker, Cluster};
 use crate::error::Error;
 
-/// What becomes of a batch after an answer.
+/// What the sender does with a batch after a Produce response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
-    /// It stands in the log.
+    /// The batch was appended to the log.
     Delivered(Placed),
-    /// It may be sent again.
+    /// The error is retriable.
     Retry(Error),
-    /// The broker misses something before it: send it again, under a new epoch if nothing can fill the gap.
+    /// The broker reports a sequence gap. Retry, with an epoch bump if no earlier batch can fill the gap.
     OutOfOrder(Error),
-    /// The topic takes no batch of this size: its halves may fit.
+    /// The batch exceeds the topic's size limit. Split it and retry.
     TooLarge(Error),
-    /// It is lost.
+    /// The error is not retriable.
     Failed(Error),
 }
 
-/// The request for these batches, at most one of each partition. `records` are their bytes.
+/// Builds a request for `batches`, at most one per partition. `records` holds their serialized bytes.
 pub(super) fn produce_request(
     cluster: &Cluster,
     batches: &[Batch],
@@ -65,10 +65,10 @@ pub(super) fn produce_request(
     ProduceRequest { transactional_id: None, acks, timeout_ms, topic_data }
 }
 
-/// The first version that names topics by id; a topic without a known id needs an older one.
+/// The first Produce version that identifies topics by ID. A topic whose ID is unknown needs an older one.
 pub(super) const FIRST_WITH_TOPIC_IDS: i16 = 13;
 
-/// What the answer says about each batch. Leaders that it names are taken over at once (KIP-951).
+/// Returns the outcome of each batch, and applies the response's leader hints to the metadata (KIP-951).
 pub(super) fn verdicts(cluster: &Cluster, batches: &[Batch], answer: ProduceResponse) -> Vec<Verdict> {
     let metadata = cluster.metadata();
     let mut rows: HashMap<(String, i32), PartitionProduceResponse> = HashMap::new();
@@ -108,7 +108,7 @@ fn verdict(row: PartitionProduceResponse) -> Verdict {
     };
     match row.error_code {
         ErrorCode::NONE => Verdict::Delivered(placed(row.base_offset)),
-        // The broker has it from an earlier attempt but no longer knows where.
+        // An earlier attempt was appended, but the broker no longer knows its offset.
         ErrorCode::DUPLICATE_SEQUENCE_NUMBER => Verdict::Delivered(placed(-1)),
         code @ (ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER | ErrorCode::UNKNOWN_PRODUCER_ID) => {
             Verdict::OutOfOrder(Error::refused(code, row.error_message))

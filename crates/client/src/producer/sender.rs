@@ -1,7 +1,7 @@
-//! The producer's one task: takes what is due out of the accumulator, sends it, and decides what an answer means.
+//! The producer's background task: drains the accumulator, sends Produce requests and handles the responses.
 //!
-//! Invariant: requests to one leader are written in the order in which their batches were taken, because this task alone
-//! writes them; only the waiting for answers happens elsewhere.
+//! Invariant: requests to one leader are written in drain order, because only this task enqueues them on the
+//! connection. Spawned tasks only wait for the responses.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -34,14 +34,14 @@ pub(super) struct Sender {
     decompressors: Decompressors,
     events: mpsc::UnboundedReceiver<Event>,
     report: mpsc::UnboundedSender<Event>,
-    /// A question for metadata is open; after it, none before this time.
+    /// Whether a metadata refresh is in flight. The next one starts no earlier than `refresh_after`.
     refreshing: bool,
     refresh_after: Instant,
     refresh_backoff: Backoff,
     identifying: bool,
 }
 
-/// A leader.
+/// The connection to one leader, and its number of in-flight requests.
 #[derive(Default)]
 struct Link {
     connection: Option<Connection>,
@@ -49,7 +49,7 @@ struct Link {
     in_flight: usize,
 }
 
-/// What happens to a sender besides news in the accumulator.
+/// The result of an operation that the sender spawned.
 enum Event {
     Connected(NodeId, Result<Connection>),
     Answered(NodeId, Vec<Batch>, Result<ProduceResponse>),
@@ -76,7 +76,7 @@ impl Sender {
         }
     }
 
-    /// Runs until the producer is closed and everything is done.
+    /// Runs until the producer is closed and all batches have completed.
     pub(super) async fn run(mut self) {
         loop {
             let wake = self.send_what_is_due();
@@ -99,7 +99,7 @@ impl Sender {
         }
     }
 
-    /// Sends until nothing is due, and says when to look again.
+    /// Sends all ready batches, and returns the time of the next deadline.
     fn send_what_is_due(&mut self) -> Instant {
         loop {
             let plan = self.plan();
@@ -168,7 +168,7 @@ impl Sender {
         });
     }
 
-    /// Asks for a producer id (KIP-98).
+    /// Starts an InitProducerId request unless one is in flight (KIP-98).
     fn identify(&mut self) {
         if self.identifying {
             return;
@@ -247,7 +247,7 @@ impl Sender {
             Ok(connection) => link.connection = Some(connection),
             Err(error) => {
                 tracing::warn!(%node, %error, "leader cannot be reached");
-                // It may not lead any more.
+                // Leadership may have moved.
                 self.refresh(Instant::now());
             }
         }
@@ -293,7 +293,7 @@ impl Sender {
                 self.finish(batch, Err(error));
             }
             Verdict::OutOfOrder(error) => {
-                // Behind an older batch that failed, this is what must happen: it goes again after that one.
+                // This error is expected after an earlier batch failed. The batch is retried after that one.
                 if self.shared.accumulator().bump_epoch_for(&batch) {
                     tracing::warn!(partition = %batch.partition, %error, "starting a new producer epoch");
                 }
@@ -333,7 +333,7 @@ impl Sender {
         self.finish(batch, Err(error));
     }
 
-    /// A record is lost, and with it the transaction: nothing more of it is sent.
+    /// Records the transaction's first delivery error and fails all its queued batches.
     fn lose_transaction(&mut self, error: &Error) {
         self.shared.lost().get_or_insert_with(|| error.clone());
         let rest = self.shared.accumulator().give_up();
@@ -344,7 +344,8 @@ impl Sender {
         }
     }
 
-    /// Tells those who wait, and only then forgets the batch: a flush that finds nothing left must mean that all were told.
+    /// Completes the batch before removing it from the accumulator, so that `flush` returns only after all
+    /// callbacks have run.
     fn finish(&mut self, mut batch: Batch, result: Result<Placed>) {
         let delivered = result.is_ok();
         if let Err(error) = &result
@@ -359,7 +360,7 @@ impl Sender {
     }
 }
 
-/// The best version in which every topic can be named.
+/// Returns the highest usable Produce version, avoiding topic IDs if any topic's ID is unknown.
 fn version_for(connection: &Connection, request: &ProduceRequest) -> Result<i16> {
     let version = connection.version_of::<ProduceRequest>()?;
     let named = request.topic_data.iter().all(|topic| topic.topic_id != base::uuid::Uuid::ZERO);

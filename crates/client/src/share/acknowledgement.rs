@@ -1,4 +1,4 @@
-//! Acknowledgements on their way to a leader, and their results.
+//! Pending share group acknowledgements, and their results.
 
 use base::ids::{Offset, TopicId};
 use tokio::sync::oneshot;
@@ -43,13 +43,13 @@ pub(super) struct Run {
 }
 
 impl Run {
-    /// The acknowledge type on the wire.
+    /// Returns the acknowledge type's wire code.
     pub(super) fn code(self) -> i8 {
         self.outcome.map_or(0, |outcome| outcome as i8)
     }
 }
 
-/// A partition as share requests name it.
+/// A topic ID and partition index, which is how share requests identify a partition.
 pub(super) type PartitionKey = (TopicId, i32);
 
 /// The acknowledgements of one partition that are sent together.
@@ -57,9 +57,9 @@ pub(super) type PartitionKey = (TopicId, i32);
 pub(super) struct Acknowledgements {
     pub(super) key: PartitionKey,
     pub(super) partition: TopicPartition,
-    /// Ascending and without overlap.
+    /// Sorted by offset, without overlap.
     pub(super) runs: Vec<Run>,
-    /// Retriable errors are retried until then.
+    /// Retriable errors are retried until this time.
     pub(super) deadline: Instant,
     pub(super) done: oneshot::Sender<Result<()>>,
 }
@@ -69,14 +69,14 @@ impl Acknowledgements {
         self.runs.iter().any(|run| run.outcome == Some(AcknowledgeType::Renew))
     }
 
-    /// The acknowledged offsets, without gaps.
+    /// Returns the acknowledged offsets, excluding gaps.
     pub(super) fn offsets(&self) -> Vec<Offset> {
         let runs = self.runs.iter().filter(|run| run.outcome.is_some());
         runs.flat_map(|run| run.first..=run.last).map(Offset).collect()
     }
 }
 
-/// Sorts runs and joins neighbors with the same outcome.
+/// Sorts the ranges and merges adjacent ones with the same outcome.
 pub(super) fn coalesce(runs: &mut Vec<Run>) {
     runs.sort_by_key(|run| run.first);
     runs.dedup_by(|next, run| {

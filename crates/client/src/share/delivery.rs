@@ -1,7 +1,8 @@
 //! The records that one fetch acquired, and the outcome that the application has set for each.
 //!
-//! Invariant: every acquired offset is either held for the application, or acknowledged on its behalf: as a gap if the log has no
-//! record there, and as released if the record could not be read.
+//! Invariant: every acquired offset is either held for the application or acknowledged on its behalf: as a
+//! gap if the log has no record there (test
+//! `only_acquired_records_are_delivered_and_missing_offsets_are_gaps`), and as released if the record could not be read (test `records_that_cannot_be_read_are_released`).
 
 use std::collections::BTreeMap;
 
@@ -18,11 +19,11 @@ use crate::consumer::chunk::{Chunk, end_of};
 use crate::error::Result;
 use crate::record::TopicPartition;
 
-/// What a consumer holds from one response.
+/// The records acquired by one ShareFetch response.
 #[derive(Debug)]
 pub(super) struct Delivery {
     pub(super) node: NodeId,
-    /// The generation of the share session. Its records cannot be acknowledged in a later one.
+    /// The generation of the share session. The records cannot be acknowledged in a later one.
     pub(super) generation: u64,
     /// When the acquisition locks expire.
     pub(super) expires: Instant,
@@ -34,7 +35,7 @@ pub(super) struct Delivery {
 pub(super) struct Held {
     key: PartitionKey,
     partition: TopicPartition,
-    /// Ascending.
+    /// Sorted by offset.
     records: Vec<(Offset, Status)>,
     /// Acquired offsets that the application does not see.
     skipped: Vec<Run>,
@@ -46,7 +47,7 @@ enum Status {
     Unacknowledged,
     /// Acknowledged by the application, and not sent yet.
     Acknowledged(AcknowledgeType),
-    /// Its renewal was sent.
+    /// A Renew acknowledgement was sent.
     Renewed,
     /// No longer held.
     Done,
@@ -63,7 +64,8 @@ impl Decoder {
         Self { decompressors: Decompressors::new(), check_crcs }
     }
 
-    /// Appends the acquired records of a partition to `records`. Those in front of a damaged batch are still delivered.
+    /// Appends a partition's acquired records to `records`. Records before a corrupt batch are still
+    /// delivered.
     pub(super) fn decode(
         &mut self,
         (key, partition): (PartitionKey, TopicPartition),
@@ -193,7 +195,7 @@ impl Delivery {
         records
     }
 
-    /// Gives up the renewed records of a partition whose acknowledgements failed.
+    /// Drops the renewed records of a partition whose acknowledgements failed.
     pub(super) fn forget_renewed(&mut self, partition: &TopicPartition) {
         for held in self.partitions.iter_mut().filter(|held| held.partition == *partition) {
             replace(&mut held.records, Status::Renewed, Status::Done);
@@ -215,7 +217,7 @@ pub(super) mod tests {
     use super::AcknowledgeType::{Accept, Reject, Release, Renew};
     use super::*;
 
-    /// Batches, each given as base offset and record count.
+    /// Builds batches, each given as base offset and record count.
     pub(in crate::share) fn batches(batches: &[(i64, usize)]) -> Vec<u8> {
         let batch = |(base, count): &(i64, usize)| {
             let mut builder = BatchBuilder::new(Compression::None).base_offset(Offset(*base));

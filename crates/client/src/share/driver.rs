@@ -175,7 +175,7 @@ fn learn_leader(cluster: &Cluster, key: PartitionKey, (leader, epoch): (i32, i32
     }
 }
 
-/// A positive number of milliseconds.
+/// Returns the duration for a positive number of milliseconds, and otherwise `None`.
 pub(super) fn millis(ms: i32) -> Option<Duration> {
     (ms > 0).then(|| Duration::from_millis(ms as u64))
 }

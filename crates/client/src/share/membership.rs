@@ -38,7 +38,7 @@ pub(super) struct Member {
     epoch: i32,
     /// The subscription that the coordinator is known to have.
     confirmed: Topics,
-    /// Whether the coordinator may have this member, even if no response said so.
+    /// Whether the coordinator may have registered this member, even if no response confirmed it.
     may_be_member: bool,
     retry: Backoff,
     unassigned: Backoff,
@@ -83,7 +83,7 @@ impl Member {
         }
     }
 
-    /// Returns the time until the next heartbeat.
+    /// Sends one heartbeat, and returns the time until the next.
     async fn heartbeat(&mut self, topics: Topics) -> Result<Duration> {
         // After a failure the subscription is sent again, which also makes the coordinator repeat the assignment.
         let is_new = std::mem::take(&mut self.confirmed) != topics;
@@ -101,7 +101,7 @@ impl Member {
         Ok(if is_unassigned { self.unassigned.next().min(interval) } else { interval })
     }
 
-    /// Returns the time until the next attempt.
+    /// Handles a failed heartbeat, and returns the time until the next attempt.
     fn on_error(&mut self, error: Error) -> Duration {
         tracing::debug!(group = self.group_id, %error, "share group heartbeat failed");
         let is_fenced = match error.code() {

@@ -20,7 +20,7 @@ const UNSUPPORTED: [(&str, Option<&str>); 9] = [
     ("partition.assignment.strategy", None),
 ];
 
-/// Who acknowledges records (`share.acknowledgement.mode`).
+/// Whether the application acknowledges records itself (`share.acknowledgement.mode`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub enum AcknowledgementMode {
@@ -42,7 +42,7 @@ pub enum AcquireMode {
     RecordLimit,
 }
 
-/// Options of a share consumer; also its builder.
+/// The configuration and builder of a [`ShareConsumer`].
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct ShareConsumerOptions {
@@ -50,15 +50,15 @@ pub struct ShareConsumerOptions {
     pub client: ClientOptions,
     /// The share group (`group.id`).
     pub group_id: String,
-    /// Who acknowledges records (`share.acknowledgement.mode`).
+    /// Whether the application acknowledges records itself (`share.acknowledgement.mode`).
     pub acknowledgement_mode: AcknowledgementMode,
     /// How `max_poll_records` limits a fetch (`share.acquire.mode`).
     pub acquire_mode: AcquireMode,
     /// The number of records that a poll asks for (`max.poll.records`).
     pub max_poll_records: i32,
-    /// A leader responds when it has this many bytes (`fetch.min.bytes`).
+    /// Bytes that a leader accumulates before it responds (`fetch.min.bytes`).
     pub fetch_min_bytes: i32,
-    /// Or after this time (`fetch.max.wait.ms`).
+    /// How long a leader waits for `fetch_min_bytes` (`fetch.max.wait.ms`).
     pub fetch_max_wait: Duration,
     /// The maximum size of a response (`fetch.max.bytes`).
     pub fetch_max_bytes: i32,
@@ -69,7 +69,7 @@ pub struct ShareConsumerOptions {
 }
 
 impl ShareConsumerOptions {
-    /// Kafka's defaults.
+    /// Returns options with Kafka's defaults.
     pub fn new(bootstrap_servers: &str, group_id: impl Into<String>) -> Self {
         let consumer = crate::ConsumerOptions::new(bootstrap_servers);
         Self {
@@ -86,7 +86,7 @@ impl ShareConsumerOptions {
         }
     }
 
-    /// Sets who acknowledges records.
+    /// Sets `share.acknowledgement.mode`.
     pub fn acknowledgement_mode(mut self, mode: AcknowledgementMode) -> Self {
         self.acknowledgement_mode = mode;
         self

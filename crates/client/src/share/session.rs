@@ -1,7 +1,8 @@
 //! The share session with one leader: its epoch, its partitions and the requests that continue it.
 //!
-//! Invariant: one request in flight, because each request advances the epoch. A session lives on one connection; when that
-//! closes, the leader releases the session's records.
+//! Invariant: at most one request is in flight, because each request advances the epoch (asserted in
+//! `take_queued`). A session is bound to one connection; when that closes, the leader releases the session's
+//! records.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -67,7 +68,8 @@ impl Session {
         self.epoch != OPENING_EPOCH
     }
 
-    /// Whether a fetch of these partitions can carry all queued acknowledgements. A fetch with a renewal acquires nothing.
+    /// Returns whether a fetch of these partitions can carry all queued acknowledgements. Renewals are never
+    /// piggybacked, because a fetch with a renewal acquires nothing.
     pub(super) fn can_piggyback(&self, wanted: &Partitions) -> bool {
         let mut seen = BTreeSet::new();
         self.queued
@@ -75,7 +77,7 @@ impl Session {
             .all(|one| wanted.contains_key(&one.key) && !one.has_renewals() && seen.insert(one.key))
     }
 
-    /// Fetches `wanted`, naming only the changes to the session.
+    /// Builds a ShareFetch request for `wanted`, listing only the changes to the session.
     pub(super) fn fetch(
         &mut self,
         options: &ShareConsumerOptions,
@@ -121,7 +123,7 @@ impl Session {
         Request::Fetch(request)
     }
 
-    /// Sends queued acknowledgements without fetching.
+    /// Builds a ShareAcknowledge request from the queued acknowledgements.
     pub(super) fn acknowledge(&mut self, options: &ShareConsumerOptions, member_id: &str) -> Request {
         let sent = self.take_queued();
         let batch = |run: &Run| acknowledge::AcknowledgementBatch {
@@ -168,7 +170,7 @@ impl Session {
         self.not_before = Some(now + self.backoff.next());
     }
 
-    /// Takes the oldest entry of each partition: a request names a partition once.
+    /// Takes the oldest queued entry of each partition, since a request can list a partition only once.
     fn take_queued(&mut self) -> Vec<Acknowledgements> {
         let mut seen = BTreeSet::new();
         let (taken, kept): (Vec<_>, Vec<_>) = self.queued.drain(..).partition(|one| seen.insert(one.key));

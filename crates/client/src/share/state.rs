@@ -1,7 +1,8 @@
 //! Decides which request goes to which leader, and applies the responses. No I/O.
 //!
-//! Invariant: a fetch is sent only while the application holds no records and none wait for it. Acknowledgements therefore never
-//! queue behind a fetch that waits for data.
+//! Invariant: a fetch is sent only while the application holds no records and none are buffered for it (test
+//! `records_are_fetched_only_for_a_poll_and_acknowledged_with_the_next_fetch`). Acknowledgements therefore
+//! never queue behind a fetch that waits for data.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -24,7 +25,7 @@ use crate::consumer::LONGEST_POLL;
 use crate::error::{Error, Result};
 use crate::record::TopicPartition;
 
-/// The wait of a fetch while leaders take turns and another one may have records.
+/// The fetch wait time in `record_limit` mode while another leader may have records.
 const SHORT_WAIT: Duration = Duration::from_millis(10);
 
 /// A response to ShareFetch or ShareAcknowledge.
@@ -35,7 +36,7 @@ pub(super) struct Response {
     pub(super) rows: Vec<Row>,
 }
 
-/// The part of a response about one partition.
+/// One partition of a response.
 #[derive(Debug)]
 pub(super) struct Row {
     pub(super) key: PartitionKey,
@@ -43,10 +44,11 @@ pub(super) struct Row {
     pub(super) fetched: Result<(Bytes, Vec<AcquiredRecords>)>,
 }
 
-/// What the driver has to do.
+/// The requests and wakeups that the driver must schedule.
 #[derive(Debug, Default)]
 pub(super) struct Plan {
-    /// Each with whether it continues a session, and so needs that session's connection.
+    /// The requests to send. The flag is set if one continues a session, and so needs that session's
+    /// connection.
     pub(super) requests: Vec<(NodeId, bool, Request)>,
     pub(super) needs_metadata: bool,
     /// When a backoff ends.
@@ -64,12 +66,13 @@ pub(super) struct State {
     sessions: BTreeMap<NodeId, Session>,
     /// Acquired and not yet returned by a poll.
     ready: VecDeque<(Delivery, Vec<ShareRecord>)>,
-    /// The next poll returns this.
+    /// The error for the next poll to return.
     pub(super) error: Option<Error>,
     pub(super) lock_timeout: Option<Duration>,
     pub(super) results: Option<mpsc::UnboundedSender<Acknowledged>>,
     is_polling: bool,
-    /// A poll found no records since the last plan. One that does not wait still causes a fetch.
+    /// Whether a poll found no records since the last plan, so that a poll with a zero timeout still causes a
+    /// fetch.
     has_polled: bool,
     is_closing: bool,
     /// The leader that was fetched from last, when leaders take turns.
@@ -103,7 +106,7 @@ impl State {
         self.subscription = topics;
     }
 
-    /// The assigned partitions of subscribed topics, and whether the metadata names all assigned topics.
+    /// Returns the assigned partitions of subscribed topics, and whether all assigned topic IDs are resolved.
     pub(super) fn assigned(&self, metadata: &Metadata) -> (Partitions, bool) {
         let (mut partitions, mut is_complete) = (Partitions::new(), true);
         for key in &self.assignment {
@@ -118,7 +121,7 @@ impl State {
         (partitions, is_complete)
     }
 
-    /// Takes the oldest delivery whose locks are still held, or else asks for a fetch.
+    /// Takes the oldest delivery whose locks have not expired, or else requests a fetch.
     pub(super) fn poll(&mut self, now: Instant) -> Result<Option<(Delivery, Vec<ShareRecord>)>> {
         if let Some(error) = self.error.take() {
             return Err(error);
@@ -137,7 +140,7 @@ impl State {
         self.is_closing = true;
     }
 
-    /// Queues the unsent acknowledgements of a delivery, and returns where each partition's result arrives.
+    /// Queues the unsent acknowledgements of a delivery, and returns a receiver for each partition's result.
     pub(super) fn queue(
         &mut self,
         delivery: &mut Delivery,
@@ -207,7 +210,7 @@ impl State {
         plan
     }
 
-    /// The next leader that is not backing off; none while the last one's request is in flight.
+    /// Returns the next leader that is not backing off, or `None` while the last one's request is in flight.
     fn next_turn(&self, leaders: &BTreeMap<NodeId, Partitions>) -> Option<NodeId> {
         if self.last_turn.is_some_and(|node| self.sessions[&node].in_flight.is_some()) {
             return None;

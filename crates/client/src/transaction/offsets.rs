@@ -1,4 +1,4 @@
-//! How far a group has read, as part of a transaction: TxnOffsetCommit.
+//! TxnOffsetCommit: commits a consumer group's offsets as part of a transaction.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -40,7 +40,7 @@ pub(super) fn request(
     }
 }
 
-/// What went wrong with any partition.
+/// Returns the first partition error in the response, or NONE.
 pub(super) fn first_error(answer: &TxnOffsetCommitResponse) -> ErrorCode {
     let mut partitions = answer.topics.iter().flat_map(|topic| &topic.partitions);
     let failed = partitions.find(|partition| !partition.error_code.is_none());

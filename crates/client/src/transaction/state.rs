@@ -5,7 +5,8 @@
 //!                               │ ▲
 //!                        SendingOffsets      error ─► Failed ─abort─► Aborting ─► Ready
 //! ```
-//! A state that waits for a response is entered before the request is sent, so a cancelled call leaves it behind.
+//! A state that waits for a response is entered before the request is sent, so it persists if the call is
+//! cancelled.
 
 use super::{Outcome, TransactionError};
 use crate::error::Error;

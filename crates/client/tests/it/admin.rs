@@ -1,4 +1,4 @@
-//! The admin asks the coordinator of a group, wherever it is, until there is an answer.
+//! The admin client follows a group's coordinator until it gets a final response.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
@@ -24,7 +24,7 @@ use tokio::net::{TcpListener, TcpStream};
 use wire::output::Output;
 use wire::reader::Reader;
 
-/// What two brokers say in turn about the group `g`: FindCoordinator a code and a node, others a code.
+/// The scripted responses for group `g`, in order: API, error code and, for FindCoordinator, the node.
 type Script = VecDeque<(ApiKey, ErrorCode, i32)>;
 
 struct Cluster {
@@ -32,7 +32,7 @@ struct Cluster {
     /// The highest version of FindCoordinator.
     finds: i16,
     script: Mutex<Script>,
-    /// Which api was asked of which broker.
+    /// The API and broker of each request received.
     asked: Mutex<Vec<(ApiKey, i32)>>,
 }
 

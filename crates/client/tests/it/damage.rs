@@ -1,5 +1,5 @@
-//! A consumer against a broker whose log is damaged, or that refuses for good: what is whole is read, then an error says where
-//! reading stopped.
+//! A consumer against a broker with a corrupt log or a non-retriable error: valid records are returned first,
+//! then an error that names the partition and offset.
 
 use std::time::Duration;
 
@@ -28,19 +28,19 @@ use crate::server::{Answer, Script, listen, respond, versions};
 
 const TOPIC_ID: Uuid = Uuid::from_u128(7777);
 
-/// Records 0 and 1 are whole.
+/// Records 0 and 1 are valid.
 const WHOLE: i64 = 2;
 
-/// What a fetch behind them gets.
+/// The failure that follows the valid records.
 #[derive(Clone, Copy, Debug)]
 enum Behind {
-    /// Bytes that are no batch, in the same answer as the records.
+    /// A corrupt batch, in the same response as the valid records.
     Damage,
-    /// An error of the partition.
+    /// A partition-level error.
     Partition(ErrorCode),
-    /// An error of the whole answer.
+    /// A top-level Fetch error.
     Answer(ErrorCode),
-    /// An error of the topic, in the metadata.
+    /// A topic-level error in the metadata.
     Topic(ErrorCode),
 }
 
@@ -117,7 +117,7 @@ fn batch(base: i64, values: &[&str]) -> Bytes {
     builder.finish()
 }
 
-/// What is looked for by its time is not found in a damaged log.
+/// Returns the ListOffsets response for a timestamp lookup in a corrupt log.
 fn damaged_index() -> ListOffsetsResponse {
     let partition =
         ListOffsetsPartitionResponse { error_code: ErrorCode::CORRUPT_MESSAGE, ..Default::default() };
@@ -125,7 +125,7 @@ fn damaged_index() -> ListOffsetsResponse {
     ListOffsetsResponse { topics: vec![topic], ..Default::default() }
 }
 
-/// A batch in a format that nobody knows.
+/// Returns a batch with an unknown magic byte.
 fn damaged() -> Bytes {
     let mut bytes = BytesMut::from(&batch(WHOLE, &["c"])[..]);
     bytes[16] = 77;

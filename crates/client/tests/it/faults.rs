@@ -1,6 +1,6 @@
-//! The producer against a broker that refuses, drops connections before and after an append, and forgets producers: what is
-//! reported as delivered stands in the log once, in the order of `send`. A batch that is in flight or retried keeps its
-//! own bytes (CVE-2026-35554).
+//! The producer against a broker that returns errors, drops connections before and after an append, and loses
+//! producer state. Every acknowledged record is in the log once, in `send` order. A batch that is in flight
+//! or retried keeps its own bytes (CVE-2026-35554).
 
 mod broker;
 
@@ -10,19 +10,19 @@ use std::time::Duration;
 use broker::{Broker, Fault};
 use client::{Acks, Error, Producer, ProducerOptions, Record};
 
-/// Options that do not make a test wait.
+/// Returns options with minimal backoffs.
 fn options(broker: &Broker) -> ProducerOptions {
     let mut options = Producer::builder(&broker.address()).batch_size(300).linger(Duration::ZERO);
     let short = Duration::from_millis(1);
     (options.client.retry_backoff, options.client.reconnect_backoff) = (short, short);
     (options.client.retry_backoff_max, options.client.reconnect_backoff_max) = (2 * short, 2 * short);
     options.client.request_timeout = Duration::from_secs(5);
-    // What is never taken fails the test soon.
+    // A batch that is never accepted fails the test quickly.
     options.delivery_timeout = Duration::from_secs(30);
     options
 }
 
-/// Sends so many records in turn to both partitions; gives what became of each.
+/// Sends `count` records to the two partitions alternately, and returns each record's result.
 async fn send(producer: &Producer, count: usize) -> Vec<client::error::Result<()>> {
     let mut deliveries = Vec::new();
     for n in 0..count {
@@ -37,19 +37,19 @@ async fn send(producer: &Producer, count: usize) -> Vec<client::error::Result<()
     results
 }
 
-/// The records that were not delivered, and why.
+/// Returns the index and error of each failed record.
 fn lost(results: &[client::error::Result<()>]) -> Vec<(usize, Error)> {
     let all = results.iter().enumerate();
     all.filter_map(|(n, result)| result.clone().err().map(|error| (n, error))).collect()
 }
 
-/// What must stand in a partition when all of `results` do that are good.
+/// Returns the values of the acknowledged records of a partition.
 fn expected(results: &[client::error::Result<()>], partition: usize) -> Vec<String> {
     let good = results.iter().enumerate().filter(|(n, result)| n % 2 == partition && result.is_ok());
     good.map(|(n, _)| format!("{n:040}")).collect()
 }
 
-/// Runs all at the same time: what takes time is the way of the answers.
+/// Runs the futures concurrently, since they mostly wait for simulated latency.
 async fn all<T: Send + 'static>(
     runs: impl IntoIterator<Item = impl Future<Output = T> + Send + 'static>,
 ) -> Vec<T> {
@@ -61,7 +61,7 @@ async fn all<T: Send + 'static>(
     results
 }
 
-/// Sends so many records; all must be delivered, and stand in the log once and in order.
+/// Sends `count` records, and checks that each is acknowledged and appended once, in order.
 async fn check_exactly_once(broker: &Broker, count: usize, name: &str) {
     let producer = options(broker).build().await.unwrap();
     let results = send(&producer, count).await;
@@ -82,8 +82,8 @@ async fn every_record_stands_in_the_log_once_and_in_order() {
     .await;
 }
 
-/// The answer to a batch is lost, it comes again and is refused, and those behind it pass; then it comes a third time, new
-/// ones follow it, and the answer is lost again. The broker must still remember it when it comes once more.
+/// A batch's response is lost. Its retry fails while later batches succeed. Its next retry is followed by new
+/// batches, and the response is lost again. The broker must still deduplicate the final retry.
 #[tokio::test]
 async fn a_batch_that_others_have_passed_is_still_recognised() {
     let places = (3..7).flat_map(|a| (a + 4..a + 7).map(move |b| (a, b)));
@@ -96,7 +96,7 @@ async fn a_batch_that_others_have_passed_is_still_recognised() {
     .await;
 }
 
-/// A broker lets a producer that it does not know begin anywhere, so with the second batch, too.
+/// A broker accepts any sequence number from an unknown producer, so it would append the second batch first.
 #[tokio::test]
 async fn a_first_batch_that_is_refused_still_comes_first() {
     let broker = Broker::scripted(&[(0, Fault::Refuse)]).await;

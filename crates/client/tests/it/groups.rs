@@ -1,5 +1,5 @@
-//! Members of a group against a coordinator that refuses, drops connections and takes members for dead: every record is read,
-//! and nobody commits what is somebody else's.
+//! Group members against a coordinator that returns errors, drops connections and expires members. Every
+//! record is consumed, and no member commits a partition that it does not own.
 
 mod broker;
 
@@ -16,7 +16,7 @@ use client::{
 };
 use tokio::task::JoinSet;
 
-/// Options that do not make a test wait.
+/// Returns options with minimal backoffs.
 fn options(broker: &Broker) -> ConsumerOptions {
     let mut options = Consumer::builder(&broker.address()).group_id("g").max_poll_records(7);
     let short = Duration::from_millis(1);
@@ -38,7 +38,7 @@ fn is_finished(broker: &Broker) -> bool {
 
 type Seen = Arc<Mutex<BTreeSet<String>>>;
 
-/// Polls, and commits if nobody else does, until `until` says that it is enough.
+/// Polls until `until` returns true, committing after each poll if `commits` is set.
 async fn read(consumer: &mut Consumer, commits: bool, seen: &Seen, until: impl Fn() -> bool) {
     let give_up = Instant::now() + Duration::from_secs(100);
     while !until() {
@@ -69,7 +69,7 @@ async fn a_group_reads_everything_whatever_happens_to_its_members() {
                     let mut consumer = options.build().await.unwrap();
                     consumer.subscribe(["t"]).unwrap();
                     if number == 0 {
-                        // This one is gone without a word.
+                        // This member is dropped without leaving the group.
                         let enough = seen.clone();
                         read(&mut consumer, commits, &seen, || enough.lock().unwrap().len() > 50).await;
                         return;
@@ -121,7 +121,7 @@ async fn commits_come_in_order_with_their_notes() {
     let note = committed[&partition(0)].clone().unwrap();
     assert_eq!((note.offset, note.metadata.as_str()), (Offset(50), "note 50"));
     assert_eq!(committed[&partition(1)], None);
-    // The next consumer of the group goes on there.
+    // The group's next consumer resumes at the committed offset.
     let mut next = options(&broker).build().await.unwrap();
     next.assign([partition(0)]).unwrap();
     assert_eq!(next.position(&partition(0)).await.unwrap(), Offset(50));
@@ -129,7 +129,7 @@ async fn commits_come_in_order_with_their_notes() {
     assert_eq!((records[0].offset, next.lag(&partition(0))), (Offset(50), Some(3)));
 }
 
-/// Commits what goes, and writes down what it hears.
+/// Records its callbacks, commits on revocation and seeks on assignment.
 #[derive(Default)]
 struct Listener(Arc<Mutex<Vec<(&'static str, usize)>>>);
 

@@ -1,4 +1,4 @@
-//! The client against scripted brokers, which fail where a test wants it and assert what a real one lets pass.
+//! The client against scripted brokers, which inject faults and assert what a real broker does not check.
 
 mod admin;
 mod damage;

@@ -1,4 +1,5 @@
-//! A consumer whose leader knows a nearer replica (KIP-392): it reads there, and from the leader again when that one fails.
+//! Fetching from a follower (KIP-392): the consumer uses the preferred read replica, and the leader again
+//! after an error.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -31,11 +32,12 @@ const FOLLOWER: i32 = 2;
 #[derive(Default)]
 struct Shared {
     ports: BTreeMap<i32, u16>,
-    /// Who was asked for which offset.
+    /// The broker and offset of each fetch.
     fetches: Vec<(i32, i64)>,
 }
 
-/// The leader has four records; it sends consumers of the rack `near` to its follower, which has two and then fails.
+/// The leader has four records and redirects consumers in rack `near` to its follower, which serves two and
+/// then fails.
 struct Broker {
     id: i32,
     failure: ErrorCode,

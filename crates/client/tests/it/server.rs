@@ -1,4 +1,4 @@
-//! The socket of a broker that only tests know: frames in, whatever a script says out.
+//! The TCP server for scripted brokers: decodes request frames and writes the script's responses.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -15,22 +15,22 @@ use tokio::time::{Instant, sleep_until};
 use wire::output::Output;
 use wire::reader::Reader;
 
-/// How long an answer is on its way: meanwhile a client sends what it has, up to its limit of requests in flight.
+/// Simulated response latency, during which a client fills its window of in-flight requests.
 const LATENCY: Duration = Duration::from_millis(1);
 
-/// What a broker does.
+/// A scripted broker's request handler.
 pub(crate) trait Script: Send + 'static {
     fn answer(&mut self, header: &RequestHeader, body: Reader) -> Answer;
 }
 
 pub(crate) enum Answer {
     Bytes(Bytes),
-    /// The same, after this time, as a broker does that waits for records; one that waits for ever never answers.
+    /// A delayed response, as for a fetch that waits for records.
     Later(Bytes, Duration),
     Drop,
 }
 
-/// Serves on a port of the system's choice. `script` is made with the port.
+/// Listens on an ephemeral port, which is passed to `script`.
 pub(crate) async fn listen<S: Script>(script: impl FnOnce(u16) -> S) -> (u16, Arc<Mutex<S>>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = listener.local_addr().unwrap().port();
@@ -38,7 +38,7 @@ pub(crate) async fn listen<S: Script>(script: impl FnOnce(u16) -> S) -> (u16, Ar
     let shared = state.clone();
     tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
-            // Otherwise an answer behind another waits for the client's acknowledgement: 40 ms.
+            // Otherwise Nagle's algorithm and delayed ACKs hold a second response back for 40 ms.
             stream.set_nodelay(true).unwrap();
             tokio::spawn(serve(stream, shared.clone()));
         }
@@ -46,7 +46,7 @@ pub(crate) async fn listen<S: Script>(script: impl FnOnce(u16) -> S) -> (u16, Ar
     (port, state)
 }
 
-/// Answers requests until the connection is dropped, by either side. Answers that are on their way then are lost.
+/// Serves requests until either side drops the connection. Delayed responses are lost with it.
 async fn serve<S: Script>(stream: TcpStream, state: Arc<Mutex<S>>) {
     let (mut input, mut output) = stream.into_split();
     let (answers, mut on_their_way) = mpsc::unbounded_channel::<(Instant, Bytes)>();
@@ -75,7 +75,7 @@ async fn serve<S: Script>(stream: TcpStream, state: Arc<Mutex<S>>) {
     write.abort();
 }
 
-/// All versions of these apis.
+/// Returns an ApiVersions response with all versions of these APIs.
 pub(crate) fn versions(served: &[ApiKey]) -> ApiVersionsResponse {
     let rows = served.iter().map(|key| {
         let api = key.api().unwrap();

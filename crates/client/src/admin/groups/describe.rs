@@ -1,4 +1,4 @@
-//! Groups of consumers with their members, of either protocol.
+//! Describes consumer groups of either protocol.
 
 use std::collections::HashMap;
 
@@ -19,52 +19,52 @@ use crate::cluster::{Broker, Cluster};
 use crate::error::{Error, Result};
 use crate::record::TopicPartition;
 
-/// What is known of a group of consumers.
+/// A consumer group and its members.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConsumerGroupDescription {
-    /// Its id.
+    /// The group ID.
     pub group_id: String,
-    /// By which protocol it is kept together.
+    /// The group type.
     pub group_type: GroupType,
-    /// Its state.
+    /// The group state.
     pub state: GroupState,
-    /// How partitions are given out; empty without members.
+    /// The assignor's name. Empty for a classic group without members.
     pub assignor: String,
-    /// Who coordinates it.
+    /// The group coordinator.
     pub coordinator: Broker,
-    /// The group's epoch; nothing in classic groups.
+    /// The group epoch; `None` for classic groups.
     pub group_epoch: Option<i32>,
-    /// The epoch for which partitions were given out; nothing in classic groups.
+    /// The group epoch for which the target assignment was computed; `None` for classic groups.
     pub target_assignment_epoch: Option<i32>,
-    /// Its members, in the server's order.
+    /// The members, in the broker's order.
     pub members: Vec<MemberDescription>,
 }
 
-/// A member of a group of consumers.
+/// A member of a consumer group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemberDescription {
-    /// Its id.
+    /// The member ID.
     pub member_id: String,
-    /// Its name, when it is a static member (`group.instance.id`).
+    /// The `group.instance.id` of a static member.
     pub group_instance_id: Option<String>,
-    /// Where it stands; nothing in classic groups.
+    /// The member's `client.rack`; `None` for classic groups.
     pub rack_id: Option<String>,
-    /// What its client calls itself.
+    /// The member's `client.id`.
     pub client_id: String,
-    /// Where it connects from.
+    /// The host that the member connects from.
     pub host: String,
-    /// What it reads.
+    /// The member's current assignment.
     pub assignment: Vec<TopicPartition>,
-    /// What it will read; nothing in classic groups.
+    /// The member's target assignment; `None` for classic groups.
     pub target_assignment: Option<Vec<TopicPartition>>,
-    /// The epoch it has reached; nothing in classic groups.
+    /// The member epoch; `None` for classic groups.
     pub member_epoch: Option<i32>,
-    /// Whether it speaks the protocol of KIP-848; nothing when the server does not tell.
+    /// Whether the member uses the consumer protocol (KIP-848); `None` if the broker does not report it.
     pub upgraded: Option<bool>,
 }
 
 impl Admin {
-    /// Groups of consumers with their members. One result per group.
+    /// Describes consumer groups and their members. Returns one result per group.
     pub async fn describe_consumer_groups(
         &self,
         groups: &[&str],
@@ -73,7 +73,7 @@ impl Admin {
     }
 }
 
-/// ConsumerGroupDescribe first; DescribeGroups for what is no group of that protocol.
+/// Sends ConsumerGroupDescribe, then DescribeGroups for the groups that do not use that protocol.
 struct Describe;
 
 impl Question for Describe {
@@ -91,7 +91,8 @@ impl Question for Describe {
         let request =
             ConsumerGroupDescribeRequest { group_ids: groups.clone(), include_authorized_operations: false };
         let mut told = Vec::new();
-        // Groups to ask about again, each with what was said of it: that is more than DescribeGroups says.
+        // Groups to retry with DescribeGroups, each with its first error message, which is the more detailed
+        // one.
         let mut others: HashMap<String, Option<String>> = HashMap::new();
         match cluster.call(node, &request).await {
             Ok(answer) => {
@@ -200,7 +201,7 @@ fn described_classic(row: classic::DescribedGroup, coordinator: &Broker) -> OneT
 fn classic_member(row: DescribedGroupMember) -> Result<MemberDescription> {
     let mut assignment = Vec::new();
     if !row.member_assignment.is_empty() {
-        // A version stands before it; a later one only appends fields.
+        // The assignment starts with its version. Newer versions only append fields.
         let mut reader = Reader::new(row.member_assignment);
         let version = reader.i16()?.min(ConsumerProtocolAssignment::SCHEMA.max);
         let read = ConsumerProtocolAssignment::decode(&mut reader, version)?;

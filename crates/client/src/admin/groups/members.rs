@@ -1,4 +1,4 @@
-//! Taking members out of groups, and groups out of the cluster.
+//! Removes group members and deletes groups.
 
 use std::collections::HashMap;
 
@@ -13,7 +13,7 @@ use crate::cluster::Cluster;
 use crate::error::{Error, Result};
 
 impl Admin {
-    /// Deletes groups of any type that have no members, with their offsets. One result per group.
+    /// Deletes empty groups of any type, with their offsets. Returns one result per group.
     pub async fn delete_groups(&self, groups: &[&str]) -> HashMap<String, Result<()>> {
         self.ask_coordinators(groups, &Delete).await
     }
@@ -23,10 +23,10 @@ impl Admin {
         self.delete_groups(groups).await
     }
 
-    /// Takes members out of a classic group; static ones by their names, others by their ids.
+    /// Removes members from a classic group: static members by instance ID, others by member ID.
     ///
     /// # Errors
-    /// When the coordinator does not answer in time or refuses, for any of them.
+    /// If the coordinator does not respond in time, or returns an error for any member.
     pub async fn remove_members(&self, group: &str, members: &[MemberDescription]) -> Result<()> {
         self.ask_coordinator(group, &Remove(members)).await
     }

@@ -1,4 +1,4 @@
-//! Committed offsets of groups: read, set and deleted from outside the group.
+//! Lists, alters and deletes the committed offsets of groups.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -20,36 +20,36 @@ use crate::cluster::Cluster;
 use crate::error::{Error, Result};
 use crate::record::TopicPartition;
 
-/// How far a group has read a partition.
+/// A group's committed offset for a partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CommittedOffset {
-    /// The offset of the next record that it reads.
+    /// The offset of the next record to consume.
     pub offset: Offset,
-    /// The epoch of the last record that it read; [`LeaderEpoch::NONE`] when it did not say.
+    /// The leader epoch of the last consumed record, or [`LeaderEpoch::NONE`] if none was committed.
     pub leader_epoch: LeaderEpoch,
-    /// What the member wrote beside it.
+    /// The metadata that was committed with the offset.
     pub metadata: String,
 }
 
-/// Partitions with their offsets, in the server's order.
+/// Committed offsets by partition, in the broker's order.
 type Committed = Vec<(TopicPartition, CommittedOffset)>;
 
-/// Partitions with what became of them.
+/// One result for each partition.
 type Done = BTreeMap<TopicPartition, Result<()>>;
 
-/// From the next version on topics have ids instead of names, which a deleted topic has no more.
+/// The last version that identifies topics by name. Later ones need a topic ID, which a deleted topic lacks.
 const LAST_WITH_NAMES: i16 = 9;
 
 impl Admin {
-    /// How far groups have read, for all partitions that they have committed. One result per group.
+    /// Returns all committed offsets of each group, as one result per group.
     pub async fn list_consumer_group_offsets(&self, groups: &[&str]) -> HashMap<String, Result<Committed>> {
         self.ask_coordinators(groups, &Fetch).await
     }
 
-    /// Sets how far a group has read; it must have no active members. One result per partition.
+    /// Sets the committed offsets of a group without active members. Returns one result per partition.
     ///
     /// # Errors
-    /// When the coordinator does not answer in time.
+    /// If the coordinator does not respond in time.
     pub async fn alter_consumer_group_offsets(
         &self,
         group: &str,
@@ -58,10 +58,11 @@ impl Admin {
         self.ask_coordinator(group, &Commit(offsets)).await
     }
 
-    /// Forgets how far a group has read partitions of topics to which it is not subscribed. One result per partition.
+    /// Deletes committed offsets for topics that the group does not subscribe to. Returns one result per
+    /// partition.
     ///
     /// # Errors
-    /// When the coordinator does not answer in time, or refuses for the whole group.
+    /// If the coordinator does not respond in time or rejects the whole request.
     pub async fn delete_consumer_group_offsets(
         &self,
         group: &str,
@@ -127,7 +128,7 @@ fn committed(offset: i64, leader_epoch: i32, metadata: Option<String>) -> Commit
     CommittedOffset { offset, leader_epoch, metadata: metadata.unwrap_or_default() }
 }
 
-/// Without partitions that the server cannot tell of, or that have no offset.
+/// Collects the offsets, omitting partitions that have an error or no committed offset.
 fn known(rows: impl Iterator<Item = (TopicPartition, ErrorCode, CommittedOffset)>) -> Committed {
     rows.filter(|(partition, code, committed)| {
         if !code.is_none() {
@@ -184,7 +185,7 @@ impl Question for Commit<'_> {
     }
 }
 
-/// What concerns the whole group is said of each partition.
+/// Classifies an OffsetCommit response, which reports group-level errors on each partition.
 fn commit_told(rows: impl Iterator<Item = (TopicPartition, ErrorCode)>) -> Told<Done> {
     let mut done = Done::new();
     for (partition, code) in rows {

@@ -22,11 +22,11 @@ use crate::error::Result;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct StreamsGroupDescription {
-    /// What it has in common with other groups. A member's assignment is the source partitions of its active tasks.
+    /// The fields common to all groups. A member's assignment is the source partitions of its active tasks.
     pub group: ConsumerGroupDescription,
-    /// The epoch of its topology, if it has one.
+    /// The topology epoch, if the group has a topology.
     pub topology_epoch: Option<i32>,
-    /// Its subtopologies; empty until the topology's topics exist.
+    /// The subtopologies; empty until the topology's topics exist.
     pub subtopologies: Vec<Subtopology>,
     /// The tasks of each member, in the order of `group.members`.
     pub members: Vec<StreamsMember>,
@@ -36,7 +36,7 @@ pub struct StreamsGroupDescription {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Subtopology {
-    /// Its id.
+    /// The subtopology ID.
     pub id: String,
     /// The input topics that it reads.
     pub source_topics: Vec<String>,
@@ -50,11 +50,11 @@ pub struct Subtopology {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct StreamsMember {
-    /// The application instance that it runs in.
+    /// The ID of the application instance that runs the member.
     pub process_id: String,
-    /// The tasks that it has.
+    /// The member's current tasks.
     pub tasks: StreamsTasks,
-    /// The tasks that it will have.
+    /// The member's tasks in the target assignment.
     pub target_tasks: StreamsTasks,
 }
 
@@ -71,7 +71,7 @@ pub struct StreamsTasks {
 }
 
 impl Admin {
-    /// Share groups with their members. One result per group.
+    /// Describes share groups and their members. Returns one result per group.
     pub async fn describe_share_groups(
         &self,
         groups: &[&str],
@@ -79,8 +79,8 @@ impl Admin {
         self.ask_coordinators(groups, &Describe::<ShareGroupDescribeRequest>(PhantomData)).await
     }
 
-    /// Streams groups with their topology and members. One result per group. Their offsets are listed, altered and deleted like
-    /// those of consumer groups.
+    /// Describes streams groups with their topology and members. Returns one result per group. Their offsets
+    /// are listed, altered and deleted like those of consumer groups.
     pub async fn describe_streams_groups(
         &self,
         groups: &[&str],
@@ -88,7 +88,7 @@ impl Admin {
         self.ask_coordinators(groups, &Describe::<StreamsGroupDescribeRequest>(PhantomData)).await
     }
 
-    /// The members of share groups. One result per group.
+    /// Returns the members of share groups, as one result per group.
     pub async fn list_share_group_members(
         &self,
         groups: &[&str],
@@ -97,7 +97,8 @@ impl Admin {
         described.map(|(id, result)| (id, result.map(|group| group.members))).collect()
     }
 
-    /// The members of streams groups, each with the source partitions of its active tasks. One result per group.
+    /// Returns the members of streams groups, as one result per group. A member's assignment is the source
+    /// partitions of its active tasks.
     pub async fn list_streams_group_members(
         &self,
         groups: &[&str],

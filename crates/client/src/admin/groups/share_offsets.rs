@@ -38,7 +38,8 @@ pub struct SharePartitionOffset {
 type ShareOffsets = Vec<(TopicPartition, Offset, Option<i64>)>;
 
 impl Admin {
-    /// The progress of share groups in every partition for which they have state. One result per group.
+    /// Returns each share group's progress in every partition for which it has state, as one result per
+    /// group.
     pub async fn describe_share_group_offsets(
         &self,
         groups: &[&str],
@@ -46,7 +47,8 @@ impl Admin {
         self.ask_coordinators(groups, &List).await
     }
 
-    /// The start offset and lag of each partition that share groups have fetched from. One result per group.
+    /// Returns the start offset and lag of each partition that a share group has fetched from, as one result
+    /// per group.
     pub async fn list_share_group_offsets(&self, groups: &[&str]) -> HashMap<String, Result<ShareOffsets>> {
         let started = |rows: Vec<SharePartitionOffset>| {
             rows.into_iter().filter_map(|row| Some((row.partition, row.start_offset?, row.lag))).collect()
@@ -55,7 +57,8 @@ impl Admin {
         described.map(|(id, rows)| (id, rows.map(started))).collect()
     }
 
-    /// Sets the start offsets of a share group without members, and discards its delivery state. One result per partition.
+    /// Sets the start offsets of an empty share group, and discards its delivery state. Returns one result
+    /// per partition.
     ///
     /// # Errors
     /// The coordinator does not respond in time, or rejects the whole request.
@@ -67,7 +70,7 @@ impl Admin {
         self.ask_coordinator(group, &Alter(offsets)).await
     }
 
-    /// Deletes the state that a share group without members has for topics. One result per topic.
+    /// Deletes an empty share group's state for these topics. Returns one result per topic.
     ///
     /// # Errors
     /// The coordinator does not respond in time, or rejects the whole request.

@@ -1,9 +1,11 @@
-//! The application as its member sees it: whether it polls, which partitions it has, what it still has to be told. Pure.
+//! A member's view of the application: its poll timer, its partitions and its pending rebalance callbacks. No
+//! I/O.
 //!
 //! ```text
-//! member: revoke, lose, assign ──► queue ──► poll carries them out, one after the other ──► member goes on
+//! member: revoke, lose, assign ──► event queue ──► poll runs the events in order ──► member continues
 //! ```
-//! Invariant: `partitions` is what the application has once the queue is empty.
+//! Invariant: `partitions` is the application's assignment once the queue is empty. Each method that changes
+//! it also queues the matching event (test `a_target_that_changes_on_the_way_is_reached_in_steps`).
 
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
@@ -12,14 +14,14 @@ use tokio::time::Instant;
 
 use crate::record::TopicPartition;
 
-/// What the application has to do.
+/// An assignment change that `poll` applies and reports to the rebalance listener.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Handover {
-    /// Give these up, in good order.
+    /// The partitions are revoked. Their offsets can still be committed.
     Revoke(BTreeSet<TopicPartition>),
-    /// Give these up; somebody else may have them already.
+    /// The partitions are lost. Another member may already own them.
     Lose(BTreeSet<TopicPartition>),
-    /// Begin with these.
+    /// The partitions are newly assigned.
     Assign(BTreeSet<TopicPartition>),
 }
 
@@ -35,11 +37,11 @@ pub(crate) struct Application {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Polls {
-    /// It has not begun, or is late.
+    /// The application has not polled yet, or has exceeded `max.poll.interval.ms`.
     No,
-    /// It is inside `poll` now.
+    /// The application is inside `poll`.
     Now,
-    /// It has to poll again before this.
+    /// The application must poll again before this time.
     Before(Instant),
 }
 
@@ -49,17 +51,18 @@ impl Application {
         Self { polls: Polls::No, max_poll_interval, partitions, queue, count: 0, life: 0 }
     }
 
-    /// It calls `poll`.
+    /// Suspends the poll timer while the application is inside `poll`.
     pub(crate) fn enter_poll(&mut self) {
         self.polls = Polls::Now;
     }
 
-    /// `poll` returns, or calls the listener: that may take as long as the work between two polls.
+    /// Restarts the poll timer, when `poll` returns or invokes the rebalance listener.
     pub(crate) fn leave_poll(&mut self, now: Instant) {
         self.polls = Polls::Before(now + self.max_poll_interval);
     }
 
-    /// Whether it polls often enough. Once it is late it has to poll first.
+    /// Returns whether the application has polled within `max.poll.interval.ms`. After a miss, it stays false
+    /// until the next poll.
     pub(super) fn is_alive(&mut self, now: Instant) -> bool {
         if let Polls::Before(end) = self.polls
             && now >= end
@@ -69,7 +72,7 @@ impl Application {
         self.polls != Polls::No
     }
 
-    /// When it will be late.
+    /// Returns when the poll timer expires, if it is running.
     pub(super) fn late_at(&self) -> Option<Instant> {
         if let Polls::Before(end) = self.polls { Some(end) } else { None }
     }
@@ -78,7 +81,7 @@ impl Application {
         &self.partitions
     }
 
-    /// Whether it has done all that it was told.
+    /// Returns whether all rebalance events have completed.
     pub(super) fn is_ready(&self) -> bool {
         self.queue.is_empty()
     }
@@ -97,7 +100,7 @@ impl Application {
         }
     }
 
-    /// It is told even when there is nothing new: a rebalance is over.
+    /// Queues an assignment, even an empty one, so that the listener learns that the rebalance has ended.
     pub(super) fn assign(&mut self, partitions: BTreeSet<TopicPartition>) {
         self.partitions.extend(partitions.iter().cloned());
         self.push(Handover::Assign(partitions));
@@ -108,24 +111,25 @@ impl Application {
         self.queue.push_back((self.count, handover));
     }
 
-    /// What it has to do now, with a number for [`Application::done`].
+    /// Returns the oldest pending event, with an ID for [`ApplicationState::complete_event`].
     pub(crate) fn next(&self) -> Option<(u64, Handover)> {
         self.queue.front().cloned()
     }
 
-    /// It has done it.
+    /// Marks the oldest pending event as complete if it has this ID.
     pub(crate) fn done(&mut self, number: u64) {
         if let Some((_, handover)) = self.queue.pop_front_if(|(front, _)| *front == number) {
             self.life += u64::from(matches!(handover, Handover::Lose(_)));
         }
     }
 
-    /// Counts how often it lost what it had. What it read before that is not to be committed any more.
+    /// Returns how often the whole assignment was lost or abandoned. Offsets consumed under an earlier value
+    /// must not be committed.
     pub(crate) fn life(&self) -> u64 {
         self.life
     }
 
-    /// It left by itself: nothing is to be told any more.
+    /// Discards the assignment and all pending events, because the consumer is leaving the group.
     pub(super) fn forget(&mut self) {
         self.partitions.clear();
         self.queue.clear();

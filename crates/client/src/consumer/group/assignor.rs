@@ -1,7 +1,8 @@
-//! Who of a classic group reads what, decided by its leader: Kafka's four assignors as pure functions.
+//! Kafka's four client-side assignors, as pure functions. The leader of a classic group runs one of them.
 //!
-//! Invariant: a partition goes to one member at most, and to one that asked for its topic; equal arguments give equal
-//! answers, in whatever order the members come.
+//! Invariants:
+//! - A partition is assigned to at most one member, which subscribes to its topic (asserted in `assign`).
+//! - The result does not depend on the order of the members (checked by `check` in every assignor test).
 
 mod sticky;
 
@@ -14,39 +15,40 @@ use crate::record::TopicPartition;
 /// One of Kafka's assignors (`partition.assignment.strategy`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Assignor {
-    /// Neighbouring partitions of each topic together; equal partitions of topics of equal size to the same member.
+    /// Assigns each member a contiguous range of each topic, so topics of equal size are co-partitioned.
     Range,
-    /// All partitions dealt out in turn.
+    /// Assigns all partitions to the members in turn.
     RoundRobin,
-    /// Balanced, and as few partitions as possible change hands; everybody stops for a rebalance.
+    /// Balances partitions while moving as few as possible. Rebalances are eager: all partitions are revoked.
     Sticky,
-    /// The same, but only partitions that change hands stop (KIP-429). Where it is the only one, the group is cooperative.
+    /// Like `Sticky`, but revokes only the partitions that move (KIP-429). The member rebalances
+    /// cooperatively only if this is its sole assignor.
     CooperativeSticky,
 }
 
-/// A member as its leader sees it.
+/// A member's subscription, as the group leader decodes it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Candidate {
     pub(super) id: String,
     pub(super) instance_id: Option<String>,
     pub(super) topics: BTreeSet<Arc<str>>,
-    /// What it read in `generation`.
+    /// The partitions that the member owned in `generation`.
     pub(super) owned: Vec<TopicPartition>,
-    /// -1 when it does not know any.
+    /// The generation of `owned`, or -1 if unknown.
     pub(super) generation: i32,
 }
 
 /// Partition counts of topics.
 pub(super) type Sizes = BTreeMap<Arc<str>, i32>;
 
-/// Partitions by member id; every member is there.
+/// Assigned partitions by member ID. Every member has an entry.
 pub(super) type Shares = BTreeMap<String, Vec<TopicPartition>>;
 
 impl Assignor {
-    /// All of them.
+    /// All assignors.
     pub const ALL: [Self; 4] = [Self::Range, Self::RoundRobin, Self::Sticky, Self::CooperativeSticky];
 
-    /// Its name on the wire.
+    /// Returns the assignor's protocol name in JoinGroup.
     pub fn name(self) -> &'static str {
         match self {
             Self::Range => "range",
@@ -56,7 +58,7 @@ impl Assignor {
         }
     }
 
-    /// Its class in Kafka's Java client, without the package.
+    /// Returns the assignor's class name in Kafka's Java client, without the package.
     fn class(self) -> &'static str {
         match self {
             Self::Range => "RangeAssignor",
@@ -66,7 +68,7 @@ impl Assignor {
         }
     }
 
-    /// A list of class names as a properties file has them, or of names on the wire.
+    /// Parses a comma-separated list of Java class names or protocol names.
     pub(super) fn parse_list(text: &str) -> Result<Vec<Self>> {
         let names = text.split(',').map(str::trim).filter(|name| !name.is_empty());
         let one = |name: &str| {
@@ -79,7 +81,7 @@ impl Assignor {
         names.map(one).collect()
     }
 
-    /// Shares out all partitions of `sizes`.
+    /// Assigns the topics' partitions to the members that subscribe to them.
     pub(super) fn assign(self, sizes: &Sizes, members: &[Candidate]) -> Shares {
         let mut members: Vec<&Candidate> = members.iter().collect();
         members.sort_by(|a, b| in_order(a).cmp(&in_order(b)));
@@ -92,7 +94,7 @@ impl Assignor {
     }
 }
 
-/// Static members come first, by their own names: a restart, which gives another member id, changes nothing.
+/// Sorts static members first, by instance ID, so that a restart with a new member ID keeps the assignment.
 fn in_order(member: &Candidate) -> (bool, &str) {
     match &member.instance_id {
         Some(instance_id) => (false, instance_id),

@@ -1,13 +1,16 @@
-//! A member of a classic group: JoinGroup, SyncGroup, Heartbeat. Pure.
+//! The member state machine for the classic group protocol (JoinGroup, SyncGroup, Heartbeat). No I/O.
 //!
 //! ```text
-//! Outside ──give up partitions──► Joining ──► Syncing ──► Stable ──27, topics changed──► give up, Joining
-//!    ▲                               │           ▲           │
-//!    │                               └─► Leading ┘           │ the leader decides who reads what
-//!    └──── unknown, fenced by generation, late to poll ◄─────┘
+//! Unjoined ──revoke──► Joining ──► Syncing ──► Stable ──rebalance, topics changed──► revoke, Joining
+//!    ▲                    │           ▲           │
+//!    │                    └─► Leading ┘           │      Leading: the leader computes the assignment
+//!    └── unknown member, illegal generation, ◄────┘
+//!        poll timeout
 //! ```
-//! Invariant: JoinGroup leaves only after the application has given up what the protocol asks for: everything when the
-//! group is eager, topics that are not read any more when it is cooperative (KIP-429).
+//! Invariant: a rebalance starts only after the application has revoked what the protocol requires: all
+//! partitions if eager, and those of unsubscribed topics if cooperative (KIP-429). Tests:
+//! `an_eager_member_gives_up_everything_before_it_joins_again` and
+//! `a_cooperative_member_keeps_what_it_has_until_others_need_it`.
 
 mod answers;
 
@@ -31,7 +34,7 @@ use super::options::GroupOptions;
 use crate::error::{Error, Result};
 use crate::record::TopicPartition;
 
-/// What classic groups of consumers call themselves.
+/// The JoinGroup protocol type of consumer groups.
 const PROTOCOL_TYPE: &str = "consumer";
 
 #[derive(Debug)]
@@ -40,23 +43,23 @@ pub(crate) struct ClassicMember {
     options: GroupOptions,
     group_id: String,
     rack: String,
-    /// How often topics are looked for that match a pattern.
+    /// Interval at which a subscription pattern is matched against all topics.
     metadata_max_age: Duration,
     stage: Stage,
     member_id: String,
-    /// -1 outside of any.
+    /// The current generation, or -1 if there is none.
     generation: i32,
-    /// The assignor of this generation.
+    /// The assignor that the coordinator selected for this generation.
     assignor: Assignor,
     pattern: Option<Pattern>,
     topics: BTreeSet<Arc<str>>,
-    /// What it asked for when it last joined.
+    /// The subscription sent in the last JoinGroup request.
     joined: BTreeSet<Arc<str>>,
     rejoin: Option<String>,
     heartbeat_at: Option<Instant>,
-    /// What it was last assigned, and in which generation.
+    /// The last assignment and its generation.
     last: Option<(Vec<TopicPartition>, i32)>,
-    /// What it decided by, as long as it leads.
+    /// On the group leader: the group's topics, and the partition counts that the assignment was based on.
     led: Option<(BTreeSet<Arc<str>>, Sizes)>,
     pause: bool,
 }
@@ -64,7 +67,7 @@ pub(crate) struct ClassicMember {
 #[derive(Debug)]
 struct Pattern {
     regex: Regex,
-    /// When all topics are looked at again; at once when nothing.
+    /// When to list all topics again; `None` means immediately.
     look_at: Option<Instant>,
 }
 
@@ -72,7 +75,8 @@ struct Pattern {
 enum Stage {
     Outside,
     Joining,
-    /// It decides for these members; or it only watches their topics, because a restart of its own changes nothing.
+    /// This member is the leader and computes the assignment. With `skip`, a restarted static leader keeps
+    /// the existing assignment and only monitors the group's topics (KIP-814).
     Leading {
         members: Vec<Candidate>,
         skip: bool,
@@ -137,7 +141,8 @@ impl ClassicMember {
         self.go(goes, "the consumer unsubscribed or is being closed");
     }
 
-    /// Out of the group; with a word of farewell if it `tells`.
+    /// Resets the membership, and queues a LeaveGroup request if `send_leave` is set and the member had
+    /// joined.
     fn go(&mut self, tells: bool, reason: &str) {
         let member_id = std::mem::take(&mut self.member_id);
         let was_in = !matches!(self.stage, Stage::Outside | Stage::Failed(_));
@@ -153,7 +158,7 @@ impl ClassicMember {
         self.forget_generation();
     }
 
-    /// Members should agree on what a pattern means, so each looks when a generation ends.
+    /// Re-evaluates the pattern before the next join, so that all members match it against current topics.
     fn look_again(&mut self) {
         if let Some(pattern) = &mut self.pattern {
             pattern.look_at = None;
@@ -180,7 +185,7 @@ impl ClassicMember {
 
     pub(super) fn standing(&self) -> Standing {
         match self.stage {
-            // While others join, too, the coordinator still takes commits of the generation that ends.
+            // Until the join phase completes, the coordinator accepts commits for the previous generation.
             Stage::Stable | Stage::Joining if self.generation >= 0 => {
                 Standing::Member { member_id: self.member_id.clone(), epoch: self.generation }
             }
@@ -207,7 +212,7 @@ impl ClassicMember {
         false
     }
 
-    /// A leader has to decide again when its topics are not what they were.
+    /// On the group leader, requests a rebalance if the partition counts of the group's topics have changed.
     pub(super) fn on_sizes(&mut self, size_of: impl Fn(&str) -> Option<i32>) {
         if self.stage != Stage::Stable {
             return;
@@ -262,7 +267,8 @@ impl ClassicMember {
         }
     }
 
-    /// Between two generations, or in a quiet one: is it time for another?
+    /// While unjoined or stable: handles a poll timeout, refreshes the pattern, and starts a join if one is
+    /// needed.
     fn look_around(&mut self, now: Instant) -> Option<Step> {
         if !matches!(self.stage, Stage::Outside | Stage::Stable) {
             return None;
@@ -292,7 +298,7 @@ impl ClassicMember {
         None
     }
 
-    /// Whether the application has nothing left that must not be taken along; it is told if it has.
+    /// Queues the revocation that must precede a JoinGroup request. Returns true if no event is pending.
     fn give_up(&mut self) -> bool {
         if self.generation < 0 {
             self.application.lose_all();
@@ -306,7 +312,7 @@ impl ClassicMember {
         self.application.is_ready()
     }
 
-    /// A group is cooperative only where all that a member could decide by is.
+    /// Returns whether every configured assignor supports cooperative rebalancing.
     fn is_cooperative(&self) -> bool {
         self.options.assignors().iter().all(|assignor| *assignor == Assignor::CooperativeSticky)
     }
@@ -356,7 +362,7 @@ impl ClassicMember {
         self.stage = Stage::Failed(error);
     }
 
-    /// The coordinator does not know the generation, or not even the member.
+    /// Resets the generation, and the member ID too unless `code` is ILLEGAL_GENERATION, in order to rejoin.
     fn fall_out(&mut self, code: ErrorCode) {
         tracing::info!(group = self.group_id, member = self.member_id, %code, "joining again");
         self.forget_generation();

@@ -1,6 +1,7 @@
-//! The task that commits, one after the other.
+//! The task that sends a consumer's offset commits, one at a time.
 //!
-//! Invariant: commits reach the coordinator in the order in which the application asked for them, so the last one counts.
+//! Invariant: commits reach the coordinator in the order of the application's calls, so the last one wins
+//! (test `commits_are_ordered_and_keep_their_metadata`).
 
 use std::sync::Arc;
 
@@ -13,14 +14,15 @@ use super::{Group, Offsets};
 use crate::cluster::Cluster;
 use crate::error::{Error, Result};
 
-/// What is to be committed, and who hears of it.
+/// A queued offset commit and its completion callback.
 pub(in super::super) struct Commit {
     pub(in super::super) offsets: Offsets,
-    /// The application's life in which it was read, when partitions come from the group; without one it is no member's commit.
+    /// The assignment epoch in which the offsets were consumed. `None` for manually assigned partitions,
+    /// which are committed without a member ID.
     pub(in super::super) life: Option<u64>,
-    /// Until when it is tried again; without one it is tried once.
+    /// Deadline for retries. `None` means a single attempt.
     pub(in super::super) deadline: Option<Instant>,
-    /// Nobody asked for it: a topic that is gone is no reason to wait.
+    /// Whether this is an auto-commit, which is not retried for a deleted topic.
     pub(in super::super) automatic: bool,
     pub(in super::super) then: Box<dyn FnOnce(Result<()>) + Send>,
 }
@@ -40,7 +42,7 @@ impl Commits {
         Self { cluster, group, queue }
     }
 
-    /// Runs until the consumer is gone.
+    /// Runs until the consumer is dropped.
     pub(in super::super) async fn run(mut self) {
         while let Some(commit) = self.queue.recv().await {
             let Commit { offsets, life, deadline, automatic, then } = commit;

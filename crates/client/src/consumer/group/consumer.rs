@@ -1,14 +1,19 @@
-//! A member of a group of the newer protocol (KIP-848): heartbeats carry everything. Pure.
+//! The member state machine for the consumer group protocol (KIP-848, ConsumerGroupHeartbeat). No I/O.
 //!
 //! ```text
-//! Outside ──► Joining (epoch 0) ──► Member ──► Leaving (epoch -1, static -2)
-//!    ▲                                │
-//!    └── fenced, unknown, late ◄──────┘   every partition is lost
+//! Unjoined ──► Joining (epoch 0) ──► Member ──► Leaving (epoch -1, or -2 if static)
+//!    ▲                                 │
+//!    └── fenced, unknown member, ◄─────┘   all partitions are lost
+//!        poll timeout
 //!
-//! target of the coordinator ──► application gives up and takes ──► owned, told at once
+//! target assignment ──► application revokes and assigns ──► owned, acknowledged immediately
 //! ```
-//! Invariant: a heartbeat names as owned all that the application has or is being given, so that the coordinator never takes a
-//! partition for free that somebody reads. Every new target is answered by such a list, even when nothing changes.
+//! Invariants:
+//! - A heartbeat reports as owned every partition that the application has or is being assigned, so the
+//!   coordinator never reassigns one that is still consumed (test
+//!   `a_target_that_changes_on_the_way_is_reached_in_steps`).
+//! - Every new target is acknowledged with the owned partitions, even if they are unchanged (test
+//!   `a_target_is_answered_even_when_it_changes_nothing`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -27,10 +32,10 @@ use super::options::GroupOptions;
 use crate::error::{Error, Result};
 use crate::record::TopicPartition;
 
-/// Partitions by the id of their topic.
+/// Partition numbers by topic ID.
 type Partitions = BTreeMap<TopicId, BTreeSet<i32>>;
 
-/// The epochs that are none.
+/// Reserved member epochs.
 const JOIN: i32 = 0;
 const LEAVE: i32 = -1;
 const LEAVE_FOR_A_WHILE: i32 = -2;
@@ -44,19 +49,21 @@ pub(crate) struct ConsumerMember {
     member_id: String,
     stage: Stage,
     subscription: Option<Subscription>,
-    /// What the coordinator wants it to have.
+    /// The target assignment from the coordinator.
     target: Partitions,
-    /// What the application is on its way to.
+    /// The assignment being reconciled, whose rebalance events are still pending.
     coming: Option<Partitions>,
-    /// What it has.
+    /// The last fully reconciled assignment.
     owned: Partitions,
     names: BTreeMap<TopicId, Arc<str>>,
-    /// Topics that are gone, or so new that the broker which was asked had not heard of them.
+    /// Target topic IDs that the last Metadata response did not resolve: deleted, or not yet known to that
+    /// broker.
     nameless: BTreeSet<TopicId>,
-    /// What the coordinator knows; fields that it knows are left out.
+    /// The fields last sent to the coordinator. Heartbeats omit those that are unchanged.
     told: Option<Told>,
     heartbeat_at: Option<Instant>,
-    /// What the coordinator has against the subscription; it may think better of it.
+    /// A TOPIC_AUTHORIZATION_FAILED error. `poll` reports it, but heartbeats continue because ACLs may
+    /// change.
     objection: Option<Error>,
     pause: bool,
 }
@@ -73,12 +80,13 @@ enum Stage {
 #[derive(Clone, Debug, PartialEq)]
 struct Told {
     subscription: Option<Subscription>,
-    /// Nothing when another target came since: the coordinator waits for an answer to it.
+    /// `None` if a new target has arrived since and has not been acknowledged.
     owned: Option<Partitions>,
 }
 
 impl ConsumerMember {
-    /// `member_id` is new for every consumer, and its own for as long as it lives (KIP-1082).
+    /// Creates an unjoined member. The client generates `member_id` and keeps it for the consumer's lifetime
+    /// (KIP-1082).
     pub(super) fn new(options: GroupOptions, rack: &str, member_id: String) -> Self {
         Self {
             application: Application::new(options.max_poll_interval),
@@ -155,7 +163,8 @@ impl ConsumerMember {
         }
     }
 
-    /// The coordinator may be an epoch ahead, until its next answer comes.
+    /// Returns whether to retry the commit. The coordinator may be one epoch ahead until the next heartbeat
+    /// response.
     pub(super) fn on_commit_refused(&mut self, code: ErrorCode, _epoch: i32) -> bool {
         code == ErrorCode::STALE_MEMBER_EPOCH && matches!(self.stage, Stage::Member { .. })
     }
@@ -188,7 +197,7 @@ impl ConsumerMember {
         }
     }
 
-    /// The application is too slow for the group; it comes back with its next poll.
+    /// Leaves the group because `max.poll.interval.ms` was exceeded. The member rejoins on the next poll.
     fn on_late(&mut self) {
         if !matches!(self.stage, Stage::Joining | Stage::Member { .. }) {
             return;
@@ -202,7 +211,8 @@ impl ConsumerMember {
         self.application.lose_all();
     }
 
-    /// Takes note of what the application has done; the coordinator hears of it at once, because somebody may wait for it.
+    /// Completes a reconciliation whose events have run, and schedules an immediate heartbeat to acknowledge
+    /// it, because another member may be waiting for the revoked partitions.
     fn settle(&mut self) {
         if !self.application.is_ready() {
             return;
@@ -216,7 +226,7 @@ impl ConsumerMember {
         }
     }
 
-    /// What the application has or is being given.
+    /// Returns the partitions that the application owns or is being assigned.
     fn held(&self) -> Partitions {
         let mut held = self.owned.clone();
         for (id, indexes) in self.coming.iter().flatten() {
@@ -225,7 +235,7 @@ impl ConsumerMember {
         held
     }
 
-    /// Brings the application nearer to the target: all of it whose topics have names.
+    /// Starts reconciling the part of the target assignment whose topic IDs are resolved.
     fn reconcile(&mut self) -> Option<Step> {
         if !self.application.is_ready() || self.target == self.owned {
             return None;
@@ -280,7 +290,7 @@ impl ConsumerMember {
             match &self.subscription {
                 Some(Subscription::Topics(topics)) => {
                     request.subscribed_topic_names = Some(topics.iter().map(ToString::to_string).collect());
-                    // An empty expression takes the old one back.
+                    // An empty regex clears the previous one.
                     request.subscribed_topic_regex = was_pattern.then(String::new);
                 }
                 Some(Subscription::Pattern(text)) => {
@@ -320,7 +330,7 @@ impl ConsumerMember {
         }
     }
 
-    /// Nobody knows what the coordinator has heard: it is told everything again, after a pause.
+    /// Sends a full heartbeat after a backoff, because the coordinator may not have processed the last one.
     fn try_again(&mut self) {
         self.told = None;
         self.heartbeat_at = None;
@@ -360,7 +370,7 @@ impl ConsumerMember {
         }
     }
 
-    /// The same consumer as a classic member, when the cluster, or this group, has nothing else.
+    /// Converts to a classic member if the cluster or this group has rejected the consumer protocol.
     pub(super) fn as_classic(&mut self, metadata_max_age: Duration) -> Option<ClassicMember> {
         let code = self.failure()?.code();
         let refused = [ErrorCode::UNSUPPORTED_VERSION, ErrorCode::GROUP_ID_NOT_FOUND];

@@ -1,7 +1,7 @@
-//! The task that carries out what a member wants: requests to its coordinator, and waiting.
+//! The task that performs a member's actions: coordinator requests, metadata lookups and waits.
 //!
-//! Invariant: one request of the membership at a time. A member that leaves does not wait for an answer that may take
-//! minutes.
+//! Invariant: at most one membership request is in flight, because `run` awaits each action. A leaving member
+//! abandons its in-flight request, since a JoinGroup response can take minutes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -22,10 +22,10 @@ use crate::consumer::Shared;
 use crate::coordinator::is_coordinator_lost;
 use crate::error::{Error, Result};
 
-/// A JoinGroup is answered when all members have joined or their time is over; the answer travels, too.
+/// Margin added to the rebalance timeout, which is how long the coordinator may delay a JoinGroup response.
 const JOIN_LAPSE: Duration = Duration::from_secs(5);
 
-/// The first version of LeaveGroup that names members in a list.
+/// The first LeaveGroup version with a `members` list.
 const FIRST_WITH_MEMBERS: i16 = 3;
 
 pub(crate) struct Driver {
@@ -40,7 +40,7 @@ impl Driver {
         Self { backoff: cluster.backoff(), cluster, group, shared }
     }
 
-    /// Runs until the consumer is dropped, which aborts it.
+    /// Runs until dropping the consumer aborts the task.
     pub(crate) async fn run(mut self) {
         let mut changes = self.cluster.changes();
         let mut looked = Instant::now();
@@ -51,7 +51,7 @@ impl Driver {
                 member.on_sizes(|topic| size_of(&metadata, topic));
                 (member.next(Instant::now()), member.lacks_topics())
             };
-            // The member may have something for the application, or be gone at last.
+            // The member may have queued a rebalance event, or finished leaving.
             self.shared.arrived.notify_waiters();
             match step {
                 Step::Wait(until) => {
@@ -78,7 +78,8 @@ impl Driver {
         }
     }
 
-    /// What comes of a step; nothing when the member leaves meanwhile.
+    /// Performs an action and returns its result, or `ActionResult::Done` if the member starts leaving
+    /// meanwhile.
     async fn answer(&self, step: Step) -> Answer {
         let farewell = match &step {
             Step::Leave(_) => true,
@@ -134,7 +135,7 @@ impl Driver {
         }
     }
 
-    /// Asks the coordinator, once; the next one is another if this one says so, or nothing.
+    /// Sends one request to the coordinator. Marks the coordinator unknown if it has moved or is unreachable.
     async fn ask<R: Call>(
         &self,
         request: &R,
@@ -153,7 +154,8 @@ impl Driver {
         answer
     }
 
-    /// On a connection where no answer is held back.
+    /// Sends LeaveGroup on the ordinary connection, where it cannot queue behind a delayed JoinGroup
+    /// response.
     async fn leave(&self, identity: MemberIdentity) -> Result<Answer> {
         let (_, connection) = self.group.coordinator.connection().await?;
         let version = connection.version_of::<LeaveGroupRequest>()?;
@@ -168,8 +170,8 @@ impl Driver {
         Ok(Answer::Done)
     }
 
-    /// Topics that are new, or do not exist yet, come with some later metadata: it is asked for soon after the last look,
-    /// however many heartbeats come between.
+    /// Refreshes metadata `retry.backoff.max.ms` after the last refresh, to discover subscribed topics that
+    /// were missing. Heartbeats in between do not postpone it.
     async fn look_for_topics(&self, looked: Instant) {
         sleep_until(looked + self.cluster.options().retry_backoff_max).await;
         if let Err(error) = self.cluster.refresh().await {
@@ -206,7 +208,7 @@ impl Driver {
     }
 }
 
-/// How many partitions a topic has, if it exists.
+/// Returns the topic's partition count, or `None` if the topic is unknown.
 fn size_of(metadata: &Metadata, topic: &str) -> Option<i32> {
     let topic = metadata.topics.get(topic).filter(|topic| topic.error.is_none())?;
     Some(topic.partitions.len() as i32)

@@ -1,10 +1,10 @@
-//! What members of a classic group tell each other through the coordinator, which does not read it.
+//! The consumer protocol embedded in JoinGroup and SyncGroup. The coordinator treats it as opaque bytes.
 //!
 //! ```text
-//! JoinGroup  | version i16 | ConsumerProtocolSubscription |    what a member asks for, with the assignor's user data:
+//! JoinGroup  | version i16 | ConsumerProtocolSubscription |    with this assignor user data:
 //!            sticky              | topics with partitions | generation i32 |
 //!            cooperative-sticky  | generation i32 |
-//! SyncGroup  | version i16 | ConsumerProtocolAssignment |      what it gets
+//! SyncGroup  | version i16 | ConsumerProtocolAssignment |
 //! ```
 
 use std::collections::BTreeMap;
@@ -26,7 +26,7 @@ use crate::record::TopicPartition;
 /// The highest version of both messages.
 const VERSION: i16 = 3;
 
-/// What `member` writes into JoinGroup for this assignor. `last` is what it was last assigned, and when.
+/// Encodes a member's JoinGroup metadata for one assignor. `last` is its last assignment and generation.
 pub(super) fn subscription(
     assignor: Assignor,
     member: &Candidate,
@@ -54,7 +54,7 @@ pub(super) fn subscription(
     encode(&message)
 }
 
-/// What a member wrote, as its leader sees it.
+/// Decodes a member's JoinGroup metadata on the group leader.
 pub(super) fn candidate(
     assignor: Assignor,
     id: String,
@@ -70,12 +70,12 @@ pub(super) fn candidate(
     let mut generation = message.generation_id;
     let data = message.user_data.filter(|data| !data.is_empty());
     match (assignor, data) {
-        // An eager member has given up everything before it joins; what it had stands here.
+        // An eager member revokes everything before joining, so its previous assignment is in the user data.
         (Assignor::Sticky, data) => {
             let last = data.and_then(|data| read_sticky_data(data).ok());
             (owned, generation) = last.unwrap_or((Vec::new(), -1));
         }
-        // Members from before version 2 have it here only.
+        // Before subscription version 2, the generation is only in the user data.
         (Assignor::CooperativeSticky, Some(data)) if generation < 0 => {
             generation = Reader::new(data).i32().unwrap_or(-1);
         }
@@ -85,7 +85,7 @@ pub(super) fn candidate(
     Ok(Candidate { id, instance_id, topics, owned, generation })
 }
 
-/// What the leader writes into SyncGroup for one member.
+/// Encodes one member's assignment for the leader's SyncGroup request.
 pub(super) fn assignment(partitions: &[TopicPartition]) -> Result<Bytes> {
     let rows = by_topic(partitions).into_iter();
     encode(&ConsumerProtocolAssignment {
@@ -96,7 +96,7 @@ pub(super) fn assignment(partitions: &[TopicPartition]) -> Result<Bytes> {
     })
 }
 
-/// What a member reads in the answer to SyncGroup; nothing when its leader wrote nothing.
+/// Decodes the assignment in a SyncGroup response. Empty bytes mean no partitions.
 pub(super) fn assigned(bytes: Bytes) -> Result<Vec<TopicPartition>> {
     if bytes.is_empty() {
         return Ok(Vec::new());
@@ -125,7 +125,7 @@ fn encode<M: Message>(message: &M) -> Result<Bytes> {
     bytes(out)
 }
 
-/// A later version begins like the latest that is known.
+/// Decodes a message. A newer version is read as the highest known one, since versions only append fields.
 fn decode<M: Message>(bytes: Bytes) -> Result<M> {
     let mut reader = Reader::new(bytes);
     let version = reader.i16()?;
@@ -159,7 +159,7 @@ fn read_sticky_data(data: Bytes) -> std::result::Result<(Vec<TopicPartition>, i3
             partitions.push(TopicPartition::new(topic.clone(), reader.i32()?));
         }
     }
-    // The first version ends here.
+    // Version 0 has no generation.
     Ok((partitions, if reader.remaining() >= 4 { reader.i32()? } else { -1 }))
 }
 
@@ -196,7 +196,7 @@ mod tests {
         check(Assignor::CooperativeSticky, &[("a", 1)], 7, Some(&last), (partitions(&[("a", 1)]), 7));
     }
 
-    /// Bytes as Apache Kafka 4.3.0 writes them.
+    /// The expected bytes were recorded from Apache Kafka 4.3.0.
     #[test]
     fn the_bytes_are_kafkas() {
         let assigned_bytes = assignment(&partitions(&[("t", 0), ("t", 2)])).unwrap();

@@ -1,4 +1,4 @@
-//! What an application may do when its partitions change.
+//! Callbacks for changes to a consumer's assignment.
 
 use std::pin::Pin;
 
@@ -6,14 +6,16 @@ use crate::consumer::Consumer;
 use crate::error::Result;
 use crate::record::TopicPartition;
 
-/// What a [`RebalanceListener`] does, as a boxed future.
+/// The boxed future that a [`RebalanceListener`] callback returns.
 pub type Told<'a> = Pin<Box<dyn Future<Output = Result<()>> + Send + 'a>>;
 
-/// Hears of partitions that come and go, inside [`Consumer::poll`], [`Consumer::unsubscribe`] and [`Consumer::close`].
+/// Callbacks for partition assignment and revocation, like Java's `ConsumerRebalanceListener`. They run
+/// inside [`Consumer::poll`], [`Consumer::unsubscribe`] and [`Consumer::close`].
 ///
-/// The consumer can be used: to commit what was read of partitions that go, to seek in those that come. An error is what the
-/// call returns in which it happened; the rebalance goes on. A listener that takes longer than `max.poll.interval.ms` costs the
-/// membership. When the future of that call is dropped halfway, the listener is told again.
+/// A callback may use the consumer, for example to commit revoked partitions or to seek in assigned ones. If
+/// it fails, the enclosing call returns the error and the rebalance continues. If it takes longer than
+/// `max.poll.interval.ms`, the consumer loses its membership. If the enclosing call's future is dropped
+/// during a callback, the callback is invoked again.
 ///
 /// ```no_run
 /// use client::{Consumer, RebalanceListener, Told, TopicPartition};
@@ -29,20 +31,20 @@ pub type Told<'a> = Pin<Box<dyn Future<Output = Result<()>> + Send + 'a>>;
 ///     }
 /// }
 /// ```
-#[expect(unused_variables, reason = "the names are for those who implement it")]
+#[expect(unused_variables, reason = "the parameter names document the trait for implementors")]
 pub trait RebalanceListener: Send + Sync {
-    /// These partitions go to somebody else; they are still this consumer's until the future is done.
+    /// Called before partitions are revoked. The consumer owns them until the future completes.
     fn revoked<'a>(&'a mut self, consumer: &'a mut Consumer, partitions: &'a [TopicPartition]) -> Told<'a> {
         Box::pin(async { Ok(()) })
     }
 
-    /// These partitions are new; none when a rebalance changed nothing for this consumer.
+    /// Called with the newly assigned partitions. The slice is empty if a rebalance added none.
     fn assigned<'a>(&'a mut self, consumer: &'a mut Consumer, partitions: &'a [TopicPartition]) -> Told<'a> {
         Box::pin(async { Ok(()) })
     }
 
-    /// These partitions are gone: the group has gone on without this consumer, and nothing of them can be committed.
-    /// [`RebalanceListener::revoked`] is told unless this is written.
+    /// Called when partitions were lost because the consumer is no longer a member. Their offsets cannot be
+    /// committed. The default implementation calls [`RebalanceListener::revoked`].
     fn lost<'a>(&'a mut self, consumer: &'a mut Consumer, partitions: &'a [TopicPartition]) -> Told<'a> {
         self.revoked(consumer, partitions)
     }

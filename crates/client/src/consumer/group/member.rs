@@ -1,11 +1,13 @@
-//! A member of a group, whatever its protocol. A pure value that is asked what to do and told what came of it.
+//! A group member of either protocol: a state machine that returns actions and is given their results. No
+//! I/O.
 //!
 //! ```text
-//!            subscribe, polls, handovers done, leave                       next ──► Step
+//!            subscribe, poll, event completed, leave                        next ──► Action
 //! consumer ────────────────────────────────────────► member ◄── driver ──► coordinator
-//!           ◄─── handovers, failure, standing                              answered ◄── Answer
+//!           ◄─── rebalance events, failure, status                          on_result ◄── ActionResult
 //! ```
-//! Invariant: every [`Step`] but [`Step::Wait`] gets exactly one [`Answer`] before the next one is asked for.
+//! Invariant: every [`Action`] except `Wait` and `Backoff` gets exactly one [`ActionResult`] before the next
+//! call to `next`. The loop in `MembershipDriver::run` is the only caller of both.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -28,16 +30,16 @@ use super::classic::ClassicMember;
 use super::consumer::ConsumerMember;
 use crate::error::{Error, Result};
 
-/// What is read.
+/// The topics that a member subscribes to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Subscription {
-    /// These topics.
+    /// Explicit topic names.
     Topics(BTreeSet<Arc<str>>),
     /// Topics whose whole name matches this regular expression.
     Pattern(String),
 }
 
-/// What a member wants done.
+/// What the driver must do next for the member.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Step {
     Join(JoinGroupRequest),
@@ -45,19 +47,19 @@ pub(super) enum Step {
     Heartbeat(HeartbeatRequest),
     Leave(MemberIdentity),
     ConsumerHeartbeat(ConsumerGroupHeartbeatRequest),
-    /// Find out the names of all topics.
+    /// List all topic names.
     ListTopics,
-    /// Find out how many partitions these topics have.
+    /// Look up the partition counts of these topics.
     Describe(BTreeSet<Arc<str>>),
-    /// Find out the names of the topics with these ids.
+    /// Resolve these topic IDs to names.
     Name(BTreeSet<TopicId>),
-    /// Something failed: wait as one does before trying again.
+    /// Wait for the retry backoff.
     Pause,
-    /// Nothing, until then or until something happens.
+    /// Wait until this time, or until the member or the metadata changes.
     Wait(Option<Instant>),
 }
 
-/// What came of a step.
+/// The result of an [`Action`].
 #[derive(Clone, Debug)]
 pub(super) enum Answer {
     Join(JoinGroupResponse),
@@ -67,34 +69,34 @@ pub(super) enum Answer {
     Topics(BTreeSet<Arc<str>>),
     Sizes(Sizes),
     Names(BTreeMap<TopicId, Arc<str>>),
-    /// The farewell was sent; whether it was heard makes no difference.
+    /// The leave request was attempted. Its outcome is ignored.
     Left,
-    /// There is none, because the member leaves.
+    /// There is no result, because the member started leaving.
     Done,
-    /// No answer came, or none that can be read.
+    /// The request failed, or its response could not be decoded.
     Failed(Error),
 }
 
-/// As what a commit is sent.
+/// The membership under which offsets can be committed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Standing {
-    /// As this member.
+    /// A member with this ID and generation or member epoch.
     Member { member_id: String, epoch: i32 },
-    /// Not now: the group is on its way to another generation.
+    /// Between JoinGroup and SyncGroup, when commits must wait.
     Rebalancing,
-    /// It is no member.
+    /// Not a member.
     Outside,
 }
 
-/// Whether a member that closes tells its group (KIP-1092).
+/// Whether a closing consumer leaves its group, like Java's `GroupMembershipOperation` (KIP-1092).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub enum Membership {
-    /// A dynamic member leaves, a static one will be back.
+    /// A dynamic member leaves; a static member remains.
     #[default]
     Default,
-    /// It leaves, so that others get its partitions at once.
+    /// Leave the group, so that the partitions are reassigned immediately.
     Leave,
-    /// It stays until the coordinator misses it.
+    /// Remain in the group until the session times out.
     Remain,
 }
 
@@ -114,17 +116,17 @@ macro_rules! either {
 }
 
 impl Member {
-    /// Reads this from now on.
+    /// Replaces the subscription.
     pub(crate) fn subscribe(&mut self, subscription: Subscription) -> Result<()> {
         either!(self, member => member.subscribe(subscription))
     }
 
-    /// Reads nothing, and goes. What the application had is no concern of the member's any more.
+    /// Clears the subscription and starts leaving the group. Pending rebalance events are discarded.
     pub(crate) fn leave(&mut self, membership: Membership) {
         either!(self, member => member.leave(membership))
     }
 
-    /// Whether the coordinator has been told all that it should be.
+    /// Returns whether the member is outside the group, with no leave request pending.
     pub(crate) fn is_gone(&self) -> bool {
         either!(self, member => member.is_gone())
     }
@@ -141,27 +143,28 @@ impl Member {
         either!(self, member => member.answered(now, answer))
     }
 
-    /// Topics may have changed.
+    /// Reports the current partition counts, which the leader of a classic group monitors.
     pub(super) fn on_sizes(&mut self, size_of: impl Fn(&str) -> Option<i32>) {
         if let Self::Classic(member) = self {
             member.on_sizes(size_of);
         }
     }
 
-    /// Whether it shared out less than its group asked for, because a topic is not known.
+    /// Returns whether this member leads a classic group that subscribes to a topic missing from the
+    /// metadata.
     pub(super) fn lacks_topics(&self) -> bool {
         matches!(self, Self::Classic(member) if member.lacks_topics())
     }
 
-    /// Joins again, although there is no need.
+    /// Requests a rebalance. Does nothing under the consumer protocol.
     pub(crate) fn rejoin(&mut self, reason: &str) {
         if let Self::Classic(member) = self {
             member.rejoin(reason);
         }
     }
 
-    /// A commit that was sent in this epoch was refused. Whether it is only the epoch that is over: the member goes on in the
-    /// next one.
+    /// Handles an OffsetCommit error for a commit sent in `epoch`. Returns whether only the epoch was stale,
+    /// so that the commit can be retried in the next one.
     pub(super) fn on_commit_refused(&mut self, code: ErrorCode, epoch: i32) -> bool {
         either!(self, member => member.on_commit_refused(code, epoch))
     }
@@ -174,7 +177,8 @@ impl Member {
         either!(self, member => member.standing())
     }
 
-    /// Why it is in no group and will not try again.
+    /// Returns the error that `poll` must report: a fatal one, or a topic authorization error that is being
+    /// retried.
     pub(crate) fn failure(&self) -> Option<Error> {
         either!(self, member => member.failure())
     }

@@ -1,4 +1,4 @@
-//! How far a group has read: OffsetCommit and OffsetFetch, once each.
+//! Single attempts at OffsetCommit and OffsetFetch. The callers retry.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -20,33 +20,34 @@ use crate::coordinator::is_coordinator_lost;
 use crate::error::{Error, Result};
 use crate::record::TopicPartition;
 
-/// The first version of both apis that names topics by id.
+/// The first version of both APIs that identifies topics by ID.
 const FIRST_WITH_TOPIC_IDS: i16 = 10;
 
-/// The first version of OffsetFetch that can refuse offsets of open transactions (KIP-447).
+/// The first OffsetFetch version with `require_stable`, which fails while a transaction has pending offsets
+/// (KIP-447).
 const FIRST_STABLE: i16 = 7;
 
-/// The first version of OffsetFetch that asks for many groups.
+/// The first OffsetFetch version with a list of groups.
 const FIRST_WITH_GROUPS: i16 = 8;
 
-/// Where a group goes on in a partition, and what it noted there.
+/// A group's committed offset for a partition, with its leader epoch and metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OffsetAndMetadata {
-    /// The next record to read, not the last that was read.
+    /// The offset of the next record to consume, not of the last one consumed.
     pub offset: Offset,
-    /// The epoch of the leader that wrote the last record; [`LeaderEpoch::NONE`] when unknown.
+    /// The leader epoch of the last consumed record, or [`LeaderEpoch::NONE`] if unknown.
     pub leader_epoch: LeaderEpoch,
-    /// Any text, at most `offset.metadata.max.bytes` of the broker.
+    /// Application-defined text, limited by the broker's `offset.metadata.max.bytes`.
     pub metadata: String,
 }
 
 impl OffsetAndMetadata {
-    /// This offset, without a note.
+    /// Returns an offset with no leader epoch and empty metadata.
     pub fn new(offset: Offset) -> Self {
         Self { offset, leader_epoch: LeaderEpoch::NONE, metadata: String::new() }
     }
 
-    /// With this note.
+    /// Sets the metadata.
     pub fn metadata(mut self, metadata: impl Into<String>) -> Self {
         self.metadata = metadata.into();
         self
@@ -56,10 +57,10 @@ impl OffsetAndMetadata {
 /// Offsets by partition.
 pub(in super::super) type Offsets = HashMap<TopicPartition, OffsetAndMetadata>;
 
-/// Why a commit failed.
+/// The error of one commit attempt.
 pub(super) struct NotCommitted {
     pub(super) error: Error,
-    /// Whether the same offsets may be committed again: another time, to another coordinator, or in another epoch.
+    /// Whether the commit can be retried: later, on a new coordinator, or in a new epoch.
     pub(super) again: bool,
 }
 
@@ -70,7 +71,8 @@ impl From<Error> for NotCommitted {
 }
 
 impl Group {
-    /// Commits once, as the member that the application was in this life, or as nobody.
+    /// Sends one OffsetCommit request: as a member if `assignment_epoch` is given, and otherwise without a
+    /// member ID.
     pub(super) async fn commit_once(
         &self,
         cluster: &Cluster,
@@ -102,7 +104,8 @@ impl Group {
         Err(NotCommitted { error: Error::refused(code, refusal(code)), again: code.retriable() || goes_on })
     }
 
-    /// As whom a member commits.
+    /// Returns the member ID and epoch to commit with. Fails if the assignment was lost since
+    /// `assignment_epoch`.
     fn committer(&self, life: u64) -> std::result::Result<(String, i32), NotCommitted> {
         let mut member = self.member();
         let lives = member.application().life() == life;
@@ -115,7 +118,7 @@ impl Group {
         Err(NotCommitted { error: Error::refused(code, refusal(code)), again })
     }
 
-    /// Asks once for what was committed; `None` for partitions without.
+    /// Sends one OffsetFetch request. A partition without a committed offset maps to `None`.
     pub(in super::super) async fn committed_once(
         &self,
         cluster: &Cluster,
@@ -175,7 +178,7 @@ impl Group {
     }
 }
 
-/// What the client says itself where the code's own text would leave the reader alone.
+/// Returns a message with advice for the commit errors whose standard text gives none.
 fn refusal(code: ErrorCode) -> Option<String> {
     let text = match code {
         ErrorCode::REBALANCE_IN_PROGRESS => {
@@ -195,7 +198,7 @@ fn id_of(metadata: &Metadata, topic: &str) -> TopicId {
     metadata.topics.get(topic).map_or(TopicId::ZERO, |topic| topic.id)
 }
 
-/// The best version in which all of these topics can be named.
+/// Returns the highest version up to `best`, avoiding topic IDs if any topic's ID is unknown.
 fn version_with<'a>(metadata: &Metadata, mut names: impl Iterator<Item = &'a Arc<str>>, best: i16) -> i16 {
     let named = names.all(|name| id_of(metadata, name) != TopicId::ZERO);
     if named { best } else { best.min(FIRST_WITH_TOPIC_IDS - 1) }
@@ -219,7 +222,7 @@ fn commit_topics(metadata: &Metadata, offsets: &Offsets) -> Vec<OffsetCommitRequ
     topics.into_iter().map(row).collect()
 }
 
-/// One partition of an answer, in whichever version: error, offset, epoch, metadata.
+/// One partition of an OffsetFetch response of any version: index, error, offset, leader epoch, metadata.
 type Row = (i32, ErrorCode, i64, i32, Option<String>);
 
 fn read_committed(

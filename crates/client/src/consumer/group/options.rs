@@ -1,4 +1,4 @@
-//! How a consumer takes part in a group. Names and defaults are Kafka's.
+//! Consumer group configuration. Names and defaults follow Kafka's, except for `group.protocol`.
 
 use std::time::Duration;
 
@@ -6,42 +6,44 @@ use super::assignor::Assignor;
 use crate::error::{Error, Result};
 use crate::options::{invalid, parse, parse_ms};
 
-/// Which protocol a group speaks (`group.protocol`).
+/// The rebalance protocol (`group.protocol`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub enum GroupProtocol {
-    /// [`GroupProtocol::Consumer`] where the brokers have it, unless an option is set that only the other one knows. Kafka's
-    /// own client has no such choice.
+    /// Uses [`GroupProtocol::Consumer`] if the brokers support it and no classic-only option is set, and
+    /// otherwise [`GroupProtocol::Classic`]. Kafka's Java client has no such value.
     #[default]
     Auto,
-    /// JoinGroup and SyncGroup: a member decides for all.
+    /// JoinGroup and SyncGroup: the group leader computes the assignment.
     Classic,
-    /// ConsumerGroupHeartbeat (KIP-848): the coordinator decides.
+    /// ConsumerGroupHeartbeat (KIP-848): the coordinator computes the assignment.
     Consumer,
 }
 
-/// Options of a member; part of [`crate::ConsumerOptions`].
+/// The group settings within [`crate::ConsumerOptions`].
 #[derive(Clone, Debug)]
 pub struct GroupOptions {
-    /// The group (`group.id`). Without one nothing is subscribed to nor committed.
+    /// The group ID (`group.id`). Required to subscribe and to commit offsets.
     pub group_id: Option<String>,
-    /// The name that makes a member static: it may restart without a rebalance (`group.instance.id`).
+    /// Makes the member static, so that it can restart without a rebalance (`group.instance.id`).
     pub group_instance_id: Option<String>,
-    /// Which protocol is spoken (`group.protocol`).
+    /// The rebalance protocol (`group.protocol`).
     pub protocol: GroupProtocol,
-    /// The coordinator's assignor; its first one unless set (`group.remote.assignor`, protocol consumer).
+    /// The server-side assignor; defaults to the coordinator's first (`group.remote.assignor`, consumer
+    /// protocol only).
     pub remote_assignor: Option<String>,
-    /// What this member would decide by, best first; range and cooperative-sticky unless set
-    /// (`partition.assignment.strategy`, protocol classic).
+    /// Client-side assignors in order of preference; defaults to range and cooperative-sticky
+    /// (`partition.assignment.strategy`, classic protocol only).
     pub assignors: Option<Vec<Assignor>>,
-    /// A member that is silent for so long is out; 45 s unless set (`session.timeout.ms`, protocol classic).
+    /// Time without a heartbeat after which the member is removed; defaults to 45 s (`session.timeout.ms`,
+    /// classic protocol only).
     pub session_timeout: Option<Duration>,
-    /// The time between signs of life; 3 s unless set (`heartbeat.interval.ms`, protocol classic).
+    /// Time between heartbeats; defaults to 3 s (`heartbeat.interval.ms`, classic protocol only).
     pub heartbeat_interval: Option<Duration>,
-    /// A member that does not poll for so long is out (`max.poll.interval.ms`).
+    /// Maximum time between polls before the member loses its partitions (`max.poll.interval.ms`).
     pub max_poll_interval: Duration,
-    /// Whether `poll` commits what earlier ones gave (`enable.auto.commit`).
+    /// Whether `poll` commits the offsets of records that earlier polls returned (`enable.auto.commit`).
     pub enable_auto_commit: bool,
-    /// How often it does (`auto.commit.interval.ms`).
+    /// Time between auto-commits (`auto.commit.interval.ms`).
     pub auto_commit_interval: Duration,
 }
 
@@ -63,10 +65,10 @@ impl Default for GroupOptions {
 }
 
 impl GroupOptions {
-    /// Sets an option by Kafka's name; false when it is none of these.
+    /// Sets an option by its Kafka name. Returns false if it is not a group option.
     ///
     /// # Errors
-    /// A value that is not of the option's type.
+    /// If the value cannot be parsed.
     pub fn set(&mut self, name: &str, value: &str) -> Result<bool> {
         match name {
             "group.id" => self.group_id = Some(value.to_owned()),
@@ -91,7 +93,7 @@ impl GroupOptions {
         Ok(true)
     }
 
-    /// The first option that only the classic protocol knows.
+    /// Returns the name of the first classic-only option that is set.
     pub(super) fn classic_only(&self) -> Option<&'static str> {
         let set = [
             (self.assignors.is_some(), "partition.assignment.strategy"),
@@ -101,10 +103,10 @@ impl GroupOptions {
         set.into_iter().find(|(set, _)| *set).map(|(_, name)| name)
     }
 
-    /// Whether the options fit together.
+    /// Checks that the options are consistent.
     ///
     /// # Errors
-    /// [`Error::Invalid`] naming what does not.
+    /// [`Error::Invalid`], naming the offending option.
     pub(crate) fn validate(&self) -> Result<()> {
         let fail = |text: String| Err(Error::Invalid(text));
         if self.group_id.as_ref().is_some_and(|id| id.trim().is_empty()) {

@@ -1,9 +1,9 @@
-//! Members of both protocols, told what happens line by line.
+//! A script runner for the member state machines of both protocols. Each line has the form:
 //!
 //! ```text
-//! event => what the member wants next | what the application has to do
+//! event => the member's next action | the pending rebalance event
 //! ```
-//! A topic is one letter, `x0` its partition 0. `-` stands where the member still waits for an answer.
+//! A topic is one letter, and `x0` is partition 0 of `x`. `-` means that a request is still in flight.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -29,7 +29,7 @@ struct Script {
     member: Member,
     assignor: Assignor,
     now: Instant,
-    /// The last step was a request, and has no answer yet.
+    /// Whether the last action was a request that has no response yet.
     asked: bool,
 }
 
@@ -53,7 +53,7 @@ fn name(id: Uuid) -> String {
     char::from((id.as_u128() - 1000) as u8).to_string()
 }
 
-/// An error by its name, or none.
+/// Returns the error code with this name, or NONE.
 fn code(word: &str) -> ErrorCode {
     ErrorCode::by_name(word).unwrap_or(ErrorCode::NONE)
 }
@@ -127,7 +127,7 @@ impl Script {
         false
     }
 
-    /// `joined GENERATION LEADER`, then every member's id with its topics, as `m:xy`.
+    /// Parses `joined GENERATION LEADER`, followed by each member's ID and topics, such as `m:xy`.
     fn joined(&self, words: &[&str]) -> Answer {
         let row = |text: &&str| {
             let (id, topics) = text.split_once(':').unwrap();
@@ -146,7 +146,7 @@ impl Script {
         })
     }
 
-    /// `beat EPOCH`, then the target if there is one: `none` or partitions.
+    /// Parses `beat EPOCH`, optionally followed by a target assignment: `none` or partitions.
     fn beat(&self, first: &str, words: &[&str]) -> ConsumerGroupHeartbeatResponse {
         let row = |one: TopicPartition| TopicPartitions {
             topic_id: id(&one.topic).0,
@@ -209,7 +209,7 @@ impl Script {
     }
 }
 
-/// The epoch, and the fields that are not left out.
+/// Formats a heartbeat's epoch and the optional fields that it includes.
 fn beat_text(request: &ConsumerGroupHeartbeatRequest) -> String {
     let mut text = format!("beat {}", request.member_epoch);
     if let Some(topics) = &request.subscribed_topic_names {

@@ -11,7 +11,7 @@ use std::time::Duration;
 use wire::builder::BatchBuilder;
 use wire::compress::Compression;
 
-/// One batch: its base offset, its values, and what else it is.
+/// Builds a batch with the given base offset and values. `change` sets its other attributes.
 fn batch(base: i64, values: &[&str], change: impl FnOnce(BatchBuilder) -> BatchBuilder) -> Bytes {
     let mut builder = change(BatchBuilder::new(Compression::None).base_offset(Offset(base)));
     for value in values {
@@ -46,7 +46,7 @@ fn join(batches: &[Bytes]) -> Bytes {
     all.freeze()
 }
 
-/// A state with one partition per row: where it is read, and what came.
+/// Builds a state with one partition per row of position and fetched bytes.
 fn state(rows: &[(i64, Bytes)], isolation: IsolationLevel, aborted: &[(i64, i64)]) -> State {
     let mut state = State::default();
     let partition = |n: usize| TopicPartition::new("t", n as i32);
@@ -61,7 +61,7 @@ fn state(rows: &[(i64, Bytes)], isolation: IsolationLevel, aborted: &[(i64, i64)
     state
 }
 
-/// `partition@offset=value` of all records.
+/// Takes records and formats each as `partition@offset=value`.
 fn take(state: &mut State, most: usize) -> Vec<String> {
     let records = state.take(most).unwrap();
     let text = |record: ConsumerRecord| {

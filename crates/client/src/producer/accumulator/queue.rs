@@ -1,4 +1,4 @@
-//! The queue of one partition: what waits, what is in flight, and when the next batch is to be sent.
+//! One partition's queued and in-flight batches, and the rules for when the next batch is ready.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -10,17 +10,17 @@ use super::sequences::Sequences;
 use crate::producer::batch::{Batch, Identity, Number};
 use crate::record::{Record, TopicPartition};
 
-/// Bytes that a batch begins with at most; it grows when it needs more.
+/// Upper bound on a new batch's initial buffer, in bytes. The buffer grows as needed.
 const FIRST_CAPACITY: usize = 64 * 1024;
 
 #[derive(Debug)]
 pub(super) struct Queue {
     pub(super) partition: TopicPartition,
-    /// In the order of their numbers.
+    /// Queued batches, sorted by ID.
     pub(super) waiting: VecDeque<Batch>,
-    /// Numbers of batches in flight.
+    /// IDs of the batches in flight.
     in_flight: Vec<Number>,
-    /// Nothing is sent before.
+    /// End of the retry backoff, before which nothing is sent.
     not_before: Option<Instant>,
     sequences: Sequences,
 }
@@ -36,12 +36,12 @@ impl Queue {
         }
     }
 
-    /// The batch that takes the record, if there is one with room.
+    /// Returns the last batch if it has room for the record.
     pub(super) fn open_for(&mut self, record: &Record, timestamp: i64, limit: usize) -> Option<&mut Batch> {
         self.waiting.back_mut().filter(|batch| batch.has_room(record, timestamp, limit))
     }
 
-    /// Begins a batch at the back.
+    /// Creates an empty batch at the back of the queue.
     pub(super) fn begin(&mut self, begun: u64, settings: &Settings, now: Instant) -> &Batch {
         let capacity = settings.batch_size.min(FIRST_CAPACITY);
         let batch = Batch::new(self.partition.clone(), begun, settings.compression, capacity, now)
@@ -50,18 +50,18 @@ impl Queue {
         self.waiting.back().expect("it was pushed just now")
     }
 
-    /// Sequences start again, under an epoch that is given.
+    /// Resets the sequence numbers for a new producer epoch.
     pub(super) fn begin_epoch(&mut self) {
         debug_assert!(self.in_flight.is_empty(), "a transaction ends when all of it is done");
         self.sequences = Sequences::new();
     }
 
-    /// Whether something is missing that only another epoch can make up for.
+    /// Returns whether a sequence gap requires an epoch bump.
     pub(super) fn is_bumping(&self) -> bool {
         self.sequences.bumping()
     }
 
-    /// When the front is to be sent; `None` when that waits for an answer.
+    /// Returns when the first batch is ready, or `None` if the queue is empty or must wait for a response.
     pub(super) fn due(&self, now: Instant, hurry: bool, settings: &Settings) -> Option<Instant> {
         let front = self.waiting.front()?;
         let sent_before = front.attempts > 0;
@@ -80,7 +80,7 @@ impl Queue {
         Some(self.not_before.map_or(due, |at| due.max(at)))
     }
 
-    /// Takes out what waited too long.
+    /// Moves the batches that have exceeded the delivery timeout to `expired`.
     pub(super) fn expire(&mut self, now: Instant, timeout: Duration, expired: &mut Vec<Batch>) {
         while self.waiting.front().is_some_and(|front| front.created + timeout <= now) {
             let batch = self.waiting.pop_front().expect("there is a front");
@@ -89,14 +89,14 @@ impl Queue {
         }
     }
 
-    /// Makes sure that there is a producer id, of `free` if the queue has none; false when that is missing too.
+    /// Ensures that the partition has a producer ID. See [`SequenceTracker::ensure_producer_id`].
     pub(super) fn identified(&mut self, free: &mut Option<Identity>) -> bool {
         debug_assert!(!self.sequences.bumping() || self.in_flight.is_empty(), "it is not due before");
         let sent_before = self.waiting.iter_mut().filter(|batch| batch.stamped.is_some());
         self.sequences.identified(free, sent_before)
     }
 
-    /// Takes the front out to be sent.
+    /// Removes the first batch, assigns its sequence numbers if it has none, and marks it in flight.
     pub(super) fn take(&mut self) -> Batch {
         let mut batch = self.waiting.pop_front().expect("it is due");
         if batch.stamped.is_none() {
@@ -108,7 +108,8 @@ impl Queue {
         batch
     }
 
-    /// Puts a batch back in its place. One behind others goes after them anyway and does not hold them up.
+    /// Reinserts a batch in ID order. Its backoff applies only if it becomes the first batch, so that it does
+    /// not delay earlier batches.
     pub(super) fn requeue(&mut self, batch: Batch, at: Instant) {
         self.resolve(batch.number);
         let place = self.waiting.partition_point(|other| other.number < batch.number);
@@ -118,14 +119,14 @@ impl Queue {
         }
     }
 
-    /// Puts halves in the place of the whole, which was in flight.
+    /// Replaces the in-flight batch `whole` with its halves.
     pub(super) fn replace(&mut self, whole: Number, halves: [Batch; 2], at: Instant) {
         self.resolve(whole);
         self.sequences.halve(whole, [halves[0].number, halves[1].number]);
         halves.into_iter().for_each(|half| self.requeue(half, at));
     }
 
-    /// Forgets a batch that is done.
+    /// Records that a batch was acknowledged or has failed.
     pub(super) fn finish(&mut self, batch: &Batch, delivered: bool) {
         self.resolve(batch.number);
         if delivered {
@@ -135,7 +136,7 @@ impl Queue {
         }
     }
 
-    /// See [`Sequences::bump_epoch_for`].
+    /// See [`SequenceTracker::request_epoch_bump`].
     pub(super) fn bump_epoch_for(&mut self, batch: &Batch) -> bool {
         self.sequences.bump_epoch_for(batch)
     }

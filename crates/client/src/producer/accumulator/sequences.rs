@@ -1,12 +1,16 @@
-//! Who writes to a partition, and which sequences are out: given to batches whose fate may still be unknown.
+//! One partition's idempotent producer state: producer ID, epoch and unacknowledged sequence numbers.
 //!
 //! ```text
-//!           oldest whose fate is unknown      newest
-//!     out [ open, delivered, delivered, open ] ◄── next
+//!            oldest unacknowledged        newest
+//!     window [ unacked, acked, acked, unacked ] ◄── next
 //! ```
-//! Invariants: `out` begins with an open batch; a new one enters only while `out` is shorter than what a broker remembers
-//! of a producer. So a broker recognises whatever is sent again, and when it calls the oldest out of order, something is
-//! missing before that one.
+//! Invariants:
+//! - `window` starts with an unacknowledged batch (asserted in `request_epoch_bump`).
+//! - A new batch is sent only while `window` is shorter than the number of batches that a broker retains per
+//!   producer (test `retries_stay_within_the_brokers_five_retained_batches`).
+//!
+//! The broker therefore deduplicates every retry, and an out-of-order error for the oldest batch means that
+//! there is a sequence gap before it.
 
 use std::collections::VecDeque;
 
@@ -15,22 +19,22 @@ use base::ids::Sequence;
 use super::next_epoch;
 use crate::producer::batch::{Batch, Identity, Number};
 
-/// Batches of each producer that a broker remembers in a partition, to recognise them when they come again (KIP-98).
+/// Number of batches per producer and partition that a broker retains for deduplication (KIP-98).
 const REMEMBERED: usize = 5;
 
 #[derive(Debug)]
 pub(super) struct Sequences {
-    /// Who writes to this partition.
+    /// The producer ID and epoch in use for this partition.
     identity: Option<Identity>,
     next: Sequence,
-    /// Batches from the oldest open one on, in the order of their sequences, and whether they are open.
+    /// Batches from the oldest unacknowledged one on, in sequence order. The flag is true if unacknowledged.
     out: VecDeque<(Number, bool)>,
-    /// The newest batch of this identity that was delivered, and its last sequence.
+    /// The newest batch acknowledged under this producer epoch, and its last sequence number.
     delivered: Option<(Number, Sequence)>,
-    /// A batch is lost: whether the broker has it is unknown, and so is the sequence that it expects, until the batches
-    /// behind it are done.
+    /// A batch failed and may or may not have been appended. The sequence number that the broker expects is
+    /// unknown until the later batches complete.
     unresolved: bool,
-    /// Sequences start again under the next epoch as soon as nothing is in flight.
+    /// The epoch is to be bumped, and sequence numbers restarted at 0, once nothing is in flight.
     bumping: bool,
 }
 
@@ -50,15 +54,17 @@ impl Sequences {
         self.bumping
     }
 
-    /// Whether a new batch may follow those that are out. Behind the first one of an identity none may: a broker that does
-    /// not know a producer lets it begin with any sequence, so the second would be taken without the first.
+    /// Returns whether a new batch may be sent. Nothing may follow an epoch's first batch until that is
+    /// acknowledged: a broker accepts any sequence number from an unknown producer, so it could append the
+    /// second batch without the first.
     pub(super) fn may_go_on(&self) -> bool {
         let known = self.delivered.is_some() && !self.unresolved;
         self.out.is_empty() || known && self.out.len() < REMEMBERED
     }
 
-    /// Makes sure that there is a producer id, of `free` if there is none; false when that is missing too. `sent_before`
-    /// are the batches that have a sequence, all of them: a new epoch numbers them anew.
+    /// Ensures that the partition has a producer ID, taking it from `latest` and applying a pending epoch
+    /// bump. Returns false if a new producer ID is needed. `sent_before` must yield every batch that has
+    /// sequence numbers, because a bump reassigns them.
     pub(super) fn identified<'a>(
         &mut self,
         free: &mut Option<Identity>,
@@ -76,7 +82,7 @@ impl Sequences {
         self.identity.is_some()
     }
 
-    /// Gives the batch the next sequences. Without a producer id it needs none.
+    /// Assigns the next sequence numbers to the batch. Does nothing for a non-idempotent producer.
     pub(super) fn give(&mut self, batch: &mut Batch) {
         let Some(identity) = self.identity else { return };
         batch.stamp(identity, self.next);
@@ -84,7 +90,7 @@ impl Sequences {
         self.out.push_back((batch.number, true));
     }
 
-    /// The broker has the batch.
+    /// Records that the broker acknowledged the batch.
     pub(super) fn deliver(&mut self, batch: &Batch) {
         let Some(place) = self.place(batch.number) else { return };
         self.out[place].1 = false;
@@ -95,7 +101,7 @@ impl Sequences {
         self.settle();
     }
 
-    /// The batch is given up; perhaps the broker has it.
+    /// Records that the batch failed. The broker may still have appended it.
     pub(super) fn lose(&mut self, number: Number) {
         let Some(place) = self.place(number) else { return };
         self.out.remove(place);
@@ -103,16 +109,17 @@ impl Sequences {
         self.settle();
     }
 
-    /// Two stand in the place of one, with its sequences.
+    /// Replaces a split batch with its halves, which share its sequence range.
     pub(super) fn halve(&mut self, whole: Number, halves: [Number; 2]) {
         let Some(place) = self.place(whole) else { return };
         self.out[place].0 = halves[0];
         self.out.insert(place + 1, (halves[1], true));
     }
 
-    /// The broker calls this batch out of order. When nothing before it can fill the gap, a new epoch closes it; gives
-    /// whether that begins now. When something behind it was delivered, there is no gap: the broker had this one, and does
-    /// not remember.
+    /// Handles an out-of-order sequence error for `batch`, and returns whether it newly requests an epoch
+    /// bump (KIP-360). It does so only for the oldest unacknowledged batch, since no retry can then fill the
+    /// gap. If a later batch was acknowledged there is no gap: the broker appended this batch and no longer
+    /// retains its metadata.
     pub(super) fn bump_epoch_for(&mut self, batch: &Batch) -> bool {
         let oldest = self.out.front().is_some_and(|(number, _)| *number == batch.number);
         let passed = self.delivered.is_some_and(|(newest, _)| newest > batch.number);
@@ -131,7 +138,8 @@ impl Sequences {
         }
         if self.out.is_empty() && self.unresolved {
             self.unresolved = false;
-            // The newest of all was delivered: the broker has what was lost, too.
+            // If the newest batch was acknowledged, the broker also has the failed ones and no bump is
+            // needed.
             self.bumping |= self.delivered.is_none_or(|(_, last)| last.advanced(1) != self.next);
         }
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 const LEADER: NodeId = NodeId(1);
 
-/// An accumulator with a topic `t` of two partitions, all led by one node, and a clock.
+/// An accumulator with a manual clock and a topic `t`, whose two partitions have the same leader.
 struct Bench {
     accumulator: Accumulator,
     metadata: Metadata,
@@ -57,7 +57,7 @@ impl Bench {
         self
     }
 
-    /// One with a producer that the broker knows in partition 0: batch 1 with sequence 0 was delivered.
+    /// Returns a fixture whose first batch for partition 0, with sequence 0, has been acknowledged.
     fn known() -> Self {
         let mut bench = Self::new(true);
         bench.append(0, 10);
@@ -66,7 +66,7 @@ impl Bench {
         bench
     }
 
-    /// Sends so many batches of one record to partition 0 as far as they may go.
+    /// Appends `count` single-record batches to partition 0, and drains every batch that may be sent.
     fn send(&mut self, count: usize) -> Vec<Batch> {
         for _ in 0..count {
             self.append(0, 150);
@@ -86,7 +86,7 @@ impl Bench {
         self.accumulator.requeue(batch, self.now);
     }
 
-    /// The batches that are due: partition, number, epoch and sequence.
+    /// Drains once, and returns the ready batches in ID order with the rest of the result.
     fn drain(&mut self) -> (Vec<Batch>, Plan) {
         let mut plan = self.accumulator.drain(self.now, &self.metadata, false, |_| Capacity::Free);
         let mut batches: Vec<_> = std::mem::take(&mut plan.requests).into_values().flatten().collect();
@@ -163,7 +163,7 @@ fn retries_keep_the_order() {
     let mut sent = bench.send(3);
     assert_eq!(stamps(&sent), [(0, 1), (0, 2), (0, 3)]);
     bench.append(0, 150);
-    // The second fails first, and must wait for the first, which is still in flight; so must the fourth, behind it.
+    // The second batch fails first. It and the fourth must wait for the first, which is still in flight.
     bench.requeue(sent.remove(1));
     assert_eq!(numbers(&bench.drain().0), [0u64; 0]);
     bench.requeue(sent.remove(0));
@@ -190,7 +190,7 @@ fn what_may_be_sent_again_stays_among_the_last_five() {
     let mut bench = Bench::known();
     let mut sent = bench.send(7);
     assert_eq!(stamps(&sent), [(0, 1), (0, 2), (0, 3), (0, 4), (0, 5)]);
-    // The broker has all, but the first one's answer is lost.
+    // The broker appended all five batches, but the response for the first is lost.
     let oldest = sent.remove(0);
     sent.iter().for_each(|batch| bench.accumulator.finish(batch, true));
     bench.requeue(oldest);
@@ -232,7 +232,7 @@ fn a_new_epoch_starts_when_nothing_is_in_flight() {
     bench.accumulator.finish(&again[0], true);
     let again = bench.drain().0;
     assert_eq!((numbers(&again), stamps(&again)), (vec![3], vec![(1, 1)]));
-    // The other partition begins under the epoch that is current now.
+    // The other partition starts with the bumped epoch.
     bench.append(1, 150);
     assert_eq!(stamps(&bench.at(100).drain().0), [(1, 0)]);
 }
@@ -279,7 +279,7 @@ fn batches_expire() {
     bench.append(0, 10);
     let (batches, plan) = bench.at(10_015).drain();
     assert_eq!((numbers(&batches), numbers(&plan.expired)), (vec![], vec![3]));
-    // Its outcome is unknown once it was sent: the partition goes on under a new epoch.
+    // An expired batch that was sent may have been appended, so the partition bumps the epoch.
     bench.requeue(sent.into_iter().next().unwrap());
     assert_eq!(numbers(&bench.drain().1.expired), [2]);
     assert_eq!(stamps(&bench.send(1)), [(1, 0)]);
@@ -325,7 +325,7 @@ fn a_batch_that_is_too_large_goes_again_in_halves() {
     let (number, now) = (whole.number, bench.now);
     let halves = whole.halves(Compression::None, &mut wire::compress::Decompressors::new());
     bench.accumulator.replace(number, halves, now);
-    // What is behind them failed as it had to, and goes after them without holding them up.
+    // The next batch failed as out of order. Its backoff must not delay the halves.
     let later = bench.now + Duration::from_secs(1);
     bench.accumulator.requeue(behind, later);
     let mut order = Vec::new();

@@ -1,7 +1,7 @@
-//! A broker in memory: one topic `t` of two partitions, idempotent producers as Kafka keeps them, and faults by chance.
+//! An in-memory broker with a two-partition topic `t`, Kafka's idempotent producer checks, and random faults.
 //!
-//! Invariant: a batch of a producer that is known is appended only behind the one with the sequence before; one of the last
-//! five batches that comes again is acknowledged and not appended.
+//! A known producer's batch is appended only if its sequence number follows the previous batch. A retry of
+//! one of the last five batches is acknowledged without being appended.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, Mutex};
@@ -27,22 +27,23 @@ use wire::record::Records;
 
 use crate::server::{Answer, Script, listen, respond, versions};
 
-/// What may happen to a Produce request instead of the right thing.
+/// A fault injected into a Produce request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fault {
-    /// A retriable error, nothing appended.
+    /// A retriable error; nothing is appended.
     Refuse,
-    /// An error that is final, nothing appended.
+    /// A non-retriable error; nothing is appended.
     RefuseForGood,
     /// The connection is closed before anything is appended.
     DropBefore,
-    /// The connection is closed after the append, without an answer.
+    /// The connection is closed after the append, without a response.
     DropAfter,
-    /// The broker loses its producers' state, then goes on. It lets an unknown producer begin anywhere (KIP-360).
+    /// The broker loses all producer state, and accepts any sequence number from an unknown producer
+    /// (KIP-360).
     Forget,
-    /// The same in a broker from before that: an unknown producer begins with sequence 0.
+    /// Like `Forget`, but before KIP-360: an unknown producer must start at sequence 0.
     ForgetStrictly,
-    /// No answer, ever.
+    /// The broker never responds.
     Silence,
 }
 
@@ -54,7 +55,7 @@ pub(crate) struct Broker {
 struct State {
     random: u64,
     faults: Vec<Fault>,
-    /// What happens to the next requests, before chance decides.
+    /// The faults for the next requests, used when there are no random faults.
     script: VecDeque<Option<Fault>>,
     fault_count: usize,
     partitions: [Partition; 2],
@@ -69,10 +70,10 @@ struct Partition {
     highest_epoch: i16,
 }
 
-/// What a partition knows of a producer.
+/// A partition's state for one producer.
 struct Producer {
     epoch: ProducerEpoch,
-    /// Its last batches of that epoch: first and last sequence, first offset.
+    /// The latest batches of this epoch: first sequence, last sequence and base offset.
     batches: VecDeque<(Sequence, Sequence, i64)>,
 }
 
@@ -96,7 +97,7 @@ impl Broker {
         Self { port, state }
     }
 
-    /// One that meets these faults, at these requests, and no other.
+    /// Starts a broker that injects only these faults, at these Produce request indexes.
     pub(crate) async fn scripted(faults: &[(usize, Fault)]) -> Self {
         let broker = Self::start(0, &[]).await;
         let fault_at = |n: usize| faults.iter().find(|(at, _)| *at == n).map(|(_, fault)| *fault);
@@ -170,7 +171,7 @@ impl State {
         }
     }
 
-    /// One request in five meets a fault, if there are any.
+    /// Returns the next scripted fault, or a random fault for one request in five.
     fn fault(&mut self) -> Option<Fault> {
         if self.faults.is_empty() {
             return self.script.pop_front().flatten();
@@ -226,7 +227,7 @@ impl State {
 }
 
 impl Partition {
-    /// Appends a batch, or finds that it stands here; gives its first offset.
+    /// Appends a batch unless it is a duplicate, and returns its base offset.
     fn append(&mut self, bytes: &Bytes, strict: bool) -> Result<i64, ErrorCode> {
         let batch = Batch::parse(bytes).unwrap();
         assert!(batch.is_crc_valid());
@@ -253,7 +254,7 @@ impl Partition {
         Ok(offset)
     }
 
-    /// Whether the batch may follow; where it stands already when it comes again.
+    /// Validates the batch's epoch and sequence. Returns the existing base offset if it is a duplicate.
     fn check(&self, batch: &Batch<'_>, strict: bool) -> Result<Option<i64>, ErrorCode> {
         let (first, last) = (batch.base_sequence(), batch.last_sequence());
         let Some(Producer { epoch, batches }) = self.producers.get(&batch.producer_id()) else {

@@ -1,7 +1,8 @@
-//! A broker in memory with a topic `t` that is written already, and a coordinator of one group (KIP-848) that fails by chance.
+//! An in-memory broker with a prefilled topic `t`, and a coordinator for one KIP-848 group with random
+//! faults.
 //!
-//! Invariants that it asserts: a member commits only partitions that it was given and has not yet given up, and no commit
-//! goes back.
+//! It asserts that a member commits only partitions that it owns or is still revoking, and that no committed
+//! offset decreases.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -48,7 +49,7 @@ pub(crate) const PARTITIONS: i32 = 4;
 /// Records of each partition; their values are `PARTITION-OFFSET`.
 pub(crate) const RECORDS: i64 = 60;
 const BATCH: i64 = 10;
-/// Heartbeats come every 10 ms.
+/// The session timeout. The heartbeat interval is 10 ms.
 const SESSION: Duration = Duration::from_millis(300);
 const TOPIC_ID: Uuid = Uuid::from_u128(7777);
 
@@ -63,13 +64,13 @@ const SERVED: [ApiKey; 8] = [
     ApiKey::CONSUMER_GROUP_HEARTBEAT,
 ];
 
-/// What may happen to a request to the coordinator.
+/// A fault injected into a coordinator request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fault {
     Refuse(ErrorCode),
     DropBefore,
     DropAfter,
-    /// The member is taken for dead.
+    /// The member is removed, as if its session had expired.
     Forget,
 }
 
@@ -90,7 +91,7 @@ pub(crate) struct Broker {
 struct State {
     port: u16,
     random: u64,
-    /// One request in so many meets a fault; none when 0.
+    /// A fault is injected into one request in this many; 0 disables faults.
     faults_one_in: u64,
     epoch: i32,
     members: BTreeMap<String, Member>,
@@ -100,10 +101,10 @@ struct State {
 struct Member {
     heard_at: Instant,
     epoch: i32,
-    /// The epoch before, because the answer that told the new one may have been lost.
+    /// The previous epoch, which is still accepted because the response with the new one may have been lost.
     previous: i32,
     assigned: BTreeSet<i32>,
-    /// What it was given and has to give up.
+    /// Partitions pending revocation.
     revoked: BTreeSet<i32>,
 }
 
@@ -132,7 +133,7 @@ impl Broker {
         format!("127.0.0.1:{}", self.port)
     }
 
-    /// From now on all is well.
+    /// Stops injecting faults.
     pub(crate) fn heal(&self) {
         self.state.lock().unwrap().faults_one_in = 0;
     }
@@ -141,7 +142,7 @@ impl Broker {
         self.state.lock().unwrap().members.keys().cloned().collect()
     }
 
-    /// Offset and note of each partition.
+    /// Returns the committed offset and metadata of each partition.
     pub(crate) fn committed(&self) -> BTreeMap<i32, (i64, String)> {
         self.state.lock().unwrap().committed.clone()
     }
@@ -286,15 +287,15 @@ impl State {
         }
     }
 
-    /// Members that were silent for too long are out.
+    /// Removes members whose session has timed out.
     fn expire(&mut self) {
         let count = self.members.len();
         self.members.retain(|_, member| member.heard_at.elapsed() < SESSION);
         self.epoch += i32::from(self.members.len() != count);
     }
 
-    /// Brings a member nearer to its share: first it gives up, then it gets what nobody else has.
-    /// `owned` is what it says that it has; nothing when that is what it said before.
+    /// Moves a member towards its target assignment: it revokes first, then receives the partitions that are
+    /// free. `owned` is what the heartbeat reports, or `None` if unchanged.
     fn reconcile(&mut self, id: &str, owned: Option<BTreeSet<i32>>) {
         let place = self.members.keys().position(|other| other == id).unwrap();
         let count = self.members.len();
@@ -372,7 +373,7 @@ impl State {
     }
 }
 
-/// One batch of each partition.
+/// Responds with one batch per partition.
 fn fetch(header: &RequestHeader, request: &FetchRequest) -> Answer {
     let mut empty = true;
     let topics = request.topics.iter().map(|topic| {
@@ -397,7 +398,7 @@ fn fetch(header: &RequestHeader, request: &FetchRequest) -> Answer {
     }
 }
 
-/// The batch that holds this offset.
+/// Returns the batch that contains this offset.
 fn batch(partition: i32, offset: i64) -> Bytes {
     let base = offset / BATCH * BATCH;
     let mut builder = BatchBuilder::new(Compression::None).base_offset(Offset(base));

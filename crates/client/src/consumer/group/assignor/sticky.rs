@@ -1,19 +1,20 @@
-//! The sticky assignors: what members have they keep, as far as the balance allows.
+//! The sticky assignors: members keep their partitions as far as balance allows.
 //!
 //! ```text
-//! keep what is owned ──► give what is free to whoever has least ──► move one by one while that evens the balance
+//! keep owned partitions ──► assign the rest to the least loaded members ──► move partitions until balanced
 //! ```
-//! Invariant: in the end no partition can move to another reader of its topic and make the balance better.
+//! Invariant: in the result of `assign`, no partition can move to another subscriber and improve the balance
+//! (test `sticky_stays_balanced_whatever_comes`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Candidate, Shares, Sizes, nothing, partitions};
 use crate::record::TopicPartition;
 
-/// Who has what, and who may have it.
+/// An assignment under construction.
 struct Balance<'a> {
     members: &'a [&'a Candidate],
-    /// By the member's place; ordered so that the highest indexes leave first.
+    /// Partitions by member index, sorted so that the highest partition numbers move first.
     shares: Vec<BTreeSet<(i32, TopicPartition)>>,
 }
 
@@ -44,7 +45,8 @@ pub(super) fn assign(sizes: &Sizes, members: &[&Candidate]) -> Shares {
     shares
 }
 
-/// The same, without partitions that somebody else must give up first: they are free in the next rebalance.
+/// Like `assign`, but withholds partitions that another member must revoke first. The next rebalance assigns
+/// them.
 pub(super) fn assign_cooperatively(sizes: &Sizes, members: &[&Candidate]) -> Shares {
     let owners = owners(sizes, members);
     let mut shares = assign(sizes, members);
@@ -58,7 +60,7 @@ pub(super) fn assign_cooperatively(sizes: &Sizes, members: &[&Candidate]) -> Sha
     shares
 }
 
-/// Who owned each claimed partition: whoever says so in the latest generation; nobody when two do.
+/// Returns the owner of each claimed partition: the member with the highest generation, or `None` on a tie.
 fn owners(sizes: &Sizes, members: &[&Candidate]) -> BTreeMap<TopicPartition, Option<usize>> {
     let mut claims: BTreeMap<TopicPartition, (i32, Option<usize>)> = BTreeMap::new();
     for (place, member) in members.iter().enumerate() {
@@ -82,17 +84,17 @@ impl Balance<'_> {
         self.shares[place].insert((partition.partition.0, partition));
     }
 
-    /// Of those who asked for the topic.
+    /// Returns the subscriber of the partition's topic that has the fewest partitions.
     fn least_loaded(&self, partition: &TopicPartition) -> Option<usize> {
         let readers =
             (0..self.members.len()).filter(|place| self.members[*place].topics.contains(&partition.topic));
         readers.min_by_key(|place| self.shares[*place].len())
     }
 
-    /// Moves partitions away from those who have too many; false when there was none to move.
+    /// Moves partitions away from overloaded members. Returns false if none moved.
     fn improve(&mut self) -> bool {
         let mut order: Vec<usize> = (0..self.members.len()).collect();
-        // Of equals the later one gives: the first ones have the odd partitions from the start.
+        // On a tie the later member gives up a partition, because remainders go to the first members.
         order.sort_by_key(|place| std::cmp::Reverse((self.shares[*place].len(), *place)));
         let mut moved = false;
         for from in order {

@@ -1,6 +1,7 @@
 use super::*;
 
-/// `id: topics: owned: generation`, as `a: x y: x0 y1: 5`; an id with `!` is a static member of that name.
+/// Parses `id: topics: owned: generation`, such as `a: x y: x0 y1: 5`. An ID ending in `!` is a static
+/// member.
 fn member(text: &str) -> Candidate {
     let mut parts = text.split(':').map(str::trim);
     let id = parts.next().unwrap();
@@ -12,7 +13,7 @@ fn member(text: &str) -> Candidate {
     Candidate { id: id.to_owned(), instance_id, topics, owned, generation }
 }
 
-/// `a: x0 x1 | b: y0`
+/// Formats an assignment as `a: x0 x1 | b: y0`.
 fn text(shares: Shares) -> String {
     let share = |(id, partitions): (String, Vec<TopicPartition>)| {
         let partitions = partitions.iter().map(|one| format!(" {}{}", one.topic, one.partition));
@@ -54,18 +55,18 @@ fn round_robin_deals_out_in_turn() {
 fn sticky_balances_and_moves_as_little_as_it_can() {
     let check = |sizes: &[_], members: &[_], expect| check(Assignor::Sticky, sizes, members, expect);
     check(&[("x", 3), ("y", 3)], &["a: x y", "b: x y"], "a: x0 x2 y1 | b: x1 y0 y2");
-    // One more member, one less, more partitions.
+    // A member joins, a member leaves, partitions are added.
     check(&[("x", 4)], &["a: x: x0 x2: 1", "b: x: x1 x3: 1", "c: x"], "a: x0 x2 | b: x1 | c: x3");
     check(&[("x", 4)], &["a: x: x0 x2: 1"], "a: x0 x1 x2 x3");
     check(&[("x", 4)], &["a: x: x1: 1", "b: x: x0: 1"], "a: x1 x2 | b: x0 x3");
-    // Others ask for other topics.
+    // Subscriptions differ.
     check(&[("x", 1), ("y", 4)], &["a: x y: x0 y0 y1: 1", "b: y: y2 y3: 1"], "a: x0 y0 y1 | b: y2 y3");
     check(&[("x", 2), ("y", 2)], &["a: x y: x0 x1 y0 y1: 1", "b: y"], "a: x0 x1 | b: y0 y1");
     check(&[("x", 2), ("y", 2)], &["a: y: x0 x1: 1", "b: x"], "a: y0 y1 | b: x0 x1");
-    // The later generation is right; of two equal claims none is.
+    // The higher generation wins. Two claims from the same generation are both ignored.
     check(&[("x", 2)], &["a: x: x0 x1: 1", "b: x: x0: 2"], "a: x1 | b: x0");
     check(&[("x", 3)], &["a: x: x0 x1: 2", "b: x: x1 x2: 2"], "a: x0 x1 | b: x2");
-    // What does not exist any more is nobody's.
+    // Claims on partitions that no longer exist are ignored.
     check(&[("x", 1)], &["a: x: x5 y0: 1", "b: x"], "a: x0 | b:");
 }
 

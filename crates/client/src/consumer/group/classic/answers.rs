@@ -1,4 +1,4 @@
-//! What a classic member makes of its coordinator's answers: the same as Kafka's own client, code by code.
+//! Handles coordinator responses for a classic member. Error codes are treated as in Kafka's Java client.
 
 use std::collections::BTreeSet;
 
@@ -32,12 +32,13 @@ impl ClassicMember {
             (_, Stage::Leaving(_)) => {}
             (Answer::Failed(error), _) if error.retriable() => self.try_again(),
             (Answer::Failed(error), _) => self.fail(error),
-            // An answer to what has been given up meanwhile.
+            // A stale response to a request from an earlier state.
             _ => {}
         }
     }
 
-    /// Not now: after a pause. Who could not sync joins anew, because nobody knows how far the coordinator got.
+    /// Retries after a backoff. A failed SyncGroup restarts at JoinGroup, because the coordinator's state is
+    /// unknown.
     fn try_again(&mut self) {
         self.pause = true;
         if matches!(self.stage, Stage::Syncing(_)) {
@@ -91,7 +92,7 @@ impl ClassicMember {
         Ok(())
     }
 
-    /// Decides who reads what.
+    /// Computes the group's assignment as its leader.
     fn on_led(&mut self, sizes: Sizes) {
         let Stage::Leading { members, skip } = &self.stage else { return };
         let topics = members.iter().flat_map(|member| member.topics.iter().cloned()).collect();
@@ -136,7 +137,7 @@ impl ClassicMember {
         let revoked: BTreeSet<_> = owned.difference(&assigned).cloned().collect();
         let added: BTreeSet<_> = assigned.difference(owned).cloned().collect();
         if !revoked.is_empty() {
-            // Others get them only once nobody has them.
+            // Revoked partitions are reassigned in a second rebalance.
             self.rejoin("partitions were given up");
         }
         self.application.revoke(revoked);

@@ -4,7 +4,7 @@ use super::check;
 
 const COOPERATIVE: [(&str, &str); 1] = [("partition.assignment.strategy", "cooperative-sticky")];
 
-/// How every member begins, as the only one, with x0 and x1.
+/// The common prefix: a sole member joins and is assigned x0 and x1.
 const BEGIN: &str = "
     subscribe x                 => wait
     poll                        => join
