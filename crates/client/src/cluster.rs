@@ -1,6 +1,7 @@
-//! The cluster as a client sees it: who leads what, a connection to each broker, and what to do when that changes.
+//! A client's view of the cluster: cached metadata, pooled broker connections and request retries.
 //!
-//! Invariant: at most one connection per broker; a refresh of the metadata that is asked for by many is done once.
+//! Each broker has at most three pooled connections: one for fetches, one for group membership and one for
+//! all other requests. Metadata refreshes are serialized by a lock, so concurrent callers share one response.
 
 mod backoff;
 mod metadata;
@@ -30,13 +31,13 @@ use crate::options::ClientOptions;
 use crate::record::TopicPartition;
 use pool::{Peer, Pool};
 
-/// A handle; cheap to clone.
+/// A handle to a Kafka cluster. Clones are cheap and share their metadata and connections.
 #[derive(Clone, Debug)]
 pub struct Cluster {
     inner: Arc<Inner>,
 }
 
-/// Which nodes a client speaks with, as DescribeCluster numbers them.
+/// The kind of node that a client connects to, with DescribeCluster's wire codes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum EndpointType {
     Broker = 1,
@@ -49,11 +50,11 @@ struct Inner {
     options: Secured,
     pool: Pool,
     metadata: RwLock<Known>,
-    /// Topics that every refresh asks for.
+    /// The topics that every metadata refresh requests.
     topics: Mutex<BTreeSet<Arc<str>>>,
-    /// Held by whoever asks for metadata.
+    /// Held during a metadata refresh.
     refreshing: tokio::sync::Mutex<()>,
-    /// Rung by every new answer.
+    /// Signalled after every refresh.
     changes: watch::Sender<()>,
 }
 
@@ -64,19 +65,22 @@ struct Known {
 }
 
 impl Cluster {
-    /// Asks the bootstrap servers, in turn and again, for the brokers, until one answers or `api_timeout` is over.
+    /// Fetches the initial metadata from the bootstrap servers, retrying until one responds or `api_timeout`
+    /// expires.
     ///
     /// # Errors
-    /// [`Error::Invalid`] for a list without servers, [`Error::TimedOut`] when nobody answered.
+    /// [`Error::Invalid`] if the bootstrap list is empty or malformed; [`Error::TimedOut`] if no server
+    /// responds.
     pub async fn connect(options: ClientOptions) -> Result<Self> {
         Self::open(options.into(), EndpointType::Broker).await
     }
 
-    /// The same where the bootstrap servers are controllers (KIP-919), which then stand for the brokers. They answer about quorum,
-    /// features and configs while no broker runs, and know no topics.
+    /// Like [`Cluster::connect`], but the bootstrap servers are controllers (KIP-919), which then take the
+    /// place of brokers in the metadata. They serve quorum, feature and config requests even if no broker
+    /// runs, and report no topics.
     ///
     /// # Errors
-    /// Those of [`Cluster::connect`]; [`Error::Refused`] by a server that is a broker.
+    /// The same as [`Cluster::connect`]; [`Error::Refused`] if the server is a broker.
     pub async fn connect_to_controllers(options: ClientOptions) -> Result<Self> {
         Self::open(options.into(), EndpointType::Controller).await
     }
@@ -107,32 +111,33 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// The options it was made with.
+    /// Returns the client options.
     pub fn options(&self) -> &ClientOptions {
         &self.inner.options
     }
 
-    /// The options with the security settings, for more clients of the same cluster.
+    /// Returns the options with their security settings, for creating more clients of the same cluster.
     pub fn secured_options(&self) -> &Secured {
         &self.inner.options
     }
 
-    /// What is known at this moment.
+    /// Returns a snapshot of the cached metadata.
     pub fn metadata(&self) -> Arc<Metadata> {
         self.inner.metadata.read().unwrap_or_else(PoisonError::into_inner).metadata.clone()
     }
 
-    /// When the metadata should be asked for again although nothing is wrong.
+    /// Returns when the metadata reaches `metadata.max.age.ms`.
     pub(crate) fn stale_at(&self) -> Instant {
         self.inner.metadata.read().unwrap_or_else(PoisonError::into_inner).at
             + self.inner.options.metadata_max_age
     }
 
-    /// The topic, asked for when it is not known yet. Waits for a topic that is being created, or that does not exist yet,
-    /// until `deadline`. Where the server allows it, `create` creates it.
+    /// Returns a topic's metadata, fetching it if it is not cached. Waits until `deadline` for a topic that
+    /// does not exist yet. With `create`, the broker may create the topic automatically.
     ///
     /// # Errors
-    /// [`Error::TimedOut`] when it did not appear in time; [`Error::Refused`] for a name that cannot be one.
+    /// [`Error::TimedOut`] if the topic does not appear in time; [`Error::Refused`] if its name is invalid or
+    /// access is denied.
     pub async fn topic(&self, name: &str, create: bool, deadline: Instant) -> Result<Arc<Topic>> {
         let mut backoff = self.backoff();
         loop {
@@ -159,7 +164,7 @@ impl Cluster {
         }
     }
 
-    /// Lets every refresh ask for this topic too.
+    /// Adds a topic to those that every refresh requests.
     pub(crate) fn track(&self, name: &str) {
         let mut topics = self.inner.topics.lock().unwrap_or_else(PoisonError::into_inner);
         if !topics.contains(name) {
@@ -167,10 +172,10 @@ impl Cluster {
         }
     }
 
-    /// Asks for brokers and all tracked topics. Many that ask at once get one answer.
+    /// Refreshes the metadata of the brokers and all tracked topics. Concurrent calls share one request.
     ///
     /// # Errors
-    /// When no broker answers.
+    /// If no broker responds.
     pub async fn refresh(&self) -> Result<()> {
         self.refresh_after(self.metadata().version, false).await
     }
@@ -195,15 +200,16 @@ impl Cluster {
         Ok(())
     }
 
-    /// Tells of every refresh from now on.
+    /// Returns a receiver that is signalled after every later refresh.
     pub(crate) fn changes(&self) -> watch::Receiver<()> {
         self.inner.changes.subscribe()
     }
 
-    /// Asks any broker for these topics, or for all; what is known stays as it is.
+    /// Sends a Metadata request for these topics, or for all if `None`, to any broker. Does not update the
+    /// cache.
     ///
     /// # Errors
-    /// When no broker answers.
+    /// If no broker responds.
     pub async fn ask_metadata(&self, topics: Option<&[Arc<str>]>, create: bool) -> Result<MetadataResponse> {
         let topics = topics.map(|names| {
             names
@@ -218,7 +224,7 @@ impl Cluster {
         Ok(answer)
     }
 
-    /// Asks any node for those of its kind, lowest id first.
+    /// Sends DescribeCluster to any node, and returns the nodes of the client's endpoint type sorted by ID.
     pub(crate) async fn ask_nodes(&self, include_fenced_brokers: bool) -> Result<DescribeClusterResponse> {
         let endpoint_type = self.inner.endpoint_type as i8;
         let request = DescribeClusterRequest { endpoint_type, include_fenced_brokers, ..Default::default() };
@@ -229,7 +235,7 @@ impl Cluster {
         Ok(answer)
     }
 
-    /// Takes over a leader that an answer named (KIP-951).
+    /// Applies a leader hint from a response (KIP-951). Returns whether the metadata changed.
     pub(crate) fn learn_leader(
         &self,
         partition: &TopicPartition,
@@ -243,21 +249,22 @@ impl Cluster {
         true
     }
 
-    /// The connection to this broker, opened when there is none. Waits out the backoff after failures.
+    /// Returns the connection to a broker, opening it if needed. Waits for the reconnect backoff after a
+    /// failure.
     ///
     /// # Errors
-    /// [`Error::Unavailable`] when the broker is unknown or cannot be reached.
+    /// [`Error::Unavailable`] if the broker is unknown or cannot be reached.
     pub async fn connection(&self, node: NodeId) -> Result<Connection> {
         self.connection_to(node, Peer::Broker(node)).await
     }
 
-    /// Another connection to this broker, on which answers may be held back: a broker handles the requests of a
-    /// connection one after another, so nothing else should have to wait behind them.
+    /// Returns the broker's connection for fetches. A broker serves a connection's requests in order, so
+    /// other requests must not queue behind a fetch that waits for data.
     pub(crate) async fn fetch_connection(&self, node: NodeId) -> Result<Connection> {
         self.connection_to(node, Peer::Fetch(node)).await
     }
 
-    /// A third one: a group may let its members wait for minutes.
+    /// Returns the broker's connection for group membership, where a JoinGroup response can take minutes.
     pub(crate) async fn membership_connection(&self, node: NodeId) -> Result<Connection> {
         self.connection_to(node, Peer::Membership(node)).await
     }
@@ -274,10 +281,11 @@ impl Cluster {
             .ok_or_else(|| Error::Unavailable(format!("Broker {node} is not available.")))
     }
 
-    /// A connection to any broker: an open one if there is one, else the first that can be opened; bootstrap servers last.
+    /// Returns a connection to any broker. Prefers one that is open, then tries the known brokers, then the
+    /// bootstrap servers.
     ///
     /// # Errors
-    /// The last reason when none can be opened.
+    /// The last broker's connection error, or else the bootstrap error, if no connection can be opened.
     pub async fn any_connection(&self) -> Result<Connection> {
         if let Some(open) = self.inner.pool.open_one() {
             return Ok(open);
@@ -295,18 +303,19 @@ impl Cluster {
         }
     }
 
-    /// Asks this broker, once.
+    /// Sends a request to a broker, without retries.
     ///
     /// # Errors
-    /// Those of [`Connection::call`].
+    /// The same as [`Connection::call`].
     pub async fn call<R: Call>(&self, node: NodeId, request: &R) -> Result<R::Response> {
         self.connection(node).await?.call(request, self.inner.options.request_timeout).await
     }
 
-    /// Asks any broker, once. Of controllers the active one is asked: the others pass nothing on.
+    /// Sends a request to any broker, without retries. A client of controllers sends it to the active one,
+    /// because the others do not forward requests.
     ///
     /// # Errors
-    /// Those of [`Connection::call`].
+    /// The same as [`Connection::call`].
     pub async fn call_any<R: Call>(&self, request: &R) -> Result<R::Response> {
         let is_direct = self.inner.endpoint_type == EndpointType::Controller;
         if let Some(active) = is_direct.then(|| self.metadata().controller).flatten() {
@@ -315,10 +324,10 @@ impl Cluster {
         self.any_connection().await?.call(request, self.inner.options.request_timeout).await
     }
 
-    /// Asks the controller, or the broker that passes it on, once.
+    /// Sends a request to the controller, or to a broker that forwards it, without retries.
     ///
     /// # Errors
-    /// Those of [`Connection::call`].
+    /// The same as [`Connection::call`].
     pub async fn call_controller<R: Call>(&self, request: &R) -> Result<R::Response> {
         let metadata = self.metadata();
         match metadata.controller.filter(|node| metadata.brokers.contains_key(node)) {
@@ -327,11 +336,12 @@ impl Cluster {
         }
     }
 
-    /// Does `attempt` until it succeeds, fails for good, or `api_timeout` is over; refreshes metadata where the failure
-    /// says so.
+    /// Runs `attempt` with backoff until it succeeds, fails with a non-retriable error, or `api_timeout`
+    /// expires. Refreshes the metadata after errors that indicate it is stale. `what` names the operation in
+    /// a timeout error.
     ///
     /// # Errors
-    /// The attempt's own when it is final, [`Error::TimedOut`] naming the last one when time is over.
+    /// The attempt's non-retriable error, or [`Error::TimedOut`].
     pub async fn retry<T, A: Future<Output = Result<T>>>(
         &self,
         what: &str,
@@ -363,7 +373,7 @@ impl Cluster {
     }
 }
 
-/// What DescribeCluster says, as Metadata would.
+/// Converts a DescribeCluster response into a Metadata response without topics.
 fn without_topics(answer: DescribeClusterResponse) -> MetadataResponse {
     let brokers = answer.brokers.into_iter().map(|row| MetadataResponseBroker {
         node_id: row.broker_id,

@@ -1,12 +1,13 @@
-//! One connection to one server: frames out, frames in, each answer to its question.
+//! A connection to one broker, with pipelined requests and API version negotiation.
 //!
 //! ```text
 //! call ──► queue ──► write task ──► socket
-//!                        │ pending (in the order of writing)
+//!                         │ pending (in write order)
 //! call ◄── oneshot ◄── read task ◄── socket
 //! ```
-//! Invariant: answers come in the order of the requests, so `pending` is a queue; an answer with another correlation id
-//! than the queue's head breaks the connection. A broken connection fails everything pending and is never used again.
+//! Responses arrive in request order, so `pending` is a queue. A response whose correlation ID differs from
+//! the head of the queue breaks the connection; this is broker input, so it is checked and not asserted. A
+//! broken connection fails all pending requests and is never used again.
 
 mod tasks;
 
@@ -39,7 +40,7 @@ use crate::error::{Error, Result};
 use crate::options::ClientOptions;
 use crate::versions::{ServerVersions, VersionRange};
 
-/// A handle; cheap to clone. The socket closes when the last one is gone.
+/// A connection to one broker. Clones are cheap, and the socket closes when the last one is dropped.
 #[derive(Clone, Debug)]
 pub struct Connection {
     inner: Arc<Inner>,
@@ -56,23 +57,23 @@ struct Inner {
     tasks: [AbortHandle; 2],
 }
 
-/// A frame on its way to the socket.
+/// An encoded request that is queued for the write task.
 #[derive(Debug)]
 struct Outgoing {
     pieces: Vec<Bytes>,
     then: Then,
 }
 
-/// What follows a frame.
+/// When a request counts as complete.
 #[derive(Debug)]
 enum Then {
-    /// An answer.
+    /// When its response arrives.
     Answer(Pending),
-    /// Nothing; whoever sent it hears when the socket has it.
+    /// When it has been written to the socket, since it gets no response.
     Written(oneshot::Sender<Result<()>>),
 }
 
-/// A request that waits for its answer.
+/// An in-flight request.
 #[derive(Debug)]
 struct Pending {
     correlation_id: i32,
@@ -81,7 +82,7 @@ struct Pending {
     reply: oneshot::Sender<Result<Reader>>,
 }
 
-/// What both tasks and the handles see.
+/// State shared by the read task, the write task and the handles.
 #[derive(Debug, Default)]
 struct Shared {
     state: Mutex<State>,
@@ -98,7 +99,7 @@ impl Shared {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Marks the connection as broken and fails what waits. The first reason stays.
+    /// Marks the connection as broken and fails all pending requests. The first error is kept.
     fn fail(&self, error: &Error) {
         let pending = {
             let mut state = self.state();
@@ -112,10 +113,10 @@ impl Shared {
 }
 
 impl Connection {
-    /// Connects to `address` (`host:port`) and asks which versions the server has.
+    /// Connects to `address` (`host:port`) in plaintext and negotiates API versions.
     ///
     /// # Errors
-    /// [`Error::Unavailable`] when nobody listens there or answers in time.
+    /// [`Error::Unavailable`] if the connection is refused or times out.
     pub async fn open(address: &str, options: &ClientOptions) -> Result<Self> {
         Self::open_with(address, options, &Connector::default()).await
     }
@@ -171,7 +172,8 @@ impl Connection {
         }
     }
 
-    /// ApiVersions; a server that does not have our version says so in version 0 and names its own (KIP-511).
+    /// Sends ApiVersions. A broker that lacks the version responds in version 0 with its own range, and the
+    /// request is repeated (KIP-511).
     async fn negotiate(&self, time: Duration) -> Result<ServerVersions> {
         let request = ApiVersionsRequest {
             client_software_name: "ottla".to_owned(),
@@ -199,61 +201,62 @@ impl Connection {
         ))
     }
 
-    /// Where it leads, `host:port`.
+    /// Returns the broker's address as `host:port`.
     pub fn address(&self) -> &str {
         &self.inner.address
     }
 
-    /// Whether it broke; then a new one is needed.
+    /// Returns whether the connection has failed and must be replaced.
     pub fn is_broken(&self) -> bool {
         self.inner.shared.state().broken.is_some()
     }
 
-    /// The versions that the server has of an api, whether or not they are known here.
+    /// Returns the versions of an API that the broker supports, whether or not this client knows them.
     pub fn versions(&self, key: ApiKey) -> Option<VersionRange> {
         self.inner.versions.range(key)
     }
 
-    /// The level of a feature that the cluster has agreed on; 0 without it.
+    /// Returns a feature's finalized level as of connection time, or 0 if it is not finalized.
     pub fn finalized(&self, feature: &str) -> i16 {
         self.inner.versions.finalized(feature)
     }
 
-    /// Everything that the server has, lowest key first.
+    /// Returns all APIs that the broker supports, sorted by key.
     pub fn all_versions(&self) -> Vec<(ApiKey, VersionRange)> {
         self.inner.versions.all()
     }
 
-    /// The version in which `R` is best sent to this server.
+    /// Returns the highest version of `R` that both broker and client support.
     ///
     /// # Errors
-    /// [`Error::Unsupported`] when there is none.
+    /// [`Error::Unsupported`] if there is no common version.
     pub fn version_of<R: Call>(&self) -> Result<i16> {
         self.inner.versions.choose(R::api_key(), i16::MAX)
     }
 
-    /// Sends a request in the best version and waits for the answer, at most `time`.
+    /// Sends a request in the highest common version, and waits at most `time` for the response.
     ///
     /// # Errors
-    /// [`Error::Unsupported`] without a common version, [`Error::Unavailable`] when the connection breaks or the time is
-    /// over: answers come in order, so a connection with one late answer is of no use and is closed.
+    /// [`Error::Unsupported`] if there is no common version. [`Error::Unavailable`] if the connection fails
+    /// or the request times out. A timeout closes the connection, because all later responses would wait
+    /// behind the late one.
     pub async fn call<R: Call>(&self, request: &R, time: Duration) -> Result<R::Response> {
         self.call_as(self.version_of::<R>()?, request, time).await
     }
 
-    /// The same in a version of the caller's choice.
+    /// Like [`Connection::call`], in the given version.
     ///
     /// # Errors
-    /// Those of [`Connection::call`].
+    /// The same as [`Connection::call`].
     pub async fn call_as<R: Call>(&self, version: i16, request: &R, time: Duration) -> Result<R::Response> {
         let mut reader = self.exchange(version, request, time).await?;
         Ok(R::Response::decode(&mut reader, version)?)
     }
 
-    /// Queues a request that is never answered (Produce with acks 0).
+    /// Queues a request that gets no response (Produce with `acks=0`).
     ///
     /// # Errors
-    /// When the connection is broken or the request cannot be written.
+    /// If the connection is broken or the request cannot be encoded.
     pub fn begin_unanswered<R: Call>(&self, version: i16, request: &R) -> Result<Written> {
         let (pieces, _) = self.frame(version, request)?;
         let (done, written) = oneshot::channel();
@@ -261,10 +264,10 @@ impl Connection {
         Ok(Written { connection: self.clone(), written })
     }
 
-    /// Queues a request now; its answer is waited for elsewhere. Requests are written in the order of these calls.
+    /// Queues a request and returns a handle to its response. Requests are written in call order.
     ///
     /// # Errors
-    /// When the connection is broken or the request cannot be written.
+    /// If the connection is broken or the request cannot be encoded.
     pub fn begin<R: Call>(&self, version: i16, request: &R) -> Result<Answer<R>> {
         let (pieces, correlation_id) = self.frame(version, request)?;
         let (reply, answer) = oneshot::channel();
@@ -296,7 +299,7 @@ impl Connection {
         }
     }
 
-    /// The request as a frame: size, header, body.
+    /// Encodes a request as size, header and body. Also returns its correlation ID.
     fn frame<R: Call>(&self, version: i16, request: &R) -> Result<(Vec<Bytes>, i32)> {
         let correlation_id = self.inner.next_correlation_id.fetch_add(1, Ordering::Relaxed) & i32::MAX;
         let mut out = Output::with_capacity(256);
@@ -319,7 +322,7 @@ impl Connection {
     }
 }
 
-/// An answer that is on its way.
+/// The pending response to a request from [`Connection::begin`].
 #[derive(Debug)]
 pub struct Answer<R> {
     connection: Connection,
@@ -329,10 +332,10 @@ pub struct Answer<R> {
 }
 
 impl<R: Call> Answer<R> {
-    /// Waits for it, at most `time` from now.
+    /// Waits at most `time` from now for the response.
     ///
     /// # Errors
-    /// Those of [`Connection::call`].
+    /// The same as [`Connection::call`].
     pub async fn wait(self, time: Duration) -> Result<R::Response> {
         let version = self.version;
         Ok(R::Response::decode(&mut self.bytes(time).await?, version)?)
@@ -356,7 +359,7 @@ impl<R: Call> Answer<R> {
     }
 }
 
-/// A request without answer that is on its way.
+/// The pending write of a request from [`Connection::begin_unanswered`].
 #[derive(Debug)]
 pub struct Written {
     connection: Connection,
@@ -364,10 +367,10 @@ pub struct Written {
 }
 
 impl Written {
-    /// Ready when the socket has taken it.
+    /// Waits until the request has been written to the socket.
     ///
     /// # Errors
-    /// When the connection broke before.
+    /// If the connection failed first.
     pub async fn wait(self) -> Result<()> {
         self.written.await.unwrap_or_else(|_| Err(self.connection.lost()))
     }
@@ -381,7 +384,7 @@ impl Drop for Inner {
     }
 }
 
-/// Gives the frame to whom it belongs.
+/// Completes the oldest pending request with a response frame, after checking its correlation ID.
 fn deliver(shared: &Shared, frame: Bytes) -> Result<()> {
     let mut reader = Reader::new(frame);
     let Some(pending) = shared.state().pending.pop_front() else {

@@ -1,4 +1,4 @@
-//! The one place that reads the machine's clocks. Everything below the roof takes time as a value.
+//! The system clock. Deterministic crates never read a clock; the runtime passes them the time from here.
 
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
@@ -11,26 +11,26 @@ pub struct SystemClock {
 }
 
 impl SystemClock {
-    /// A clock whose monotonic time counts from now.
-    #[expect(clippy::disallowed_methods, reason = "this is the place the others are pointed to")]
+    /// Returns a clock whose monotonic time starts at zero now.
+    #[expect(clippy::disallowed_methods, reason = "this type is the sanctioned reader of the system clock")]
     pub fn start() -> Self {
         Self { start: Instant::now() }
     }
 
-    /// Both clocks.
-    #[expect(clippy::disallowed_methods, reason = "this is the place the others are pointed to")]
+    /// Returns the wall-clock and monotonic time.
+    #[expect(clippy::disallowed_methods, reason = "this type is the sanctioned reader of the system clock")]
     pub fn now(&self) -> Now {
         let wall = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as i64);
         Now { wall: WallTime(wall), mono: self.mono() }
     }
 
-    /// The monotonic clock alone.
-    #[expect(clippy::disallowed_methods, reason = "this is the place the others are pointed to")]
+    /// Returns the monotonic time.
+    #[expect(clippy::disallowed_methods, reason = "this type is the sanctioned reader of the system clock")]
     pub fn mono(&self) -> MonoTime {
         MonoTime(self.start.elapsed().as_nanos() as u64)
     }
 
-    /// The operating system's form of a monotonic moment, for timers.
+    /// Converts a monotonic time to an `Instant`, for timers.
     pub fn instant(&self, at: MonoTime) -> Instant {
         self.start + std::time::Duration::from_nanos(at.0)
     }

@@ -1,7 +1,10 @@
-//! One socket and its session, as one task: read frames, hand them over, write replies.
+//! The task that drives one socket and its session: reads frames, passes them to the session and writes its
+//! output.
 //!
-//! Invariant: nothing is read while the session does not accept, a permit is missing or replies pile up, so that a
-//! client that sends without reading is held back by TCP and costs bounded memory.
+//! Invariant (backpressure): nothing is read while the session accepts no frames, a memory permit is
+//! unavailable, or `SEND_QUEUE_LIMIT` bytes of responses are queued. TCP flow control therefore stalls a
+//! client that sends without reading, and its memory use is bounded. `read` is the only reader and checks all
+//! three first.
 
 use std::io;
 use std::pin::{Pin, pin};
@@ -23,19 +26,19 @@ use crate::send::{Sending, Sent};
 use crate::session::{Close, Frame, Session};
 use crate::transport::Transport;
 
-/// Replies waiting to be sent beyond which no further request is taken, in bytes.
+/// Bytes of queued responses at which the connection stops taking requests.
 const SENDING_LIMIT: usize = 256 * 1024;
-/// Turns of reading and writing before other connections get theirs.
+/// Read and write iterations per poll before the task yields to other connections.
 const TURNS: usize = 32;
 
-/// What a listener sets for its connections.
+/// The limits that a listener applies to its connections.
 #[derive(Clone, Debug)]
 pub struct Limits {
     /// `socket.request.max.bytes`.
     pub request_max_bytes: usize,
-    /// `connections.max.idle.ms`; negative: a connection may be idle for ever.
+    /// `connections.max.idle.ms`. A negative value disables the idle timeout.
     pub max_idle_ms: i64,
-    /// The memory that large frames share with other connections.
+    /// The memory pool for large frames, shared with other connections.
     pub permits: Permits,
 }
 
@@ -45,16 +48,16 @@ pub enum Closed {
     /// The client closed it, or reset it.
     #[error("closed by the client")]
     ByClient,
-    /// No byte came or went for the allowed time.
+    /// The connection exceeded the idle timeout, or was evicted to free a file descriptor.
     #[error("idle for too long")]
     Idle,
-    /// A frame that cannot be.
+    /// A frame had an invalid size.
     #[error(transparent)]
     Frame(#[from] FrameError),
-    /// The session cannot answer.
+    /// The session closed the connection, for this reason.
     #[error("{0}")]
     Session(String),
-    /// The socket or a segment's file failed.
+    /// An I/O error on the socket or a segment file.
     #[error(transparent)]
     Io(#[from] io::Error),
 }
@@ -65,7 +68,7 @@ impl From<Close> for Closed {
     }
 }
 
-/// Serves one connection to its end. `session` is made with the waker that makes it look again.
+/// Serves one connection until it closes. `session` receives a waker that schedules [`Session::advance`].
 pub async fn serve<S: Session>(
     stream: impl Into<Transport>,
     limits: Limits,
@@ -75,7 +78,7 @@ pub async fn serve<S: Session>(
     drive(stream.into(), limits, clock, Arc::default(), session).await
 }
 
-/// Like [`serve`], for an accepted connection that may be evicted when descriptors are short.
+/// Like [`serve`], for an accepted connection that may be evicted when file descriptors run short.
 pub async fn serve_counted<S: Session>(
     stream: impl Into<Transport>,
     limits: Limits,
@@ -93,7 +96,7 @@ async fn drive<S: Session>(
     activity: Arc<Activity>,
     session: impl FnOnce(Waker) -> S,
 ) -> Closed {
-    // The task's own waker stays the same for its life, so sessions may keep it.
+    // A task's waker is the same for its whole life, so the session may keep it.
     let waker = std::future::poll_fn(|cx| Poll::Ready(cx.waker().clone())).await;
     let _ = activity.waker.set(waker.clone());
     let mut connection = Connection {
@@ -128,13 +131,13 @@ struct Connection<S> {
     clock: SystemClock,
 }
 
-/// What a turn leaves to do.
+/// The work that remains after one iteration.
 #[derive(Clone, Copy, PartialEq)]
 enum Left {
     Nothing,
-    /// Another turn may find more.
+    /// Another iteration may make progress.
     More,
-    /// More than is fair to others that wait.
+    /// The connection is sending from disk and has used its share, so it must yield.
     Much,
 }
 
@@ -152,8 +155,8 @@ impl<S: Session> Connection<S> {
         match turns {
             Ok(Some(now)) => self.poll_timer(cx, now),
             Ok(None) => {
-                // Its turn comes again when the sockets of others have been looked at, which no other thread may be doing.
-                // Yielding is never done at the first poll.
+                // `yield_now` defers the wakeup until the runtime has polled the I/O driver for other
+                // sockets, which no other thread may be doing. Its first poll always returns `Pending`.
                 let _ = pin!(tokio::task::yield_now()).poll(cx);
                 Poll::Pending
             }
@@ -161,15 +164,16 @@ impl<S: Session> Connection<S> {
         }
     }
 
-    /// Works until there is nothing to do, and says when that was; `None` when it is the others' turn before that.
+    /// Runs until no work is left and returns the current time, or returns `None` if the task must yield
+    /// first.
     fn take_turns(&mut self, cx: &mut Context<'_>) -> Result<Option<Now>, Closed> {
         let mut now = self.clock.now();
-        // Whatever woke the task: the first turn looks at everything.
+        // The reason for the wakeup is unknown, so the first iteration does every step.
         let mut left = Left::More;
         for turn in 0..TURNS {
             let read = self.read(cx, now)?;
             if !read && left == Left::Nothing {
-                // A read that finds nothing has registered for the socket.
+                // A read that finds no data has registered the waker for the socket.
                 return Ok(Some(now));
             }
             if turn > 0 {
@@ -183,7 +187,7 @@ impl<S: Session> Connection<S> {
         Ok(None)
     }
 
-    /// Hands over what was read and sends what is answered.
+    /// Passes complete frames to the session, then queues and writes its responses.
     fn turn(&mut self, cx: &mut Context<'_>, now: Now) -> Result<Left, Closed> {
         self.session.advance(now)?;
         self.hand_over(now)?;
@@ -241,12 +245,12 @@ impl<S: Session> Connection<S> {
             },
         };
         match sent {
-            // The session may go on now.
+            // The send queue has drained, so the session can take requests again.
             Sent::All if held_back => Ok(Left::More),
             Sent::All | Sent::Loading => Ok(Left::Nothing),
             Sent::Some if self.sending.is_behind() => Ok(Left::Much),
             Sent::Some => Ok(Left::More),
-            // Registers for the socket; ready at once only if it drained in between.
+            // Registers the waker for the socket. Ready only if the socket drained in the meantime.
             Sent::Blocked => match self.stream.plain().map(|socket| socket.poll_write_ready(cx)) {
                 Some(Poll::Ready(Ok(()))) => Ok(Left::More),
                 _ => Ok(Left::Nothing),
@@ -254,7 +258,7 @@ impl<S: Session> Connection<S> {
         }
     }
 
-    /// True when bytes were read.
+    /// Reads from the socket unless backpressure applies. Returns whether there is new input to process.
     fn read(&mut self, cx: &mut Context<'_>, now: Now) -> Result<bool, Closed> {
         if !self.ready_for_input() {
             return Ok(false);
@@ -271,7 +275,7 @@ impl<S: Session> Connection<S> {
             _ => {}
         }
         let fill = |buffer: &mut bytes::BytesMut, wanted| {
-            // A read that comes back short tells tokio that the socket is empty: no second call to learn that.
+            // A short read tells tokio that the socket is drained, which saves a second system call.
             tokio_util::io::poll_read_buf(Pin::new(&mut self.stream), cx, &mut buffer.limit(wanted))
         };
         let read = if self.is_logging_in {
@@ -295,17 +299,17 @@ impl<S: Session> Connection<S> {
         }
     }
 
-    /// Arms the timer for the session's timeout, or else the idle limit. An armed earlier moment is left as
-    /// it is: firing early costs one look, re-arming at each request would cost more.
+    /// Arms the timer for the session's timeout, or else the idle timeout. A timer armed for an earlier time
+    /// is kept: one spurious wakeup costs less than re-arming for every request.
     fn poll_timer(&mut self, cx: &mut Context<'_>, now: Now) -> Poll<Closed> {
         let idle =
             (self.limits.max_idle_ms >= 0).then(|| self.last_activity.plus_ms(self.limits.max_idle_ms));
-        // A connection whose session waits for something is not idle.
+        // A connection whose session has a pending timeout is not idle.
         let Some(wanted) = self.session.next_timeout().or(idle) else {
             return Poll::Pending;
         };
         match &self.timer {
-            // It was polled when it was armed, and wakes the task at its time.
+            // The timer was polled when it was armed, so it will wake the task.
             Some((armed, _)) if *armed <= wanted && now.mono < *armed => return Poll::Pending,
             Some((armed, _)) if *armed <= wanted => {}
             _ => {
@@ -314,7 +318,8 @@ impl<S: Session> Connection<S> {
             }
         }
         let (_, sleep) = self.timer.as_mut().expect("armed above");
-        // Without cooperative budget, a `Sleep` returns `Pending` before it registers, and the shortcut above never polls it again.
+        // Without cooperative budget, a `Sleep` returns `Pending` before it registers, and the shortcut above
+        // never polls it again.
         ready!(pin!(tokio::task::unconstrained(sleep.as_mut())).poll(cx));
         self.timer = None;
         let now = self.clock.now();

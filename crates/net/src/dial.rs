@@ -1,4 +1,5 @@
-//! The driver of a [`Peer`] over sockets: dials when there is something to ask, and serves the connection to its end.
+//! The socket driver of a [`Peer`]: connects when a request is queued, and serves the connection until it
+//! closes.
 
 use std::future::poll_fn;
 use std::io::ErrorKind;
@@ -18,7 +19,7 @@ use crate::transport::{LOGIN_TIMEOUT_MS, tls_failure};
 /// How long a node may take to accept a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Serves the peer until the task is aborted.
+/// Connects to the peer in plaintext whenever requests are queued, until the task is aborted.
 pub async fn keep(peer: Arc<Peer>, limits: Limits, clock: SystemClock) {
     keep_secured(peer, limits, clock, SocketOptions::default(), || Ok(Connector::default())).await;
 }
@@ -57,7 +58,7 @@ pub async fn keep_secured(
                 continue;
             }
         };
-        // Without it small questions only wait longer.
+        // A failure to disable Nagle's algorithm only adds latency to small requests.
         let _ = stream.set_nodelay(true);
         let secured =
             timeout(Duration::from_millis(LOGIN_TIMEOUT_MS as u64), connector.secure(stream, peer.address()))

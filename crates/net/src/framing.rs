@@ -1,87 +1,89 @@
-//! Kafka's frames: four bytes of size, big endian, then so many bytes.
+//! Kafka's framing: a four-byte big-endian size, followed by that many bytes.
 //!
 //! ```text
 //! | size: i32 | header and body: size bytes | size: i32 | …
 //! ```
-//! Invariant: no memory is reserved for a frame before its size was checked and its permit taken. A large frame is read
-//! into a buffer of exactly its size plus the next frame's four bytes, so that its bytes are never moved.
+//! Invariant: no memory is allocated for a frame before its size is validated (test
+//! `impossible_sizes_are_refused_before_memory_is_taken`). The caller takes a large frame's memory permit
+//! before it calls `read`. A large frame is read into a buffer with room for all of it and the next size
+//! prefix, so it is never reallocated.
 
 use std::cell::Cell;
 
 use bytes::{Bytes, BytesMut};
 use thiserror::Error;
 
-/// Below this, frames share one read buffer; from here on each gets its own.
+/// Size of the read buffer that small frames share, in bytes. A larger frame gets its own buffer.
 pub const SHARED_BUFFER: usize = 64 * 1024;
-/// Larger buffers go with the frame that they were made for.
+/// Buffers larger than this are not reused; they are freed with their frame.
 const REUSED_MAX: usize = 1024 * 1024;
 
 const SIZE: usize = 4;
 
 thread_local! {
-    /// A buffer that a connection gave back when it had no bytes in it: the next one that has some reads into it, unless
-    /// frames in it are still in use.
+    /// A buffer that a connection released when it became empty. The next connection that reads on this
+    /// thread reuses it, unless frames in it are still referenced.
     static SPARE: Cell<Buffer> = Cell::default();
 }
 
-/// A size that no frame can have.
+/// An invalid frame size.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum FrameError {
-    /// The first four bytes are negative.
+    /// The size prefix is negative.
     #[error("invalid frame size {0}: negative")]
     Negative(i32),
-    /// Larger than the listener allows.
+    /// The size exceeds the limit.
     #[error("invalid frame size {size}: larger than socket.request.max.bytes={limit}")]
     TooLarge {
-        /// The size claimed.
+        /// The size in the prefix.
         size: usize,
-        /// The largest allowed.
+        /// The largest allowed size.
         limit: usize,
     },
 }
 
-/// What the buffer holds.
+/// The state of the next frame in the read buffer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Next {
-    /// Not even a size.
+    /// The size prefix is incomplete.
     Nothing,
-    /// A frame of `size` bytes has begun; the rest is still to be read.
+    /// The size is known, but the frame is incomplete.
     Begun {
-        /// The frame's size without the four bytes before it.
+        /// The frame's size, excluding the prefix.
         size: usize,
     },
-    /// A whole frame of `size` bytes is there.
+    /// The frame is complete.
     Complete {
-        /// The frame's size without the four bytes before it.
+        /// The frame's size, excluding the prefix.
         size: usize,
     },
 }
 
-/// The bytes read from a socket and not yet taken.
+/// A connection's read buffer, which splits the byte stream into frames.
 #[derive(Debug)]
 pub struct Framing {
     buffer: Buffer,
     limit: usize,
 }
 
-/// Bytes at the end of an allocation whose begin may still be in use as frames.
+/// The unconsumed tail of an allocation. Frames may still reference its earlier bytes.
 #[derive(Debug, Default)]
 struct Buffer {
     bytes: BytesMut,
-    /// How large the allocation is.
+    /// Size of the whole allocation, in bytes.
     allocated: usize,
 }
 
 impl Framing {
-    /// No bytes yet; frames larger than `limit` bytes are refused. Holds no memory.
+    /// Returns an empty buffer that rejects frames larger than `limit` bytes. Allocates nothing.
     pub fn new(limit: usize) -> Self {
         Self { buffer: Buffer::default(), limit }
     }
 
-    /// What stands at the begin of the buffer.
+    /// Returns the state of the next frame.
     ///
     /// # Errors
-    /// A size that is negative or above the limit.
+    /// If the size is negative or exceeds the limit.
     pub fn next(&self) -> Result<Next, FrameError> {
         let Some(size) = self.buffer.bytes.first_chunk::<SIZE>() else {
             return Ok(Next::Nothing);
@@ -100,7 +102,7 @@ impl Framing {
         let mut frame = self.buffer.bytes.split_to(SIZE + size);
         let _size = frame.split_to(SIZE);
         if self.buffer.allocated > REUSED_MAX {
-            // The begin of the next frame does not keep a large one in memory.
+            // Copy the start of the next frame, so that it does not pin the large allocation.
             let mut small = Buffer::of(SHARED_BUFFER);
             small.bytes.extend_from_slice(&self.buffer.bytes);
             self.buffer = small;
@@ -109,8 +111,9 @@ impl Framing {
         frame.freeze()
     }
 
-    /// Calls `read` with room to read into and the number of bytes wanted: for a large frame to its end and the next
-    /// frame's size, otherwise what the shared buffer still takes. A buffer that stays empty is given back.
+    /// Calls `read` with the buffer and the number of bytes to read: for a large frame, its remainder and the
+    /// next size prefix; otherwise the free space of the shared buffer. A buffer that stays empty is
+    /// released.
     pub fn read<R>(&mut self, next: Next, read: impl FnOnce(&mut BytesMut, usize) -> R) -> R {
         let wanted = match next {
             Next::Begun { size } if size + SIZE > SHARED_BUFFER => {
@@ -149,14 +152,15 @@ impl Framing {
         self.limit = limit;
     }
 
-    /// An idle connection holds no buffer.
+    /// Releases an empty buffer, so that an idle connection holds no memory.
     fn give_back_empty(&mut self) {
         if self.buffer.bytes.is_empty() {
             SPARE.set(std::mem::take(&mut self.buffer));
         }
     }
 
-    /// Makes room for `whole` bytes: in this buffer, if no frame in it is in use any more, or in another.
+    /// Ensures capacity for `whole` bytes, by reclaiming this allocation if no frame references it, or else
+    /// by moving to another.
     fn grow(&mut self, whole: usize) {
         if self.buffer.has_room(whole) {
             return;
@@ -171,17 +175,18 @@ impl Framing {
 }
 
 impl Buffer {
-    /// An empty one of its own.
+    /// Allocates an empty buffer.
     fn of(allocated: usize) -> Self {
         Self { bytes: BytesMut::with_capacity(allocated), allocated }
     }
 
-    /// Whether it holds `whole` bytes in all, perhaps after moving its bytes to the begin of the allocation.
+    /// Returns whether the capacity is at least `whole` bytes, reclaiming the start of the allocation if
+    /// needed.
     fn has_room(&mut self, whole: usize) -> bool {
         self.bytes.capacity() >= whole || self.bytes.try_reclaim(whole - self.bytes.len())
     }
 
-    /// Bytes that can still be read into it.
+    /// Returns the free capacity in bytes.
     fn room(&self) -> usize {
         self.bytes.capacity() - self.bytes.len()
     }

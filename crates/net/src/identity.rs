@@ -1,7 +1,8 @@
-//! Which process is at the other end of a connection between nodes.
+//! Identifies the node at the other end of an inter-node connection.
 //!
-//! A node that names its software [`NODE_SOFTWARE`] in ApiVersions gets one more supported feature in the response, whose name is
-//! the identity. Clients never see it, and Apache Kafka returns none.
+//! If an ApiVersions request has the software name [`NODE_SOFTWARE`], the response includes an extra
+//! supported feature whose name encodes the responder's identity. Clients never see it, and Apache Kafka
+//! returns none.
 
 use base::ids::{BrokerEpoch, NodeId};
 use protocol::messages::api_versions_request::ApiVersionsRequest;
@@ -11,25 +12,25 @@ use protocol::messages::api_versions_response::{ApiVersionsResponse, SupportedFe
 pub const NODE_SOFTWARE: &str = "ottla-node";
 const PREFIX: &str = "ottla.identity/";
 
-/// A running node.
+/// The identity of a running node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Identity {
-    /// Its cluster.
+    /// The cluster ID.
     pub cluster_id: String,
-    /// Its `node.id`.
+    /// The `node.id`.
     pub node: NodeId,
-    /// The epoch of its broker, if that is registered.
+    /// The broker epoch, if the node is a registered broker.
     pub epoch: BrokerEpoch,
 }
 
 impl Identity {
-    /// The node with these ids.
+    /// Returns an identity with these fields.
     pub fn new(cluster_id: &str, node: NodeId, epoch: BrokerEpoch) -> Self {
         Self { cluster_id: cluster_id.to_owned(), node, epoch }
     }
 
-    /// The request to which a node responds with its identity.
+    /// Returns the ApiVersions request to which a node responds with its identity.
     pub fn request() -> ApiVersionsRequest {
         ApiVersionsRequest {
             client_software_name: NODE_SOFTWARE.to_owned(),

@@ -1,7 +1,12 @@
-//! One listening socket: accepts, counts, and gives each connection its task.
+//! Listening sockets: the accept loop, connection limits and eviction of idle connections.
 //!
-//! Invariants: while the node or the listener has all the connections that it may have, nothing more is accepted; a
-//! connection of an address that has too many is closed before a byte of it is read.
+//! Invariants:
+//! - While the node or a listener is at `max.connections`, its accept loop holds one connection unserved and
+//!   accepts no more. The protected listener is exempt from the node's limit (tests
+//!   `admission_waits_until_a_connection_closes` and
+//!   `listeners_have_own_limits_and_the_protected_one_may_exceed_the_nodes`).
+//! - A connection from an address at its per-IP limit is closed before any byte is read (test
+//!   `connections_are_counted_in_all_and_per_address`).
 
 use std::collections::{BTreeMap, HashMap};
 use std::io;
@@ -15,26 +20,26 @@ use rustix::net::sockopt;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::Notify;
 
-/// What bounds the connections of a node.
+/// A node's connection limits.
 #[derive(Clone, Debug)]
 pub struct ConnectionLimits {
     /// `max.connections` of the whole node, counted over all its listeners.
     pub max_connections: usize,
-    /// `max.connections` of single listeners, by name.
+    /// `max.connections` of individual listeners, by name.
     pub per_listener: HashMap<String, usize>,
-    /// The listener between brokers, which is served even beyond the limit of the whole node; none where it is the only one.
+    /// The inter-broker listener, which is exempt from the node's limit. `None` if it is the only listener.
     pub protected_listener: Option<String>,
     /// `max.connections.per.ip`.
     pub max_connections_per_ip: usize,
-    /// `max.connections.per.ip.overrides`: addresses with a limit of their own.
+    /// `max.connections.per.ip.overrides`: limits for individual addresses.
     pub per_ip_overrides: HashMap<IpAddr, usize>,
 }
 
-/// Connections open at the moment, shared by the listeners of a node.
+/// A node's open connection counts, shared by its listeners, like Kafka's `ConnectionQuotas`.
 #[derive(Clone, Debug)]
 pub struct Connections {
     open: Arc<Mutex<Open>>,
-    /// There may be room again.
+    /// Notified when a connection closes or the limits change.
     freed: Arc<Notify>,
 }
 
@@ -44,9 +49,9 @@ struct Open {
     total: usize,
     by_listener: HashMap<String, usize>,
     by_ip: HashMap<IpAddr, usize>,
-    /// The connections that the process has descriptors for.
+    /// The number of connections for which the process has file descriptors.
     descriptor_budget: usize,
-    /// The connections that were not evicted, in the order of their arrival.
+    /// The connections that have not been evicted, in accept order.
     activity: BTreeMap<u64, Arc<Activity>>,
     next_number: u64,
     evictions: u64,
@@ -55,13 +60,13 @@ struct Open {
 /// When a connection was last used, and the signal that evicts it.
 #[derive(Debug, Default)]
 pub(crate) struct Activity {
-    /// The monotonic time of its last request; 0 before the first.
+    /// The monotonic time of the last request; 0 before the first.
     pub(crate) at: AtomicU64,
     pub(crate) is_evicted: AtomicBool,
     pub(crate) waker: OnceLock<Waker>,
 }
 
-/// One counted connection; uncounted when dropped.
+/// A connection's slot in the counts. Dropping it releases the slot.
 #[derive(Debug)]
 pub struct Counted {
     connections: Connections,
@@ -71,19 +76,19 @@ pub struct Counted {
     pub(crate) activity: Arc<Activity>,
 }
 
-/// Why a connection is not served now.
+/// The limit that prevents a connection from being admitted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Full {
-    /// The node or the listener has all that it may have: others wait.
+    /// The node or listener is at `max.connections`. The connection waits.
     Here,
-    /// Its address has: it is closed.
+    /// The client's address is at its per-IP limit. The connection is closed.
     Address,
-    /// There is no descriptor for it until an evicted connection has closed.
+    /// The file descriptor budget is exhausted. The connection waits until an evicted one has closed.
     Descriptors,
 }
 
 impl Connections {
-    /// None open yet.
+    /// Returns counts with no open connections.
     pub fn new(limits: ConnectionLimits) -> Self {
         let (by_listener, by_ip) = Default::default();
         let open = Open {
@@ -99,13 +104,14 @@ impl Connections {
         Self { open: Arc::new(Mutex::new(open)), freed: Arc::default() }
     }
 
-    /// Other limits count for connections from now on; those that are open stay.
+    /// Replaces the limits for new connections. Open connections are not closed.
     pub fn set_limits(&self, limits: ConnectionLimits) {
         self.open().limits = limits;
         self.freed.notify_waiters();
     }
 
-    /// Beyond this number, a new connection evicts the one that has been idle longest; see [`crate::connection::serve_counted`].
+    /// Sets the number of connections beyond which a new one evicts the longest idle one. See
+    /// [`crate::connection::serve_counted`].
     pub fn set_descriptor_budget(&self, connections: usize) {
         self.open().descriptor_budget = connections.max(1);
     }
@@ -119,17 +125,17 @@ impl Connections {
         self.open.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Connections open at the moment.
+    /// Returns the number of open connections.
     pub fn total(&self) -> usize {
         self.open().total
     }
 
-    /// Counts a connection from `ip` that came by `listener`, once there is room for it; `None` when that address has all that
-    /// it may have.
+    /// Counts a connection from `ip` on `listener`, waiting while the node or listener is full. Returns
+    /// `None` if the address is at its per-IP limit.
     pub async fn admit(&self, listener: &str, ip: IpAddr) -> Option<Counted> {
         let mut waits = false;
         loop {
-            // It hears of whatever is freed from here on.
+            // Created before the check, so that a slot freed in between is not missed.
             let freed = self.freed.notified();
             match self.try_admit(listener, ip) {
                 Ok(counted) => return Some(counted),
@@ -169,7 +175,8 @@ impl Connections {
 }
 
 impl Open {
-    /// Evicts the connection that has been idle longest, unless one is closing already. The newest ones get time for a first request.
+    /// Evicts the longest idle connection, unless an evicted one is still closing. The newest quarter is
+    /// exempt, so that new connections have time for a first request.
     fn evict(&mut self) {
         if self.activity.len() < self.total {
             return;
@@ -228,18 +235,18 @@ impl Drop for Counted {
     }
 }
 
-/// Binds `address`; every address of the machine, whichever of the two it is written as, means IPv4 and IPv6, where the system
-/// has both. `backlog` is `socket.listen.backlog.size`.
+/// Binds `address`. Either wildcard address binds both IPv4 and IPv6 if the system supports IPv6. `backlog`
+/// is `socket.listen.backlog.size`.
 ///
 /// # Errors
-/// The operating system's, for example that the port is in use.
+/// An operating system error, for example if the port is in use.
 pub fn bind(address: SocketAddr, backlog: u32) -> io::Result<TcpListener> {
     if !address.ip().is_unspecified() {
         return listen(address, backlog);
     }
     let of_both = SocketAddr::new(Ipv6Addr::UNSPECIFIED.into(), address.port());
     match listen(of_both, backlog) {
-        // Without IPv6 there is no such family, or no such address.
+        // Without IPv6, the address family or the address is unavailable.
         Err(error) if !matches!(error.kind(), io::ErrorKind::AddrInUse | io::ErrorKind::PermissionDenied) => {
             listen(SocketAddr::new(Ipv4Addr::UNSPECIFIED.into(), address.port()), backlog)
         }
@@ -251,14 +258,15 @@ fn listen(address: SocketAddr, backlog: u32) -> io::Result<TcpListener> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
     socket.set_reuseaddr(true)?;
     if address.is_ipv6() && address.ip().is_unspecified() {
-        // Some systems are set to IPv6 alone.
+        // Some systems default to IPV6_V6ONLY.
         sockopt::set_ipv6_v6only(&socket, false)?;
     }
     socket.bind(address)?;
     socket.listen(backlog)
 }
 
-/// Accepts for ever on the listener of this name; `serve` gets each connection together with its count.
+/// Runs the accept loop of the listener called `name`. `serve` receives each admitted connection with its
+/// slot.
 pub async fn accept(
     listener: TcpListener,
     name: &str,
@@ -268,7 +276,7 @@ pub async fn accept(
     accept_paced(listener, name, connections, || Duration::ZERO, serve).await;
 }
 
-/// Like [`accept`], but waits as long as `pause` says before it serves each connection.
+/// Like [`accept`], but sleeps for the duration that `pause` returns before serving each connection.
 pub async fn accept_paced(
     listener: TcpListener,
     name: &str,
@@ -280,7 +288,7 @@ pub async fn accept_paced(
         match listener.accept().await {
             Ok((stream, peer)) => match connections.admit(name, peer.ip()).await {
                 Some(counted) => {
-                    // Replies are written whole, so waiting for more would only delay them.
+                    // Responses are written whole, so Nagle's algorithm would only delay them.
                     let _ = stream.set_nodelay(true);
                     let pause = pause();
                     if !pause.is_zero() {
@@ -290,7 +298,7 @@ pub async fn accept_paced(
                 }
                 None => tracing::info!(%peer, "connection refused: its address has too many"),
             },
-            // Out of descriptors or memory: others may close in the meantime.
+            // Probably out of file descriptors or memory. Other connections may close in the meantime.
             Err(error) => {
                 tracing::warn!(%error, "accept failed");
                 tokio::time::sleep(Duration::from_millis(50)).await;

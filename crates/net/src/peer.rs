@@ -1,12 +1,18 @@
-//! Another node, as this one asks it: dialled when there is something to ask, asked in order, given up in time.
+//! The client side of inter-node requests: connects on demand, pipelines requests in order and times them
+//! out.
 //!
 //! ```text
-//!  call ─► queued ─► dialled (not before the back-off is over) ─► ApiVersions ─► sent ─► answered
-//!                └─► refused: all that is queued fails            └─► closed, or late: all that was sent fails
+//!  call ─► queued ─► connect (after backoff) ─► ApiVersions ─► in flight ─► response
+//!                └─► failed: queued calls fail            └─► closed or timed out: in-flight calls fail
 //! ```
-//! A [`PeerSession`] is a [`Session`] turned round: requests are its output and answers its frames, so the same driver serves
-//! both ends. Invariants: each call is answered once; what was sent and not answered may have been carried out, and says so
-//! ([`PeerError::Lost`]).
+//! A [`PeerSession`] is a [`Session`] in reverse: its outputs are requests and its frames are responses, so
+//! one connection driver serves both ends.
+//!
+//! Invariants:
+//! - A peer has at most one connection (asserted in [`Peer::connected`]).
+//! - A call's callback runs at most once, since it is an `FnOnce`.
+//! - A request that was sent and got no response may have been processed, and fails with [`PeerError::Lost`]
+//!   (test `an_in_flight_request_fails_as_lost`).
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
@@ -26,41 +32,42 @@ use wire::reader::Reader;
 use crate::identity::Identity;
 use crate::session::{Close, Frame, Session};
 
-/// The pause after a first failure; each further one doubles it.
+/// Reconnect backoff after the first failure. It doubles with each further one.
 const BACKOFF_MS: i64 = 20;
-/// The longest pause.
+/// Upper bound of the reconnect backoff.
 const BACKOFF_MS_MAX: i64 = 1_000;
-/// Requests that may be under way on one connection. Kafka takes them up one after the other.
+/// Maximum number of in-flight requests per connection. Kafka processes them one at a time.
 const PIPELINE: usize = 5;
-/// How long a node may take to say which versions it has.
+/// Timeout of the initial ApiVersions request.
 const GREETING_MS: i64 = 5_000;
 
-/// The pause between two log lines about the same connection.
+/// Minimum interval between warnings about the same peer.
 const LOG_INTERVAL_MS: i64 = 30_000;
 
-/// What happens with an answer.
+/// The callback that receives a call's response or error.
 pub type OnAnswer = Box<dyn FnOnce(Result<Response, PeerError>) + Send>;
 
-/// Something to ask another node.
+/// A request to another node, with its deadline and callback.
 pub struct Call {
-    /// The question. It is sent in the highest version that both nodes know.
+    /// The request. It is sent in the highest version that both nodes support.
     pub request: Request,
-    /// When it is given up, with the connection: answers come in order, so that behind a late one none is of use.
+    /// The request's deadline, which is enforced once it is in flight. A timeout closes the connection,
+    /// because all later responses would wait behind the late one.
     pub deadline: MonoTime,
-    /// Told once. No lock of the caller's may be held where it is submitted.
+    /// Called once with the result. The caller must hold none of its own locks when it submits the call.
     pub on_answer: OnAnswer,
 }
 
-/// Why there is no answer.
+/// Why a call got no response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PeerError {
-    /// Nothing was sent: the machine is there and says that nobody listens, so the process is gone.
+    /// Not sent: the host refused the connection, so the process is not running.
     Refused(String),
-    /// Nothing was sent: there was no answer, or not in time.
+    /// Not sent: connecting, the TLS or SASL handshake, or version negotiation failed or timed out.
     Unreachable(String),
-    /// It was sent; whether it was carried out is not known.
+    /// Sent, but the connection failed or timed out. The request may have been processed.
     Lost(String),
-    /// The other node has no version of the request that this one knows.
+    /// Not sent: the nodes have no common version that can express the request.
     Unsupported(ApiKey),
 }
 
@@ -76,7 +83,7 @@ pub enum Route {
     Controller,
 }
 
-/// Another node: a handle that any thread may ask.
+/// A thread-safe handle for sending requests to another node.
 pub struct Peer {
     route: Route,
     address: String,
@@ -90,25 +97,25 @@ struct State {
     is_connected: bool,
     /// The node that should be at the address, if that is known.
     expected: Option<NodeId>,
-    /// No connection problem is logged before this.
+    /// Connection warnings are suppressed until this time.
     quiet_until: MonoTime,
-    /// Failures in a row.
+    /// Number of consecutive connection failures.
     failures: u32,
-    /// Not dialled before this.
+    /// End of the reconnect backoff.
     dial_at: MonoTime,
-    /// Wakes whoever is to look for what is queued: the dialler, or the connection.
+    /// Wakes the task that takes queued calls: the dialer, or the open connection.
     waker: Option<Waker>,
 }
 
 /// One connection to another node.
 pub struct PeerSession {
     peer: Arc<Peer>,
-    /// The versions that the other node has, once it has said so.
+    /// The peer's version range for each API key, once ApiVersions has completed.
     versions: Option<BTreeMap<i16, (i16, i16)>>,
     pending: VecDeque<Pending>,
     next_correlation_id: i32,
     outputs: VecDeque<Output>,
-    /// When the greeting is given up.
+    /// Deadline of the ApiVersions handshake, while it is in progress.
     greeted_until: Option<MonoTime>,
     now: MonoTime,
     why_closed: Option<String>,
@@ -118,17 +125,17 @@ pub struct PeerSession {
     node: Option<NodeId>,
 }
 
-/// What was sent and waits for its answer.
+/// An in-flight request.
 struct Pending {
     key: ApiKey,
     version: i16,
     correlation_id: i32,
-    /// `None`: the greeting.
+    /// The call's deadline and callback; `None` for the ApiVersions handshake.
     call: Option<(MonoTime, OnAnswer)>,
 }
 
 impl Peer {
-    /// The node that listens at `address`, `host:port`. It knows this one as `client_id`.
+    /// Returns a handle to the node at `address` (`host:port`). Requests carry `client_id`.
     pub fn new(address: impl Into<String>, client_id: impl Into<String>) -> Arc<Self> {
         Self::by_route(Route::Plaintext, address, client_id)
     }
@@ -143,23 +150,24 @@ impl Peer {
         })
     }
 
-    /// The kind of its listener.
+    /// Returns the kind of listener at the peer's address.
     pub fn route(&self) -> Route {
         self.route
     }
 
-    /// Where it listens.
+    /// Returns the peer's address as `host:port`.
     pub fn address(&self) -> &str {
         &self.address
     }
 
-    /// Sets the node that should be at the address. A connection to another one is closed after each response, so that the name
-    /// is resolved again. The response is still delivered, because the expectation may be the stale part.
+    /// Sets the node expected at the address. A connection to a different node is closed after each response,
+    /// so that the host name is resolved again. The response is still delivered, because the expectation
+    /// itself may be stale.
     pub fn expect_node(&self, node: Option<NodeId>) {
         self.state().expected = node;
     }
 
-    /// Logs no connection problems: failures are expected.
+    /// Suppresses connection warnings, for a peer that is expected to fail.
     pub fn silence(&self) {
         self.state().quiet_until = MonoTime(u64::MAX);
     }
@@ -172,7 +180,7 @@ impl Peer {
         }
     }
 
-    /// Asks.
+    /// Queues a call and wakes the peer's driver.
     pub fn call(&self, call: Call) {
         let waker = {
             let mut state = self.state();
@@ -182,7 +190,8 @@ impl Peer {
         waker.as_ref().map(Waker::wake_by_ref);
     }
 
-    /// When it is to be dialled; `None` while there is nothing to ask, or a connection. `waker` is called when that changes.
+    /// Returns when to connect, or `None` if no call is queued or a connection is open. While disconnected,
+    /// registers `waker` for the next call.
     pub fn next_dial(&self, waker: &Waker) -> Option<MonoTime> {
         let mut state = self.state();
         if state.is_connected {
@@ -192,7 +201,8 @@ impl Peer {
         (!state.queued.is_empty()).then_some(state.dial_at)
     }
 
-    /// It could not be dialled; whether for certain nobody listens there.
+    /// Reports a failed connection attempt: fails all queued calls and starts the backoff. `is_certain` means
+    /// that the host refused the connection.
     pub fn refused(&self, is_certain: bool, why: &dyn fmt::Display, now: Now) {
         let failed = {
             let mut state = self.state();
@@ -205,7 +215,8 @@ impl Peer {
         failed.into_iter().for_each(|call| (call.on_answer)(Err(error.clone())));
     }
 
-    /// It was dialled. `waker` makes the connection's driver look again.
+    /// Reports a successful connection, and returns its session with an ApiVersions request queued. `waker`
+    /// wakes the connection's driver.
     pub fn connected(self: &Arc<Self>, now: Now, waker: Waker) -> PeerSession {
         let mut state = self.state();
         assert!(!std::mem::replace(&mut state.is_connected, true), "one connection at a time");
@@ -257,7 +268,7 @@ impl PeerSession {
         self.send(output, ApiKey::API_VERSIONS, version, None);
     }
 
-    /// Sends the frame that was made last.
+    /// Queues the output of the last `frame` call, and marks its request as in flight.
     fn send(&mut self, output: Output, key: ApiKey, version: i16, call: Option<(MonoTime, OnAnswer)>) {
         let correlation_id = self.next_correlation_id;
         self.next_correlation_id = (correlation_id + 1) & i32::MAX;
@@ -265,7 +276,7 @@ impl PeerSession {
         self.pending.push_back(Pending { key, version, correlation_id, call });
     }
 
-    /// The next request as a frame.
+    /// Encodes a request with the next correlation ID.
     fn frame(&self, request: &Request, version: i16) -> Result<Output, String> {
         let header = RequestHeader {
             api_key: request.api_key(),
@@ -289,7 +300,7 @@ impl PeerSession {
         Ok(())
     }
 
-    /// Sends what is queued, as far as the connection takes it.
+    /// Sends queued calls up to the in-flight limit, once versions are negotiated.
     fn take_queued(&mut self) {
         while self.versions.is_some() && self.pending.len() < PIPELINE {
             let Some(Call { request, deadline, on_answer }) = self.peer.state().queued.pop_front() else {
@@ -310,7 +321,7 @@ impl PeerSession {
         }
     }
 
-    /// The highest version that both nodes know.
+    /// Returns the highest version that both nodes support.
     fn version_of(&self, key: ApiKey) -> Option<i16> {
         let (api, (min, max)) = (key.api()?, self.versions.as_ref()?.get(&key.0)?);
         let version = api.max.min(*max);
@@ -318,7 +329,7 @@ impl PeerSession {
     }
 
     fn on_greeting(&mut self, version: i16, mut body: Reader) -> Result<(), String> {
-        // One that does not have our version says so in version 0 and names its own (KIP-511).
+        // A node that lacks the version responds in version 0 with its own range (KIP-511).
         let answer = match greeting(&mut body.clone(), 0) {
             Ok(old) if old.error_code == ErrorCode::UNSUPPORTED_VERSION => old,
             _ => greeting(&mut body, version)?,
@@ -382,7 +393,7 @@ impl PeerSession {
         Err(problem)
     }
 
-    /// When the oldest question is given up.
+    /// Returns the earliest deadline of the in-flight requests and the handshake.
     fn deadline(&self) -> Option<MonoTime> {
         let asked = self.pending.iter().filter_map(|pending| pending.call.as_ref().map(|(at, _)| *at));
         asked.chain(self.greeted_until).min()
@@ -395,7 +406,7 @@ impl PeerSession {
     }
 }
 
-/// Encodes a request with its size.
+/// Encodes a request with its size prefix.
 pub(crate) fn request_frame(header: &RequestHeader, request: &Request) -> Result<Output, String> {
     let mut output = Output::with_capacity(128);
     output.put_i32(0);
@@ -451,7 +462,7 @@ impl Drop for PeerSession {
             if self.versions.is_none() || !self.pending.is_empty() {
                 state.fail(self.now);
             }
-            // A node that never greeted is not there for whoever waits either.
+            // If the ApiVersions handshake never completed, the queued calls fail as unreachable too.
             if self.versions.is_none() { std::mem::take(&mut state.queued) } else { VecDeque::new() }
         };
         let why = self.why_closed.take();

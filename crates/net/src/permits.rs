@@ -1,16 +1,17 @@
-//! A budget of memory that large frames draw on before they are read.
+//! The memory pool from which a large frame reserves its size before it is read.
 //!
-//! Invariant: the bytes handed out never exceed the budget, except that a frame larger than the whole budget may be read
-//! when nothing else is out. Waiters are woken in the order they came; a woken one asks again.
+//! Invariant: reserved bytes never exceed the budget, except that a frame larger than the whole budget is
+//! admitted when nothing else is reserved (test `the_budget_holds_and_waiters_are_woken`). A release wakes
+//! all waiters in arrival order, and each tries again.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::Waker;
 
-/// Frames up to this size need no permit: the connection's shared buffer holds them.
+/// Frames up to this many bytes need no permit, because they fit in the connection's shared read buffer.
 pub const FREE: usize = 16 * 1024;
 
-/// The budget; clones share it.
+/// A pool of request memory. Clones share the same budget.
 #[derive(Clone, Debug)]
 pub struct Permits {
     shared: Arc<Shared>,
@@ -28,7 +29,7 @@ struct State {
     waiters: VecDeque<Waker>,
 }
 
-/// The right to hold so many bytes, given back when dropped.
+/// A reservation of bytes from the pool, released on drop.
 #[derive(Debug)]
 pub struct Permit {
     shared: Arc<Shared>,
@@ -36,17 +37,17 @@ pub struct Permit {
 }
 
 impl Permits {
-    /// A budget of `budget` bytes.
+    /// Returns a pool of `budget` bytes.
     pub fn new(budget: usize) -> Self {
         Self { shared: Arc::new(Shared { budget, state: Mutex::default() }) }
     }
 
-    /// Bytes handed out at the moment.
+    /// Returns the number of bytes currently reserved.
     pub fn taken(&self) -> usize {
         self.shared.state().taken
     }
 
-    /// Takes `bytes` from the budget, or keeps `waker` to be woken when some come back.
+    /// Reserves `bytes`. If they are unavailable, returns `None` and registers `waker` for the next release.
     pub fn take(&self, bytes: usize, waker: &Waker) -> Option<Permit> {
         let mut state = self.shared.state();
         if state.taken == 0 || state.taken + bytes <= self.shared.budget {
@@ -62,7 +63,8 @@ impl Permits {
 
 impl Shared {
     fn state(&self) -> MutexGuard<'_, State> {
-        // The guarded section cannot panic half-way, so a poisoned lock still guards a whole state.
+        // No critical section can panic halfway through an update, so a poisoned lock still has consistent
+        // state.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -1,15 +1,16 @@
-//! Ranges of files on their way from the disk to a socket: read ahead on other threads, so that nobody but their reader
-//! waits for the disk.
+//! Loads file ranges into the page cache on blocking threads before they are sent, so that a cold read stalls
+//! only its own connection and not the network thread.
 //!
 //! ```text
-//!  chunk to be sent ── in memory ──────────────────────────────────────────► sendfile
-//!         └ not: a thread for blocking work reads it ─► wake ─► look again ──┘
+//!  next chunk ── in the page cache ───────────────────────────────────► sendfile
+//!         └ not cached: a blocking thread reads it ─► wake ─► retry ──┘
 //!
-//!  file   … | sent | chunk | asked for in advance, up to WINDOW_MAX |        of readers that go on where they were
-//!                                                                   ^ until
+//!  file   … | sent | chunk | prefetched, up to WINDOW_MAX |        for sequential readers
+//!                                                         ^ until
 //! ```
-//! Invariant: a thread that drives sockets sends from memory, but for pages that the kernel drops between look and send.
-//! Data that was just written is in memory: for it this costs one look, and no state.
+//! Invariant: a network thread sends only cached pages, unless the kernel evicts one between the check and
+//! the send (test `a_cold_range_is_cached_once_it_is_ready`). Recently written data is cached, so it costs
+//! one check and no state (test `cached_data_is_ready_without_a_window`).
 
 use std::io::IoSliceMut;
 use std::os::fd::BorrowedFd;
@@ -21,36 +22,36 @@ use rustix::fs::Advice;
 use rustix::io::{Errno, ReadWriteFlags};
 use wire::piece::{FileRange, RangeFile};
 
-/// Asked for in advance at first, doubled as long as a reader goes on where it was.
+/// The initial prefetch size. It doubles while the reader stays sequential.
 const WINDOW_MIN: u64 = 256 * 1024;
-/// Asked for in advance at most.
+/// The largest prefetch size.
 const WINDOW_MAX: u64 = 8 * 1024 * 1024;
-/// The disk is waited for in steps of this size.
+/// The granularity of prefetch requests and page cache checks.
 const BLOCK: u64 = 128 * 1024;
 
-/// What one connection reads ahead.
+/// The read-ahead state of one connection.
 #[derive(Default)]
 pub struct ReadAhead {
     window: Option<Window>,
-    /// The load that the next chunk waits for; true when it is done.
+    /// The load that the next chunk is waiting for. The flag is set when it completes.
     load: Option<Arc<AtomicBool>>,
-    /// What of the range at the front is known to be in memory, up to this position of its file.
+    /// The file position up to which the first queued range is known to be cached.
     ready: Option<u64>,
 }
 
-/// A reader that found its data on the disk.
+/// The prefetch window of a sequential reader of cold data.
 struct Window {
     file: Arc<dyn RangeFile>,
-    /// Where its last chunk began.
+    /// Start position of the last chunk.
     from: u64,
-    /// Everything before was asked for.
+    /// Prefetch has been requested up to this position.
     until: u64,
     step: u64,
 }
 
 impl ReadAhead {
-    /// Whether the first `length` bytes of `range` can be sent from memory. If not, they are being read, and `waker` is
-    /// called when they are there.
+    /// Returns whether the first `length` bytes of `range` are in the page cache. If not, starts loading them
+    /// and calls `waker` when that is done.
     pub fn is_ready(&mut self, range: &FileRange, length: usize, waker: &Waker) -> bool {
         if self.ready.is_some_and(|until| range.position < until) {
             return true;
@@ -62,7 +63,8 @@ impl ReadAhead {
         }
         let chunk = FileRange { length: length.min(range.length), ..range.clone() };
         let end = chunk.position + chunk.length as u64;
-        // What was just read is not looked at again, lest a small cache keep a reader from ever going on.
+        // A chunk that was just loaded is not checked again, or a small page cache could stall the reader
+        // forever.
         if self.load.take().is_none() {
             self.follow(&chunk, end);
             if !is_in_memory(&chunk) || (self.window.is_some() && !has_come(&chunk)) {
@@ -74,17 +76,17 @@ impl ReadAhead {
         true
     }
 
-    /// Whether its reader finds its data on the disk.
+    /// Returns whether the connection is reading cold data from disk.
     pub fn is_reading(&self) -> bool {
         self.window.is_some()
     }
 
-    /// The range at the front was sent.
+    /// Reports that the first queued piece has been sent completely.
     pub fn sent(&mut self) {
         self.ready = None;
     }
 
-    /// Keeps the window of a reader that goes on ahead of it.
+    /// Extends the prefetch window ahead of a sequential reader, or drops it after a seek.
     fn follow(&mut self, chunk: &FileRange, end: u64) {
         let Some(window) = &mut self.window else { return };
         let goes_on = (window.from..=window.until).contains(&chunk.position);
@@ -99,7 +101,8 @@ impl ReadAhead {
         let step = (window.step * 2).min(WINDOW_MAX);
         let (file, from) = (window.file.clone(), window.until.max(end));
         if is_in_memory(&FileRange { file: file.clone(), position: from, length: step as usize }) {
-            // Nobody asked for it: the reader comes to what was written lately, and needs no more ahead.
+            // Cached without a prefetch: the reader is reaching recently written data and needs no more
+            // read-ahead.
             if end >= window.until {
                 self.window = None;
             }
@@ -125,15 +128,15 @@ impl ReadAhead {
     }
 }
 
-/// Whether the range can be read without waiting for the disk. Its ends stand for all of it: what is written and read in
-/// order is also dropped in order. A file system that cannot tell is taken to be in memory.
+/// Returns whether the range is in the page cache. Only its first and last pages are checked, since data that
+/// is written and read sequentially is also evicted in order. Returns true if the file system cannot tell.
 pub fn is_in_memory(range: &FileRange) -> bool {
     let Some(descriptor) = range.file.descriptor() else { return true };
     let last = range.position + (range.length as u64).saturating_sub(1);
     has_page(descriptor, last) && has_page(descriptor, range.position)
 }
 
-/// Whether all blocks of a range that was asked for in advance are there: they come in any order.
+/// Returns whether every block of a prefetched range is cached. Blocks can complete in any order.
 fn has_come(range: &FileRange) -> bool {
     let Some(descriptor) = range.file.descriptor() else { return true };
     let end = range.position + range.length as u64;
@@ -149,27 +152,27 @@ fn has_page(descriptor: BorrowedFd<'_>, position: u64) -> bool {
     found != Err(Errno::AGAIN)
 }
 
-/// Has the kernel read what is not there; does not wait for it. To prepare the read of 8 MB takes it 2 ms, in which it lets
-/// nobody else onto the processor: so in steps, and those with less to do go first.
+/// Asks the kernel to prefetch a range, without waiting for the I/O. Submitting 8 MB at once occupies the CPU
+/// for 2 ms, so this submits one block at a time and yields in between.
 fn ask_for(file: &dyn RangeFile, position: u64, length: u64) {
     let Some(descriptor) = file.descriptor() else { return };
     let end = position + length;
     for from in (position..end).step_by(BLOCK as usize) {
         let step = std::num::NonZeroU64::new((end - from).min(BLOCK));
-        // Advice alone: who reads without it waits a little longer.
+        // Only a hint: if it fails, the read is slower but still correct.
         let _ = rustix::fs::fadvise(descriptor, from, step, Advice::WillNeed);
         std::thread::yield_now();
     }
 }
 
-/// Reads the range into the kernel's memory. A failing disk is met, and told, by whoever sends the range.
+/// Reads the range into the page cache. I/O errors are ignored here; the send encounters and reports them.
 fn read_in(range: &FileRange) {
     let end = range.position + range.length as u64;
     ask_for(&*range.file, range.position, range.length as u64);
     let mut block_end = range.position;
     while block_end < end {
         block_end = (block_end + BLOCK).min(end);
-        // The pages of a block come together: one byte of the last stands for them.
+        // A block's pages are read together, so waiting for its last byte covers all of them.
         let _ = range.file.read_at(&mut [0], block_end - 1);
     }
 }
@@ -198,7 +201,7 @@ mod tests {
         }
     }
 
-    /// A file that nothing of is in memory; `None` where the file system keeps it all there.
+    /// Returns a file with no cached pages, or `None` if the file system keeps files in memory.
     fn cold_file(chunks: usize) -> Option<Arc<dyn RangeFile>> {
         let file = tempfile::tempfile().expect("a file");
         file.write_all_at(&vec![7; chunks * CHUNK], 0).expect("room for it");
@@ -213,7 +216,7 @@ mod tests {
         FileRange { file: file.clone(), position: position as u64, length }
     }
 
-    /// Waits for a chunk; true if it had to.
+    /// Waits until a chunk is ready, and returns whether it had to wait.
     async fn wait(ahead: &mut ReadAhead, range: &FileRange) -> bool {
         let mut looks = 0;
         std::future::poll_fn(|cx| {

@@ -1,7 +1,9 @@
-//! Replies on their way into a socket: gathered writes for memory, sendfile for ranges of files.
+//! A connection's send queue: vectored writes for memory, and sendfile for file ranges.
 //!
-//! Invariant: bytes leave in the order they were queued. A file that turned out shorter than its range ends the
-//! connection, because the length already sent cannot be kept. What is not in memory is read elsewhere first.
+//! Invariant: bytes are sent in the order queued, since only the front of the queue is consumed, and `length`
+//! equals the bytes queued (asserted in `advance`). If a file is shorter than its range the connection fails,
+//! because the response size has already been sent. Uncached ranges are first loaded by
+//! [`crate::read_ahead`].
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -19,11 +21,12 @@ use wire::piece::{FileRange, Piece};
 
 use crate::read_ahead::{ReadAhead, is_in_memory};
 
-/// Ranges below this are read and written together with what stands before them: one syscall, one packet.
+/// Cached ranges below this size are copied and written with the preceding bytes, in one system call and
+/// packet.
 const SENDFILE_FROM: usize = 16 * 1024;
-/// What one sendfile is asked for at most, so that one connection does not hold its thread for long.
+/// Maximum bytes per sendfile call, so that one connection does not occupy its thread for long.
 const SENDFILE_AT_MOST: usize = 1024 * 1024;
-/// The same of what comes from the disk, whose pages take several times as long.
+/// The same limit while reading from disk, where sending a page takes several times as long.
 const SENDFILE_AT_MOST_BEHIND: usize = 128 * 1024;
 const SLICES: usize = 64;
 /// The plaintext that is encrypted in one step: four full TLS records.
@@ -33,7 +36,7 @@ thread_local! {
     static PLAINTEXT: RefCell<Vec<u8>> = RefCell::new(vec![0; TLS_CHUNK]);
 }
 
-/// The queue of one connection.
+/// The send queue of one connection.
 #[derive(Default)]
 pub struct Sending {
     pieces: VecDeque<Piece>,
@@ -43,39 +46,40 @@ pub struct Sending {
     is_unflushed: bool,
 }
 
-/// Whether everything went out.
+/// The result of one attempt to flush the send queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Sent {
     /// The queue is empty.
     All,
-    /// The socket takes no more at the moment.
+    /// The socket's send buffer is full.
     Blocked,
-    /// What comes next is being read from the disk; the waker is called when it is there.
+    /// The next range is being loaded from disk. The waker is called when it is cached.
     Loading,
-    /// A fair share went out; there is more.
+    /// The per-call limit was reached, and more is queued.
     Some,
 }
 
 impl Sending {
-    /// Bytes queued.
+    /// Returns the number of bytes queued.
     pub fn len(&self) -> usize {
         self.length
     }
 
-    /// Whether nothing is queued.
+    /// Returns whether nothing is queued and no ciphertext is unflushed.
     pub fn is_empty(&self) -> bool {
         self.pieces.is_empty() && !self.is_unflushed
     }
 
-    /// Whether it sends what comes from the disk.
+    /// Returns whether the connection is sending cold data from disk.
     pub fn is_behind(&self) -> bool {
         self.ahead.is_reading()
     }
 
-    /// Queues one reply. Small file ranges that are in memory are copied here.
+    /// Queues one response. Small cached file ranges, and files without a descriptor, are copied into memory
+    /// here.
     ///
     /// # Errors
-    /// Those of reading such a range.
+    /// An I/O error from copying such a range.
     pub fn push(&mut self, output: Output) -> io::Result<()> {
         self.length += output.len();
         for piece in output.into_pieces() {
@@ -87,10 +91,10 @@ impl Sending {
         Ok(())
     }
 
-    /// Writes what the socket takes. `waker` is called when a range has come from the disk.
+    /// Writes as much as the socket accepts. `waker` is called when a range has been loaded from disk.
     ///
     /// # Errors
-    /// The socket's or file's own.
+    /// An I/O error on the socket or a file.
     pub fn send(&mut self, stream: &TcpStream, waker: &Waker) -> io::Result<Sent> {
         while let Some(first) = self.pieces.front() {
             let at_most = if self.is_behind() { SENDFILE_AT_MOST_BEHIND } else { SENDFILE_AT_MOST };
@@ -161,7 +165,7 @@ impl Sending {
     fn send_memory(&self, stream: &TcpStream) -> io::Result<usize> {
         let mut slices = [IoSlice::new(&[]); SLICES];
         let count = self.gather(&mut slices);
-        // A file follows: its first bytes share the packet.
+        // If more pieces follow, MSG_MORE lets their first bytes share the packet.
         let more = if self.pieces.len() > count { SendFlags::MORE } else { SendFlags::empty() };
         stream.try_io(Interest::WRITABLE, || {
             rustix::net::sendmsg(

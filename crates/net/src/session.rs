@@ -1,10 +1,11 @@
-//! What a connection asks of the layer above, without sockets or tasks.
+//! The interface between a connection and its request handler, free of sockets and tasks.
 //!
 //! ```text
-//! bytes ─► frame ─► Session::on_frame ─► … shards, controller, waiting … ─► Session::next_output ─► bytes
-//!                        ▲ accepts()                       └─ Waker: "look again"
+//! bytes ─► frame ─► Session::on_frame ─► … shards, controller, purgatory … ─► Session::next_output ─► bytes
+//!                        ▲ accepts()                       └─ Waker schedules Session::advance
 //! ```
-//! Invariant: outputs come in the order of the frames that asked for them.
+//! An implementation must return responses in the order of their requests. The connection sends them as they
+//! come.
 
 use base::time::{MonoTime, Now};
 use bytes::Bytes;
@@ -12,61 +13,62 @@ use wire::output::Output;
 
 use crate::permits::Permit;
 
-/// One request as it came from the wire, without its four bytes of size.
+/// One request as received, without its size prefix.
 #[derive(Debug)]
 pub struct Frame {
     /// Header and body.
     pub bytes: Bytes,
-    /// The memory it is allowed to hold; dropped with the frame's last user.
+    /// The frame's reservation in the memory pool. Keep it until the frame's bytes are no longer used.
     pub permit: Option<Permit>,
 }
 
-/// The session ends and the connection is to be closed; the text says why.
+/// A session's request to close the connection, with the reason.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Close(pub String);
 
-/// The state of one connection above the framing.
+/// The protocol state of one connection, above the framing layer.
 pub trait Session: Send {
-    /// Whether the next frame may be handed over. While false, no further bytes are read.
+    /// Returns whether the session can take another frame. While it cannot, the socket is not read.
     fn accepts(&self) -> bool;
 
-    /// Takes one frame.
+    /// Handles one frame.
     ///
     /// # Errors
-    /// The bytes are not a request that can be answered: the connection closes.
+    /// If the frame is not a request that can be served. The connection is closed.
     fn on_frame(&mut self, frame: Frame, now: Now) -> Result<(), Close>;
 
-    /// All frames that were there have been handed over: what was gathered is to be passed on in one go.
+    /// Called after all available frames have been passed in, so that the session can dispatch them as one
+    /// batch.
     fn end_of_input(&mut self, now: Now);
 
-    /// Called after a wake-up or a timeout: parked requests look again.
+    /// Called after a wakeup or timeout, to re-check delayed requests.
     ///
     /// # Errors
-    /// An earlier request asks for the connection to close.
+    /// If an earlier request requires the connection to close.
     fn advance(&mut self, now: Now) -> Result<(), Close>;
 
-    /// The next reply, if the oldest unanswered request has one.
+    /// Returns the response to the oldest outstanding request, if it is ready.
     ///
     /// # Errors
-    /// The request asks for the connection to close.
+    /// If that request requires the connection to close.
     fn next_output(&mut self) -> Option<Result<Output, Close>>;
 
     /// Called after the outputs of a turn were taken. `clock` is read only if needed.
     fn after_output(&mut self, _clock: &dyn Fn() -> MonoTime) {}
 
-    /// When [`Session::advance`] must be called at the latest.
+    /// Returns the latest time at which [`Session::advance`] must be called.
     fn next_timeout(&self) -> Option<MonoTime>;
 
-    /// The largest frame until the client has logged in; `None` from then on.
+    /// Returns the frame size limit while the client is unauthenticated, and `None` afterwards.
     fn login_frame_max(&self) -> Option<usize> {
         None
     }
 
-    /// Whether [`Session::charge`] is to be called.
+    /// Returns whether the connection should measure its time and call [`Session::charge`].
     fn is_timed(&self) -> bool {
         false
     }
 
-    /// Reports how long the connection has just used its thread.
+    /// Reports the network thread time that the connection has just used, for request quotas.
     fn charge(&mut self, _time: std::time::Duration, _now: Now) {}
 }

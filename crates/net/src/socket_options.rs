@@ -7,7 +7,7 @@ use std::time::Duration;
 use rustix::net::sockopt;
 use tokio::net::{TcpSocket, TcpStream, lookup_host};
 
-/// See the module.
+/// Socket buffer sizes and the connect timeout. `None` keeps the default.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct SocketOptions {
@@ -15,15 +15,15 @@ pub struct SocketOptions {
     pub send_buffer: Option<usize>,
     /// `SO_RCVBUF`.
     pub receive_buffer: Option<usize>,
-    /// How long an outgoing connection may take.
+    /// Timeout for establishing an outgoing connection.
     pub connect_timeout: Option<Duration>,
 }
 
 impl SocketOptions {
-    /// Sets the buffers. Accepted connections inherit those of their listener.
+    /// Sets the buffer sizes. Accepted connections inherit those of their listener.
     ///
     /// # Errors
-    /// The socket's own.
+    /// If `setsockopt` fails.
     pub fn apply(&self, socket: impl AsFd) -> io::Result<()> {
         self.send_buffer
             .iter()
@@ -34,7 +34,8 @@ impl SocketOptions {
         Ok(())
     }
 
-    /// The buffers are set before the handshake, which fixes the window scale.
+    /// Connects to the first address of the host that accepts. Buffer sizes are set before the TCP handshake,
+    /// which fixes the window scale.
     pub(crate) async fn connect(&self, address: &str) -> io::Result<TcpStream> {
         let mut result = Err(io::Error::new(io::ErrorKind::InvalidInput, "the host has no address"));
         for address in lookup_host(address).await? {

@@ -1,6 +1,7 @@
 //! A TCP connection, with or without TLS.
 //!
-//! Invariant: until its login is complete, an accepted connection is read only as far as the [`LoginBudget`] allows.
+//! Invariant: until it has authenticated, an accepted connection is read only as far as the [`LoginBudget`]
+//! allows. Every read, with or without TLS, passes the allowance check in `Socket::poll_read`.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -17,11 +18,11 @@ use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 use tokio_util::io::poll_read_buf;
 use tokio_util::sync::PollSemaphore;
 
-/// The time for the TLS handshake, and again for SASL.
+/// The timeout of the TLS handshake, and separately of the SASL exchange.
 pub const LOGIN_TIMEOUT_MS: i64 = 10_000;
-/// What any connection may send before it is logged in. A TLS handshake with SCRAM fits.
+/// Bytes that any connection may send before it has authenticated. A TLS handshake with SCRAM fits.
 const LOGIN_BYTES_FREE: usize = 4096;
-/// The connections that may exceed that at the same time, for a certificate chain or a large token.
+/// How many connections at a time may exceed `LOGIN_BYTES_FREE`, for a certificate chain or a large token.
 const LARGE_LOGINS: usize = 64;
 /// rustls reads 4 KiB at a time, so ciphertext is buffered to save system calls.
 const READ_BUFFER: usize = 60 * 1024;
@@ -36,7 +37,7 @@ impl Default for LoginBudget {
     }
 }
 
-/// A connection.
+/// A TCP connection, with or without TLS.
 pub struct Transport(Layer);
 
 enum Layer {
@@ -64,7 +65,8 @@ impl From<TcpStream> for Transport {
 }
 
 impl Transport {
-    /// Accepts a connection that has yet to log in. The caller bounds the time.
+    /// Wraps an accepted, unauthenticated connection and performs the TLS handshake, if any. The caller
+    /// applies the timeout.
     pub async fn accept(
         stream: TcpStream,
         tls: Option<Arc<ServerConfig>>,
@@ -100,13 +102,13 @@ impl Transport {
         Ok(Self(Layer::Tls(Box::new(handshake.await?.into()))))
     }
 
-    /// The verified certificate of the peer, if it sent one.
+    /// Returns the peer's verified certificate, if it sent one.
     pub fn peer_certificate(&self) -> Option<&[u8]> {
         let Layer::Tls(tls) = &self.0 else { return None };
         tls.get_ref().1.peer_certificates()?.first().map(AsRef::as_ref)
     }
 
-    /// Lifts the [`LoginBudget`].
+    /// Exempts the connection from the [`LoginBudget`] once it has authenticated.
     pub fn finish_login(&mut self) {
         match &mut self.0 {
             Layer::Plain(socket) => socket.allowance = None,
@@ -114,7 +116,7 @@ impl Transport {
         }
     }
 
-    /// Splits it for a reading and a writing task.
+    /// Splits the transport into read and write halves for separate tasks.
     pub fn split(self) -> (Box<dyn AsyncRead + Send + Unpin>, Box<dyn AsyncWrite + Send + Unpin>) {
         match self.0 {
             Layer::Plain(socket) => {
@@ -128,7 +130,7 @@ impl Transport {
         }
     }
 
-    /// The socket, if bytes may be written to it unencrypted.
+    /// Returns the socket if the connection is plaintext.
     pub(crate) fn plain(&self) -> Option<&TcpStream> {
         match &self.0 {
             Layer::Plain(socket) => Some(&socket.stream),
@@ -144,7 +146,7 @@ impl Transport {
     }
 }
 
-/// Explains an error if it is one of TLS.
+/// Returns an explanation if the error is a TLS error.
 pub fn tls_failure(error: &io::Error) -> Option<String> {
     error.get_ref()?.downcast_ref().map(security::tls::explain)
 }

@@ -1,10 +1,10 @@
-//! How long to wait before the next attempt: doubling, bounded, spread by a fifth (KIP-580).
+//! Exponential backoff with an upper bound and 20% jitter (KIP-580).
 
 use std::time::Duration;
 
 use crate::random::Random;
 
-/// Waits of one series of attempts.
+/// The backoff state of one series of attempts.
 #[derive(Clone, Debug)]
 pub(crate) struct Backoff {
     first: Duration,
@@ -14,19 +14,18 @@ pub(crate) struct Backoff {
 }
 
 impl Backoff {
-    /// Nothing failed yet.
     pub(crate) fn new(first: Duration, max: Duration) -> Self {
         Self { first, max, failures: 0, random: Random::new() }
     }
 
-    /// Counts a failure and says how long to wait after it.
+    /// Records a failure and returns the time to wait before the next attempt.
     pub(crate) fn next(&mut self) -> Duration {
         let wait = self.first.saturating_mul(1 << self.failures.min(20)).min(self.max);
         self.failures += 1;
         wait.mul_f64(self.random.jitter())
     }
 
-    /// All is well again.
+    /// Returns to the initial backoff after a success.
     pub(crate) fn reset(&mut self) {
         self.failures = 0;
     }

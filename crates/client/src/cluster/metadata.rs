@@ -1,7 +1,8 @@
-//! What is known of the cluster at one moment: brokers, topics, leaders. A value; a new answer makes a new one.
+//! Immutable snapshots of cluster metadata: brokers, topics and partition leaders.
 //!
-//! Invariant: for a topic with the same id, a partition's leader epoch never goes back (KIP-320): an answer of a broker that
-//! lags behind does not undo what a fresher one said.
+//! Invariant: while a topic keeps its ID, a cached partition's leader epoch never decreases (KIP-320), so a
+//! lagging broker's response cannot undo a newer one (tests `a_leader_epoch_never_goes_back` and
+//! `a_leader_hint_is_applied_only_with_a_newer_epoch`).
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -14,70 +15,70 @@ use protocol::messages::metadata_response::{
 
 use crate::record::TopicPartition;
 
-/// The cluster as last heard of.
+/// A snapshot of the client's cached cluster metadata.
 #[derive(Clone, Debug, Default)]
 pub struct Metadata {
-    /// Counts up with every change; local to this client.
+    /// Incremented by every update. Local to this client.
     pub version: u64,
-    /// The cluster's id.
+    /// The cluster ID.
     pub cluster_id: Option<String>,
-    /// Where requests for the controller go.
+    /// The node to send controller requests to.
     pub controller: Option<NodeId>,
-    /// Brokers that are alive.
+    /// The live brokers.
     pub brokers: BTreeMap<NodeId, Broker>,
-    /// Topics that were asked for, by name.
+    /// The topics that this client has requested, by name.
     pub topics: HashMap<Arc<str>, Arc<Topic>>,
 }
 
 /// A broker's address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Broker {
-    /// Its id.
+    /// The broker ID.
     pub id: NodeId,
-    /// The name or address that it advertises.
+    /// The advertised host name or address.
     pub host: String,
-    /// The port that it advertises.
+    /// The advertised port.
     pub port: i32,
-    /// Where it stands (`broker.rack`).
+    /// The broker's rack (`broker.rack`).
     pub rack: Option<String>,
 }
 
-/// A topic.
+/// A topic's metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Topic {
-    /// Its name.
+    /// The topic name.
     pub name: Arc<str>,
-    /// Its id; [`TopicId::ZERO`] from servers that do not tell.
+    /// The topic ID; [`TopicId::ZERO`] if the broker does not report it.
     pub id: TopicId,
-    /// Why nothing else is known of it; [`ErrorCode::NONE`] when all is well.
+    /// The topic-level error, or [`ErrorCode::NONE`].
     pub error: ErrorCode,
-    /// Whether the brokers keep it for themselves.
+    /// Whether the topic is internal, like `__consumer_offsets`.
     pub internal: bool,
-    /// Its partitions, lowest index first.
+    /// The partitions, sorted by index.
     pub partitions: Vec<Partition>,
 }
 
-/// A partition.
+/// A partition's metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Partition {
-    /// Its index.
+    /// The partition index.
     pub index: PartitionIndex,
-    /// What is wrong with it.
+    /// The partition-level error, or [`ErrorCode::NONE`].
     pub error: ErrorCode,
-    /// Who leads it.
+    /// The leader, if there is one.
     pub leader: Option<NodeId>,
-    /// Since when; [`LeaderEpoch::NONE`] when unknown.
+    /// The leader epoch; [`LeaderEpoch::NONE`] if unknown.
     pub leader_epoch: LeaderEpoch,
     /// All replicas; the first is the preferred leader.
     pub replicas: Vec<NodeId>,
-    /// Replicas that are in sync.
+    /// The in-sync replicas.
     pub isr: Vec<NodeId>,
     /// Replicas that are offline.
     pub offline_replicas: Vec<NodeId>,
 }
 
 impl Broker {
-    /// `host:port`.
+    /// Returns `host:port`, with an IPv6 host in brackets.
     pub fn address(&self) -> String {
         if self.host.contains(':') {
             format!("[{}]:{}", self.host, self.port)
@@ -88,7 +89,7 @@ impl Broker {
 }
 
 impl Topic {
-    /// The partition with this index.
+    /// Returns the partition with this index.
     pub fn partition(&self, index: PartitionIndex) -> Option<&Partition> {
         let place = self.partitions.binary_search_by_key(&index, |partition| partition.index).ok()?;
         self.partitions.get(place)
@@ -96,22 +97,22 @@ impl Topic {
 }
 
 impl Metadata {
-    /// The partition, when its topic is known.
+    /// Returns a partition's metadata, if it is cached.
     pub fn partition(&self, partition: &TopicPartition) -> Option<&Partition> {
         self.topics.get(&partition.topic)?.partition(partition.partition)
     }
 
-    /// The partition's leader, when it is known and alive.
+    /// Returns a partition's leader, if it is known and is a live broker.
     pub fn leader(&self, partition: &TopicPartition) -> Option<NodeId> {
         self.partition(partition)?.leader.filter(|leader| self.brokers.contains_key(leader))
     }
 
-    /// The name of the topic with this id.
+    /// Returns the name of the cached topic with this ID.
     pub fn name_of(&self, id: TopicId) -> Option<&Arc<str>> {
         self.topics.values().find(|topic| topic.id == id).map(|topic| &topic.name)
     }
 
-    /// This and what an answer says. Topics that the answer does not name stay as they are.
+    /// Returns a snapshot updated with a Metadata response. Topics missing from the response are retained.
     pub(crate) fn with(&self, answer: MetadataResponse) -> Self {
         let mut next = Self {
             version: self.version + 1,
@@ -133,7 +134,8 @@ impl Metadata {
         next
     }
 
-    /// This with another leader for one partition, as Produce and Fetch report it (KIP-951); `None` when it is no news.
+    /// Returns a snapshot with a leader hint from a Produce or Fetch response applied (KIP-951). Returns
+    /// `None` if the epoch is not newer or the leader's address is unknown.
     pub(crate) fn with_leader(
         &self,
         partition: &TopicPartition,

@@ -1,6 +1,7 @@
-//! Connections by broker.
+//! The pool of broker connections.
 //!
-//! Invariant: one attempt to connect to a broker at a time, and after a failed one none before its backoff is over.
+//! Each pool entry makes one connection attempt at a time, under its `attempt` lock, and waits for the
+//! reconnect backoff after a failure.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -17,16 +18,16 @@ use crate::options::ClientOptions;
 
 const BOOTSTRAP_STAGGER: Duration = Duration::from_millis(500);
 
-/// Who a slot is for.
+/// The broker and purpose of a pooled connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Peer {
-    /// A broker, for requests that it answers at once.
+    /// A broker's connection for requests that are answered promptly.
     Broker(NodeId),
-    /// The same, for fetches only.
+    /// A broker's connection for fetches.
     Fetch(NodeId),
-    /// The same, for the membership in a group that it coordinates.
+    /// A coordinator's connection for group membership requests.
     Membership(NodeId),
-    /// A bootstrap server, by its place in the list.
+    /// A bootstrap server, by its index in `bootstrap.servers`.
     Bootstrap(usize),
 }
 
@@ -40,7 +41,7 @@ pub(super) struct Pool {
 #[derive(Debug)]
 struct Slot {
     connector: Connector,
-    /// What is open now, for those who do not want to wait.
+    /// The current connection, readable without waiting for a connection attempt.
     open: Mutex<Option<Connection>>,
     /// Held while connecting.
     attempt: tokio::sync::Mutex<Attempt>,
@@ -67,7 +68,8 @@ impl Pool {
         self.slot(peer).connect(address, options).await
     }
 
-    /// The first bootstrap server that responds. The next one is tried when an attempt fails or takes [`BOOTSTRAP_STAGGER`].
+    /// Connects to the first bootstrap server that responds. The next one is tried when an attempt fails or
+    /// takes [`BOOTSTRAP_STAGGER`].
     pub(super) async fn bootstrap(&self, options: &ClientOptions) -> Result<Connection> {
         let mut last = Error::Unavailable("no bootstrap server".to_owned());
         let (mut servers, mut attempts) =
@@ -83,7 +85,7 @@ impl Pool {
                     if error.retriable() {
                         tracing::warn!(%error, "bootstrap server does not answer");
                     }
-                    // A rejected login says more than another server that is down.
+                    // A rejected login is more informative than another server being down.
                     if last.retriable() {
                         last = error;
                     }
@@ -94,7 +96,7 @@ impl Pool {
         }
     }
 
-    /// Any connection that is open; one to a broker rather than one to a bootstrap server.
+    /// Returns any open general-purpose connection, preferring brokers to bootstrap servers.
     pub(super) fn open_one(&self) -> Option<Connection> {
         let slots = self.slots.lock().unwrap_or_else(PoisonError::into_inner);
         let open = |wanted: fn(&Peer) -> bool| {

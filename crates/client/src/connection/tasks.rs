@@ -1,4 +1,4 @@
-//! The two tasks of a connection: one writes what is queued, one reads what comes.
+//! A connection's two tasks: one writes queued requests, the other reads responses.
 
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
@@ -15,10 +15,10 @@ use tokio::time::Instant;
 use super::{Outgoing, Pending, Shared, Then, deliver};
 use crate::error::{Error, Result};
 
-/// No answer is larger: a bound against sizes that cannot be meant.
+/// The largest accepted response, in bytes, to guard against a corrupt size prefix.
 const FRAME_LIMIT: usize = 1 << 30;
 
-/// Frames taken from the queue for one write.
+/// Maximum number of queued requests per vectored write.
 const FRAMES_PER_WRITE: usize = 64;
 
 type Writer = Box<dyn AsyncWrite + Send + Unpin>;
@@ -30,7 +30,7 @@ pub(super) struct Renewal {
 }
 
 impl Renewal {
-    /// Logs in again behind the requests in flight, so that their order is kept.
+    /// Re-authenticates. The SASL requests queue behind those in flight, which preserves request order.
     async fn run(&mut self, stream: &mut Writer, shared: &Shared, address: &str) -> Result<()> {
         let Some(mut login) = self.connector.start_login(address).await? else { return Ok(()) };
         while let Some((header, frame)) = login.next_request() {
@@ -83,7 +83,8 @@ pub(super) async fn write(
     }
 }
 
-/// The bytes of the frames, and who hears when they are written; who waits for an answer stands in line from here on.
+/// Registers each request that expects a response as pending. Returns the bytes to write, and the senders to
+/// notify once they are written.
 fn enqueue(
     shared: &Shared,
     frames: impl Iterator<Item = Outgoing>,
@@ -116,7 +117,8 @@ pub(super) async fn read(stream: impl AsyncRead + Unpin, shared: Arc<Shared>, ad
     shared.fail(&error);
 }
 
-/// Ends with what the socket said, or with what is wrong in the bytes.
+/// Reads responses until the connection ends. Returns the I/O error as `Ok`, and a protocol or authentication
+/// error as `Err`.
 async fn read_frames(mut stream: impl AsyncRead + Unpin, shared: &Shared) -> Result<io::Error> {
     let (mut framing, mut responses) = (Framing::new(FRAME_LIMIT), 0_u64);
     loop {
@@ -161,7 +163,7 @@ fn lost(address: &str, error: &io::Error) -> Error {
     Error::Unavailable(format!("Connection to {address} was lost: {error}"))
 }
 
-/// Frames that are written together without being copied together.
+/// Buffers for one vectored write, without copying.
 #[derive(Default)]
 struct Gather(VecDeque<Bytes>);
 

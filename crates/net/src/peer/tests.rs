@@ -1,4 +1,4 @@
-//! A peer whose other end is played by the test, frame by frame.
+//! Tests of `Peer`, in which the test acts as the remote node, frame by frame.
 
 use std::sync::mpsc::{Receiver, channel};
 
@@ -24,7 +24,7 @@ fn ask(peer: &Peer, broker_id: i32, deadline_ms: i64) -> Answers {
     answers
 }
 
-/// What the other node gets next, and in which version.
+/// Decodes the session's next request: correlation ID, version and body.
 fn received(session: &mut PeerSession) -> Option<(i32, i16, Request)> {
     let bytes = session.next_output()?.expect("it goes on").to_bytes().expect("in memory");
     assert_eq!(bytes.len() - 4, i32::from_be_bytes(*bytes.first_chunk().expect("a size")) as usize);
